@@ -14,7 +14,7 @@
 //! releases compare the parts that both know, by name: one that is added up in another way from some release on needs
 //! another.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rusd_proto::ids::Index;
 use rusd_storage::engine::Tally;
@@ -36,6 +36,12 @@ pub struct Digest {
 }
 
 impl Digest {
+    /// As members tell each other.
+    pub fn by_name(&self) -> BTreeMap<String, String> {
+        let named = |(part, tally): (&str, Tally)| (part.to_owned(), tally.to_string());
+        self.parts().into_iter().map(named).collect()
+    }
+
     /// Of all there is.
     pub(crate) fn of(leases: &Leases, members: &Members, alarms: &Alarms) -> Self {
         Self {

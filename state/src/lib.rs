@@ -35,6 +35,7 @@ pub mod lease;
 pub mod machine;
 pub mod members;
 mod request;
+pub mod snapshot;
 
 pub use digest::Digest;
 pub use error::{KvError, StateError};

@@ -31,6 +31,7 @@ use crate::kv::{delete, header, put, quota, txn};
 use crate::lease::Leases;
 use crate::members::{MemberChange, Members, is_version};
 use crate::request;
+use crate::snapshot::Pinning;
 
 /// What a log entry holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -577,5 +578,26 @@ impl StateMachine {
     /// The store, for work that changes nothing replicated: rewriting it, switching its engine.
     pub fn store_mut(&mut self) -> &mut MvccStore {
         &mut self.store
+    }
+
+    /// The state as it was last sealed, for another member.
+    pub fn pin(&self) -> StorageResult<Pinning> {
+        let members = self.members.list().iter();
+        Ok(Pinning {
+            view: self.store.pin_history()?,
+            digest: self.digests.newest(),
+            members: members.map(|member| MemberId(member.id)).collect(),
+        })
+    }
+
+    /// Whether the state came from another member, and nothing has been applied since: the log may not know of it.
+    pub fn is_as_installed(&self) -> StorageResult<bool> {
+        self.store.is_as_installed()
+    }
+
+    /// Takes the place of `older`, as [`MvccStore::succeed`] says.
+    pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
+        self.members.learners_max = older.members.learners_max;
+        self.store.succeed(&older.store, last_read);
     }
 }

@@ -10,8 +10,9 @@ use prost::Message;
 use rusd_model::{generate, request};
 use rusd_proto::ids::{Index, LeaseId, Term};
 use rusd_proto::{ApplyResult, etcdserverpb::InternalRaftRequest};
+use rusd_state::snapshot::{Cursor, Staging};
 use rusd_state::{Effect, Entry, EntryKind};
-use rusd_storage::engine::{EngineKind, EngineOptions};
+use rusd_storage::engine::{EngineKind, EngineOptions, Memory};
 use rusd_storage::{At, ReadAt};
 
 /// What a member does after an entry, on its own account.
@@ -131,6 +132,41 @@ fn state(node: &mut Node) -> impl PartialEq + std::fmt::Debug + use<> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn pp_84_a_pin_is_the_state_of_its_entry_whatever_is_written_and_removed_while_it_is_read(
+        requests in prop::collection::vec(generate::proposal(), 2..80),
+        schedule in prop::collection::vec(then(), 1..20),
+        page_bytes in 1..200usize,
+    ) {
+        let log = log(&requests, true);
+        let (before, after) = log.split_at(log.len() * 2 / 3);
+        let (mut sender, _) = run(before, &schedule)?;
+        sender.flush();
+        let pinned = state(&mut sender);
+        let pin = sender.machine.pin().unwrap().complete(&*sender.engine).unwrap();
+        let engine = std::sync::Arc::new(Memory::new());
+        let mut staging = Staging::new(engine.clone());
+        let (mut next, mut meanwhile) = (Some(Cursor::default()), after.iter());
+        while let Some(cursor) = next {
+            let page = pin.page(&cursor, page_bytes).unwrap();
+            next = page.next.clone();
+            staging.take(page).unwrap();
+            if let Some(entry) = meanwhile.next() {
+                sender.apply_entry(entry.clone()).unwrap();
+            }
+            sender.machine.compact_step(2).unwrap();
+            sender.flush();
+        }
+        let machine = staging.finish(Default::default()).unwrap();
+        let mut receiver = Node { engine, machine };
+        prop_assert_eq!(state(&mut receiver), pinned);
+        for entry in after {
+            sender.apply_entry(entry.clone()).unwrap();
+            receiver.apply_entry(entry.clone()).unwrap();
+        }
+        prop_assert_eq!(state(&mut receiver), state(&mut sender));
+    }
 
     #[test]
     fn members_agree_whatever_their_schedules(

@@ -55,7 +55,7 @@ pub struct Members {
     cluster_version: Option<String>,
     downgrade_target: Option<String>,
     /// For changes that do not say how many learners there may be; none: any number.
-    learners_max: Option<u32>,
+    pub(crate) learners_max: Option<u32>,
 }
 
 impl Members {
@@ -111,6 +111,12 @@ impl Members {
     pub fn learners(&self) -> usize {
         let members = self.members.iter();
         members.filter(|member| member.is_learner).count()
+    }
+
+    /// Whether several voters have started, so that the data is in more than one place.
+    pub fn has_company(&self) -> bool {
+        let has_data = |member: &&Member| !member.is_learner && !member.name.is_empty();
+        self.members.iter().filter(has_data).count() > 1
     }
 
     /// How many learners there may be after a change that does not say so itself.

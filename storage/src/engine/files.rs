@@ -67,12 +67,6 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// Gives a file another name. Lasting once the directory that it is in is synced.
-pub fn link(file: &Path, name: &Path) -> io::Result<()> {
-    crash::point()?;
-    fs::hard_link(file, name)
-}
-
 /// Removes a file such that it stays removed after power loss. That there is
 /// none is fine.
 pub fn remove_if_there(path: &Path) -> io::Result<()> {

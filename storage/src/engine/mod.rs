@@ -68,8 +68,11 @@ pub use self::sled::sync_log;
 pub use batch::{Op, WriteBatch};
 use damage::Marking;
 pub use damage::forget as forget_damage;
-pub use dir::{Checkpoint, CheckpointFile, EngineDir, Proven, Replacement, Retired, Rewrite};
+pub use dir::{
+    Checkpoint, CheckpointFile, EngineDir, Proven, Replacement, Retired, Rewrite, check_room,
+};
 pub use error::EngineError;
+pub use files::replace as replace_file;
 use format::Layout;
 pub use memory::{Faults, Memory};
 pub use opening::{caught, opening};

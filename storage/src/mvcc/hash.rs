@@ -1,7 +1,7 @@
 //! HashKV, equal to etcd's at equal revision and compacted revision (P8).
 //!
 //! etcd hashes its `key` bucket: CRC-32C over the bucket's name and then, in order of revision, over each record's key
-//! (see [`RecordRevision::wire_key`](crate::RecordRevision::wire_key)) and stored value, up to the revision asked
+//! (see [`RecordRevision::wire_key`]) and stored value, up to the revision asked
 //! for. Members remove superseded records at their own pace, so records at or below the compacted revision count only
 //! if
 //!
@@ -21,7 +21,7 @@ use super::view::{ReadView, Views};
 use crate::error::{StorageError, StorageResult};
 use crate::key_range::KeyRange;
 use crate::record::{Fields, tombstone_bytes};
-use crate::revision::At;
+use crate::revision::{At, RecordRevision};
 
 /// The name of etcd's bucket.
 const BUCKET: &[u8] = b"key";
@@ -118,6 +118,12 @@ impl ReadView {
         }
     }
 
+    /// Whether a record is what its key holds at a revision.
+    pub(super) fn holds(&self, key: &[u8], record: RecordRevision, at: Revision) -> bool {
+        let held = self.index.get(key, At::from(at));
+        held.is_some_and(|meta| meta.mod_revision == record)
+    }
+
     /// Whether a key was deleted at a revision.
     pub(super) fn deletes_at(&self, revision: Revision) -> StorageResult<bool> {
         let (records, _) = self.shared.page(revision, revision, PAGE_BYTES)?;
@@ -127,7 +133,7 @@ impl ReadView {
 
 /// The hash of a part of the history.
 pub(super) struct PartialHash {
-    hash: u32,
+    pub(super) hash: u32,
     /// The first revision that is not in it.
     from: Revision,
     through: Revision,
@@ -167,26 +173,33 @@ impl PartialHash {
         let (records, next) = view.shared.page(self.from, self.through, PAGE_BYTES)?;
         self.from = next;
         for record in records {
-            let fields = Fields::read(&record.event)?;
-            let key = &record.event[fields.key];
-            if record.revision.main <= view.compacted {
-                let kept = view
-                    .index
-                    .get(key, At::from(self.kept_at))
-                    .is_some_and(|meta| meta.mod_revision == record.revision);
-                if record.tombstone || !kept {
-                    continue;
-                }
-            }
-            let (wire_key, length) = record.revision.wire_key(record.tombstone);
-            self.hash = crc32c::crc32c_append(self.hash, &wire_key[..length]);
-            let stored = if record.tombstone {
-                tombstone_bytes(key)
-            } else {
-                record.event.len()
-            };
-            self.hash = crc32c::crc32c_append(self.hash, &record.event[..stored]);
+            self.add(view, record.revision, record.tombstone, &record.event)?;
         }
         Ok(None)
+    }
+
+    /// Adds the next record, if it counts.
+    pub(super) fn add(
+        &mut self,
+        view: &ReadView,
+        revision: RecordRevision,
+        tombstone: bool,
+        record: &[u8],
+    ) -> StorageResult<()> {
+        let key = &record[Fields::read(record)?.key];
+        if revision.main <= view.compacted
+            && (tombstone || !view.holds(key, revision, self.kept_at))
+        {
+            return Ok(());
+        }
+        let (wire_key, length) = revision.wire_key(tombstone);
+        self.hash = crc32c::crc32c_append(self.hash, &wire_key[..length]);
+        let stored = if tombstone {
+            tombstone_bytes(key).min(record.len())
+        } else {
+            record.len()
+        };
+        self.hash = crc32c::crc32c_append(self.hash, &record[..stored]);
+        Ok(())
     }
 }

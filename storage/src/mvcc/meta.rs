@@ -5,9 +5,10 @@
 //!   m applied              index u64, term u64, revision i64, all big-endian; rides in every batch
 //!   m compact_scheduled    i64: the compacted revision
 //!   m compact_finished     i64: the one whose superseded records have all been removed
+//!   m installed            u64: the applied index with which the store came as a snapshot, if it did
 //! ```
 //!
-//! A fourth note, `tally`, is the engine's own: what all records add up to.
+//! Another note, `tally`, is the engine's own: what all records add up to.
 
 use rusd_proto::ids::Revision;
 
@@ -97,4 +98,12 @@ pub(super) fn put_compact_finished(batch: &mut WriteBatch, revision: Revision) {
         Tree::Meta.key(b"compact_finished"),
         revision.0.to_be_bytes().to_vec(),
     );
+}
+
+pub(super) fn put_installed(batch: &mut WriteBatch, index: u64) {
+    batch.put(Tree::Meta.key(b"installed"), index.to_be_bytes().to_vec());
+}
+
+pub(super) fn installed(engine: &dyn Engine) -> StorageResult<Option<u64>> {
+    read(engine, b"installed", u64::from_be_bytes)
 }

@@ -23,7 +23,7 @@
 //! all of them, `compaction` and `pins` remove, `compaction_hash` hashes before a removal and `kept_hashes` keeps the
 //! results, `opened` reads what an engine holds, `shared` is what writer and readers have in common, `meta` what is
 //! stored about the store itself, and `embedded` is the store without a server. `read` knows none of its three readers:
-//! each implements `Readable`.
+//! each implements `Readable`. `snapshot` is all of a store, for another one.
 
 mod check;
 mod compaction;
@@ -39,6 +39,7 @@ mod read;
 mod removal;
 mod ring;
 mod shared;
+mod snapshot;
 mod txn;
 mod view;
 
@@ -60,6 +61,7 @@ pub use kept_hashes::HashKv;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
 pub use read::{Estimate, ReadAt};
+pub use snapshot::{Cursor, Snapshot, SnapshotPage};
 pub use txn::{Change, ChangeKind, TxnEnd, WriteTxn};
 pub use view::{PinnedView, ReadView, Views};
 

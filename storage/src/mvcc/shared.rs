@@ -1,7 +1,7 @@
 //! What the writer and all readers of one store share.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub(super) struct Shared {
     pub ring: RwLock<Ring>,
     pub pins: Arc<Pins>,
     pub hashes: CompactionHashes,
+    /// Of a store that another has replaced: dropped with its last view.
+    pub last_read: OnceLock<Box<dyn Send + Sync>>,
 }
 
 impl Shared {
@@ -43,6 +45,7 @@ impl Shared {
             ring: RwLock::new(Ring::new(revision, ring_bytes)),
             pins: Arc::new(pins),
             hashes: CompactionHashes::default(),
+            last_read: OnceLock::new(),
         }
     }
 
@@ -55,7 +58,7 @@ impl Shared {
     }
 
     /// Reads from the engine, once more if it was replaced meanwhile: the old one may be closed by then.
-    fn with_engine<T>(
+    pub(super) fn with_engine<T>(
         &self,
         read: impl Fn(&dyn Engine) -> Result<T, EngineError>,
     ) -> StorageResult<T> {

@@ -96,7 +96,7 @@ impl CheckpointFile {
 
     /// Whether more may be written to it, as for a [`Rewrite`](super::Rewrite).
     pub fn check_room(&self) -> Result<(), EngineError> {
-        check_room(&self.path)
+        check_room(&self.path, 0)
     }
 
     /// Gives up, and removes the file.
@@ -204,19 +204,6 @@ pub(super) fn restore(
             Err(EngineError::rebuild("checkpoint", path, reason))
         }
     }
-}
-
-/// Whether a file is a whole checkpoint, as far as it can be told without making an engine of it.
-pub(super) fn check(path: &Path) -> Result<(), EngineError> {
-    let file = File::open(path).map_err(|error| io_error(path, "open", &error))?;
-    read(path, file, &mut |_changes| Ok(())).map(drop)
-}
-
-/// Bytes of the records that a checkpoint comes to, as its end says. Whether that is true shows when it is read.
-pub(super) fn content_bytes(mut file: &File) -> io::Result<u64> {
-    file.seek(SeekFrom::End(-(Tally::BYTES as i64)))?;
-    let tally = Tally::decode(&take(&mut file, Tally::BYTES as u64)?);
-    Ok(tally.map_or(0, |tally| tally.bytes))
 }
 
 /// Reads a checkpoint from its beginning to its end. Returns what its changes have to come to.

@@ -21,7 +21,6 @@
 //! [`EngineDir::complete_checkpoint`]. An engine that does not open is replaced
 //! by a [`Replacement`].
 
-mod adoption;
 mod checkpoint;
 mod checkpoint_file;
 mod name;
@@ -87,7 +86,7 @@ impl Rewrite {
     /// Whether more may be written to it. It fails while there still is some
     /// space: a full disk would end the live engine and the log as well.
     pub fn check_room(&self) -> Result<(), EngineError> {
-        check_room(&self.dir)
+        check_room(&self.dir, 0)
     }
 
     /// Gives up: closes the engine and removes its directory.
@@ -111,19 +110,19 @@ impl Retired {
     }
 }
 
-/// See [`Rewrite::check_room`].
-fn check_room(copy: &Path) -> Result<(), EngineError> {
+/// Whether `more_bytes` may be written to a copy of the data in this place. See [`Rewrite::check_room`].
+pub fn check_room(copy: &Path, more_bytes: u64) -> Result<(), EngineError> {
     let available = files::available_bytes(copy)
         .map_err(|error| io_error(copy, "measure the free space", &error))?;
-    if available >= REWRITE_RESERVE_BYTES {
+    let needed = REWRITE_RESERVE_BYTES.saturating_add(more_bytes);
+    if available >= needed {
         return Ok(());
     }
     Err(EngineError::Full {
         engine: "engine directory",
         path: copy.to_owned(),
         reason: format!(
-            "a second copy of the data leaves {available} bytes free, and it has to leave \
-             {REWRITE_RESERVE_BYTES}"
+            "a second copy of the data leaves {available} bytes free, and it needs {needed}"
         ),
     })
 }

@@ -196,56 +196,6 @@ fn a_kill_while_a_damaged_engine_is_replaced_loses_nothing() {
     }
 }
 
-/// A directory to which another member has sent its state, in the file "received".
-fn with_received(kind: EngineKind, with_checkpoint: bool) -> tempfile::TempDir {
-    let (base, other) = (directory(kind, with_checkpoint), directory(kind, false));
-    let theirs = EngineDir::open(other.path(), &options(kind)).unwrap();
-    make_checkpoint(&theirs, "theirs", 9).unwrap();
-    theirs.engine().close().unwrap();
-    let sent = other.path().join(theirs.checkpoint().unwrap().name());
-    fs::copy(sent, base.path().join("received")).unwrap();
-    base
-}
-
-#[test]
-fn o_09_a_kill_while_the_state_of_another_member_is_taken_over_leaves_what_is_needed_to_go_on() {
-    for (kind, with_checkpoint) in [(EngineKind::Redb, false), (EngineKind::Redb, true)] {
-        let adopt = |base: &Path| EngineDir::adopt(base, &base.join("received"), kind, 9, 7);
-        at_every_point(
-            || with_received(kind, with_checkpoint),
-            adopt,
-            |base, _, context| {
-                // The next start does it again, as the file is still there.
-                adopt(base).unwrap();
-                assert_eq!(checkpoint(base, kind), some(9, "theirs"), "{context}");
-                let dir = recover(base, kind, true).unwrap();
-                assert_eq!(value(&dir.engine()).as_deref(), Some("theirs"), "{context}");
-                dir.engine().close().unwrap();
-                assert_eq!(names(base).len(), 2, "{context}: {:?}", names(base));
-            },
-        );
-    }
-}
-
-#[test]
-fn o_09_room_is_needed_for_the_file_and_then_for_what_is_made_of_it() {
-    let base = directory(EngineKind::Redb, true);
-    let base = base.path();
-    let free = files::available_bytes(base).unwrap();
-    let missing = |file_bytes, content_bytes| {
-        let missing = EngineDir::missing_bytes(base, file_bytes, content_bytes);
-        // Others write to this disk too.
-        missing.unwrap().div_ceil(1 << 30)
-    };
-    assert_eq!(missing(1, 1), 0);
-    assert_eq!(missing(free + (3 << 30), 1), 4);
-    assert_eq!(missing(1, free + (3 << 30)), 4);
-    assert_eq!(
-        missing(u64::MAX, u64::MAX),
-        (u64::MAX - free).div_ceil(1 << 30)
-    );
-}
-
 #[test]
 fn a_checkpoint_that_is_damaged_too_is_said_to_be_and_leaves_no_copies() {
     let kind = EngineKind::Redb;

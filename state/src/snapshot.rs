@@ -1,0 +1,215 @@
+//! The whole state on its way from one member to another, for whom the log is of no help.
+//!
+//! ```text
+//!   sender     StateMachine::pin -> Pinning --once the engine has caught up--> Pin --page(cursor)--> Page
+//!   receiver   Page --take--> Staging, in a fresh engine of any kind --finish--> StateMachine
+//! ```
+//!
+//! The receiver opens what it got as a start would, and then has to come to the sender's HashKV, number of keys and
+//! [digest](crate::Digest).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rusd_proto::ids::{Index, MemberId};
+use rusd_storage::engine::{Engine, EngineError, Tree};
+pub use rusd_storage::mvcc::Cursor;
+use rusd_storage::mvcc::Snapshot;
+use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, StorageResult};
+use thiserror::Error;
+
+use crate::{Digest, StateError, StateMachine};
+
+/// Bytes after which what is staged is made durable, so that an engine need not keep them in memory.
+const PERSIST_BYTES: usize = 32 << 20;
+
+/// A part of the state.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Page {
+    /// The last entry of the log that is part of the state.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// About what all pages come to.
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
+    /// Keys of the engine, ascending.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: Vec<Bytes>,
+    /// The value of each.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub values: Vec<Bytes>,
+    /// Where the next page begins; None if this is the last.
+    #[prost(message, optional, tag = "5")]
+    pub next: Option<Cursor>,
+    /// On the last page: what each part of the state comes to, by its name.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub sums: BTreeMap<String, String>,
+}
+
+/// The one sum that every sender tells. Of the others, those are compared that both sides know.
+const HASH_KV: &str = "HashKV";
+
+fn sums(hash: u32, keys: u64, digest: &Digest) -> BTreeMap<String, String> {
+    let mut sums = digest.by_name();
+    sums.insert(HASH_KV.to_owned(), hash.to_string());
+    sums.insert("keys".to_owned(), keys.to_string());
+    sums
+}
+
+/// A [`Pin`] that waits for the engine to have all that was sealed before it.
+pub struct Pinning {
+    pub(crate) view: PinnedView,
+    pub(crate) digest: Digest,
+    pub(crate) members: Vec<MemberId>,
+}
+
+impl Pinning {
+    /// `engine` has that now, and nothing later.
+    pub fn complete(self, engine: &dyn Engine) -> StorageResult<Pin> {
+        Ok(Pin {
+            snapshot: Snapshot::new(self.view, engine)?,
+            digest: self.digest,
+            members: self.members,
+        })
+    }
+}
+
+/// The state as of one entry of the log, for any number of receivers.
+pub struct Pin {
+    snapshot: Snapshot,
+    digest: Digest,
+    members: Vec<MemberId>,
+}
+
+impl Pin {
+    /// That entry.
+    pub fn index(&self) -> Index {
+        Index(self.snapshot.applied().index)
+    }
+
+    /// Whether a member belonged to the cluster then. It is of no use to others.
+    pub fn has_member(&self, member: MemberId) -> bool {
+        self.members.contains(&member)
+    }
+
+    /// About `bytes_max` of it, from a cursor on.
+    pub fn page(&self, from: &Cursor, bytes_max: usize) -> StorageResult<Page> {
+        let read = self.snapshot.page(from, bytes_max)?;
+        let sizes = self.snapshot.sizes();
+        let (keys, values) = read.records.into_iter().unzip();
+        let hash = read.next.hash.filter(|_| read.is_last);
+        let sums = hash.map(|hash| sums(hash, sizes.keys, &self.digest));
+        Ok(Page {
+            index: self.index().0,
+            total_bytes: sizes.used_bytes(),
+            keys,
+            values,
+            next: (!read.is_last).then_some(read.next),
+            sums: sums.unwrap_or_default(),
+        })
+    }
+}
+
+/// Why the state of another member cannot be used. This member's own is untouched.
+#[derive(Debug, Error)]
+pub enum StagingError {
+    /// No member sends such pages.
+    #[error("its pages are out of order, incomplete, or not of one state")]
+    Pages,
+    /// It is not what the sender has.
+    #[error("its {part} should come to {told}, and comes to {found}")]
+    Differs {
+        /// The name of the sum.
+        part: String,
+        /// What the sender says.
+        told: String,
+        /// What has arrived.
+        found: String,
+    },
+    /// It cannot be written.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    /// Its keys cannot be read back.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The rest cannot.
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+/// The state of another member while it arrives.
+pub struct Staging {
+    engine: Arc<dyn Engine>,
+    index: Option<u64>,
+    last_key: Bytes,
+    unpersisted_bytes: usize,
+    sums: BTreeMap<String, String>,
+}
+
+impl Staging {
+    /// Into an empty engine.
+    pub fn new(engine: Arc<dyn Engine>) -> Self {
+        Self {
+            engine,
+            index: None,
+            last_key: Bytes::new(),
+            unpersisted_bytes: 0,
+            sums: BTreeMap::new(),
+        }
+    }
+
+    /// Writes the next page.
+    pub fn take(&mut self, page: Page) -> Result<(), StagingError> {
+        let has_tree = |key: &Bytes| {
+            Tree::ALL
+                .iter()
+                .any(|tree| key.starts_with(&[tree.prefix()]))
+        };
+        let keys = std::iter::once(&self.last_key).chain(&page.keys);
+        let follows = *self.index.get_or_insert(page.index) == page.index
+            && page.keys.len() == page.values.len()
+            && page.keys.iter().all(has_tree)
+            && keys.is_sorted_by(|key, next| key < next);
+        if !follows {
+            return Err(StagingError::Pages);
+        }
+        if let Some(last) = page.keys.last() {
+            self.last_key = last.clone();
+        }
+        self.unpersisted_bytes += page
+            .keys
+            .iter()
+            .chain(&page.values)
+            .map(Bytes::len)
+            .sum::<usize>();
+        self.sums = page.sums;
+        self.engine
+            .bulk_load(&mut page.keys.into_iter().zip(page.values))?;
+        if self.unpersisted_bytes >= PERSIST_BYTES {
+            self.unpersisted_bytes = 0;
+            self.engine.persist()?;
+        }
+        Ok(())
+    }
+
+    /// All pages are there: opens and verifies the state, marks it as installed, and makes it durable.
+    pub fn finish(self, options: MvccOptions) -> Result<StateMachine, StagingError> {
+        let store = MvccStore::open(self.engine.clone(), options)?;
+        if self.index != Some(store.applied().index) || !self.sums.contains_key(HASH_KV) {
+            return Err(StagingError::Pages);
+        }
+        store.mark_installed()?;
+        let machine = StateMachine::open(store)?;
+        let hash = machine.views().hash_kv(At::Newest)?.hash;
+        let digest = machine.digest_at(machine.applied().0).unwrap_or_default();
+        for (part, found) in sums(hash, machine.sizes().keys, &digest) {
+            if let Some(told) = self.sums.get(&part).filter(|told| **told != found) {
+                let told = told.clone();
+                return Err(StagingError::Differs { part, told, found });
+            }
+        }
+        self.engine.persist()?;
+        Ok(machine)
+    }
+}
