@@ -89,6 +89,9 @@ impl Reconciler {
 
     /// The replicated state changed.
     pub fn changed(&mut self, published: Arc<Published>) -> Result<(), TooOld> {
+        // A publication that came with a snapshot is never answered.
+        let known = published.incarnations.get(&self.config.member);
+        self.acknowledged |= known == Some(&self.config.incarnation);
         self.published = published;
         self.alarms
             .retain(|kind| !self.published.has_alarm_of(self.config.member, *kind));

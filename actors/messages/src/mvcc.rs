@@ -82,11 +82,3 @@ pub struct Defragment {
     /// Answered when the new directory is current, or with why not.
     pub reply: Reply<Result<(), EtcdError>>,
 }
-
-/// Make a checkpoint now, whether or not one is due: another member needs it, and the log does not go on from the
-/// newest.
-#[derive(Debug)]
-pub struct MakeCheckpoint {
-    /// Whether there is one that the log goes on from. If not, the reason is in the process's log.
-    pub reply: Reply<bool>,
-}

@@ -4,13 +4,13 @@ use crate::{Index, LeaseId, MemberId, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{LeaseTimeToLiveResponse, Member};
 
-/// Send a member a checkpoint: the log does not have any more what it lacks. What becomes of it is reported by
+/// Send a member a snapshot: the log does not have any more what it lacks. What becomes of it is reported by
 /// [`PeerReport`](crate::raft::PeerReport).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SendCheckpoint {
+pub struct SendSnapshot {
     /// Who needs it.
     pub member: MemberId,
-    /// The last entry that the log does not have any more: an older checkpoint is of no use.
+    /// The last entry that the log does not have any more: an older snapshot is of no use.
     pub log_begins_after: Index,
 }
 

@@ -3,6 +3,7 @@
 use crate::{Index, MemberId, Reply, RequestId, Term};
 use bytes::Bytes;
 use rusd_proto::conf_change::ConfChange;
+use rusd_proto::etcdserverpb::Member;
 use rusd_proto::raftpb::Message;
 use rusd_proto::{ApplyResult, EtcdError};
 use tokio::sync::OwnedSemaphorePermit;
@@ -76,6 +77,26 @@ pub struct EnginePersisted {
     pub checkpoint: Option<Index>,
 }
 
+/// The state of another member is staged: is it to take the place of this one's?
+#[derive(Debug)]
+pub struct OfferSnapshot {
+    /// The last entry of the log that is part of it.
+    pub index: Index,
+    /// The term of that entry.
+    pub term: Term,
+    /// Who belonged to the cluster then.
+    pub members: Vec<Member>,
+    /// After `true`, Raft stands still until [`SnapshotInstalled`].
+    pub reply: Reply<bool>,
+}
+
+/// The snapshot that Raft has taken is this member's state, durably.
+#[derive(Debug)]
+pub struct SnapshotInstalled {
+    /// Answered when the log goes on from it.
+    pub reply: Reply<()>,
+}
+
 /// Hand leadership to `target`.
 #[derive(Debug)]
 pub struct TransferLeader {
@@ -105,8 +126,8 @@ pub enum PeerReport {
     Unreachable(MemberId),
     /// It knows this member by data that is not here.
     KnowsMore(MemberId),
-    /// It has got a checkpoint, or has not.
-    Checkpoint {
+    /// It has got a snapshot, or has not.
+    Snapshot {
         /// Who was to get it.
         member: MemberId,
         /// Whether it goes on from it, or from something newer.

@@ -6,13 +6,13 @@ use crate::core::{Core, Effect};
 use crate::engine::{EngineReplaced, Work};
 use crate::metrics;
 use crate::slow_applies::SlowApplies;
+use crate::snapshot::{InstallState, PinState, StateSwitched};
 use crate::start::MvccConfig;
 use actix::{Actor, ActorContext, Context, Handler};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rusd_messages::mvcc::{
     Apply, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys,
-    MakeCheckpoint,
 };
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, Moment, Published, Reply, Stop, Tick, fatal, receive};
@@ -147,7 +147,12 @@ receive! { Mvcc:
     };
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.connected().core.digest_at(wanted.index));
     Defragment => |actor, wanted, _context| actor.connected().writer.send(Work::Defragment { reply: wanted.reply });
-    MakeCheckpoint => |actor, wanted, _context| actor.connected().writer.send(Work::Checkpoint { reply: wanted.reply });
+    PinState => |actor, wanted, _context| actor.connected().pin(wanted.reply);
+    InstallState => |actor, install, _context| actor.connected().switch(install);
+    StateSwitched => |actor, switched, _context| {
+        actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
+        switched.reply.send(());
+    };
     Tick => |actor, tick, _context| {
         actor.ticked.set(Some(tick.now_ms));
         actor.drive(|core, effects| core.tick(tick.now_ms, effects));

@@ -3,10 +3,12 @@
 use crate::core::{Core, Effect};
 use crate::engine::{EngineWriter, Work};
 use crate::readers::compaction_hash::CompactionHasher;
+use crate::snapshot::{InstallState, StateSwitched};
 use crate::start::Links;
-use rusd_messages::Refused;
 use rusd_messages::lease::LeasesChanged;
+use rusd_messages::{Port, Refused, Reply};
 use rusd_proto::EtcdError;
+use rusd_state::snapshot::Pin;
 
 /// Hands a started actor what it works with.
 pub(crate) struct Connect {
@@ -14,6 +16,7 @@ pub(crate) struct Connect {
     pub(crate) links: Links,
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,
+    pub(crate) switched: Port<StateSwitched>,
 }
 
 impl actix::Message for Connect {
@@ -21,6 +24,21 @@ impl actix::Message for Connect {
 }
 
 impl Connect {
+    pub(crate) fn pin(&mut self, reply: Reply<Pin>) {
+        let mut writes = Vec::new();
+        let pinning = self.core.pin(&mut writes).map(Box::new);
+        writes.into_iter().for_each(|write| self.tell(write));
+        if let Some(pinning) = pinning {
+            self.writer.send(Work::Pin { pinning, reply });
+        }
+    }
+
+    pub(crate) fn switch(&mut self, install: InstallState) {
+        self.core.freeze();
+        self.writer
+            .send(Work::Install(install, self.switched.clone()));
+    }
+
     /// Performs an effect. What a full queue refuses goes back to the core.
     pub(crate) fn tell(&mut self, effect: Effect) {
         let links = &self.links;

@@ -26,6 +26,7 @@ mod events;
 pub mod metrics;
 pub mod readers;
 mod slow_applies;
+pub mod snapshot;
 mod start;
 pub mod turns;
 

@@ -6,14 +6,13 @@ use crate::core::{Core, published};
 use crate::engine::{EngineReplaced, EngineSetup, EngineWriter};
 use crate::metrics;
 use crate::readers::compaction_hash::CompactionHasher;
+use crate::snapshot::{InstallState, PinState};
 use actix::{Actor, Addr, ArbiterHandle};
 use arc_swap::ArcSwap;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::mvcc::{
-    Apply, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, MakeCheckpoint,
-};
+use rusd_messages::mvcc::{Apply, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys};
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
@@ -28,7 +27,7 @@ use tokio::sync::watch;
 /// Batches of the log that may wait. Raft withholds entries until the credits of earlier ones come back, so this
 /// is never reached; it only names the bound.
 const APPLY_QUEUE: usize = 64;
-/// Rare requests (keys of a lease, digests, defragmentation, checkpoints).
+/// Rare requests (keys of a lease, digests, defragmentation, pins).
 const REQUEST_QUEUE: usize = 256;
 /// What the engine's threads report: a few per batch that they have.
 const ENGINE_QUEUE: usize = 64;
@@ -79,8 +78,10 @@ pub struct Ports {
     pub digest_at: Port<DigestAt>,
     /// Online rewrite.
     pub defragment: Port<Defragment>,
-    /// A checkpoint for another member.
-    pub make_checkpoint: Port<MakeCheckpoint>,
+    /// The whole state, for another member.
+    pub pin: Port<PinState>,
+    /// That of another member.
+    pub install: Port<InstallState>,
     /// The time: batches are due by it.
     pub tick: Port<Tick>,
     /// The end.
@@ -95,7 +96,8 @@ impl Ports {
             lease_keys: Port::new("mvcc_lease_keys", REQUEST_QUEUE, address),
             digest_at: Port::new("mvcc_digest_at", REQUEST_QUEUE, address),
             defragment: Port::new("mvcc_defragment", REQUEST_QUEUE, address),
-            make_checkpoint: Port::new("mvcc_make_checkpoint", REQUEST_QUEUE, address),
+            pin: Port::new("mvcc_pin", REQUEST_QUEUE, address),
+            install: Port::new("mvcc_install", 1, address),
             tick: Port::new("mvcc_tick", 1, address),
             stop: Port::new("mvcc_stop", 1, address),
         }
@@ -204,6 +206,7 @@ impl Started {
             links,
             writer: self.writer,
             hasher: self.hasher,
+            switched: Port::new("mvcc_switched", 1, &self.address),
         });
         self.ports
     }

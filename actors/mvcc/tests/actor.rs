@@ -62,7 +62,7 @@ impl World {
             warning_apply: Duration::MAX,
         };
         let setup = EngineSetup {
-            engines,
+            engines: engines.into(),
             progress: Progress::default(),
             persist: PersistPolicy {
                 bytes: 1,

@@ -43,7 +43,7 @@ impl World {
         let (replaced, replaced_probe) = Port::probe(BOUNDS);
         let (persisted, persisted_probe) = Port::probe(BOUNDS);
         let setup = EngineSetup {
-            engines: EngineDir::open(base, &options()).unwrap(),
+            engines: EngineDir::open(base, &options()).unwrap().into(),
             progress: Progress::default(),
             persist: PersistPolicy {
                 bytes: 1,
@@ -81,6 +81,7 @@ impl World {
                 bytes,
             },
             progress: Progress {
+                has_company: false,
                 applied: LogPosition {
                     index: self.index,
                     term: TERM,
@@ -173,27 +174,6 @@ fn what_was_not_followed_by_anything_is_in_a_checkpoint_too() {
     assert_eq!((said.applied, said.checkpoint), (Index(1), Some(Index(1))));
     world.stop();
     assert_eq!(assert_exact(base.path()), 1);
-}
-
-#[test]
-fn where_none_are_kept_one_is_made_for_another_member() {
-    let base = tempfile::tempdir().unwrap();
-    let mut world = World::start_with(base.path(), None);
-    world.write(10, 0);
-    assert_eq!(world.wait_for(|_| true).checkpoint, None);
-    let (reply, made) = Reply::channel();
-    world.writer.send(Work::Checkpoint { reply });
-    assert_eq!(made.wait(), Ok(true));
-    assert_eq!(assert_exact(base.path()), 1);
-    // The log is kept for who gets it.
-    world.write(10, 0);
-    assert_eq!(world.wait_for(is_made).checkpoint, Some(Index(1)));
-
-    fs::create_dir(base.path().join("CHECKPOINT.tmp")).unwrap();
-    let (reply, made) = Reply::channel();
-    world.writer.send(Work::Checkpoint { reply });
-    assert_eq!(made.wait(), Ok(false));
-    world.stop();
 }
 
 #[test]

@@ -42,7 +42,8 @@ mod engine_writer {
     rusd_kit::run_dir!("tests/scripts/engine", Runner::new(), [
         a_checkpoint_takes_half_of_the_time
         a_checkpoint_that_fails_is_tried_again_or_given_up
-        a_checkpoint_for_another_member
+        a_checkpoint_is_for_a_member_without_company
+        an_installed_state_ends_a_copy
         a_copy_lets_batches_go_first_for_a_while
         a_defragmentation_that_fails
         a_defragmentation_waits_for_the_checkpoint

@@ -247,7 +247,7 @@ fn closed_loop(callers: u64, iterations: u64) -> Duration {
     let ports = started.connect(Links {
         apply,
         role_changed: Vec::new(),
-        send_checkpoint: Port::probe(1).0,
+        send_snapshot: Port::probe(1).0,
         outbox: Arc::default(),
     });
     let machine = apply_all(ports.clone(), applies);

@@ -13,7 +13,7 @@ use crate::start::{Connect, RaftConfig};
 use crate::wire;
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use raft::eraftpb::{Message, MessageType};
-use rusd_messages::peers::SendCheckpoint;
+use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, fatal};
 
 /// What is closed when the actor stops.
@@ -145,13 +145,13 @@ impl Raft {
                     |message: &mut Message| message.get_msg_type() == MessageType::MsgSnapshot;
                 for message in messages.extract_if(.., is_snapshot) {
                     let member = MemberId(message.to);
-                    let wanted = SendCheckpoint {
+                    let wanted = SendSnapshot {
                         member,
                         log_begins_after: Index(message.get_snapshot().get_metadata().index),
                     };
                     // Asked for again after the next heartbeat.
-                    if connected.links.send_checkpoint.tell(wanted).is_err() {
-                        running.core.checkpoint_sent(member, false);
+                    if connected.links.send_snapshot.tell(wanted).is_err() {
+                        running.core.snapshot_sent(member, false);
                     }
                 }
                 let messages = messages.into_iter().map(wire::sent).collect();

@@ -6,8 +6,8 @@ use crate::gate::Refusal;
 use crate::log::writer::Persisted;
 use crate::wire;
 use rusd_messages::raft::{
-    Applied, ConfApplied, EnginePersisted, IsInSync, PeerReport, Propose, ProposeChange, ReadIndex,
-    Step, TransferLeader,
+    Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
+    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
 use rusd_messages::{Stop, Tick, receive};
 
@@ -31,7 +31,7 @@ receive! { Raft:
         PeerReport::Disconnected(member) => core.connection(member, false),
         PeerReport::Unreachable(member) => core.unreachable(member),
         PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
-        PeerReport::Checkpoint { member, arrived } => core.checkpoint_sent(member, arrived),
+        PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
     });
     Persisted => |raft, persisted, context| raft.input(0, context, |core| core.persisted(persisted.ready));
     Applied => |raft, applied, context| raft.input(0, context, |core| core.applied(applied.through));
@@ -39,6 +39,8 @@ receive! { Raft:
         raft.input(0, context, |core| core.conf_applied(settled.index, settled.rejected));
     };
     EnginePersisted => |raft, persisted, context| raft.input(0, context, |core| core.engine_persisted(persisted));
+    OfferSnapshot => |raft, offer, context| raft.input(0, context, |core| core.offer_snapshot(offer));
+    SnapshotInstalled => |raft, done, context| raft.input(0, context, |core| core.snapshot_installed(done.reply));
     TransferLeader => |raft, transfer, context| raft.input(0, context, |core| core.transfer_leader(transfer));
     Tick => |raft, tick, context| raft.input(0, context, |core| core.tick(tick.now_ms));
     Stop => |raft, stop, context| raft.input(0, context, |core| core.stop(stop.reply));

@@ -46,13 +46,13 @@ pub const TAIL_KEEP_BYTES: usize = 4 << 20;
 pub const TAIL_UNAPPLIED_BYTES: usize = 64 << 20;
 
 /// Entries that are kept for a member that is behind: ten seconds of full load. One that is further behind is sent a
-/// checkpoint. Each takes 48 to 96 bytes of memory, and its own on disk.
+/// snapshot. Each takes 48 to 96 bytes of memory, and its own on disk.
 pub const LAG_ENTRIES_MAX: u64 = 1 << 19;
 
 /// The same in bytes.
 pub const LAG_BYTES_MAX: u64 = 1 << 30;
 
-/// Entries that are kept while a checkpoint is on its way to a member, which goes on behind it: a minute of full load.
+/// Entries that are kept while a snapshot is on its way to a member, which goes on behind it: a minute of full load.
 /// Should that take longer, it needs another one.
 pub const SENDING_ENTRIES_MAX: u64 = 1 << 22;
 

@@ -19,10 +19,10 @@ use crate::metrics;
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::mvcc::Apply;
-use rusd_messages::peers::SendCheckpoint;
+use rusd_messages::peers::SendSnapshot;
 use rusd_messages::raft::{
-    Applied, ConfApplied, EnginePersisted, IsInSync, PeerReport, Propose, ProposeChange, ReadIndex,
-    Step, TransferLeader,
+    Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
+    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
 use rusd_messages::{Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub struct Links {
     pub apply: Port<Apply>,
     /// Those who act on leadership: lease timer, compactor, members.
     pub role_changed: Vec<Port<RoleChanged>>,
-    /// Checkpoints for members that the log does not reach.
-    pub send_checkpoint: Port<SendCheckpoint>,
+    /// Snapshots for members that the log does not reach.
+    pub send_snapshot: Port<SendSnapshot>,
     /// Messages for other members.
     pub outbox: Arc<Outbox>,
 }
@@ -67,6 +67,10 @@ pub struct Ports {
     pub conf_applied: Port<ConfApplied>,
     /// What the engine has made durable.
     pub engine_persisted: Port<EnginePersisted>,
+    /// The state of another member, staged.
+    pub offer_snapshot: Port<OfferSnapshot>,
+    /// The same, installed.
+    pub snapshot_installed: Port<SnapshotInstalled>,
     /// Leadership for another member, as MoveLeader asks.
     pub transfer_leader: Port<TransferLeader>,
     /// Messages of other members.
@@ -139,6 +143,8 @@ pub fn start(
         applied: Port::new("raft_applied", limits::APPLIED_QUEUE, &address),
         conf_applied: Port::new("raft_conf_applied", limits::CONTROL_QUEUE, &address),
         engine_persisted: Port::new("raft_engine_persisted", limits::CONTROL_QUEUE, &address),
+        offer_snapshot: Port::new("raft_offer_snapshot", 1, &address),
+        snapshot_installed: Port::new("raft_snapshot_installed", 1, &address),
         transfer_leader: Port::new("raft_transfer_leader", limits::CONTROL_QUEUE, &address),
         step: Port::new("raft_step", limits::STEP_QUEUE, &address),
         peer: Port::new("raft_peer", limits::CONTROL_QUEUE, &address),

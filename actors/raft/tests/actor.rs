@@ -62,7 +62,7 @@ impl Node {
         let ports = started.connect(Links {
             apply,
             role_changed: vec![role_changed],
-            send_checkpoint: Port::probe(1).0,
+            send_snapshot: Port::probe(1).0,
             outbox: Arc::default(),
         });
         Self {

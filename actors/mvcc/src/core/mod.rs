@@ -22,6 +22,7 @@ pub mod batching;
 mod effect;
 mod hub;
 mod outbox;
+mod snapshot;
 mod unread;
 
 pub use effect::{Effect, Write};
@@ -43,7 +44,7 @@ use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::{Applied, Effect as Change, Entry, StateMachine};
 use rusd_storage::engine::Engine;
-use rusd_storage::{LogPosition, ReadAt, SealedBatch};
+use rusd_storage::{ReadAt, SealedBatch};
 use std::sync::Arc;
 
 /// So many previous records of one revision are read for watchers while the log is applied.
@@ -61,6 +62,8 @@ pub struct Core {
     physical_compactions: Vec<Reply<ApplyResult>>,
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
+    /// The engine is being replaced, and must get nothing of this state.
+    is_frozen: bool,
 }
 
 impl Core {
@@ -78,6 +81,7 @@ impl Core {
             revision_unreported: false,
             physical_compactions: Vec::new(),
             withheld_through: None,
+            is_frozen: false,
         }
     }
 
@@ -352,16 +356,15 @@ impl Core {
 
     /// See [`DigestAt`](rusd_messages::mvcc::DigestAt).
     pub fn digest_at(&self, index: Index) -> Option<Digest> {
-        let parts = self.machine.digest_at(index)?.parts().into_iter();
-        Some(
-            parts
-                .map(|(part, tally)| (part.to_owned(), tally.to_string()))
-                .collect(),
-        )
+        Some(self.machine.digest_at(index)?.by_name())
     }
 
     /// Hands everything to the engine writer, for the last time.
     pub fn stop(&mut self, effects: &mut Vec<Effect>) {
+        self.flush(effects);
+    }
+
+    fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.machine.seal();
         self.take_batch(effects);
     }
@@ -428,22 +431,17 @@ impl Core {
     }
 
     fn take_batch(&mut self, effects: &mut Vec<Effect>) {
-        if let Some(batch) = self.machine.take_sealed() {
+        if !self.is_frozen
+            && let Some(batch) = self.machine.take_sealed()
+        {
             effects.push(Effect::Write(self.write(batch)));
         }
     }
 
     fn write(&mut self, batch: SealedBatch) -> Write {
-        let (index, term) = self.machine.applied();
         Write {
             batch,
-            progress: Progress {
-                applied: LogPosition {
-                    index: index.0,
-                    term: term.0,
-                },
-                sizes: self.machine.sizes(),
-            },
+            progress: Progress::of(&self.machine),
             log_bytes: self.batching.taken(),
         }
     }

@@ -20,11 +20,9 @@
 //!   [`CALM_SHARE`] times as old as it took to make: so a burst does not leave its log on the disk, and under a small
 //!   steady load neither log nor memory grow much.
 //! * When there is none, and the log has no beginning: at once.
-//! * When another member needs one, and the log does not go on from the newest: at once too.
 //!
-//! With `checkpoint-interval=0` the last reason is the only one. Such a checkpoint stays for [`LENT_MS`], so that it
-//! serves others too, or a transfer that breaks off, and is removed earlier if the log that it needs grows beyond the
-//! bounds above.
+//! A member with company keeps none: it would fetch the state from another one. So its checkpoint goes when a second
+//! voter has started, and by the last rule one is made at once when it is alone again.
 //!
 //! One that fails (a full disk) is tried again after [`RETRY_PAUSE_MS`], and the old one stays. But a disk that is too
 //! full for a checkpoint must not be filled by the log that is kept for the old one: beyond twice the bounds above, if
@@ -65,13 +63,11 @@ pub const CALM_MS: u64 = 60 * 1000;
 pub const CALM_SHARE: u64 = 10;
 /// How long to wait after one that failed, if the interval is not shorter.
 pub const RETRY_PAUSE_MS: u64 = 10 * 60 * 1000;
-/// How long one stays that was made for another member only.
-pub const LENT_MS: u64 = 10 * 60 * 1000;
 
 /// What a member starts with.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointPolicy {
-    /// `checkpoint-interval`; None if they are made only for other members.
+    /// `checkpoint-interval`; None if none are made.
     pub interval: Option<Duration>,
     /// Whether the log still has its very first entry.
     pub log_is_whole: bool,
@@ -88,16 +84,18 @@ pub enum Due {
     Make,
     /// Give up the one there is.
     GiveUp,
-    /// Remove the one there is: it was made for another member.
-    TakeBack,
+    /// Remove the one there is: other members have the data, or the log does not go on from it.
+    Needless,
 }
 
 /// When the next one is due.
 #[derive(Debug)]
 pub struct Schedule {
     interval_ms: u64,
-    /// Whether there is always to be one, and not only for other members.
-    is_kept: bool,
+    is_enabled: bool,
+    has_company: bool,
+    /// The log was reset after this entry: older checkpoints are of no use.
+    reset_after: Index,
     /// The log is kept beyond this entry; None while there is nothing to keep it for.
     kept_beyond: Option<Index>,
     kept_bytes: u64,
@@ -114,18 +112,20 @@ pub struct Schedule {
 impl Schedule {
     /// Goes on with the checkpoint found at start, which covers the log through an index and has some age.
     pub fn new(policy: CheckpointPolicy, found: Option<(Index, Duration)>, now_ms: u64) -> Self {
-        let is_kept = policy.interval.is_some();
-        let interval_ms = policy.interval.map_or(LENT_MS, millis);
+        let is_enabled = policy.interval.is_some();
+        let interval_ms = policy.interval.map_or(u64::MAX, millis);
         let (index, age) = match found {
             Some((index, age)) => (Some(index), age),
             None => {
-                let needs_all = is_kept && policy.log_is_whole;
+                let needs_all = is_enabled && policy.log_is_whole;
                 (needs_all.then_some(Index(0)), Duration::ZERO)
             }
         };
         Self {
             interval_ms,
-            is_kept,
+            is_enabled,
+            has_company: false,
+            reset_after: Index(0),
             kept_beyond: index,
             kept_bytes: policy.kept_bytes,
             copied_bytes: None,
@@ -140,6 +140,20 @@ impl Schedule {
         self.kept_beyond
     }
 
+    /// Whether other members have the data too, from now on.
+    pub fn company(&mut self, has_company: bool) {
+        self.has_company = has_company;
+    }
+
+    /// The log begins anew after this entry.
+    pub fn log_was_reset(&mut self, after: Index) {
+        self.reset_after = after;
+    }
+
+    fn is_kept(&self) -> bool {
+        self.is_enabled && !self.has_company
+    }
+
     /// Entries of so many bytes were applied.
     pub fn applied(&mut self, log_bytes: u64) {
         self.kept_bytes += log_bytes;
@@ -149,18 +163,15 @@ impl Schedule {
     pub fn due(&self, now_ms: u64, applied: Index, sizes: &Sizes) -> Due {
         let may = self.not_before_ms.is_none_or(|at_ms| now_ms >= at_ms);
         let Some(kept_beyond) = self.kept_beyond else {
-            return match may && self.is_kept {
+            return match may && self.is_kept() {
                 true => Due::Make,
                 false => Due::Nothing,
             };
         };
         let entries = applied.0.saturating_sub(kept_beyond.0);
         let old = now_ms >= self.old_at_ms;
-        if !self.is_kept {
-            return match old || self.has_grown(entries, sizes, 1, 1) {
-                true => Due::TakeBack,
-                false => Due::Nothing,
-            };
+        if !self.is_kept() || kept_beyond < self.reset_after {
+            return Due::Needless;
         }
         if self.not_before_ms.is_some() && self.has_grown(entries, sizes, 2, 1) {
             return Due::GiveUp;
@@ -183,8 +194,8 @@ impl Schedule {
 
     /// When time alone makes one due.
     pub fn due_at_ms(&self, applied: Index, sizes: &Sizes) -> Option<u64> {
-        if !self.is_kept {
-            return self.kept_beyond.map(|_| self.old_at_ms);
+        if !self.is_kept() {
+            return None;
         }
         let by_age = match self.kept_beyond {
             Some(index) if index >= applied => return None,
@@ -380,27 +391,15 @@ mod tests {
     }
 
     #[test]
-    fn one_that_another_member_needed_goes_after_a_while() {
-        let only_for_others = CheckpointPolicy {
-            interval: None,
-            ..policy(true)
-        };
+    fn one_that_the_log_does_not_go_on_from_is_replaced() {
         let small = sizes(0, 0);
-        let mut schedule = Schedule::new(only_for_others, None, START);
-        assert_eq!(schedule.kept_beyond(), None);
-        schedule.applied(9 * KEPT_BYTES_MIN);
-        assert_eq!(schedule.due(START + HOUR, Index(9), &small), Due::Nothing);
-        assert_eq!(schedule.due_at_ms(Index(9), &small), None);
-        let made = START + HOUR;
-        schedule.made(Index(9), made, 5);
-        let due = |after, applied| schedule.due(made + after, Index(applied), &small);
-        assert_eq!(due(LENT_MS - 1, 9), Due::Nothing);
-        assert_eq!(due(LENT_MS, 9), Due::TakeBack);
-        assert_eq!(due(0, 9 + KEPT_ENTRIES_MIN), Due::Nothing);
-        assert_eq!(due(0, 10 + KEPT_ENTRIES_MIN), Due::TakeBack);
-        assert_eq!(schedule.due_at_ms(Index(9), &small), Some(made + LENT_MS));
+        let mut schedule = Schedule::new(policy(true), None, START);
+        schedule.log_was_reset(Index(90));
+        // It was being read back meanwhile.
+        schedule.made(Index(9), START, 5);
+        assert_eq!(schedule.due(START, Index(90), &small), Due::Needless);
         schedule.given_up();
-        assert_eq!(schedule.due(made + HOUR, Index(10), &small), Due::Nothing);
+        assert_eq!(schedule.due(START, Index(90), &small), Due::Make);
     }
 
     #[test]

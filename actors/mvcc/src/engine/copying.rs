@@ -217,9 +217,9 @@ impl Writer {
     }
 
     /// A bounded disk wins over a second copy of the data.
-    pub(super) fn remove_checkpoint(&mut self, applied: Index, was_lent: bool) {
-        if was_lent {
-            tracing::info!("removing the checkpoint that was made for another member");
+    pub(super) fn remove_checkpoint(&mut self, applied: Index, is_needless: bool) {
+        if is_needless {
+            tracing::info!("keeping no checkpoint: other members have the data");
         } else {
             tracing::warn!(
                 applied = applied.0,

@@ -4,7 +4,7 @@
 //! asks again. There is no clock in here: each question comes with the time.
 //!
 //! ```text
-//!   work:     write, defragment, checkpoint, close                  \
+//!   work:     write, defragment, installed, close                   \
 //!   reports:  page_copied, copy_refused, copy_failed,                --> Core --next(now_ms)--> Action
 //!             checkpoint_completed, persist_refused                 /
 //! ```
@@ -84,9 +84,9 @@ pub enum Action {
     RemoveCheckpoint {
         /// The last entry of the log that is in the engine.
         applied: Index,
-        /// Whether it was made for another member only. If not, it goes because the log that it needs has outgrown its
+        /// Whether it is of no use any more. If not, it goes because the log that it needs has outgrown its
         /// bounds.
-        was_lent: bool,
+        is_needless: bool,
     },
     /// Answer those who wait for a defragmentation.
     Answer(Vec<Defragmented>, Result<(), EtcdError>),
@@ -120,8 +120,6 @@ pub struct Core {
     completing: Option<(Index, u64)>,
     /// Those who want a defragmentation once the checkpoint under way is done.
     waiting: Vec<Defragmented>,
-    /// Those who want a checkpoint for another member.
-    wanted: Vec<Reply<bool>>,
     unpersisted_bytes: usize,
     /// What the last persist was asked for.
     persisting_bytes: usize,
@@ -131,7 +129,8 @@ pub struct Core {
 
 impl Core {
     /// Goes on with an engine as it was found.
-    pub fn new(policy: PersistPolicy, checkpoints: Schedule, progress: Progress) -> Self {
+    pub fn new(policy: PersistPolicy, mut checkpoints: Schedule, progress: Progress) -> Self {
+        checkpoints.company(progress.has_company);
         Self {
             now_ms: 0,
             policy,
@@ -141,7 +140,6 @@ impl Core {
             copying: None,
             completing: None,
             waiting: Vec::new(),
-            wanted: Vec::new(),
             unpersisted_bytes: 0,
             persisting_bytes: 0,
             persist_at_ms: None,
@@ -185,10 +183,13 @@ impl Core {
         }
     }
 
-    /// Work: a checkpoint for another member. The one that is completed next will do, as the log is kept for it.
-    pub fn checkpoint(&mut self, reply: Reply<bool>) {
-        self.wanted.retain(Reply::is_wanted);
-        self.wanted.push(reply);
+    /// The state of another member is the live engine now, and durable.
+    pub fn installed(&mut self, progress: Progress) {
+        self.copy_failed("the state of another member has replaced this one's".to_owned());
+        self.progress = progress;
+        self.checkpoints.company(progress.has_company);
+        self.checkpoints
+            .log_was_reset(Index(progress.applied.index));
     }
 
     /// Work, the last: the end.
@@ -238,13 +239,6 @@ impl Core {
         } else {
             self.checkpoints.failed(self.now_ms);
         }
-        self.answer_wanted(succeeded);
-    }
-
-    fn answer_wanted(&mut self, succeeded: bool) {
-        for reply in self.wanted.drain(..) {
-            reply.send(succeeded);
-        }
     }
 
     /// [`Action::Persist`] cannot be done yet: again after another interval, or with the next batch if there is much.
@@ -255,6 +249,7 @@ impl Core {
 
     fn note_write(&mut self, write: &Write) {
         self.progress = write.progress;
+        self.checkpoints.company(write.progress.has_company);
         self.checkpoints.applied(write.log_bytes);
         self.unpersisted_bytes += write.batch.bytes;
         let is_much = self.unpersisted_bytes >= self.policy.bytes;
@@ -270,10 +265,7 @@ impl Core {
             Purpose::Defragmentation => {
                 self.answer(copying.replies, Err(EtcdError::Defragment(why)));
             }
-            Purpose::Checkpoint => {
-                self.checkpoints.failed(self.now_ms);
-                self.answer_wanted(false);
-            }
+            Purpose::Checkpoint => self.checkpoints.failed(self.now_ms),
         }
     }
 
@@ -361,7 +353,7 @@ impl Core {
         let due = self
             .checkpoints
             .due(self.now_ms, applied, &self.progress.sizes);
-        if due == Due::Make || !self.wanted.is_empty() {
+        if due == Due::Make {
             return Some(self.begin(Purpose::Checkpoint, Vec::new()));
         }
         if due == Due::Nothing {
@@ -371,7 +363,7 @@ impl Core {
         self.persist_by(self.next_persist_ms());
         Some(Action::RemoveCheckpoint {
             applied,
-            was_lent: due == Due::TakeBack,
+            is_needless: due == Due::Needless,
         })
     }
 

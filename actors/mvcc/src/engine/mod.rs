@@ -16,6 +16,7 @@ pub mod checkpoint;
 pub mod copy;
 mod copying;
 pub mod core;
+mod install;
 mod persist;
 mod thread;
 
@@ -24,11 +25,14 @@ pub use checkpoint::{CheckpointPolicy, Schedule};
 
 use crate::core::Write;
 use crate::core::batching::BATCHES_OUT_MAX;
+use crate::snapshot::{InstallState, StateSwitched};
 use persist::Persister;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, Port, Reply};
 use rusd_proto::EtcdError;
+use rusd_state::StateMachine;
+use rusd_state::snapshot::{Pin, Pinning};
 use rusd_storage::engine::{Engine, EngineDir, Retired};
 use rusd_storage::{LogPosition, Sizes};
 use std::io;
@@ -51,7 +55,7 @@ pub struct PersistPolicy {
 /// The engine that the writer takes over, and how.
 pub struct EngineSetup {
     /// Its directory.
-    pub engines: EngineDir,
+    pub engines: Arc<EngineDir>,
     /// How far it is, and how large.
     pub progress: Progress,
     /// When it is persisted.
@@ -67,6 +71,23 @@ pub struct Progress {
     pub applied: LogPosition,
     /// What it holds then.
     pub sizes: Sizes,
+    /// Whether other members hold it too, so that no checkpoint is needed.
+    pub has_company: bool,
+}
+
+impl Progress {
+    /// Of an engine that has all that was applied.
+    pub fn of(machine: &StateMachine) -> Self {
+        let (index, term) = machine.applied();
+        Self {
+            applied: LogPosition {
+                index: index.0,
+                term: term.0,
+            },
+            sizes: machine.sizes(),
+            has_company: machine.members().has_company(),
+        }
+    }
 }
 
 /// Work for the writer thread.
@@ -78,11 +99,15 @@ pub enum Work {
         /// Answered when the new directory is current, or with why not.
         reply: Reply<Result<(), EtcdError>>,
     },
-    /// Make a checkpoint for another member.
-    Checkpoint {
-        /// Whether that succeeded.
-        reply: Reply<bool>,
+    /// Complete a pin: the engine has now what was sealed before it.
+    Pin {
+        /// What the state machine has done for it.
+        pinning: Box<Pinning>,
+        /// Gets it.
+        reply: Reply<Pin>,
     },
+    /// Make the state of another member the live engine, and say so.
+    Install(InstallState, Port<StateSwitched>),
     /// Nobody reads from this engine any more.
     Retire {
         /// The engine that was replaced.

@@ -3,7 +3,7 @@
 
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Port, fatal};
-use rusd_storage::engine::Engine;
+use rusd_storage::engine::{Engine, EngineError};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,8 +23,10 @@ impl Persister {
             .name("engine-persist".to_owned())
             .spawn(move || {
                 for (engine, covers) in queue {
-                    if let Err(error) = engine.persist() {
-                        fatal("persisting the engine", &error);
+                    match engine.persist() {
+                        // Only one that was replaced is closed, and the switch has made more than this durable.
+                        Ok(()) | Err(EngineError::Closed { .. }) => {}
+                        Err(error) => fatal("persisting the engine", &error),
                     }
                     working.store(false, Ordering::Release);
                     let _stopped = persisted.deliver(covers);

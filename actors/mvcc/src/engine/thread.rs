@@ -19,7 +19,7 @@ pub(super) struct Writer {
     /// When the core's time began.
     pub(super) epoch: Instant,
     pub(super) engine: Arc<dyn Engine>,
-    pub(super) engines: EngineDir,
+    pub(super) engines: Arc<EngineDir>,
     /// For the thread that reads a checkpoint back.
     pub(super) work: flume::WeakSender<Work>,
     pub(super) copying: Option<Copying>,
@@ -74,12 +74,12 @@ impl Writer {
         match work {
             Work::Write(write) => self.core.write(write),
             Work::Defragment { reply } => self.core.defragment(reply),
-            Work::Checkpoint { reply } => self.core.checkpoint(reply),
-            Work::Retire { retired } => {
-                if let Err(error) = retired.destroy() {
-                    tracing::warn!(%error, "cannot remove the engine that was replaced; the next start removes it");
-                }
-            }
+            Work::Pin { pinning, reply } => match pinning.complete(&*self.engine) {
+                Ok(pin) => reply.send(pin),
+                Err(error) => fatal("reading the engine for another member", &error),
+            },
+            Work::Install(install, switched) => self.install(install, &switched),
+            Work::Retire { retired } => super::install::destroy(retired),
             Work::CheckpointRead => self.name_checkpoint(),
             Work::Close { reply } => self.core.close(reply),
         }
@@ -105,9 +105,10 @@ impl Writer {
             Action::CompleteCheckpoint { applied, took_ms } => {
                 self.complete_checkpoint(applied, took_ms)
             }
-            Action::RemoveCheckpoint { applied, was_lent } => {
-                self.remove_checkpoint(applied, was_lent)
-            }
+            Action::RemoveCheckpoint {
+                applied,
+                is_needless,
+            } => self.remove_checkpoint(applied, is_needless),
             Action::Answer(replies, answer) => {
                 for reply in replies {
                     reply.send(answer.clone());

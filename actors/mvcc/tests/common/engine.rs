@@ -2,8 +2,8 @@
 //!
 //! * `start [bytes=N] [interval=MS] [checkpoint=MS] [kept=BYTES] [lost-log]`: persist after so many bytes or
 //!   milliseconds; checkpoints every so many milliseconds, with so much log kept already, of which the beginning may be
-//!   gone; without `checkpoint` they are made only for other members.
-//! * `write [bytes=N] [log=BYTES]`, `defragment`, `checkpoint`, `close`: work that is taken in.
+//!   gone; without `checkpoint` none are made.
+//! * `write [bytes=N] [log=BYTES] [company]`, `defragment`, `installed index=N`, `close`: work that is taken in.
 //! * `world [pages=N] [page=MS] [busy] [no-copy] [no-page] [no-end] [reads]`: a copy has so many pages of so many
 //!   milliseconds; the last persist still runs; a copy cannot be begun, a page copied, a checkpoint completed; it takes
 //!   until `was-read` to read one back.
@@ -44,8 +44,6 @@ pub struct Runner {
     index: u64,
     pages_left: u64,
     callers: Vec<Pending<Result<(), EtcdError>>>,
-    /// Those who want a checkpoint for another member.
-    wanted: Vec<Pending<bool>>,
 }
 
 fn core(bytes: usize, interval_ms: u64, checkpoints: Schedule) -> Core {
@@ -56,8 +54,7 @@ fn core(bytes: usize, interval_ms: u64, checkpoints: Schedule) -> Core {
     Core::new(persist, checkpoints, Progress::default())
 }
 
-/// Checkpoints are made only for other members.
-const FOR_OTHERS: CheckpointPolicy = CheckpointPolicy {
+const NO_CHECKPOINTS: CheckpointPolicy = CheckpointPolicy {
     interval: None,
     log_is_whole: true,
     kept_bytes: 0,
@@ -66,17 +63,27 @@ const FOR_OTHERS: CheckpointPolicy = CheckpointPolicy {
 impl Runner {
     pub fn new() -> Self {
         Self {
-            core: core(1000, 5000, Schedule::new(FOR_OTHERS, None, 0)),
+            core: core(1000, 5000, Schedule::new(NO_CHECKPOINTS, None, 0)),
             world: World::default(),
             now_ms: 0,
             index: 0,
             pages_left: 0,
             callers: Vec::new(),
-            wanted: Vec::new(),
         }
     }
 
-    fn write(&mut self, bytes: usize, log_bytes: u64) {
+    fn progress(&self, has_company: bool) -> Progress {
+        Progress {
+            applied: LogPosition {
+                index: self.index,
+                term: 1,
+            },
+            sizes: Sizes::default(),
+            has_company,
+        }
+    }
+
+    fn write(&mut self, bytes: usize, log_bytes: u64, has_company: bool) {
         self.index += 1;
         self.core.write(EngineWrite {
             batch: SealedBatch {
@@ -84,13 +91,7 @@ impl Runner {
                 batch: WriteBatch::new(),
                 bytes,
             },
-            progress: Progress {
-                applied: LogPosition {
-                    index: self.index,
-                    term: 1,
-                },
-                sizes: Sizes::default(),
-            },
+            progress: self.progress(has_company),
             log_bytes,
         });
     }
@@ -160,8 +161,15 @@ fn shown(action: &Action) -> String {
         Action::CompleteCheckpoint { applied, took_ms } => {
             format!("complete checkpoint {} after {took_ms}ms", applied.index)
         }
-        Action::RemoveCheckpoint { applied, was_lent } => {
-            let why = if *was_lent { ", as it was lent" } else { "" };
+        Action::RemoveCheckpoint {
+            applied,
+            is_needless,
+        } => {
+            let why = if *is_needless {
+                ", as it is needless"
+            } else {
+                ""
+            };
             format!("remove checkpoint, at {}{why}", applied.0)
         }
         Action::Answer(replies, answer) => format!("answer {}: {answer:?}", replies.len()),
@@ -190,16 +198,19 @@ impl goldenscript::Runner for Runner {
                 let bytes = number("bytes", 1000)? as usize;
                 self.core = core(bytes, number("interval", 5000)?, schedule);
             }
-            "write" => self.write(number("bytes", 10)? as usize, number("log", 10)?),
+            "write" => self.write(
+                number("bytes", 10)? as usize,
+                number("log", 10)?,
+                is("company"),
+            ),
             "defragment" => {
                 let (reply, caller) = Reply::channel();
                 self.callers.push(caller);
                 self.core.defragment(reply);
             }
-            "checkpoint" => {
-                let (reply, wanted) = Reply::channel();
-                self.wanted.push(wanted);
-                self.core.checkpoint(reply);
+            "installed" => {
+                self.index = number("index", 0)?;
+                self.core.installed(self.progress(is("company")));
             }
             "was-read" => self.core.checkpoint_completed(true),
             "close" => self.core.close(Reply::ignored()),
@@ -217,13 +228,6 @@ impl goldenscript::Runner for Runner {
             "at" => {
                 self.now_ms = words[0].0.parse()?;
                 self.ask(is("work"), &mut output);
-                self.wanted.retain_mut(|wanted| match wanted.now() {
-                    Some(is_made) => {
-                        writeln!(output, "for another member: {is_made:?}").unwrap();
-                        false
-                    }
-                    None => true,
-                });
             }
             other => return Err(format!("unknown command {other}").into()),
         }

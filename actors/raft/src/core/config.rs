@@ -47,22 +47,26 @@ impl CoreConfig {
         if self.members.is_empty() {
             return logged.clone();
         }
-        let ids = |learners| {
-            let members = self
-                .members
-                .iter()
-                .filter(move |member| member.is_learner == learners);
-            members.map(|member| member.id).collect()
-        };
-        let state = ConfState {
-            voters: ids(false),
-            learners: ids(true),
-            ..ConfState::default()
-        };
-        Conf {
-            index: self.applied.0,
-            state,
-        }
+        conf_of(self.applied, &self.members)
+    }
+}
+
+/// The configuration of a state that has applied the log through `index`.
+pub(super) fn conf_of(index: Index, members: &[Member]) -> Conf {
+    let ids = |learners| {
+        let members = members
+            .iter()
+            .filter(move |member| member.is_learner == learners);
+        members.map(|member| member.id).collect()
+    };
+    let state = ConfState {
+        voters: ids(false),
+        learners: ids(true),
+        ..ConfState::default()
+    };
+    Conf {
+        index: index.0,
+        state,
     }
 }
 

@@ -14,6 +14,9 @@ impl Core {
         if let Some(lost) = self.lost {
             return self.end_for_good(lost, effects);
         }
+        if self.drive_install(effects) {
+            return;
+        }
         loop {
             if !self.stopping {
                 self.gate.campaign_alone();
@@ -35,6 +38,7 @@ impl Core {
             }
         }
         self.publish(effects);
+        self.decide_on_snapshot();
         self.finish_stopping(effects);
         if cfg!(debug_assertions) {
             self.check_order();
@@ -149,7 +153,7 @@ impl Core {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 let truncated = Index(message.get_snapshot().get_metadata().index);
                 self.kept_log
-                    .sends_checkpoint(MemberId(message.to), truncated);
+                    .sends_snapshot(MemberId(message.to), truncated);
             }
         }
         if !ready.messages.is_empty() {
@@ -239,7 +243,7 @@ impl Core {
 
     /// Publishes where this member stands. Runs before the effects are performed: the shortcut for reads is
     /// withdrawn before any entry that ends it leaves this function.
-    fn publish(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn publish(&mut self, effects: &mut Vec<Effect>) {
         self.note_leadership();
         let Standing { term, leader, .. } = self.standing;
         self.status.set_committed(self.gate.committed());
@@ -272,7 +276,7 @@ impl Core {
         }
     }
 
-    fn finish_stopping(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn finish_stopping(&mut self, effects: &mut Vec<Effect>) {
         if self.stopped.is_none() || self.is_writing() {
             return;
         }

@@ -15,9 +15,7 @@ pub(super) struct KeptLog {
     /// Now and then, an entry and what was written before it. At most the first has more than the largest bound behind
     /// it.
     marks: VecDeque<(u64, u64)>,
-    /// The newest checkpoint that is known of.
-    checkpoint: u64,
-    /// Members that are sent a checkpoint, or have got one and yet to go on from it.
+    /// Members that are sent a snapshot, or have got one and yet to go on from it.
     awaited: BTreeMap<MemberId, Awaited>,
 }
 
@@ -56,46 +54,44 @@ impl KeptLog {
         by_bytes.max(last.0.saturating_sub(entries))
     }
 
-    /// A member is being sent a checkpoint: the newest, or a newer one, and none that the log, which begins after
-    /// `truncated`, does not go on from.
-    pub(super) fn sends_checkpoint(&mut self, member: MemberId, truncated: Index) {
+    /// A member is being sent a snapshot, which the log, that begins after `truncated`, goes on from.
+    pub(super) fn sends_snapshot(&mut self, member: MemberId, truncated: Index) {
         let awaited = Awaited {
-            beyond: self.checkpoint.max(truncated.0),
+            beyond: truncated.0,
             has_arrived: false,
         };
         self.awaited.insert(member, awaited);
     }
 
     /// It has got it, or has not.
-    pub(super) fn checkpoint_sent(&mut self, member: MemberId, arrived: bool) {
+    pub(super) fn snapshot_sent(&mut self, member: MemberId, arrived: bool) {
         match self.awaited.get_mut(&member) {
             Some(awaited) if arrived => awaited.has_arrived = true,
             _ => drop(self.awaited.remove(&member)),
         }
     }
 
-    /// A member has gone away. It is expected back if it starts again with the checkpoint that it was sent.
+    /// A member has gone away. It is expected back while its snapshot is on its way.
     pub(super) fn disconnected(&mut self, member: MemberId) {
         self.awaited
             .retain(|awaited, state| *awaited != member || !state.has_arrived);
     }
 
-    /// Through where the log may be cut that ends with `last` and that this member itself needs beyond `checkpoint`.
+    /// Through where the log may be cut that ends with `last` and that this member itself needs beyond `needed`.
     /// `matched` says through where the log of a member is known to be this one's, and `slowest` of all. Nobody's
     /// absence keeps more than a bound.
     pub(super) fn cut(
         &mut self,
         last: Index,
-        checkpoint: Index,
+        needed: Index,
         slowest: Index,
         matched: impl Fn(MemberId) -> Option<Index>,
     ) -> Index {
-        self.checkpoint = checkpoint.0;
         self.awaited.retain(|member, awaited| {
             matched(*member).is_some_and(|matched| matched.0 < awaited.beyond)
         });
         let lag = self.bound(last, limits::LAG_ENTRIES_MAX, limits::LAG_BYTES_MAX);
-        let mut through = checkpoint.0.min(slowest.0.max(lag));
+        let mut through = needed.0.min(slowest.0.max(lag));
         if let Some(beyond) = self.awaited.values().map(|awaited| awaited.beyond).min() {
             let bound = self.bound(last, limits::SENDING_ENTRIES_MAX, limits::SENDING_BYTES_MAX);
             through = through.min(beyond.max(bound));
@@ -110,10 +106,10 @@ mod tests {
 
     const AWAY: MemberId = MemberId(2);
 
-    /// How much is kept of a log of so many entries for a member that was never there, and may be sent a checkpoint.
+    /// How much is kept of a log of so many entries for a member that was never there, and may be sent a snapshot.
     fn kept(mut log: KeptLog, entries: u64, is_sent: bool) -> u64 {
         if is_sent {
-            log.sends_checkpoint(AWAY, Index(1));
+            log.sends_snapshot(AWAY, Index(1));
         }
         let last = Index(entries);
         entries - log.cut(last, last, Index(0), |_| Some(Index(0))).0
@@ -142,17 +138,17 @@ mod tests {
     }
 
     #[test]
-    fn who_was_sent_a_checkpoint_finds_the_log_behind_it() {
+    fn who_was_sent_a_snapshot_finds_the_log_behind_it() {
         let mut log = KeptLog::default();
         let (first, later) = (Index(100), Index(900));
         let is_behind = |_| Some(Index(3));
         let cut = |log: &mut KeptLog, at| log.cut(at, at, at, is_behind);
         assert_eq!(cut(&mut log, first), first);
-        log.sends_checkpoint(AWAY, Index(1));
-        // It starts again with it, and is away meanwhile.
+        log.sends_snapshot(AWAY, first);
+        // The network breaks meanwhile.
         log.disconnected(AWAY);
         assert_eq!(cut(&mut log, later), first);
-        log.checkpoint_sent(AWAY, true);
+        log.snapshot_sent(AWAY, true);
         assert_eq!(cut(&mut log, later), first);
         assert_eq!(log.cut(later, later, later, |_| Some(first)), later);
     }
@@ -164,8 +160,8 @@ mod tests {
             let mut log = KeptLog::default();
             let cut = |log: &mut KeptLog, at| log.cut(at, at, at, |_| Some(Index(3)));
             assert_eq!(cut(&mut log, first), first);
-            log.sends_checkpoint(AWAY, Index(1));
-            log.checkpoint_sent(AWAY, arrived);
+            log.sends_snapshot(AWAY, Index(1));
+            log.snapshot_sent(AWAY, arrived);
             log.disconnected(AWAY);
             assert_eq!(cut(&mut log, later), later);
         }

@@ -41,6 +41,7 @@ mod kept_log;
 mod lost;
 mod proposals;
 mod reads;
+mod snapshot;
 
 use crate::gate::{Gate, Refusal, Standing};
 use crate::limits;
@@ -58,6 +59,7 @@ use rusd_messages::raft::{
 };
 use rusd_messages::{Index, MemberId, RaftStatus, Reply, RoleChanged, Term};
 use rusd_proto::{EtcdError, RequestKind};
+use snapshot::Install;
 use std::sync::Arc;
 
 pub use config::{CoreConfig, StartError};
@@ -125,6 +127,7 @@ pub struct Core {
     led_term: Option<Term>,
     announced: Option<RoleChanged>,
     transfer: Option<Transfer>,
+    install: Option<Install>,
     stopping: bool,
     stopped: Option<Reply<()>>,
     was_removed: bool,
@@ -187,6 +190,7 @@ impl Core {
             led_term: None,
             announced: None,
             transfer: None,
+            install: None,
             stopping: false,
             stopped: None,
             was_removed: false,
@@ -264,7 +268,7 @@ impl Core {
 
     /// A message of another member.
     pub fn step(&mut self, message: Message) {
-        if self.stopping || self.lost.is_some() {
+        if self.stopping || self.lost.is_some() || self.install.is_some() {
             return;
         }
         let term = self.gate.standing().term;
@@ -301,10 +305,10 @@ impl Core {
         self.gate.unreachable(member);
     }
 
-    /// A member has got the checkpoint that it was sent, or has not.
-    pub fn checkpoint_sent(&mut self, member: MemberId, arrived: bool) {
+    /// A member has got the snapshot that it was sent, or has not.
+    pub fn snapshot_sent(&mut self, member: MemberId, arrived: bool) {
         self.gate.snapshot_sent(member, arrived);
-        self.kept_log.checkpoint_sent(member, arrived);
+        self.kept_log.snapshot_sent(member, arrived);
     }
 
     /// Time has come to `now_ms`: fails what has waited too long, and ticks raft-rs once an interval.
@@ -344,7 +348,7 @@ impl Core {
                 self.late_heartbeats += 1;
             }
         }
-        if !self.stopping {
+        if !self.stopping && self.install.is_none() {
             self.gate.mind_the_disk(self.disk_hangs());
             self.gate.tick();
         }
@@ -436,8 +440,7 @@ impl Core {
     }
 
     /// The engine has made something durable: the log is truncated through what is not needed any more. It is needed
-    /// from the checkpoint on, to rebuild a damaged engine and to bring up a member that has nothing, and for a while
-    /// before that by members that are a little behind.
+    /// from the checkpoint on, to rebuild a damaged engine, and for a while by members that are a little behind.
     pub fn engine_persisted(&mut self, persisted: EnginePersisted) {
         let applied = persisted.applied.0.min(self.applied.0);
         let mut index = persisted
@@ -454,7 +457,7 @@ impl Core {
                 .min(least)
                 .0;
         }
-        if index <= self.gate.log().truncated().index {
+        if index <= self.gate.log().truncated().index || self.install.is_some() {
             return;
         }
         match self.gate.log().term(index) {

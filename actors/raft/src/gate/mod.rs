@@ -29,10 +29,10 @@ pub(crate) use membership::Membership;
 
 use crate::core::CoreConfig;
 use crate::limits;
-use crate::log::{LogTail, ReadyNumber};
+use crate::log::{Conf, LogTail, ReadyNumber, Truncated};
 use elections::Elections;
 use flow::Flow;
-use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{Config, INVALID_ID, Raft, RawNode, SnapshotStatus, StateRole};
 use reads::RoundNames;
 use rusd_messages::{Index, MemberId, Term};
@@ -288,6 +288,33 @@ impl Gate {
             false => SnapshotStatus::Failure,
         };
         self.node.report_snapshot(member.0, status);
+    }
+
+    /// Whether the log neither has this entry nor ever had it.
+    pub(crate) fn lacks(&self, index: Index, term: Term) -> bool {
+        index > self.committed() && !self.raft().raft_log.match_term(index.0, term.0)
+    }
+
+    /// Goes on behind a snapshot whose last entry it [lacks](Self::lacks), and whose configuration has this member. It
+    /// is applied, and the log on disk begins behind it: so the ready that this makes, and returns, is done already.
+    pub(crate) fn restore(&mut self, after: Truncated, conf: Conf) -> ReadyNumber {
+        let raft = &mut self.node.raft;
+        if raft.state != StateRole::Follower || raft.term < after.term {
+            raft.become_follower(raft.term.max(after.term), INVALID_ID);
+        }
+        let mut snapshot = Snapshot::default();
+        let metadata = snapshot.mut_metadata();
+        (metadata.index, metadata.term) = (after.index, after.term);
+        metadata.set_conf_state(conf.state.clone());
+        let restored = raft.restore(snapshot);
+        assert!(restored, "raft-rs refuses a snapshot that was found fit");
+        self.membership = Membership::new(MemberId(raft.id), conf);
+        self.early_call = None;
+        self.node.mut_store().reset(after);
+        let ready = self.ready().number;
+        self.persisted(ready);
+        self.applied(Index(after.index));
+        ready
     }
 
     /// Whether there are other members, with a vote or without.

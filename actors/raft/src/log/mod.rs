@@ -314,30 +314,10 @@ impl Log {
         Ok(found)
     }
 
-    /// Begins anew after an entry that the storage has applied, without those there are: they end before it, or are
-    /// others than the cluster has agreed on. Term and vote stay, as they are promises.
+    /// Begins anew, as [`Append::reset`] says.
     pub fn reset(&mut self, after: Truncated) -> Result<(), LogError> {
-        let is_newer = after.term > self.vote.term;
-        let vote = Vote {
-            term: self.vote.term.max(after.term),
-            vote: if is_newer { 0 } else { self.vote.vote },
-            commit: after.index,
-            last_conf_change: 0,
-        };
-        let conf = Conf {
-            index: after.index,
-            ..self.conf.clone()
-        };
-        let append = Append {
-            vote: Some(vote),
-            conf: Some(Box::new(conf)),
-            truncate: Some(after),
-            must_sync: true,
-            ..Append::default()
-        };
-        let removed = self.last_index.max(after.index);
-        self.writer()
-            .write_and_remove(&append, &[], Some(removed))?;
+        let reset = Append::reset(after, self.vote, self.conf.clone());
+        self.writer().write(&reset)?;
         self.load().map(|_version| ())
     }
 

@@ -155,6 +155,14 @@ impl LogTail {
         }
     }
 
+    /// Forgets all entries: the next one follows `after`.
+    pub(crate) fn reset(&mut self, after: Truncated) {
+        self.entries.clear();
+        self.entry_bytes = 0;
+        self.truncated = after;
+        self.last_index = after.index;
+    }
+
     /// Panics if it contradicts itself.
     pub(crate) fn check(&self) {
         assert!(self.truncated.index <= self.last_index);
@@ -273,7 +281,7 @@ impl Storage for LogTail {
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // What is sent is a checkpoint, at least as new as the beginning of the log. raft-rs only needs to know from
+        // What is sent is a pin, at least as new as the beginning of the log. raft-rs only needs to know from
         // where on a follower can go on that has one.
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();

@@ -31,6 +31,8 @@ pub struct Append {
     pub conf: Option<Box<Conf>>,
     /// Entries through this one may go.
     pub truncate: Option<Truncated>,
+    /// Whether those behind it go too. Such a batch has no entries: raft-engine would add them first.
+    pub resets: bool,
     /// Why this member may take no part any more; empty if it may.
     pub lost: Option<String>,
     /// Whether anybody waits for it to survive a power loss.
@@ -38,6 +40,26 @@ pub struct Append {
 }
 
 impl Append {
+    /// Begins the log anew after an entry that the storage has applied, without those there are: they end before it, or
+    /// are others than the cluster has agreed on. Term and vote stay, as they are promises.
+    pub fn reset(after: Truncated, vote: Vote, conf: Conf) -> Self {
+        let vote = Vote {
+            term: vote.term.max(after.term),
+            vote: if after.term > vote.term { 0 } else { vote.vote },
+            commit: after.index,
+            last_conf_change: 0,
+        };
+        let index = after.index;
+        Self {
+            vote: Some(vote),
+            conf: Some(Box::new(Conf { index, ..conf })),
+            truncate: Some(after),
+            resets: true,
+            must_sync: true,
+            ..Self::default()
+        }
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -68,6 +90,7 @@ impl Append {
         self.conf = later.conf.or(self.conf.take());
         self.truncate = later.truncate.or(self.truncate);
         self.lost = later.lost.or(self.lost.take());
+        self.resets |= later.resets;
         self.must_sync |= later.must_sync;
     }
 }
@@ -118,17 +141,6 @@ impl LogWriter {
         append: &Append,
         notes: &[(&[u8], Vec<u8>)],
     ) -> Result<(), LogError> {
-        let removed = append.truncate.map(|truncated| truncated.index);
-        self.write_and_remove(append, notes, removed)
-    }
-
-    /// Writes a batch, and removes the entries through `removed`, which may be beyond the new beginning of the log.
-    pub(super) fn write_and_remove(
-        &mut self,
-        append: &Append,
-        notes: &[(&[u8], Vec<u8>)],
-        removed: Option<u64>,
-    ) -> Result<(), LogError> {
         let started = Instant::now();
         let dir = &self.dir;
         let failed = |error| LogError::engine("write to", dir, error);
@@ -158,8 +170,9 @@ impl LogWriter {
         if let Some(lost) = &append.lost {
             put(state::LOST_KEY, lost.clone().into_bytes())?;
         }
-        if let Some(removed) = removed {
-            let index = removed + 1;
+        if let Some(truncated) = append.truncate {
+            let last = self.engine.last_index(REGION).filter(|_| append.resets);
+            let index = truncated.index.max(last.unwrap_or(0)) + 1;
             batch.add_command(REGION, Command::Compact { index });
         }
         let before = get(state::SERIAL_KEY).and_then(|bytes| Serial::decode(&bytes));

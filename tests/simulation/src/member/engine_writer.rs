@@ -39,6 +39,7 @@ impl EngineWriter {
     pub fn start(disks: &Disks, machine: &StateMachine, host: &Host) -> Self {
         let (index, term) = machine.applied();
         let progress = Progress {
+            has_company: false,
             applied: LogPosition {
                 index: index.0,
                 term: term.0,
