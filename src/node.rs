@@ -19,10 +19,11 @@ mod threads;
 
 use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
+use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError};
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
-use bootstrap::BootstrapError;
+use bootstrap::{BootstrapError, BootstrapParts};
 use graph::{Graph, Unlinked};
 pub(crate) use parts::Parts;
 use parts::{NodeParts, RequestParts};
@@ -72,7 +73,6 @@ pub struct Node {
     compares_at_start: bool,
     peers: PeerServer,
     removed: Arc<watch::Sender<bool>>,
-    reopen: Arc<watch::Sender<bool>>,
     threads: Threads,
     stops: Vec<Port<Stop>>,
     /// Dropping it ends the clock.
@@ -93,19 +93,10 @@ impl Node {
             heartbeat_interval,
             peers,
         } = parts;
-        let mut log = disk::open_log(log, data_dir)?;
-        let identity = match log.identity() {
-            Some(identity) => {
-                bootstrap.pass_over();
-                identity
-            }
-            None => {
-                let bootstrap = bootstrap.begin().await?;
-                log.bootstrap(&bootstrap).map_err(DiskError::from)?;
-                bootstrap.identity
-            }
-        };
-        let disk = Disk::open(disk, data_dir, log, identity)?;
+        // No start has begun while the state is fetched, and nobody asks which it is.
+        let introduce = |own| peering::introduction(&peers, &requests, own, Default::default());
+        let disk = open_disk(log, bootstrap, disk, data_dir, introduce).await?;
+        let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let incarnation = disk.incarnation;
         let has_grown = disk.has_grown;
         crate::process_metrics::show(facts, identity.member);
@@ -123,7 +114,7 @@ impl Node {
             (identity, incarnation),
             &graph,
             clock,
-            data_dir,
+            (data_dir, engines),
         );
         let ask_leader = peering.ask_leader.clone();
         let (context, joined) = context(requests, identity, graph, clock, ask_leader)?;
@@ -132,7 +123,6 @@ impl Node {
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,
-            reopen: peering.reopen,
             api,
             joined: Some(joined),
             threads,
@@ -163,12 +153,6 @@ impl Node {
         self.removed.subscribe()
     }
 
-    /// Turns true when the state of another member waits to take the place of this one's: the node is to be stopped and
-    /// started again.
-    pub fn reopen(&self) -> watch::Receiver<bool> {
-        self.reopen.subscribe()
-    }
-
     /// What other members ask of it.
     pub fn peers(&self) -> PeerServer {
         self.peers.clone()
@@ -179,21 +163,47 @@ impl Node {
         Grpc::new(self.api.clone())
     }
 
-    /// Stops the actors in order. True if the log and the engine are closed then; false if one of them hangs.
-    pub async fn stop(self) -> bool {
-        let mut all_stopped = true;
+    /// Stops the actors in order.
+    pub async fn stop(self) {
         for stop in &self.stops {
             let (reply, stopped) = Reply::channel();
             if stop.deliver(Stop { reply }).is_ok()
                 && tokio::time::timeout(STOP_TIMEOUT, stopped).await.is_err()
             {
-                all_stopped = false;
                 warn!("an actor does not stop in time; what is acknowledged is on disk");
             }
         }
         self.threads.stop().await;
-        all_stopped
     }
+}
+
+/// Opens log and storage, with the help of other members where one of them is not there.
+async fn open_disk(
+    config: RaftLog,
+    bootstrap: BootstrapParts,
+    settings: disk::Settings,
+    data_dir: &DataDir,
+    introduce: impl FnOnce(Identity) -> peer::Identity,
+) -> Result<Disk, NodeError> {
+    let mut log = disk::open_log(config.clone(), data_dir)?;
+    let identity = match log.identity() {
+        Some(identity) => {
+            bootstrap.pass_over();
+            identity
+        }
+        None => {
+            let bootstrap = bootstrap.begin().await?;
+            log.bootstrap(&bootstrap).map_err(DiskError::from)?;
+            bootstrap.identity
+        }
+    };
+    let damaged = match Disk::open(settings.clone(), data_dir, log, identity) {
+        Err(DiskError::Damaged(damaged)) => damaged,
+        opened => return Ok(opened?),
+    };
+    peer::snapshot::rescue(&introduce(identity), &damaged).await;
+    let log = disk::open_log(config, data_dir)?;
+    Ok(Disk::open(settings, data_dir, log, identity)?)
 }
 
 fn millis(duration: Duration) -> u64 {

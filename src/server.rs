@@ -77,11 +77,6 @@ pub enum ServeError {
         /// The limit.
         limit: u64,
     },
-    /// The state of another member cannot take the place of this one's while that is still in use.
-    #[error(
-        "the state of another member was received, and this one's is still in use: start again to go on with it"
-    )]
-    Hangs,
     /// The operating system.
     #[error("cannot {doing}: {source}")]
     System {
@@ -102,28 +97,21 @@ pub enum Ended {
 }
 
 /// Serves until a signal comes, or the member is removed from its cluster.
-pub fn run(mut config: Config) -> Result<Ended, ServeError> {
-    // Signals are listened for all the time, also while the member starts again.
+pub fn run(config: Config) -> Result<Ended, ServeError> {
+    // Signals are listened for all the time, also while the start waits for the disk.
     let signals = runtime("signals", 1)?;
     let mut signal = signals.spawn(process::stop_signal());
     crate::http::health::init();
     crate::http::metrics::init();
     crate::process_metrics::init();
-    loop {
-        let parts = Parts::of(config.clone());
-        api::metrics::init(parts.metrics == MetricsDetail::Extensive);
-        let data_dir = DataDir::open(&parts.data_dir, parts.wal_dir.as_deref())?;
-        let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let runtime = runtime("grpc", threads)?;
-        let ended = runtime.block_on(serve(parts, &data_dir, &mut signal))?;
-        // With the runtime goes whoever still reads what is about to be replaced.
-        runtime.shutdown_timeout(DRAIN_TIMEOUT);
-        if let Some(ended) = ended {
-            return Ok(ended);
-        }
-        // That was for the first start: by now there may be other members again.
-        config.cluster.force_new = false;
-    }
+    let parts = Parts::of(config);
+    api::metrics::init(parts.metrics == MetricsDetail::Extensive);
+    let data_dir = DataDir::open(&parts.data_dir, parts.wal_dir.as_deref())?;
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let runtime = runtime("grpc", threads)?;
+    let ended = runtime.block_on(serve(parts, &data_dir, &mut signal))?;
+    runtime.shutdown_timeout(DRAIN_TIMEOUT);
+    Ok(ended)
 }
 
 fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
@@ -142,19 +130,17 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
 struct End<'a> {
     signal: &'a mut JoinHandle<io::Result<StopSignal>>,
     removed: watch::Receiver<bool>,
-    reopen: watch::Receiver<bool>,
 }
 
 impl End<'_> {
-    /// Waits for it. None: the member is to start again, with another state.
-    async fn comes(&mut self) -> Result<Option<Ended>, ServeError> {
-        // The senders live as long as the node.
+    /// Waits for it.
+    async fn comes(&mut self) -> Result<Ended, ServeError> {
+        // The sender lives as long as the node.
         let signal = tokio::select! {
             signal = &mut *self.signal => signal,
-            Ok(_) = self.removed.wait_for(|removed| *removed) => return Ok(Some(Ended::Removed)),
-            Ok(_) = self.reopen.wait_for(|reopen| *reopen) => return Ok(None),
+            Ok(_) = self.removed.wait_for(|removed| *removed) => return Ok(Ended::Removed),
         };
-        Ok(Some(Ended::Signal(caught(signal)?)))
+        Ok(Ended::Signal(caught(signal)?))
     }
 }
 
@@ -167,12 +153,12 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
     })
 }
 
-/// Serves until something ends it; None if it is to begin again.
+/// Serves until something ends it.
 async fn serve(
     parts: Parts,
     data_dir: &DataDir,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
-) -> Result<Option<Ended>, ServeError> {
+) -> Result<Ended, ServeError> {
     let (listeners, options, origins) = bind_all(parts.listen)?;
     let mut server = Server::new(options);
     let joined = Arc::new(OnceLock::new());
@@ -185,7 +171,7 @@ async fn serve(
     // A member without data may wait long for others.
     let mut node = tokio::select! {
         node = Node::start(parts.node, data_dir) => node?,
-        signal = &mut *signal => return Ok(Some(Ended::Signal(caught(signal)?))),
+        signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
     };
     process::storage_is_open();
     // Others may have to be heard before this member has joined them.
@@ -196,7 +182,6 @@ async fn serve(
     let mut end = End {
         signal,
         removed: node.removed(),
-        reopen: node.reopen(),
     };
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
     let early = tokio::select! {
@@ -220,14 +205,10 @@ async fn serve(
             end.comes().await?
         }
     };
-    if let Some(ended) = ended {
-        leave(ended, &node).await;
-        process::notify_service_manager(ServiceState::Stopping);
-    }
+    leave(ended, &node).await;
+    process::notify_service_manager(ServiceState::Stopping);
     server.drain().await;
-    if !node.stop().await && ended.is_none() {
-        return Err(ServeError::Hangs);
-    }
+    node.stop().await;
     Ok(ended)
 }
 

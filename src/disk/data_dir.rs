@@ -8,7 +8,6 @@
 //!   store/     the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
 //! ```
 
-use super::transfer::Checkpoints;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -101,11 +100,6 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// The checkpoints in it, to be sent and received.
-    pub(crate) fn checkpoints(&self) -> Checkpoints {
-        Checkpoints::new(self.store.clone())
-    }
-
     /// Whether a member has its data in `path`.
     pub fn has_data(path: &Path) -> bool {
         path.join(FORMAT_FILE).exists()

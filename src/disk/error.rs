@@ -1,5 +1,6 @@
 //! Why what is on disk cannot be served.
 
+use super::others::Damaged;
 use super::recovery::RecoveryError;
 use crate::config::ConfigError;
 use rusd_raft::{LogError, WAY_OUT};
@@ -42,6 +43,9 @@ pub enum DiskError {
     /// The storage is damaged and cannot be rebuilt, or reading it failed.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    /// The storage is damaged, and there are other members to ask.
+    #[error("the storage in {} is damaged ({}). {WAY_OUT}", .0.store.display(), .0.reason)]
+    Damaged(Box<Damaged>),
     /// The configuration is not that of the cluster that the member is in.
     #[error(transparent)]
     Config(#[from] ConfigError),

@@ -3,8 +3,8 @@
 //! ```text
 //!   DataDir    the directory is ours, and nobody else's  (data_dir)
 //!   Log        opened                                    (log)
-//!   both       replaced by what another member has sent  (transfer)
 //!   storage    opened, or rebuilt from the log           (recovery)
+//!              or else to be fetched from another member (others)
 //! ```
 //!
 //! Everything here happens before the first actor starts, on the thread that starts the member.
@@ -12,29 +12,31 @@
 mod data_dir;
 mod error;
 mod log;
+mod others;
 mod recovery;
-mod transfer;
 
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
 pub(crate) use log::open as open_log;
-pub use transfer::{Checkpoints, NotTaken, Outgoing, Transfer};
+pub use others::{Damaged, note_others};
 
 use crate::config::{Cluster, Storage, StorageEngine};
-use recovery::{LogSpan, Opened};
-use rusd_messages::MemberId;
+use recovery::{LogSpan, Opened, RecoveryError};
+use rusd_messages::{Index, MemberId, Term};
 use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 use rusd_proto::Incarnation;
+use rusd_raft::log::Truncated;
 use rusd_raft::{Identity, Log};
 use rusd_state::StateMachine;
-use rusd_storage::LogPosition;
 use rusd_storage::engine::{EngineDir, EngineError, EngineKind, EngineOptions};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 
 /// What is configured about the disk.
+#[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) storage: Storage,
     /// Whether the member is to go on alone, and with how many learners if not.
@@ -87,14 +89,13 @@ impl Disk {
             log.check_promises()?;
         }
         let kind = engine_kind(engine, &data_dir.store)?;
-        transfer::install(&data_dir.store, kind, &mut log)?;
         let mut options = EngineOptions::new(kind);
         options.cache_bytes = cache_bytes.unwrap_or(options.cache_bytes);
         let Opened {
             engines,
             mut machine,
-        } = open_storage(data_dir, &options, &log)?;
-        let (applied, applied_term) = machine.applied();
+        } = open_storage(data_dir, options, &mut log, cluster.force_new)?;
+        let (applied, _) = machine.applied();
         if cluster.force_new {
             leave_others(&mut log, &machine)?;
         } else {
@@ -118,14 +119,8 @@ impl Disk {
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),
             setup: EngineSetup {
                 checkpoints: checkpoints(checkpoint_interval, &engines, &log)?,
-                engines,
-                progress: Progress {
-                    applied: LogPosition {
-                        index: applied.0,
-                        term: applied_term.0,
-                    },
-                    sizes: machine.sizes(),
-                },
+                engines: Arc::new(engines),
+                progress: Progress::of(&machine),
                 persist: PersistPolicy {
                     bytes: usize::try_from(persist_bytes).unwrap_or(usize::MAX),
                     interval: persist_interval,
@@ -149,21 +144,58 @@ fn leave_others(log: &mut Log, machine: &StateMachine) -> Result<(), DiskError> 
 /// Opens the storage that the log goes on from, or rebuilds it.
 fn open_storage(
     data_dir: &DataDir,
-    options: &EngineOptions,
-    log: &Log,
+    options: EngineOptions,
+    log: &mut Log,
+    goes_alone: bool,
 ) -> Result<Opened, DiskError> {
     let span = LogSpan {
         begins_after: log.truncated().index,
         ends_at: log.last_index(),
         term: &|index| log.term(index).ok().flatten(),
     };
-    let opened = recovery::open(&data_dir.store, options, &span)?;
+    let opened = recovery::open(&data_dir.store, &options, &span);
+    let others = others::read(&data_dir.store);
+    let is_lost = match &opened {
+        Err(RecoveryError::Lost { damage, .. }) => Some(damage.clone()),
+        Ok(opened) if opened.machine.applied().0.0 < span.begins_after => {
+            Some("it is older than the log".to_owned())
+        }
+        _ => None,
+    };
+    if let Some(reason) = is_lost.filter(|_| !goes_alone && !others.is_empty()) {
+        return Err(DiskError::Damaged(Box::new(Damaged {
+            store: data_dir.store.clone(),
+            reason,
+            log_begins_after: Index(span.begins_after),
+            others,
+            options,
+        })));
+    }
+    let opened = opened?;
+    finish_install(&opened.machine, log)?;
     // The checkpoint may be ahead of the live engine.
     let checkpoint = opened.engines.checkpoint();
     let checkpoint = checkpoint.map_or(0, |checkpoint| checkpoint.index);
     let (applied, _) = opened.machine.applied();
     check_end(data_dir, log, applied.0.max(checkpoint))?;
     Ok(opened)
+}
+
+/// The state of another member is switched in before the log is reset: after a crash in between, that is done here.
+fn finish_install(machine: &StateMachine, log: &mut Log) -> Result<(), DiskError> {
+    let (Index(index), Term(term)) = machine.applied();
+    let is_installed = machine.is_as_installed();
+    if is_installed.map_err(|error| RecoveryError::State(error.into()))?
+        && index > log.truncated().index
+        && log.term(index)? != Some(term)
+    {
+        info!(
+            index,
+            term, "the log begins anew, behind the state of another member"
+        );
+        log.reset(Truncated { index, term })?;
+    }
+    Ok(())
 }
 
 /// The log has to have what the storage has applied.

@@ -8,7 +8,7 @@
 //!   the engine opens, its records make sense, the log goes on from it  ->  as it is
 //!   else   an engine made of the checkpoint makes sense                ->  that, and the log from there
 //!   else   the log has its first entry                                 ->  an empty engine, and all of the log
-//!   else                                                               ->  refuse, and say how to restore
+//!   else                                                               ->  lost: ask other members, or refuse
 //! ```
 //!
 //! What takes the place of the damaged engine is looked through as a whole before the damaged one is moved aside, so
@@ -238,10 +238,7 @@ fn rebuild(
             checkpoint.index
         )));
     }
-    let (engines, moved) = replacement.switch()?;
-    for path in moved {
-        warn!(path = %path.display(), "moved the damaged storage aside; it is not used any more, and yours to remove");
-    }
+    let engines = switch(replacement)?;
     warn!(
         storage = %engines.engine_dir().display(),
         checkpoint = from.map_or("none: the log has its beginning".to_owned(), Checkpoint::name),
@@ -250,6 +247,15 @@ fn rebuild(
         "rebuilt the storage; replaying the log"
     );
     Ok(Ok(Opened { engines, machine }))
+}
+
+/// Makes a replacement the live engine, and says where the damaged one went.
+pub(super) fn switch(replacement: Replacement) -> Result<EngineDir, EngineError> {
+    let (engines, moved) = replacement.switch()?;
+    for path in moved {
+        warn!(path = %path.display(), "moved the damaged storage aside; it is not used any more, and yours to remove");
+    }
+    Ok(engines)
 }
 
 fn close(old: Option<Opened>) {

@@ -12,7 +12,7 @@ use rusd_members::{self as members, MembersConfig};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::peers::SendCheckpoint;
+use rusd_messages::peers::SendSnapshot;
 use rusd_messages::reader::Read;
 use rusd_messages::{
     Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop, Tick,
@@ -29,8 +29,8 @@ use std::time::Duration;
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
 
-/// Members that wait for a checkpoint: Raft asks for one at a time for each.
-const CHECKPOINTS_QUEUE: usize = 64;
+/// Members that wait for a snapshot: Raft asks for one at a time for each.
+const SNAPSHOTS_QUEUE: usize = 64;
 
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
@@ -48,8 +48,8 @@ pub struct Unlinked {
     joined: Pending<()>,
     connections: Arc<Connections>,
     outbox: Arc<Outbox>,
-    send_checkpoint: Port<SendCheckpoint>,
-    checkpoints_to_send: flume::Receiver<Delivery<SendCheckpoint>>,
+    send_snapshot: Port<SendSnapshot>,
+    snapshots_to_send: flume::Receiver<Delivery<SendSnapshot>>,
     membership: Port<MembersChanged>,
     membership_changes: flume::Receiver<Delivery<MembersChanged>>,
 }
@@ -82,8 +82,8 @@ pub struct Graph {
     pub connections: Arc<Connections>,
     /// Messages for the other members.
     pub outbox: Arc<Outbox>,
-    /// Who needs a checkpoint.
-    pub checkpoints_to_send: flume::Receiver<Delivery<SendCheckpoint>>,
+    /// Who needs a snapshot.
+    pub snapshots_to_send: flume::Receiver<Delivery<SendSnapshot>>,
     /// Who they are, whenever that changes.
     pub membership: flume::Receiver<Delivery<MembersChanged>>,
 }
@@ -115,8 +115,7 @@ impl Unlinked {
         let mvcc = mvcc::start(&threads.mvcc, disk.machine, disk.setup, mvcc)?;
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
-        let (send_checkpoint, checkpoints_to_send) =
-            Port::to_thread("send_checkpoint", CHECKPOINTS_QUEUE);
+        let (send_snapshot, snapshots_to_send) = Port::to_thread("send_snapshot", SNAPSHOTS_QUEUE);
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         Ok(Self {
             raft,
@@ -142,8 +141,8 @@ impl Unlinked {
             joined,
             connections: Arc::default(),
             outbox: Arc::default(),
-            send_checkpoint,
-            checkpoints_to_send,
+            send_snapshot,
+            snapshots_to_send,
             membership,
             membership_changes,
         })
@@ -193,7 +192,7 @@ impl Unlinked {
                 compactor.role.clone(),
                 members.role.clone(),
             ],
-            send_checkpoint: self.send_checkpoint,
+            send_snapshot: self.send_snapshot,
             outbox: self.outbox.clone(),
         });
         Ok(Graph {
@@ -210,7 +209,7 @@ impl Unlinked {
             joined: self.joined,
             connections: self.connections,
             outbox: self.outbox,
-            checkpoints_to_send: self.checkpoints_to_send,
+            snapshots_to_send: self.snapshots_to_send,
             membership: self.membership_changes,
         })
     }

@@ -3,12 +3,14 @@
 use super::graph::Graph;
 use super::parts::{PeerParts, RequestParts};
 use crate::api::Api;
-use crate::disk::{Checkpoints, DataDir};
-use crate::peer::{self, CheckpointSender, PeerServer, Peers, Shared};
+use crate::disk::DataDir;
+use crate::peer::snapshot::{self, Pins, Receiver};
+use crate::peer::{self, PeerServer, Peers, Shared};
 use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Port};
 use rusd_proto::Incarnation;
 use rusd_raft::Identity;
+use rusd_storage::engine::EngineDir;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -21,7 +23,8 @@ const QUESTIONS_QUEUE: usize = 16_384;
 /// See the module.
 pub struct Peering {
     peers: Arc<Peers>,
-    checkpoints: Checkpoints,
+    pins: Arc<Pins>,
+    receiver: Arc<Receiver>,
     compare_interval: Option<Duration>,
     compare_compactions_interval: Option<Duration>,
     /// Whether the data is to be compared before clients are served.
@@ -30,8 +33,24 @@ pub struct Peering {
     pub ask_leader: Port<AskLeader>,
     /// Turns true when this member is known to have been removed.
     pub removed: Arc<watch::Sender<bool>>,
-    /// Turns true when the state of another member is to take the place of this one's.
-    pub reopen: Arc<watch::Sender<bool>>,
+}
+
+/// What this member says of itself to others.
+pub fn introduction(
+    parts: &PeerParts,
+    requests: &RequestParts,
+    identity: Identity,
+    incarnation: Incarnation,
+) -> peer::Identity {
+    peer::Identity {
+        cluster: identity.cluster,
+        member: identity.member,
+        incarnation,
+        version: requests.version.to_string(),
+        peer_urls: parts.urls.join(","),
+        takes_etcd: parts.takes_etcd,
+        learners_max: requests.learners_max,
+    }
 }
 
 impl Peering {
@@ -42,54 +61,46 @@ impl Peering {
         (identity, incarnation): (Identity, Incarnation),
         graph: &Graph,
         clock: Clock,
-        data_dir: &DataDir,
+        (data_dir, engines): (&DataDir, Arc<EngineDir>),
     ) -> Self {
+        let identity = Arc::new(introduction(&parts, requests, identity, incarnation));
         let PeerParts {
-            urls,
-            takes_etcd,
+            urls: _,
+            takes_etcd: _,
             compare_interval,
             compare_compactions_interval,
             compares_at_start,
         } = parts;
         let shared = Shared {
-            identity: Arc::new(peer::Identity {
-                cluster: identity.cluster,
-                member: identity.member,
-                incarnation,
-                version: requests.version.to_string(),
-                peer_urls: urls.join(","),
-                takes_etcd,
-                learners_max: requests.learners_max,
-            }),
+            identity,
             published: graph.publications.published.clone(),
             step: graph.raft.step.clone(),
             report: graph.raft.peer.clone(),
             connections: graph.connections.clone(),
             clock,
             removed: Arc::default(),
-            reopen: Arc::default(),
             dial_timeout: DIAL_TIMEOUT + requests.limits.election_timeout,
             answer_timeout: requests.limits.request_timeout,
         };
-        let (removed, reopen) = (shared.removed.clone(), shared.reopen.clone());
+        let removed = shared.removed.clone();
         let peers = Arc::new(Peers::new(shared, graph.outbox.clone()));
-        peers.clone().follow_all(graph.membership.clone());
-        let checkpoints = data_dir.checkpoints();
-        let make = graph.mvcc.make_checkpoint.clone();
-        let sender = CheckpointSender::new(peers.clone(), checkpoints.clone(), make);
-        tokio::spawn(sender.run(graph.checkpoints_to_send.clone()));
-        tokio::spawn(peer::forget_abandoned(checkpoints.clone()));
+        let store = data_dir.store.as_path().into();
+        peers.clone().follow_all(graph.membership.clone(), store);
+        tokio::spawn(snapshot::send_all(
+            peers.clone(),
+            graph.snapshots_to_send.clone(),
+        ));
         let (ask_leader, questions) = Port::to_thread("ask_leader", QUESTIONS_QUEUE);
         tokio::spawn(peer::ask_leader(peers.clone(), questions));
         Self {
+            pins: Pins::start(graph.mvcc.pin.clone(), graph.read.clone()),
+            receiver: Arc::new(receiver(peers.clone(), engines, graph)),
             peers,
-            checkpoints,
             compare_interval,
             compare_compactions_interval,
             compares_at_start,
             ask_leader,
             removed,
-            reopen,
         }
     }
 
@@ -116,10 +127,25 @@ impl Peering {
             identity: shared.identity.clone(),
             step: shared.step.clone(),
             peers: self.peers.clone(),
-            checkpoints: self.checkpoints.clone(),
+            pins: self.pins.clone(),
+            receiver: self.receiver.clone(),
             room: Arc::new(Semaphore::new(peer::MESSAGES_BYTES_MAX)),
             api,
             told: Arc::default(),
         }
+    }
+}
+
+fn receiver(peers: Arc<Peers>, engines: Arc<EngineDir>, graph: &Graph) -> Receiver {
+    Receiver {
+        peers,
+        engines,
+        raft: graph.status.clone(),
+        steps: (
+            graph.raft.offer_snapshot.clone(),
+            graph.mvcc.install.clone(),
+            graph.raft.snapshot_installed.clone(),
+        ),
+        running: Default::default(),
     }
 }

@@ -57,12 +57,26 @@ pub async fn request(
 
 /// What an answer says, if that is little and comes soon.
 pub async fn small_body(response: Response<Incoming>) -> Result<Bytes, DialError> {
-    let body = Limited::new(response.into_body(), SMALL_BODY_BYTES_MAX).collect();
-    let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
-    let body = body.map_err(|_| DialError::Timeout(BODY_TIMEOUT))?;
+    let body = tokio::time::timeout(BODY_TIMEOUT, body(response, SMALL_BODY_BYTES_MAX)).await;
+    body.map_err(|_| DialError::Timeout(BODY_TIMEOUT))?
+}
+
+/// What an answer says, however long that takes.
+pub async fn body(response: Response<Incoming>, bytes_max: usize) -> Result<Bytes, DialError> {
+    let body = Limited::new(response.into_body(), bytes_max)
+        .collect()
+        .await;
     Ok(body
         .map_err(|error| DialError::Body(error.to_string()))?
         .to_bytes())
+}
+
+/// What a refusal says, as far as a line of the log has room for it.
+pub fn reason(body: &[u8]) -> String {
+    const BYTES_MAX: usize = 1024;
+    String::from_utf8_lossy(&body[..body.len().min(BYTES_MAX)])
+        .trim_end()
+        .to_owned()
 }
 
 /// Connects. Names are resolved here, each time: a member that moved is found again (PP-10).

@@ -1,13 +1,17 @@
 //! What is counted of other members, under etcd's names. They exist for a member as soon as it is known, so that rates
 //! can be taken from the start.
 
-use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+use prometheus::{HistogramVec, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::MemberId;
-use rusd_messages::metrics::{counters, gauges, histograms};
+use rusd_messages::metrics::{counters, gauge, gauges, histograms};
 use std::sync::LazyLock;
+use std::time::Instant;
 
 /// etcd's buckets for the network: from 0.1 ms on, each twice the one before.
 const ROUND_TRIP_SECONDS: (f64, f64, usize) = (0.0001, 2.0, 16);
+
+/// And for snapshots: from 0.1 s on.
+const SNAPSHOT_SECONDS: (f64, f64, usize) = (0.1, 2.0, 10);
 
 const BETWEEN: [&str; 2] = ["Local", "Remote"];
 
@@ -39,12 +43,81 @@ metrics! {
     DISCONNECTED: IntCounterVec = counters("etcd_network_disconnected_peers_total",
         "Members that this one was connected with, and then not.", &BETWEEN);
     KNOWN: IntGaugeVec = gauges("etcd_network_known_peers", "Members, as this one knows them.", &BETWEEN);
+    SEND_BEGUN: IntGaugeVec = gauges("etcd_network_snapshot_send_inflights_total",
+        "Snapshots that are being sent.", &["To"]);
+    SEND_SUCCEEDED: IntCounterVec = counters("etcd_network_snapshot_send_success",
+        "Snapshots that were sent.", &["To"]);
+    SEND_FAILED: IntCounterVec = counters("etcd_network_snapshot_send_failures",
+        "Snapshots that could not be sent.", &["To"]);
+    SEND_SECONDS: HistogramVec = histograms("etcd_network_snapshot_send_total_duration_seconds",
+        "Times until a snapshot was sent.", &["To"], SNAPSHOT_SECONDS);
+    RECEIVE_BEGUN: IntGaugeVec = gauges("etcd_network_snapshot_receive_inflights_total",
+        "Snapshots that are being received.", &["From"]);
+    RECEIVE_SUCCEEDED: IntCounterVec = counters("etcd_network_snapshot_receive_success",
+        "Snapshots that were received.", &["From"]);
+    RECEIVE_FAILED: IntCounterVec = counters("etcd_network_snapshot_receive_failures",
+        "Snapshots that could not be received.", &["From"]);
+    RECEIVE_SECONDS: HistogramVec = histograms("etcd_network_snapshot_receive_total_duration_seconds",
+        "Times until a snapshot was received.", &["From"], SNAPSHOT_SECONDS);
+}
+
+pub(super) static SNAPSHOT_APPLYING: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "etcd_server_snapshot_apply_in_progress_total",
+        "1 while the state of another member is being installed.",
+    )
+});
+
+/// What is counted of snapshots that go one way.
+pub(super) struct Transfer {
+    begun: &'static LazyLock<IntGaugeVec>,
+    succeeded: &'static LazyLock<IntCounterVec>,
+    failed: &'static LazyLock<IntCounterVec>,
+    seconds: &'static LazyLock<HistogramVec>,
+}
+
+impl Transfer {
+    pub(super) const SENT: Self = Self {
+        begun: &SEND_BEGUN,
+        succeeded: &SEND_SUCCEEDED,
+        failed: &SEND_FAILED,
+        seconds: &SEND_SECONDS,
+    };
+    pub(super) const RECEIVED: Self = Self {
+        begun: &RECEIVE_BEGUN,
+        succeeded: &RECEIVE_SUCCEEDED,
+        failed: &RECEIVE_FAILED,
+        seconds: &RECEIVE_SECONDS,
+    };
+
+    /// Counts one, between this member and `other`.
+    pub(super) async fn count<E>(
+        self,
+        other: MemberId,
+        transfer: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let (other, started) = (other.to_string(), Instant::now());
+        let other = &[other.as_str()];
+        self.begun.with_label_values(other).inc();
+        let outcome = transfer.await;
+        self.begun.with_label_values(other).dec();
+        if outcome.is_ok() {
+            self.succeeded.with_label_values(other).inc();
+            self.seconds
+                .with_label_values(other)
+                .observe(started.elapsed().as_secs_f64());
+        } else {
+            self.failed.with_label_values(other).inc();
+        }
+        outcome
+    }
 }
 
 /// etcd counts a member among those that it knows.
 pub(super) fn knows_itself(own: MemberId) {
     let own = own.to_string();
     KNOWN.with_label_values(&[&own, &own]).set(1);
+    LazyLock::force(&SNAPSHOT_APPLYING);
 }
 
 /// Another member is known from now on.

@@ -14,7 +14,7 @@
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what is believed |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
-//! | `checkpoints` | the whole state, for a member that is too far behind |
+//! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `blame` | whether members have the same data, and who is wrong if they do not |
 //! | `join` | a member without data looks for its cluster |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
@@ -22,7 +22,6 @@
 mod answers;
 mod appends;
 pub mod blame;
-mod checkpoints;
 mod comparison;
 mod dial;
 mod frame;
@@ -35,12 +34,12 @@ mod peers;
 mod questions;
 mod remote;
 mod server;
+pub mod snapshot;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
 
-pub use checkpoints::{Sender as CheckpointSender, forget_abandoned};
 pub use comparison::{Differs, check as check_data, watch_compactions, watch_newest};
 pub use frame::Frame;
 pub use guests::{Guest, Guests};

@@ -5,11 +5,13 @@ use super::metrics;
 use super::remote::{Remote, Shared};
 use super::stream::Kind;
 use crate::config::EtcdUrl;
+use crate::disk::note_others;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::members::MembersChanged;
 use rusd_messages::raft::PeerReport;
 use rusd_messages::{Delivery, MemberId, Published};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -106,11 +108,22 @@ impl Peers {
         Some(self.lock().get(&id)?.remote.clone())
     }
 
-    /// Follows the membership as it changes, in a task of its own, until nobody tells it any more.
-    pub fn follow_all(self: Arc<Self>, changes: flume::Receiver<Delivery<MembersChanged>>) {
+    /// Follows the membership as it changes, in a task of its own, until nobody tells it any more; and notes it in
+    /// the directory `store`.
+    pub fn follow_all(
+        self: Arc<Self>,
+        changes: flume::Receiver<Delivery<MembersChanged>>,
+        store: Arc<Path>,
+    ) {
         tokio::spawn(async move {
             while let Ok(changed) = changes.recv_async().await {
-                self.follow(&changed.open().published);
+                let published = changed.open().published;
+                self.follow(&published);
+                if changes.is_empty() {
+                    let (own, store) = (self.shared.identity.member, store.clone());
+                    let note = move || note_others(&store, own, &published.members);
+                    let _stopped = tokio::task::spawn_blocking(note).await;
+                }
             }
         });
     }

@@ -55,8 +55,6 @@ pub struct Shared {
     pub clock: Clock,
     /// Set once this member is known to have been removed from the cluster.
     pub removed: Arc<watch::Sender<bool>>,
-    /// Set once the state of another member waits to take the place of this one's.
-    pub reopen: Arc<watch::Sender<bool>>,
     /// How long a connection may take to be made: a second and an election timeout.
     pub dial_timeout: Duration,
     /// How long a question may take to be answered: as long as any request.
@@ -201,7 +199,8 @@ impl Remote {
         tasks
     }
 
-    fn url(&self) -> Option<EtcdUrl> {
+    /// Where it is dialled now.
+    pub fn url(&self) -> Option<EtcdUrl> {
         let urls = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
         let at = self.url.load(Ordering::Relaxed) % urls.len().max(1);
         urls.get(at).cloned()

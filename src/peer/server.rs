@@ -3,9 +3,8 @@
 use super::handshake::{self, Identity, Refusal, refusal};
 use super::peers::Peers;
 use super::stream::{Kind, Outgoing};
-use super::{answers, checkpoints, comparison, metrics};
+use super::{answers, comparison, metrics, snapshot};
 use crate::api::Api;
-use crate::disk::Checkpoints;
 use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -34,11 +33,14 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest question about a lease (PP-38).
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 
+/// The largest question for a page of the state: it may name a key.
+const CURSOR_BYTES_MAX: usize = 16 << 20;
+
 /// A body of an answer.
 pub type PeerBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// What answers on the peer port.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PeerServer {
     /// What this member says of itself.
     pub identity: Arc<Identity>,
@@ -48,8 +50,10 @@ pub struct PeerServer {
     pub step: Port<Step>,
     /// For the bytes of messages that came by themselves and wait for Raft.
     pub room: Arc<Semaphore>,
-    /// Where the state of another member would go.
-    pub checkpoints: Checkpoints,
+    /// This member's state, for others.
+    pub pins: Arc<snapshot::Pins>,
+    /// Takes that of the leader.
+    pub receiver: Arc<snapshot::Receiver>,
     /// What members publish and how they are.
     pub api: Arc<Api>,
     /// What was refused.
@@ -93,9 +97,10 @@ impl PeerServer {
     {
         let path = request.uri().path().to_owned();
         let promoted = path.strip_prefix("/members/promote/");
+        let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
         let wanted = match path.as_str() {
             "/raft" | "/raft/snapshot" | "/leases" | "/leases/internal" => Method::POST,
-            _ if promoted.is_some() || path == checkpoints::PATH => Method::POST,
+            _ if promoted.or(caught_up).is_some() || path == snapshot::PAGE_PATH => Method::POST,
             _ => Method::GET,
         };
         if request.method() != wanted {
@@ -115,7 +120,18 @@ impl PeerServer {
             "/version" => Ok(self.version()),
             "/downgrade/enabled" => Ok(text(StatusCode::OK, "false".to_owned())),
             comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
-            checkpoints::PATH => self.checkpoint(request).await,
+            snapshot::PAGE_PATH => {
+                let from = self.rusd_sender(request.headers())?;
+                self.pins
+                    .page(from, collect(request.into_body(), CURSOR_BYTES_MAX).await?)
+                    .await
+            }
+            _ if caught_up.is_some() => {
+                let from = self.rusd_sender(request.headers())?;
+                self.receiver
+                    .catch_up(from, caught_up.unwrap_or_default())
+                    .await
+            }
             "/leases" => answers::renew(self.api.context(), read(request).await?).await,
             "/leases/internal" => {
                 answers::time_to_live(self.api.context(), read(request).await?).await
@@ -168,19 +184,6 @@ impl PeerServer {
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
         Ok(response)
-    }
-
-    /// A part of the whole state, from a member that knows this one to be too far behind.
-    async fn checkpoint<B>(&self, request: Request<B>) -> Answer
-    where
-        B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
-    {
-        let (head, body) = request.into_parts();
-        let from = self.rusd_sender(&head.headers)?;
-        let part = collect(body, checkpoints::BODY_BYTES_MAX).await?;
-        let committed = self.api.context().raft.committed();
-        let shared = self.peers.shared();
-        checkpoints::receive(shared, &self.checkpoints, committed, from, part).await
     }
 
     /// The member that asks for what only members of rusd understand, and means this one.

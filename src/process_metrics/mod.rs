@@ -63,11 +63,6 @@ fn show_once(facts: Facts, member: MemberId) {
     );
     labelled("etcd_server_id", "This member.", &["server_id"], &[&member]);
     plain(
-        "etcd_server_snapshot_apply_in_progress_total",
-        "1 while a snapshot is applied.",
-        0,
-    );
-    plain(
         "etcd_debugging_auth_revision",
         "The revision of users, roles and permissions; 1 while there are none.",
         1,

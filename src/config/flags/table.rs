@@ -244,7 +244,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Longest time between two checkpoints: compressed copies of the data from which, with the log kept from \
              there on, damaged storage is rebuilt at the next start. Takes the space of the copy, twice while the \
              next one is made, and that of the log: up to 128 MiB or half the size of the data, at most twice that. \
-             0: only when another member needs one, and damage means restoring a backup.";
+             0: none, and damage means restoring a backup. A member with other voters keeps none.";
         "raft-inline-append", Bool, "true", Works,
             "Let the Raft thread write small batches of the log itself, unless it leads others: fewer threads to wake \
              per write.";

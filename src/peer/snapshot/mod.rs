@@ -1,0 +1,48 @@
+//! The whole state, for a member that the log is of no help to. Only members of rusd understand this (PP-84).
+//!
+//! ```text
+//!   leader -> member   POST /rusd/catch-up/INDEX      202 it is at it: ask again        `send`, `receive`
+//!                                                     200 it has come as far as INDEX
+//!                                                     500, 507 why not
+//!   member -> any      POST /rusd/snapshot   Wanted   200 CRC-32C, then a Page          `fetch`, `pins`
+//!                                                     409 there is no such state
+//! ```
+//!
+//! The receiver pulls. So it takes a state only from an address that it has dialled itself, never faster than it can
+//! write, and after a cut it asks for the same page again. A member whose engine will not open does the same before it
+//! starts (`rescue`).
+
+mod fetch;
+mod pins;
+mod receive;
+mod rescue;
+mod send;
+
+pub use pins::Pins;
+pub use receive::Receiver;
+pub use rescue::rescue;
+pub use send::send_all;
+
+use rusd_state::snapshot::Cursor;
+use std::time::Duration;
+
+/// Where a member is told to catch up; behind it, at least how far.
+pub const CATCH_UP_PATH: &str = "/rusd/catch-up/";
+/// Where pages are asked for.
+pub const PAGE_PATH: &str = "/rusd/snapshot";
+
+/// For how long either side waits for the other before it gives the transfer up.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Pause after a question that was not answered, or an attempt that failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Which page is asked for.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Wanted {
+    /// The last entry of the log in the state: for the first page at least, for the others exactly.
+    #[prost(uint64, tag = "1")]
+    index: u64,
+    /// What the page before has said; None for the first.
+    #[prost(message, optional, tag = "2")]
+    cursor: Option<Cursor>,
+}
