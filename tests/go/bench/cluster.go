@@ -34,16 +34,18 @@ type cluster struct {
 	away time.Duration
 }
 
-// recovery measures on etcd and on rusd, in turn, how long a cluster of three
-// is held up when a member is lost, stopped, away or new.
-func recovery(args []string) error {
-	fs := flag.NewFlagSet("recovery", flag.ExitOnError)
+// clusters measures on etcd and on rusd, in turn, how fast a cluster of three
+// is, and how long it is held up when a member is lost, stopped, away or new.
+func clusters(args []string) error {
+	fs := flag.NewFlagSet("cluster", flag.ExitOnError)
+	only := fs.String("only", "", "regular expression of the parts to measure: sizes, joins, loads, gaps, away")
+	duration := fs.Duration("duration", 3*time.Second, "of each load")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
 	keys := fs.Int("keys", 100_000, "keys in the store")
 	valueSize := fs.Int("value", 256, "bytes of a value")
 	kills := fs.Int("kills", 3, "times that the leader is killed in a round")
 	away := fs.Duration("away", 10*time.Second, "how long a follower is away at full load")
-	engines := fs.String("engines", "redb", "storage engines of rusd")
+	engines := fs.String("engines", "redb,sled", "storage engines of rusd")
 	fs.Parse(args)
 
 	quota := "--quota-backend-bytes=8589934592"
@@ -52,26 +54,26 @@ func recovery(args []string) error {
 		flags := []string{quota, "--storage-engine=" + engine}
 		subjects = append(subjects, subject{"rusd " + engine, harness.SubjectBin(), flags})
 	}
-	s := &settings{keys: *keys, valueSize: *valueSize}
+	s := &settings{keys: *keys, valueSize: *valueSize, duration: *duration, only: *only}
 	rep := newReport()
 	for round := 1; round <= *rounds; round++ {
 		for _, sub := range subjects {
-			measures, err := recoveryRound(s, sub, round, *kills, *away)
+			measures, err := clusterRound(s, sub, round, *kills, *away)
 			rep.add(sub.name, measures)
 			if err != nil {
 				return fmt.Errorf("%s: %w", sub.name, err)
 			}
 		}
 	}
-	conditions := fmt.Sprintf("%s. Clusters of three on this machine, %d keys with values of %d bytes, medians of %d alternate rounds. "+
+	conditions := fmt.Sprintf("%s. Clusters of three on this machine, every write synced by a majority before its reply, %d keys with values of %d bytes, medians of %d alternate rounds. "+
 		"A gap is the longest time without an acknowledged write when one is tried every %v, at the members that stay in turn.",
 		machine(), s.keys, s.valueSize, *rounds, attemptEvery)
 	fmt.Println("\n" + rep.markdown(conditions, ""))
 	return nil
 }
 
-// recoveryRound measures everything on a fresh cluster.
-func recoveryRound(s *settings, sub subject, number, kills int, away time.Duration) ([]measure, error) {
+// clusterRound measures everything on a fresh cluster.
+func clusterRound(s *settings, sub subject, number, kills int, away time.Duration) ([]measure, error) {
 	kind := harness.Options{Bin: sub.bin, Flags: sub.flags}
 	members, err := harness.StartCluster([]harness.Options{kind, kind, kind})
 	if err != nil {
@@ -83,17 +85,21 @@ func recoveryRound(s *settings, sub subject, number, kills int, away time.Durati
 	if err == nil {
 		_, err = fillKeys(leader.Addr, s.keys, s.valueSize)
 	}
-	for _, step := range []func() error{
-		c.sizes,
-		c.joins,
-		c.joinsUnderLoad,
-		func() error { return c.gaps("MoveLeader: gap", 1, c.moveLeader) },
-		func() error { return c.gaps("SIGTERM of the leader: gap", 1, terminate) },
-		func() error { return c.gaps("kill -9 of the leader: gap", kills, kill) },
-		c.catchesUp,
+	for _, step := range []struct {
+		part string
+		do   func() error
+	}{
+		{"sizes", c.sizes},
+		{"joins", c.joins},
+		{"joins", c.joinsUnderLoad},
+		{"loads", c.loads},
+		{"gaps", func() error { return c.gaps("MoveLeader: gap", 3, c.moveLeader) }},
+		{"gaps", func() error { return c.gaps("SIGTERM of the leader: gap", 3, terminate) }},
+		{"gaps", func() error { return c.gaps("kill -9 of the leader: gap", kills, kill) }},
+		{"away", c.catchesUp},
 	} {
-		if err == nil {
-			err = step()
+		if err == nil && s.wants(step.part) {
+			err = step.do()
 		}
 	}
 	return c.measures, err
@@ -165,8 +171,17 @@ func (c *cluster) join() (time.Duration, error) {
 }
 
 func (c *cluster) joins() error {
-	took, err := c.join()
+	leader, err := c.Leader()
+	if err != nil {
+		return err
+	}
+	var took time.Duration
+	grown, err := growth(leader, func() (err error) {
+		took, err = c.join()
+		return err
+	})
 	if err == nil {
+		c.add(measure{Name: "more memory of the leader while it sends", Unit: "MB", Better: "less", Value: float64(grown) / 1e6})
 		c.took("empty member: start to serving", took)
 	}
 	return err
@@ -358,7 +373,7 @@ func (c *cluster) catchesUp() error {
 		return err
 	}
 	got := 0.0
-	for _, words := range []string{"received a checkpoint", "received and saved database snapshot"} {
+	for _, words := range []string{"applied snapshot", "received and saved database snapshot"} {
 		if strings.Contains(string(log), words) {
 			got = 1
 		}

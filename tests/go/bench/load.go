@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +22,7 @@ type operation interface {
 
 // load is a number of clients that repeat an operation for a while.
 type load struct {
+	// addr may name several, between commas: connections go to them in turn.
 	addr    string
 	clients int
 	// conns is how many connections the clients share.
@@ -163,10 +165,11 @@ func (l *load) runWith(shared *progress) (*result, error) {
 	if conns == 0 {
 		conns = connsFor(l.clients)
 	}
+	addrs := strings.Split(l.addr, ",")
 	workers := make([]*worker, conns)
 	for i := range workers {
 		w := &worker{load: l, rnd: rand.New(rand.NewPCG(uint64(i), 7)), shared: shared, slots: map[uint32]*slot{}}
-		c, err := dial(l.addr, w)
+		c, err := dial(addrs[i%len(addrs)], w)
 		if err != nil {
 			return nil, err
 		}

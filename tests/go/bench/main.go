@@ -4,7 +4,7 @@
 //	                engines, and writes a table and a chart
 //	bench soak      runs a long mixed load and fails on a stall
 //	bench starve    watches small calls while a few clients make expensive ones
-//	bench recovery  takes members from clusters, and gives them new ones
+//	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -24,7 +24,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|recovery|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -35,8 +35,8 @@ func main() {
 		err = soak(os.Args[2:])
 	case "starve":
 		err = starve(os.Args[2:])
-	case "recovery":
-		err = recovery(os.Args[2:])
+	case "cluster":
+		err = clusters(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

@@ -56,13 +56,24 @@ type recorder struct {
 	srv      *harness.Server
 	settings *settings
 	measures []measure
+	// beside are the other members of its cluster: their processor time counts too.
+	beside []*harness.Server
+}
+
+func (r *recorder) cpu() (time.Duration, error) {
+	total, err := cpu(r.srv.Pid())
+	for _, other := range r.beside {
+		used, failed := cpu(other.Pid())
+		total, err = total+used, first(err, failed)
+	}
+	return total, err
 }
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 // observe runs a load and gives its measure.
 func (r *recorder) observe(name string, run func() (*result, error)) (measure, error) {
-	before, err := cpu(r.srv.Pid())
+	before, err := r.cpu()
 	if err != nil {
 		return measure{}, err
 	}
@@ -73,7 +84,7 @@ func (r *recorder) observe(name string, run func() (*result, error)) (measure, e
 	if res.errors > 0 {
 		return measure{}, fmt.Errorf("%s: %d calls failed, the first with %s", name, res.errors, res.first)
 	}
-	after, err := cpu(r.srv.Pid())
+	after, err := r.cpu()
 	return measure{
 		Name: name, Unit: "ops/s", Better: "more", Value: res.rate(), P50: ms(res.hist.quantile(0.5)), P99: ms(res.hist.quantile(0.99)),
 		CPU: ms(after-before) / float64(res.hist.total) * 1000,

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"rusd/tests/harness"
+)
+
+// loads measures a cluster in which nothing goes wrong.
+func (c *cluster) loads() error {
+	leader, err := c.Leader()
+	if err != nil {
+		return err
+	}
+	s, followers := c.settings, c.others(leader)
+	c.srv = followers[0].Server
+	c.beside = []*harness.Server{leader.Server, followers[1].Server}
+	get := func(serializable bool) func(int) operation {
+		return func(int) operation { return newGet(s.keys, serializable) }
+	}
+	put := func(int) operation { return newPut(s.keys, s.valueSize) }
+	for _, row := range []struct {
+		name    string
+		at      []*harness.Member
+		clients int
+		make    func(int) operation
+	}{
+		{"get, linearizable, at the leader", []*harness.Member{leader}, 64, get(false)},
+		{"get, linearizable, at followers", followers, 64, get(false)},
+		{"get, serializable, at a follower", followers[:1], 64, get(true)},
+		{"put at the leader", []*harness.Member{leader}, 1, put},
+		{"put at a follower", followers[:1], 1, put},
+		{"put over all members", c.Members, 64, put},
+		{"put over all members", c.Members, 256, put},
+		{"put over all members", c.Members, 1000, put},
+	} {
+		var addrs []string
+		for _, m := range row.at {
+			addrs = append(addrs, m.Addr)
+		}
+		l := load{addr: strings.Join(addrs, ","), clients: row.clients, duration: s.duration, make: row.make}
+		m, err := c.observe(fmt.Sprintf("%s, %d clients", row.name, row.clients), l.run)
+		if err != nil {
+			return err
+		}
+		c.add(m)
+	}
+	m, err := c.fanOut(fanOutName(10_000)+", at a follower", 10_000, 0)
+	if err == nil {
+		c.add(m)
+	}
+	return err
+}
+
+// growth is by how much the memory of a member grows at most while something is
+// done, in bytes.
+func growth(m *harness.Member, do func() error) (int64, error) {
+	before, _, err := rss(m.Pid())
+	most, done := before, async(do)
+	for {
+		select {
+		case failed := <-done:
+			return most - before, first(err, failed)
+		case <-time.After(20 * time.Millisecond):
+			now, _, _ := rss(m.Pid())
+			most = max(most, now)
+		}
+	}
+}
