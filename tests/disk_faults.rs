@@ -2,9 +2,6 @@
 //! the engine, in a checkpoint or in a defragmentation. The member either goes on or ends with one line that says why;
 //! what it acknowledged is there after a restart, and nothing else.
 //!
-//! And one that takes over the state of another member may be killed before any of these calls: the next start has all
-//! of that state.
-//!
 //! `RUSD_TEST_DISK_FAULTS=200` tries so many calls of each kind of fault and engine instead of a few.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
@@ -186,71 +183,6 @@ async fn any_call_may_fail_once() {
                 let told = trial.live(Some((fault, at))).await;
                 trial.check(&told).await;
             }
-        }
-    }
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
-        }
-    }
-}
-
-/// The directory of a member that has received a newer state than its own, and has yet to take it over.
-async fn behind(library: &Path, engine: &'static str) -> Trial {
-    let (ahead, behind) = (Trial::new(library, engine), Trial::new(library, engine));
-    ahead.live(None).await;
-    copy_dir(&ahead.data_dir(), &behind.data_dir());
-    // A member that has not started as often as its cluster knows has lost data.
-    Server::start(&behind.data_dir(), &behind.options(None)).stop();
-    let mut server = Server::start(&ahead.data_dir(), &ahead.options(None));
-    let mut client = server.client().await;
-    client.put("new", "state", None).await.unwrap();
-    // The first one may have been begun before that.
-    server.wait_for_log("finished a checkpoint");
-    client.put("newer", "state", None).await.unwrap();
-    server.wait_for_log("finished a checkpoint");
-    server.stop();
-    let store = ahead.data_dir().join("store");
-    let named = fs::read_to_string(store.join("CHECKPOINT")).unwrap();
-    let words: Vec<&str> = named.split_whitespace().collect();
-    let [name, "index", index, "term", term] = words[..] else {
-        panic!("{named}");
-    };
-    let received = format!("store/received-{index}-{term}");
-    fs::copy(store.join(name), behind.data_dir().join(received)).unwrap();
-    behind
-}
-
-#[tokio::test]
-async fn o_09_a_kill_at_any_step_of_taking_over_a_state_leaves_all_of_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let library = support::preloaded("faulty_disk.c", directory.path());
-    for engine in ENGINES {
-        let behind = behind(&library, engine).await;
-        let received = |fault| {
-            let trial = Trial::new(&library, engine);
-            copy_dir(&behind.data_dir(), &trial.data_dir());
-            let mut server = Server::spawn(&trial.data_dir(), &trial.options(fault));
-            // How many calls there are before it serves varies by a few.
-            assert!(server.becomes_ready() || fault.is_some());
-            server.kill();
-            trial
-        };
-        let whole = received(None);
-        let calls = whole.calls();
-        let state = whole.content().await;
-        assert_eq!(state.get("new").map(String::as_str), Some("state"));
-        for step in 0..tried().min(calls) {
-            let at = 1 + calls * step / tried().min(calls);
-            println!("{engine}: killed at call {at} of {calls}");
-            let found = received(Some(("kill", at))).content().await;
-            assert!(found == state, "{found:?}");
         }
     }
 }

@@ -84,6 +84,7 @@ seeded! {
     configuration
     connection
     authority
+    peer_pages
     peer_stream
     discovery
 }

@@ -12,6 +12,7 @@
 //! | `configuration` | argv, environment, `rusd.toml`, etcd's YAML | a sound configuration or an error |
 //! | `connection` | what a client and the server send on a connection | unchanged; judged the same however it is cut |
 //! | `authority` | what a client sends on a connection | the same however it is cut; mended once, and left alone |
+//! | `peer_pages` | the state of another member | verified and staged, or refused |
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
 //! | `discovery` | answers of the DNS and of a discovery service | a cluster that this member is in, or refused |
 //!
@@ -42,6 +43,7 @@ pub mod log_directory;
 pub mod log_records;
 pub mod mutate;
 pub mod parts;
+pub mod peer_pages;
 pub mod peer_stream;
 pub mod requests;
 pub mod store;
@@ -71,7 +73,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 12] = [
+pub const ALL: [Target; 13] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -82,6 +84,7 @@ pub const ALL: [Target; 12] = [
     configuration::TARGET,
     connection::TARGET,
     authority::TARGET,
+    peer_pages::TARGET,
     peer_stream::TARGET,
     discovery::TARGET,
 ];

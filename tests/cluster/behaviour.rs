@@ -80,7 +80,7 @@ pub async fn hash(client: &mut Client, revision: i64) -> u32 {
     hash.unwrap().hash()
 }
 
-fn others(cluster: &Cluster, member: usize) -> Vec<usize> {
+pub fn others(cluster: &Cluster, member: usize) -> Vec<usize> {
     (0..cluster.size())
         .filter(|other| *other != member)
         .collect()

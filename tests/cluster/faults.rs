@@ -9,6 +9,8 @@ use crate::load::Load;
 use crate::support::PATIENCE;
 use crate::support::cluster::Cluster;
 use crate::support::relay::Flow;
+use crate::tenant::Tenant;
+use crate::transfer::{SHORT_LOG, leave_behind, lose_storage};
 use crate::watcher::Watcher;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -34,6 +36,10 @@ enum Fault {
     Hang,
     /// The disk of one fails, which ends it.
     Break,
+    /// One is killed, and its storage engine spoilt.
+    LoseStorage,
+    /// One is cut off until it needs a snapshot.
+    FallBehind,
     /// The majority and the others do not hear each other: of three, one is alone.
     Split(Flow),
     /// Nobody hears it.
@@ -60,6 +66,10 @@ const FAULTS: &[Fault] = &[
     Fault::Hang,
     Fault::Hang,
     Fault::Break,
+    Fault::LoseStorage,
+    Fault::FallBehind,
+    Fault::FallBehind,
+    Fault::FallBehind,
     Fault::Split(Flow::Cut),
     Fault::Split(Flow::Held),
     Fault::Mute(Flow::Cut),
@@ -89,6 +99,8 @@ impl Fault {
             Self::Kill(count) => members[..count]
                 .iter()
                 .for_each(|member| cluster.kill(*member)),
+            Self::LoseStorage => lose_storage(cluster, one[0]),
+            Self::FallBehind => relay.isolate(one[0], Flow::Cut),
             Self::Stop => drop(cluster.stop(one[0])),
             Self::Pause => cluster.pause(one[0]),
             Self::Hang => cluster.hang_disk(one[0]),
@@ -103,6 +115,7 @@ impl Fault {
                 .iter()
                 .for_each(|member| cluster.launch(*member)),
             Self::Stop => cluster.launch(members[0]),
+            Self::LoseStorage => cluster.restart(members[0]),
             Self::Pause => cluster.resume(members[0]),
             Self::Hang => cluster.mend_disk(members[0]),
             Self::Break => {
@@ -116,9 +129,40 @@ impl Fault {
     }
 }
 
-/// Lets things go wrong until the time is over.
-async fn torment(cluster: &mut Cluster, load: &Load, rng: &mut StdRng, time: Duration) {
-    let began = Instant::now();
+/// Has a member that is cut off get a snapshot, and breaks in at some moment of that.
+async fn disturb_a_snapshot(cluster: &mut Cluster, members: &[usize], rng: &mut StdRng) {
+    leave_behind(cluster, members[0]).await;
+    cluster.relay.heal();
+    tokio::time::sleep(Duration::from_millis(rng.random_range(0..500))).await;
+    let fault = *[Fault::Kill(1), Fault::Kill(3), Fault::Split(Flow::Cut)]
+        .choose(rng)
+        .unwrap();
+    fault.begin(cluster, members);
+    fault.end(cluster, members);
+}
+
+/// Has a member compact what all watchers have seen, and defragment, whatever comes of it. Returns that revision.
+async fn tidy(cluster: &Cluster, member: usize, watchers: &[Watcher]) -> i64 {
+    let revision = watchers.iter().map(Watcher::reached).min().unwrap();
+    let mut client = cluster.client(member).await;
+    tokio::spawn(async move {
+        let _may_fail = (
+            client.compact(revision, None).await,
+            client.defragment().await,
+        );
+    });
+    revision
+}
+
+/// Lets things go wrong until the time is over. Returns the revision through which history may be compacted.
+async fn torment(
+    cluster: &mut Cluster,
+    load: &Load,
+    watchers: &[Watcher],
+    rng: &mut StdRng,
+    time: Duration,
+) -> i64 {
+    let (began, mut compacted) = (Instant::now(), 1);
     while began.elapsed() < time {
         // Half of all faults begin with the leader.
         let first = match rng.random() {
@@ -140,8 +184,14 @@ async fn torment(cluster: &mut Cluster, load: &Load, rng: &mut StdRng, time: Dur
             "{:?}: {fault:?} of {members:?} for {lasts:?}",
             began.elapsed()
         );
+        if rng.random_ratio(1, 3) {
+            compacted = tidy(cluster, *members.choose(rng).unwrap(), watchers).await;
+        }
         fault.begin(cluster, &members);
         tokio::time::sleep(lasts).await;
+        if fault == Fault::FallBehind {
+            disturb_a_snapshot(cluster, &members, rng).await;
+        }
         fault.end(cluster, &members);
         let ended = Instant::now();
         let goes_on = load.goes_on(BETWEEN, PATIENCE).await;
@@ -151,10 +201,17 @@ async fn torment(cluster: &mut Cluster, load: &Load, rng: &mut StdRng, time: Dur
         );
         println!("{BETWEEN} answers after {:?}", ended.elapsed());
     }
+    compacted
 }
 
 /// Every member has the same, and its watcher saw it all.
-async fn agreed(cluster: &Cluster, watchers: Vec<Watcher>) -> Vec<Event> {
+async fn agreed(cluster: &Cluster, watchers: Vec<Watcher>, compacted: i64) -> Vec<Event> {
+    // Hashes depend on it, and the last compaction may still be on its way.
+    let _done_already = cluster
+        .patient_client(0)
+        .await
+        .compact(compacted, None)
+        .await;
     let newest = cluster
         .patient_client(0)
         .await
@@ -166,13 +223,19 @@ async fn agreed(cluster: &Cluster, watchers: Vec<Watcher>) -> Vec<Event> {
     let mut histories = Vec::new();
     for (member, watcher) in watchers.into_iter().enumerate() {
         hashes.push(hash(&mut cluster.patient_client(member).await, revision).await);
-        let afterwards = Watcher::start(&cluster.urls()[member]);
-        histories.push(afterwards.through(revision).await);
+        let urls = watch::channel(cluster.urls()[member..=member].to_vec()).1;
+        let afterwards = Watcher::start_behind(compacted, urls, 0)
+            .through(revision)
+            .await;
         let meanwhile = watcher.through(revision).await;
         assert!(
-            meanwhile == histories[member],
+            meanwhile
+                .iter()
+                .filter(|event| event.revision > compacted)
+                .eq(&afterwards),
             "the watcher of member {member} saw something else"
         );
+        histories.push(meanwhile);
     }
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     assert!(
@@ -193,16 +256,19 @@ async fn kv_r06_kv_r14_w_12_w_20_faults_do_not_show() {
     let time = Duration::from_secs(number("RUSD_TEST_FAULTS_SECONDS").unwrap_or(SECONDS));
     println!("seed {seed}, for {time:?}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::on_fragile_disks(number("RUSD_TEST_MEMBERS").unwrap_or(3) as usize);
-    let watchers = cluster
+    let size = number("RUSD_TEST_MEMBERS").unwrap_or(3) as usize;
+    let mut cluster = Cluster::start_on(true, size, &SHORT_LOG);
+    let tenant = Tenant::start(cluster.urls());
+    let watchers: Vec<_> = cluster
         .urls()
         .iter()
         .map(|url| Watcher::start(url))
         .collect();
     let load = Load::start(&watch::channel(cluster.urls().to_vec()).1, &mut rng);
-    torment(&mut cluster, &load, &mut rng, time).await;
+    let compacted = torment(&mut cluster, &load, &watchers, &mut rng, time).await;
+    println!("{} leases ended in time", tenant.end().await);
     let operations = load.end().await;
-    let history = agreed(&cluster, watchers).await;
+    let history = agreed(&cluster, watchers, compacted).await;
     let unanswered = operations
         .iter()
         .filter(|operation| operation.answer.is_none())
@@ -219,7 +285,12 @@ async fn kv_r06_kv_r14_w_12_w_20_faults_do_not_show() {
 #[tokio::test(flavor = "multi_thread")]
 async fn o_08_writes_go_on_whatever_happens_to_the_leader() {
     let mut cluster = Cluster::on_fragile_disks(3);
-    let of_one = |fault: &Fault| !matches!(fault, Fault::Kill(2..) | Fault::Shatter(_));
+    let of_one = |fault: &Fault| {
+        !matches!(
+            fault,
+            Fault::Kill(2..) | Fault::Shatter(_) | Fault::FallBehind
+        )
+    };
     let different = FAULTS.chunk_by(|one, next| one == next).map(|same| same[0]);
     for (fault, n) in different.filter(of_one).zip(0..) {
         let leader = cluster.leader().await;

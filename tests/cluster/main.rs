@@ -13,6 +13,7 @@
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
 //! load       clients who remember what they asked and were told
+//! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
 //! ```
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
@@ -29,5 +30,6 @@ mod membership;
 mod rolling;
 #[path = "../support/mod.rs"]
 mod support;
+mod tenant;
 mod transfer;
 mod watcher;

@@ -153,8 +153,11 @@ async fn c_04_an_update_changes_the_peer_urls_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn o_09_a_member_that_is_far_behind_gets_a_checkpoint() {
-    let flags = ["--snapshot-catchup-entries=1", "--checkpoint-interval=1s"];
+async fn o_09_a_member_that_is_far_behind_gets_a_snapshot() {
+    let flags = [
+        "--snapshot-catchup-entries=1",
+        "--engine-persist-interval=100ms",
+    ];
     let mut cluster = Cluster::with_flags(3, &flags);
     let mut client = cluster.client(0).await;
     let deadline = Instant::now() + PATIENCE;
@@ -172,7 +175,7 @@ async fn o_09_a_member_that_is_far_behind_gets_a_checkpoint() {
     }
     let (id, joined) = learner(&cluster, &mut client, "m4").await;
     let log = joined.log.join("\n");
-    assert!(log.contains("received a checkpoint"), "it came by the log");
+    assert!(log.contains("applied snapshot"), "it came by the log");
     once_possible(async || client.member_promote(id).await).await;
     let mut own = connect(&joined.client_url).await;
     has_a_vote(&mut own).await;

@@ -1,126 +1,269 @@
-//! Members that get the state of another one, as no log has any more what they lack.
+//! Members that get the state of another one, as no log has any more what they lack, or their own is lost.
 
-use crate::behaviour::{hash, read};
-use crate::membership::once_possible;
-use crate::support::cluster::{Cluster, connect};
-use crate::support::relay::{Flow, Relay};
-use crate::support::{PATIENCE, READY, Server, free_port};
-use etcd_client::Client;
+use crate::behaviour::{hash, insist, others, read};
+use crate::support::cluster::Cluster;
+use crate::support::relay::Flow;
+use crate::support::{PATIENCE, READY, data_file, live};
+use etcd_client::{Client, PutOptions, WatchOptions};
 use rand::RngCore;
-use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::fs;
 use std::time::{Duration, Instant};
 
-const LOOK: Duration = Duration::from_millis(2);
-/// Larger than what is sent at a time, and of random bytes, which do not compress.
-const VALUE_BYTES: usize = 1 << 20;
-const VALUES: usize = 8;
+const LOOK: Duration = Duration::from_millis(5);
+const INSTALLED: &str = "applied snapshot";
 
-/// Nobody needs the beginning of the log, and it goes soon.
-const SHORT_LOG: [&str; 3] = [
+/// Nobody but the leader keeps the beginning of the log, and it goes soon.
+pub const SHORT_LOG: [&str; 2] = [
     "--snapshot-catchup-entries=1",
-    "--engine-persist-bytes=1",
     "--engine-persist-interval=100ms",
 ];
 
-/// Writes so much, and then as little as it takes until the log begins after its first entry: before that, a new member
-/// gets everything from there. Returns the newest revision.
-async fn fill(cluster: &mut Cluster, client: &mut Client, values: usize) -> i64 {
-    for n in 0..values {
-        let mut value = vec![0; VALUE_BYTES];
-        rand::rng().fill_bytes(&mut value);
-        client.put(format!("large{n}"), value, None).await.unwrap();
+/// Puts something into the log, though no revision, until that of a member has lost all that it has now.
+async fn cut_log(cluster: &mut Cluster, member: usize) {
+    let mut client = cluster.patient_client(member).await;
+    let deadline = Instant::now() + PATIENCE;
+    while client.lease_grant(1, None).await.is_err() {
+        assert!(Instant::now() < deadline, "nothing is written any more");
     }
-    let leader = cluster.leader().await;
+    let last = client.status().await.unwrap().raft_index();
+    while cluster
+        .server(member)
+        .metric("rusd_raft_log_begins_after_index")
+        <= last as f64
+    {
+        assert!(Instant::now() < deadline, "the log is never cut");
+        let _may_fail = client.lease_grant(1, None).await;
+        tokio::time::sleep(10 * LOOK).await;
+    }
+}
+
+/// Lets one lead whose log does not have what a member that is away lacks. Returns it.
+pub async fn leave_behind(cluster: &mut Cluster, away: usize) -> usize {
+    let stay = others(cluster, away);
+    let leader = cluster.leader_among(&stay).await;
+    let next = stay[usize::from(stay[0] == leader)];
+    cut_log(cluster, next).await;
+    let status = cluster.patient_client(next).await.status().await.unwrap();
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let put = client.put("small", "v", None).await.unwrap();
-        let begins_after = cluster
-            .server(leader)
-            .metric("rusd_raft_log_begins_after_index");
-        if begins_after > values as f64 {
-            return put.header().unwrap().revision();
+        let leader = cluster.leader_among(&stay).await;
+        if leader == next {
+            return next;
         }
-        assert!(Instant::now() < deadline, "the log is never cut");
-        tokio::time::sleep(LOOK).await;
+        assert!(Instant::now() < deadline, "leadership does not move");
+        let mut leader = cluster.client(leader).await;
+        let _may_fail = leader
+            .move_leader(status.header().unwrap().member_id())
+            .await;
     }
 }
 
-/// A member that joins from behind a relay of its own, started and not waited for.
-async fn join(cluster: &Cluster, client: &mut Client, data_dir: &Path) -> (Relay, Server) {
-    let port = free_port();
-    let relay = Relay::start(&[port]);
-    let url = relay.urls[0].clone();
-    once_possible(async || client.member_add([url.clone()], None).await).await;
-    let urls = cluster.relay.urls.iter().chain([&url]).zip(1..);
-    let all: Vec<String> = urls.map(|(url, n)| format!("m{n}={url}")).collect();
-    let name = format!("m{}", all.len());
-    let args = [
-        format!("--listen-peer-urls=http://127.0.0.1:{port}"),
-        format!("--initial-advertise-peer-urls={url}"),
-        format!("--initial-cluster={}", all.join(",")),
-        "--initial-cluster-state=existing".to_owned(),
-        "--checkpoint-interval=24h".to_owned(),
-    ];
-    let client_url = format!("http://127.0.0.1:{}", free_port());
-    let server = Server::launch(&name, data_dir, client_url, &args, &[]);
-    (relay, server)
+/// Ends a member, and spoils its storage engine.
+pub fn lose_storage(cluster: &mut Cluster, member: usize) {
+    cluster.kill(member);
+    let file = data_file(&live(&cluster.data_dir_of(member)));
+    fs::write(file, "garbage".repeat(1000)).unwrap();
 }
 
-async fn has_the_same(joined: &Server, client: &mut Client, revision: i64) {
-    let own = connect(&joined.client_url).await;
-    let own = own.maintenance_client().hash_kv(revision).await.unwrap();
-    assert_eq!(own.hash(), hash(client, revision).await);
+/// Three members, one of which follows, and a client of another.
+async fn start() -> (Cluster, usize, Client) {
+    let cluster = Cluster::with_flags(3, &SHORT_LOG);
+    let leader = cluster.leader().await;
+    let client = cluster.patient_client(leader).await;
+    (cluster, (leader + 1) % 3, client)
+}
+
+/// A member writes, and has all that another has.
+async fn has_the_same(cluster: &Cluster, member: usize) {
+    insist(cluster, &[member], "last", "v").await;
+    let mut own = cluster.patient_client(member).await;
+    let mut other = cluster.patient_client((member + 1) % 3).await;
+    let revision = own
+        .get("last", None)
+        .await
+        .unwrap()
+        .header()
+        .unwrap()
+        .revision();
+    assert_eq!(
+        hash(&mut own, revision).await,
+        hash(&mut other, revision).await
+    );
+}
+
+fn said(cluster: &mut Cluster, member: usize, words: &str) -> usize {
+    let log = cluster.server(member).log_so_far().iter();
+    log.filter(|line| line.contains(words)).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn o_09_where_no_checkpoints_are_kept_one_is_made_for_who_needs_it() {
-    let flags = [&SHORT_LOG[..], &["--checkpoint-interval=0"]].concat();
-    let mut cluster = Cluster::with_flags(3, &flags);
-    let mut client = cluster.client(0).await;
-    let revision = fill(&mut cluster, &mut client, 1).await;
-    let directory = tempfile::tempdir().unwrap();
-    let (_relay, mut joined) = join(&cluster, &mut client, directory.path()).await;
-    joined.wait_for_log(READY);
-    let log = joined.log.join("\n");
-    assert!(log.contains("received a checkpoint"), "it came by the log");
-    has_the_same(&joined, &mut client, revision).await;
-}
+async fn o_09_w_20_v_17_clients_of_a_member_stay_while_its_state_is_replaced() {
+    let (mut cluster, member, mut client) = start().await;
+    let mut own = cluster.patient_client(member).await;
+    let ended = own.lease_grant(600, None).await.unwrap().id();
+    let mut watch = own
+        .watch("k", Some(WatchOptions::new().with_prefix()))
+        .await
+        .unwrap();
+    assert!(watch.message().await.unwrap().unwrap().created());
+    cluster.relay.isolate(member, Flow::Cut);
+    client.lease_revoke(ended).await.unwrap();
+    let begun = client.lease_grant(600, None).await.unwrap().id();
+    for key in ["k1", "k2"] {
+        client
+            .put(key, "v", Some(PutOptions::new().with_lease(begun)))
+            .await
+            .unwrap();
+    }
+    leave_behind(&mut cluster, member).await;
+    cluster.relay.heal();
+    cluster.server(member).wait_for_log(INSTALLED);
+    let leases = own.leases().await.unwrap();
+    let has = |id| leases.leases().iter().any(|lease| lease.id() == id);
+    assert_eq!((has(ended), has(begun)), (false, true));
+    own.lease_revoke(begun).await.unwrap();
+    let mut seen = Vec::new();
+    while seen.len() < 4 {
+        let response = watch.message().await.unwrap().unwrap();
+        seen.extend(
+            response
+                .events()
+                .iter()
+                .map(|event| event.kv().unwrap().mod_revision()),
+        );
+    }
+    assert_eq!(seen, [2, 3, 4, 4]);
 
-/// What has arrived so far of the state of another member.
-fn arrived(data_dir: &Path) -> Option<Metadata> {
-    fs::metadata(data_dir.join("store/received")).ok()
+    // What a watcher has missed may be compacted by then.
+    cluster.relay.isolate(member, Flow::Cut);
+    for key in ["k3", "k4"] {
+        client.put(key, "v", None).await.unwrap();
+    }
+    client.compact(6, None).await.unwrap();
+    leave_behind(&mut cluster, member).await;
+    cluster.relay.heal();
+    assert_eq!(
+        watch.message().await.unwrap().unwrap().compact_revision(),
+        6
+    );
+    has_the_same(&cluster, member).await;
+    let deadline = Instant::now() + PATIENCE;
+    let store = cluster.data_dir_of(member).join("store");
+    while fs::read_dir(&store)
+        .unwrap()
+        .flatten()
+        .filter(|found| found.path().is_dir())
+        .count()
+        > 1
+    {
+        assert!(Instant::now() < deadline, "an old engine stays");
+        tokio::time::sleep(LOOK).await;
+    }
+    assert!(!store.join("CHECKPOINT").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pp_84_a_transfer_goes_on_where_the_network_broke() {
-    let flags = [&SHORT_LOG[..], &["--checkpoint-interval=1s"]].concat();
-    let mut cluster = Cluster::with_flags(3, &flags);
-    let mut client = cluster.client(0).await;
-    fill(&mut cluster, &mut client, VALUES).await;
-    let directory = tempfile::tempdir().unwrap();
-    let (relay, mut joined) = join(&cluster, &mut client, directory.path()).await;
-    let deadline = Instant::now() + PATIENCE;
-    let cut = loop {
-        if let Some(cut) = arrived(directory.path()).filter(|file| file.len() > 0) {
-            break cut;
-        }
-        assert!(Instant::now() < deadline, "nothing arrives");
-        tokio::time::sleep(LOOK).await;
-    };
-    relay.isolate(0, Flow::Cut);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    relay.heal();
-    joined.wait_for_log(READY);
-    assert!(
-        cut.len() < (VALUES * VALUE_BYTES) as u64,
-        "it was cut too late"
+    let (mut cluster, member, mut client) = start().await;
+    cluster.relay.isolate(member, Flow::Cut);
+    let mut value = vec![0; 1 << 20];
+    rand::rng().fill_bytes(&mut value);
+    for n in 0..24 {
+        client
+            .put(format!("large{n}"), value.clone(), None)
+            .await
+            .unwrap();
+    }
+    leave_behind(&mut cluster, member).await;
+    cluster.relay.heal();
+    cluster.server(member).wait_for_log("receiving a snapshot");
+    cluster.relay.isolate(member, Flow::Cut);
+    cluster
+        .server(member)
+        .wait_for_log("asking for a page of the snapshot again");
+    cluster.relay.heal();
+    cluster.server(member).wait_for_log(INSTALLED);
+    assert_eq!(
+        said(&mut cluster, member, "receiving a snapshot"),
+        1,
+        "it began anew"
     );
-    // The file that arrived in two pieces is its checkpoint now.
-    let files = fs::read_dir(directory.path().join("store")).unwrap();
-    let mut files = files.map(|file| file.unwrap().metadata().unwrap().ino());
-    assert!(files.any(|inode| inode == cut.ino()), "it began anew");
-    let found = read(&mut connect(&joined.client_url).await, "small").await;
-    assert_eq!(found.as_deref(), Some("v"));
+    has_the_same(&cluster, member).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o_09_lost_storage_is_fetched_from_any_member_even_without_a_leader() {
+    let (mut cluster, _, mut client) = start().await;
+    client.put("k", "kept", None).await.unwrap();
+    // One of each engine.
+    for (member, helps) in [(0, 1), (1, 0)] {
+        cut_log(&mut cluster, member).await;
+        insist(&cluster, &[helps], "k2", "v").await;
+        lose_storage(&mut cluster, member);
+        cluster.kill(2);
+        cluster.relay.isolate(helps, Flow::Cut);
+        cluster.launch(member);
+        cluster
+            .server(member)
+            .wait_for_log("no other member could help");
+        cluster.relay.heal();
+        cluster.server(member).wait_for_log(READY);
+        assert_eq!(
+            said(&mut cluster, member, "moved the damaged storage aside"),
+            1
+        );
+        let found = read(&mut cluster.patient_client(member).await, "k").await;
+        assert_eq!(found.as_deref(), Some("kept"));
+        cluster.restart(2);
+        has_the_same(&cluster, member).await;
+    }
+}
+
+/// `RUSD_TEST_DISK_FAULTS=100` kills at so many of the calls to the disk, instead of a few.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn o_09_a_kill_at_any_step_of_an_install_leaves_the_old_state_or_the_new() {
+    let directory = tempfile::tempdir().unwrap();
+    let library = crate::support::preloaded("faulty_disk.c", directory.path());
+    let counter = directory.path().join("calls");
+    let tried: u64 = std::env::var("RUSD_TEST_DISK_FAULTS").map_or(4, |n| n.parse().unwrap());
+    let mut cluster = Cluster::with_flags(3, &SHORT_LOG);
+    for member in [0, 1] {
+        let mut calls = 0;
+        // The first round is not disturbed, and counts them. The last calls are those that switch.
+        for round in 0..=tried {
+            cluster.kill(member);
+            insist(&cluster, &others(&cluster, member), "k", &round.to_string()).await;
+            leave_behind(&mut cluster, member).await;
+            fs::write(&counter, [0; 8]).unwrap();
+            let at = calls - calls * round * round / (tried * tried + tried);
+            println!("member {member}: killed at call {at} of {calls}");
+            let env = [
+                ("LD_PRELOAD", library.display().to_string()),
+                (
+                    "RUSD_TEST_DISK",
+                    cluster.data_dir_of(member).display().to_string(),
+                ),
+                ("RUSD_TEST_CALLS", counter.display().to_string()),
+                ("RUSD_TEST_FAULT", "kill".to_owned()),
+                ("RUSD_TEST_FAULT_AT", at.to_string()),
+            ];
+            cluster.launch_in(
+                member,
+                &[],
+                &env.map(|(name, value)| (name.to_owned(), value)),
+            );
+            if round == 0 {
+                cluster.server(member).wait_for_log(INSTALLED);
+                calls = u64::from_ne_bytes(fs::read(&counter).unwrap().try_into().unwrap());
+            } else {
+                // How many calls there are varies by a few.
+                let _survives = cluster.server(member).becomes_ready();
+            }
+            cluster.kill(member);
+            cluster.restart(member);
+            assert_eq!(said(&mut cluster, member, "damaged"), 0);
+            has_the_same(&cluster, member).await;
+        }
+    }
 }

@@ -17,6 +17,8 @@ pub struct Watcher {
     task: JoinHandle<Vec<Event>>,
     /// The revision that it stops at.
     last: watch::Sender<i64>,
+    /// The revision that it has come to.
+    reached: watch::Receiver<i64>,
 }
 
 impl Watcher {
@@ -27,9 +29,24 @@ impl Watcher {
 
     /// The same on members that come and go, beginning with one of them.
     pub fn start_on(urls: Urls, first: usize) -> Self {
+        Self::start_behind(1, urls, first)
+    }
+
+    /// Watches what comes behind a revision.
+    pub fn start_behind(revision: i64, urls: Urls, first: usize) -> Self {
+        let (newest, reached) = watch::channel(revision);
         let (last, receiver) = watch::channel(i64::MAX);
-        let task = tokio::spawn(follow(urls, first, receiver));
-        Self { task, last }
+        let task = tokio::spawn(follow(urls, first, newest, receiver));
+        Self {
+            task,
+            last,
+            reached,
+        }
+    }
+
+    /// The newest revision that it has seen.
+    pub fn reached(&self) -> i64 {
+        *self.reached.borrow()
     }
 
     /// Everything that it saw, in the order in which it came, through this revision.
@@ -40,26 +57,28 @@ impl Watcher {
     }
 }
 
-async fn follow(urls: Urls, first: usize, mut last: watch::Receiver<i64>) -> Vec<Event> {
+async fn follow(
+    urls: Urls,
+    first: usize,
+    newest: watch::Sender<i64>,
+    mut last: watch::Receiver<i64>,
+) -> Vec<Event> {
     let mut seen = Vec::new();
     for attempt in first.. {
-        if newest(&seen) >= *last.borrow() {
+        let reached = *newest.borrow();
+        if reached >= *last.borrow() {
             break;
         }
         let urls = urls.borrow().clone();
         let url = &urls[attempt % urls.len()];
-        match open(&mut connect(url).await, newest(&seen) + 1).await {
-            Some(mut stream) => read(&mut stream, &mut last, &mut seen).await,
+        match open(&mut connect(url).await, reached + 1).await {
+            Some(mut stream) => read(&mut stream, &newest, &mut last, &mut seen).await,
             None => tokio::time::sleep(PAUSE).await,
         }
     }
     let end = *last.borrow();
     seen.retain(|event: &Event| event.revision <= end);
     seen
-}
-
-fn newest(seen: &[Event]) -> i64 {
-    seen.last().map_or(1, |event| event.revision)
 }
 
 async fn open(client: &mut Client, from: i64) -> Option<WatchStream> {
@@ -70,8 +89,13 @@ async fn open(client: &mut Client, from: i64) -> Option<WatchStream> {
 }
 
 /// Reads until the stream breaks, or there is enough.
-async fn read(stream: &mut WatchStream, last: &mut watch::Receiver<i64>, seen: &mut Vec<Event>) {
-    while newest(seen) < *last.borrow_and_update() {
+async fn read(
+    stream: &mut WatchStream,
+    newest: &watch::Sender<i64>,
+    last: &mut watch::Receiver<i64>,
+    seen: &mut Vec<Event>,
+) {
+    while *newest.borrow() < *last.borrow_and_update() {
         tokio::select! {
             changed = last.changed() => if changed.is_err() {
                 return;
@@ -80,8 +104,9 @@ async fn read(stream: &mut WatchStream, last: &mut watch::Receiver<i64>, seen: &
                 let Ok(Some(response)) = response else {
                     return;
                 };
-                assert_eq!(response.compact_revision(), 0, "nothing was compacted");
+                assert_eq!(response.compact_revision(), 0, "nothing was compacted that it has yet to see");
                 seen.extend(response.events().iter().map(event));
+                newest.send_modify(|newest| *newest = seen.last().map_or(*newest, |event| event.revision));
             }
         }
     }

@@ -61,7 +61,8 @@ impl Cluster {
         Self::start_on(true, size, &[])
     }
 
-    fn start_on(fragile: bool, size: usize, flags: &[&str]) -> Self {
+    /// Either of them, or both.
+    pub fn start_on(fragile: bool, size: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let peer_ports: Vec<u16> = (0..size).map(|_| lasting_port()).collect();
         let client_url = |_| format!("http://127.0.0.1:{}", lasting_port());
@@ -92,6 +93,11 @@ impl Cluster {
 
     /// As [`launch`](Self::launch), this time with these flags too.
     pub fn launch_with(&mut self, member: usize, flags: &[&str]) {
+        self.launch_in(member, flags, &self.disk_env(member));
+    }
+
+    /// As [`launch_with`](Self::launch_with), in this environment.
+    pub fn launch_in(&mut self, member: usize, flags: &[&str], env: &[(String, String)]) {
         let name = |member: usize| format!("m{}", member + 1);
         let urls = self.relay.urls.iter().enumerate();
         let all: Vec<String> = urls
@@ -110,8 +116,7 @@ impl Cluster {
         args.extend(flags.iter().map(ToString::to_string));
         let data_dir = self.data_dir(&name(member));
         let client_url = self.client_urls[member].clone();
-        let env = self.disk_env(member);
-        let server = Server::launch(&name(member), &data_dir, client_url, &args, &env);
+        let server = Server::launch(&name(member), &data_dir, client_url, &args, env);
         self.members[member] = Some(server);
     }
 

@@ -80,14 +80,19 @@ func (c *Cluster) Reserve(kind Options) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.ReserveAt(kind, fmt.Sprintf("127.0.0.1:%d", ports[0]), fmt.Sprintf("127.0.0.1:%d", ports[1]))
+}
+
+// ReserveAt does the same with these addresses, for clients and for peers.
+func (c *Cluster) ReserveAt(kind Options, addr, peerAddr string) (*Member, error) {
 	dir, err := os.MkdirTemp("", "rusd-cluster-")
 	if err != nil {
 		return nil, err
 	}
 	s := &Server{opts: kind, Dir: dir, ownDir: true}
-	s.Addr = fmt.Sprintf("127.0.0.1:%d", ports[0])
+	s.Addr = addr
 	s.ClientURL = "http://" + s.Addr
-	s.PeerURL = fmt.Sprintf("http://127.0.0.1:%d", ports[1])
+	s.PeerURL = "http://" + peerAddr
 	m := &Member{Server: s, Name: fmt.Sprintf("m%d", len(c.Members)+1), own: kind.Flags}
 	c.Members = append(c.Members, m)
 	return m, m.dial()
