@@ -18,6 +18,7 @@ mod node;
 pub mod peer;
 pub mod process;
 pub mod process_metrics;
+pub mod reload;
 pub mod rpc;
 pub mod server;
 
