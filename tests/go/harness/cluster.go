@@ -91,8 +91,8 @@ func (c *Cluster) ReserveAt(kind Options, addr, peerAddr string) (*Member, error
 	}
 	s := &Server{opts: kind, Dir: dir, ownDir: true}
 	s.Addr = addr
-	s.ClientURL = "http://" + s.Addr
-	s.PeerURL = "http://" + peerAddr
+	s.ClientURL = kind.url(s.Addr)
+	s.PeerURL = kind.url(peerAddr)
 	m := &Member{Server: s, Name: fmt.Sprintf("m%d", len(c.Members)+1), own: kind.Flags}
 	c.Members = append(c.Members, m)
 	return m, m.dial()
@@ -160,7 +160,7 @@ func (m *Member) Restart() error {
 }
 
 func (m *Member) dial() (err error) {
-	m.Conn, err = Dial(m.Addr)
+	m.Conn, err = DialTLS(m.Addr, m.TLS())
 	return err
 }
 

@@ -31,13 +31,16 @@ type Pair struct {
 }
 
 // StartPair starts both servers with the same extra flags.
-func StartPair(flags ...string) (*Pair, error) {
+func StartPair(flags ...string) (*Pair, error) { return StartPairTLS(nil, flags...) }
+
+// StartPairTLS does so with Options.TLS.
+func StartPairTLS(c *Certificate, flags ...string) (*Pair, error) {
 	pair := &Pair{}
 	var errs [2]error
 	var wg sync.WaitGroup
 	for i, start := range []func() (*Side, error){
-		func() (*Side, error) { return startSide("etcd", EtcdBin(), flags) },
-		func() (*Side, error) { return startSide("rusd", SubjectBin(), flags) },
+		func() (*Side, error) { return startSide("etcd", EtcdBin(), c, flags) },
+		func() (*Side, error) { return startSide("rusd", SubjectBin(), c, flags) },
 	} {
 		wg.Go(func() {
 			side, err := start()
@@ -59,13 +62,13 @@ func StartPair(flags ...string) (*Pair, error) {
 	return pair, nil
 }
 
-func startSide(label, bin string, flags []string) (*Side, error) {
-	srv, err := Start(Options{Bin: bin, Flags: flags})
+func startSide(label, bin string, c *Certificate, flags []string) (*Side, error) {
+	srv, err := Start(Options{Bin: bin, Flags: flags, TLS: c})
 	if err != nil {
 		return nil, err
 	}
 	side := &Side{Label: label, Server: srv}
-	if side.Conn, err = Dial(srv.Addr); err == nil {
+	if side.Conn, err = DialTLS(srv.Addr, srv.TLS()); err == nil {
 		err = side.learn()
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ package harness
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +23,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 )
 
@@ -38,6 +41,15 @@ type Options struct {
 	// UID runs the server as another user, which takes root; 0 means as who
 	// runs the suite.
 	UID uint32
+	// TLS makes both ports speak mutual TLS, with this certificate on all ends.
+	TLS *Certificate
+}
+
+func (o Options) url(addr string) string {
+	if o.TLS != nil {
+		return "https://" + addr
+	}
+	return "http://" + addr
 }
 
 // Server is one running server process.
@@ -86,8 +98,8 @@ func Launch(opts Options) (*Server, error) {
 		return nil, err
 	}
 	s.Addr = fmt.Sprintf("127.0.0.1:%d", ports[0])
-	s.ClientURL = "http://" + s.Addr
-	s.PeerURL = fmt.Sprintf("http://127.0.0.1:%d", ports[1])
+	s.ClientURL = opts.url(s.Addr)
+	s.PeerURL = opts.url(fmt.Sprintf("127.0.0.1:%d", ports[1]))
 	return s, s.spawn()
 }
 
@@ -102,8 +114,14 @@ func (s *Server) Args() []string {
 		"--initial-advertise-peer-urls=" + s.PeerURL,
 		"--initial-cluster=m0=" + s.PeerURL,
 	}
+	if c := s.opts.TLS; c != nil {
+		args = slices.Concat(args, c.Flags(""), c.Flags("peer-"))
+	}
 	return append(args, s.opts.Flags...)
 }
+
+// TLS is what a client of this server needs; nil for plain text.
+func (s *Server) TLS() *tls.Config { return s.opts.TLS.Client() }
 
 // DataDir is the server's data directory.
 func (s *Server) DataDir() string { return filepath.Join(s.Dir, "data") }
@@ -145,7 +163,7 @@ func (s *Server) spawn() error {
 func (s *Server) WaitReady(timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	// The default back-off between dials would dominate the start time.
-	conn, err := Dial(s.Addr)
+	conn, err := DialTLS(s.Addr, s.TLS())
 	if err != nil {
 		return err
 	}
@@ -256,10 +274,17 @@ func (s *Server) LogTail(lines int) string {
 }
 
 // Dial connects to a server with raw gRPC.
-func Dial(addr string) (*grpc.ClientConn, error) {
+func Dial(addr string) (*grpc.ClientConn, error) { return DialTLS(addr, nil) }
+
+// DialTLS does so over TLS, unless config is nil.
+func DialTLS(addr string, config *tls.Config) (*grpc.ClientConn, error) {
+	security := insecure.NewCredentials()
+	if config != nil {
+		security = credentials.NewTLS(config)
+	}
 	const max = 1 << 30
 	return grpc.NewClient("passthrough:///"+addr,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(max), grpc.MaxCallSendMsgSize(max)),
 		grpc.WithConnectParams(quickConnect))
 }
