@@ -8,11 +8,13 @@ use prost::Message;
 use prost_types::field_descriptor_proto::Type;
 use std::path::PathBuf;
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 9] = [
     "kv.proto",
     "auth.proto",
     "membership.proto",
     "rpc.proto",
+    "v3lock.proto",
+    "v3election.proto",
     "raft_internal.proto",
     "raft.proto",
     "health.proto",

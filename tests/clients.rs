@@ -161,14 +161,25 @@ async fn many_watchers_on_one_server_see_every_change() {
 }
 
 #[tokio::test]
-async fn x_01_the_lock_service_is_refused_by_name() {
+async fn x_01_a_lock_has_one_holder_at_a_time() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path(), &Options::default());
-    let refused = server
-        .client()
-        .await
-        .lock("name", Some(LockOptions::new()))
-        .await
-        .unwrap_err();
-    assert!(refused.to_string().contains("v3lockpb.Lock"), "{refused}");
+    let mut client = server.client().await;
+    let mut holders = tokio::task::JoinSet::new();
+    for _ in 0..16 {
+        let mut client = client.clone();
+        holders.spawn(async move {
+            let lock = client.lock("name", Some(LockOptions::new())).await.unwrap();
+            let read = client.get("tally", None).await.unwrap();
+            let before = read.kvs().first().map_or(0, |kv| kv.value().len());
+            client
+                .put("tally", "|".repeat(before + 1), None)
+                .await
+                .unwrap();
+            client.unlock(lock.key()).await.unwrap();
+        });
+    }
+    holders.join_all().await;
+    let read = client.get("tally", None).await.unwrap();
+    assert_eq!(read.kvs()[0].value().len(), 16);
 }

@@ -40,6 +40,9 @@ macro_rules! etcd_errors {
             /// Defragmentation was given up; the text says why.
             #[error("etcdserver: cannot defragment: {0}")]
             Defragment(String),
+            /// What a lock or an election failed with. Whatever the cause, etcd tells its text alone.
+            #[error("{0}")]
+            Recipe(String),
             /// A reply that is too large to be sent, and how large it was when that was noticed. The text is that of
             /// gRPC in Go, which etcd leaves it to.
             #[error("grpc: trying to send message larger than max ({0} vs. {REPLY_BYTES_MAX})")]
@@ -62,7 +65,7 @@ macro_rules! etcd_errors {
             pub fn code(&self) -> Code {
                 match self {
                     $(Self::$name => Code::$code,)*
-                    Self::Defragment(_) => Code::Unknown,
+                    Self::Defragment(_) | Self::Recipe(_) => Code::Unknown,
                     Self::ReplyTooLarge(_) => Code::ResourceExhausted,
                     Self::Unreadable { code, .. } => *code,
                     Self::Unimplemented(_) | Self::StreamUnsupported(_) => Code::Unimplemented,

@@ -57,6 +57,18 @@ pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
 }
 
+/// Generated types of the package `v3lockpb`.
+#[allow(missing_docs, clippy::all)]
+pub mod v3lockpb {
+    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+}
+
+/// Generated types of the package `v3electionpb`.
+#[allow(missing_docs, clippy::all)]
+pub mod v3electionpb {
+    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+}
+
 /// Generated types of the package `raftpb`.
 #[allow(missing_docs, clippy::all)]
 pub mod raftpb {

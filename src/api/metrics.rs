@@ -1,12 +1,12 @@
 //! The counters of calls that etcd's dashboard and alerts read. They are named after gRPC, and count every transport.
 
 use super::caller::ApiVersion;
-use super::rpcs::{CallType, Rpc};
+use super::rpcs::{CallType, Rpc, Service};
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec};
 use rusd_messages::metrics::{counter, counters, registered};
 use rusd_proto::{Code, EtcdError};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 use std::time::Instant;
 
 /// gRPC's names of its codes, by number.
@@ -100,12 +100,17 @@ pub struct RpcCounters {
     handled: [IntCounter; CODES.len()],
 }
 
-static ALL: LazyLock<[RpcCounters; Rpc::COUNT]> = LazyLock::new(|| Rpc::ALL.map(RpcCounters::new));
+static ALL: [OnceLock<RpcCounters>; Rpc::COUNT] = [const { OnceLock::new() }; Rpc::COUNT];
 
 /// Registers every counter of gRPC at zero, as scrapers expect; `extensive` adds the duration histogram.
 pub fn init(extensive: bool) {
     EXTENSIVE.store(extensive, Ordering::Relaxed);
-    LazyLock::force(&ALL);
+    for rpc in Rpc::ALL {
+        // In etcd, those of the recipes appear with their first call.
+        if !matches!(rpc.service(), Service::Lock | Service::Election) {
+            RpcCounters::of(rpc);
+        }
+    }
     LazyLock::force(&PROMOTED);
     super::durations::init();
 }
@@ -124,7 +129,7 @@ impl RpcCounters {
 
     /// The counters of a call.
     pub fn of(rpc: Rpc) -> &'static Self {
-        &ALL[rpc as usize]
+        ALL[rpc as usize].get_or_init(|| Self::new(rpc))
     }
 
     /// Counts a call as started.

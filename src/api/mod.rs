@@ -33,6 +33,7 @@ pub mod proposal;
 pub mod range_stream;
 mod readiness;
 mod reading;
+pub mod recipes;
 mod refuse;
 pub mod rpcs;
 pub mod slow;

@@ -166,6 +166,17 @@ rpcs! {
         RoleGrantPermission = "RoleGrantPermission" Unary;
         RoleRevokePermission = "RoleRevokePermission" Unary;
     }
+    Lock = "v3lockpb.Lock" {
+        Lock = "Lock" Unary;
+        Unlock = "Unlock" Unary;
+    }
+    Election = "v3electionpb.Election" {
+        Campaign = "Campaign" Unary;
+        Proclaim = "Proclaim" Unary;
+        Leader = "Leader" Unary;
+        Observe = "Observe" ServerStream;
+        Resign = "Resign" Unary;
+    }
 }
 
 #[cfg(test)]

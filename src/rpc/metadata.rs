@@ -99,7 +99,7 @@ pub(super) fn is_compressed(headers: &HeaderMap) -> bool {
 }
 
 /// How long a client waits: up to eight digits and a unit.
-fn timeout(value: &HeaderValue) -> Result<Duration, String> {
+pub(crate) fn timeout(value: &HeaderValue) -> Result<Duration, String> {
     let text = String::from_utf8_lossy(value.as_bytes());
     let bad = |what: &str| Err(format!("transport: timeout {what}: {text:?}"));
     match text.len() {

@@ -8,6 +8,8 @@ mod metadata;
 mod services;
 mod status;
 
+pub(crate) use metadata::timeout;
+
 use crate::api::{Api, CallType, Peer, Rpc, Service, context::TRANSPORT_OVERHEAD_BYTES};
 use crate::listen::memory::{self, Receiving, Sending, Share};
 use futures_util::future::BoxFuture;
@@ -20,6 +22,8 @@ use rusd_proto::etcdserverpb::{
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
 use rusd_proto::health::health_server::HealthServer;
+use rusd_proto::v3electionpb::election_server::ElectionServer;
+use rusd_proto::v3lockpb::lock_server::LockServer;
 use services::Services;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -165,6 +169,8 @@ impl Connection {
             Service::Cluster => served_by!(ClusterServer),
             Service::Maintenance => served_by!(MaintenanceServer),
             Service::Auth => served_by!(AuthServer),
+            Service::Lock => served_by!(LockServer),
+            Service::Election => served_by!(ElectionServer),
         }
     }
 

@@ -3,13 +3,13 @@
 use super::large_reply::{self, Records};
 use super::metadata;
 use super::status::{error, status};
-use crate::api::{Answers, Api, Caller, Peer, lease, maintenance, range_stream, watch};
+use crate::api::{Answers, Api, Caller, Peer, lease, maintenance, range_stream, recipes, watch};
 use crate::listen::memory::{Call, Full, Reserved, SMALL_BYTES, Share};
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::{self as pb, *};
+use rusd_proto::{etcdserverpb::*, v3electionpb::*, v3lockpb::*};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -90,7 +90,7 @@ macro_rules! service {
     ($service:path { $($method:ident: $request:ident -> $response:ident;)* } $($rest:tt)*) => {
         #[tonic::async_trait]
         impl $service for Services {
-            $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
+            $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let (caller, request) = self.received(request);
                 self.api.$method(&caller, request).await.map(Response::new).map_err(status)
             })*
@@ -214,6 +214,30 @@ service! {
         role_delete: AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
         role_grant_permission: AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
         role_revoke_permission: AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
+    }
+}
+
+service! {
+    lock_server::Lock {
+        lock: LockRequest -> LockResponse;
+        unlock: UnlockRequest -> UnlockResponse;
+    }
+}
+
+service! {
+    election_server::Election {
+        campaign: CampaignRequest -> CampaignResponse;
+        proclaim: ProclaimRequest -> ProclaimResponse;
+        leader: LeaderRequest -> LeaderResponse;
+        resign: ResignRequest -> ResignResponse;
+    }
+
+    type ObserveStream = Messages<recipes::Leaders>;
+
+    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
+        let call = call_of(&request);
+        let (caller, request) = self.received(request);
+        sent(call, self.api.observe(&caller, request).await)
     }
 }
 

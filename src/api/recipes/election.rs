@@ -1,0 +1,174 @@
+//! The Election service.
+
+use super::queue::Queue;
+use super::{Agent, Changes, failure, only, put};
+use crate::api::{Answers, Api, Caller, Rpc};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::ResponseHeader;
+use rusd_proto::mvccpb::KeyValue;
+use rusd_proto::v3electionpb::{self as pb, LeaderKey};
+use std::sync::Arc;
+
+const NOT_LEADER: &str = "election: not leader";
+const NO_LEADER: &str = "election: no leader";
+const NO_LEADER_KEY: &str = r#""leader" field must be provided"#;
+
+/// Each leader of an election, and each value that it proclaims.
+pub type Leaders = BoxStream<'static, Result<pb::LeaderResponse, EtcdError>>;
+
+impl Api {
+    /// Waits until the caller leads (X-03).
+    pub async fn campaign(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::CampaignRequest,
+    ) -> Result<pb::CampaignResponse, EtcdError> {
+        let pb::CampaignRequest { name, lease, value } = request;
+        self.follow(Rpc::Campaign, caller, |agent| async move {
+            let lease = agent.lease_or_default(lease).await?;
+            let mut place = Queue::named(&name)
+                .join(&agent, lease, value.clone())
+                .await?;
+            let leader = LeaderKey {
+                name,
+                key: place.key.clone(),
+                rev: place.created,
+                lease,
+            };
+            if place.found.as_ref().is_some_and(|kv| kv.value != value) {
+                agent.proclaim(&leader, value).await?;
+            }
+            // etcd tells a candidate whose key is gone that it has won, and then two believe that they lead.
+            place.turn().await?.ok_or_else(|| failure(NOT_LEADER))?;
+            Ok(pb::CampaignResponse {
+                header: Some(place.header),
+                leader: Some(leader),
+            })
+        })
+        .await
+    }
+
+    /// Changes a leader's value without an election (X-03).
+    pub async fn proclaim(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::ProclaimRequest,
+    ) -> Result<pb::ProclaimResponse, EtcdError> {
+        self.follow(Rpc::Proclaim, caller, |agent| async move {
+            let leader = request.leader.ok_or_else(|| failure(NO_LEADER_KEY))?;
+            agent.proclaim(&leader, request.value).await
+        })
+        .await
+    }
+
+    /// Lets the next candidate lead (X-03).
+    pub async fn resign(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::ResignRequest,
+    ) -> Result<pb::ResignResponse, EtcdError> {
+        self.follow(Rpc::Resign, caller, |agent| async move {
+            let leader = request.leader.ok_or_else(|| failure(NO_LEADER_KEY))?;
+            let header = agent.withdraw(&leader.key, leader.rev).await?.header;
+            Ok(pb::ResignResponse { header })
+        })
+        .await
+    }
+
+    /// Who leads an election (X-04).
+    pub async fn leader(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::LeaderRequest,
+    ) -> Result<pb::LeaderResponse, EtcdError> {
+        self.follow(Rpc::Leader, caller, |agent| async move {
+            let seen = agent.get(Queue::named(&request.name).front()).await?;
+            let kv = seen.kv.ok_or_else(|| failure(NO_LEADER))?;
+            Ok(leading(seen.header, kv))
+        })
+        .await
+    }
+
+    /// Who leads an election, from now on (X-04). Like etcd's, the stream ends without an error if it cannot go on.
+    pub async fn observe(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::LeaderRequest,
+    ) -> Result<Answers<Leaders>, EtcdError> {
+        let observer = Observer {
+            agent: Agent::new(self, caller),
+            queue: Queue::named(&request.name),
+            proclamations: None,
+        };
+        let leaders = stream::unfold(observer, |mut observer| async move {
+            let leader = observer.next().await.ok()?;
+            Some((Ok(leader), observer))
+        });
+        let leaders: Leaders = leaders.fuse().boxed();
+        self.streaming(Rpc::Observe, caller, std::future::ready(Ok(leaders)))
+            .await
+    }
+}
+
+impl Agent {
+    async fn proclaim(
+        &self,
+        leader: &LeaderKey,
+        value: Bytes,
+    ) -> Result<pb::ProclaimResponse, EtcdError> {
+        let lease = self.lease_or_default(leader.lease).await?;
+        let put = vec![put(&leader.key, value, lease)];
+        let txn = self
+            .if_created_at(&leader.key, leader.rev, put, vec![])
+            .await?;
+        match txn.succeeded {
+            true => Ok(pb::ProclaimResponse { header: txn.header }),
+            false => Err(failure(NOT_LEADER)),
+        }
+    }
+}
+
+/// Follows one leader until its key is gone, then finds the next.
+struct Observer {
+    agent: Agent,
+    queue: Queue,
+    proclamations: Option<Changes>,
+}
+
+impl Observer {
+    async fn next(&mut self) -> Result<pb::LeaderResponse, EtcdError> {
+        if let Some(mut proclamations) = self.proclamations.take()
+            && let Some((header, kv)) = proclamations.next_put().await?
+        {
+            self.proclamations = Some(proclamations);
+            return Ok(leading(header, kv));
+        }
+        let (header, kv) = elected(&self.agent, &self.queue).await?;
+        self.proclamations = Some(self.agent.changes(only(&kv.key), header.revision).await?);
+        Ok(leading(header, kv))
+    }
+}
+
+/// The leader, or else the first candidate to come.
+async fn elected(agent: &Agent, queue: &Queue) -> Result<(ResponseHeader, KeyValue), EtcdError> {
+    loop {
+        let seen = agent.get(queue.front()).await?;
+        if let Some(kv) = seen.kv {
+            return Ok((seen.header, kv));
+        }
+        let mut candidates = agent.changes(queue.front(), seen.header.revision).await?;
+        if let Some((mut header, kv)) = candidates.next_put().await? {
+            header.revision = kv.mod_revision;
+            return Ok((header, kv));
+        }
+    }
+}
+
+fn leading(header: ResponseHeader, kv: KeyValue) -> pb::LeaderResponse {
+    pb::LeaderResponse {
+        header: Some(header),
+        kv: Some(kv),
+    }
+}
