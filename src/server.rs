@@ -1,13 +1,14 @@
 //! The server around the graph: binds the listeners, starts the node, serves until a signal comes.
 
 use crate::api;
+use crate::api::Peer;
 use crate::config::{Allowed, BindAddress, Config, EtcdUrl, Listen, MetricsDetail, Urls};
 use crate::disk::{DataDir, DataDirError};
-use crate::http::{Http, Origins, Surface};
+use crate::http::{Client, Http, Origins, Surface};
 use crate::listen::keepalive::KeepAlivePolicy;
-use crate::listen::memory::{Full, Memory, Sending, Share};
+use crate::listen::memory::{Full, Memory, Share};
 use crate::listen::{
-    self, Address, ConnectionService, ListenError, Listener, ServeOptions, SocketOptions,
+    self, Address, ConnectionService, ListenError, Listener, Sequel, ServeOptions, SocketOptions,
 };
 use crate::node::{Node, NodeError, Parts};
 use crate::peer::{Guest, Guests, PeerBody, PeerServer};
@@ -159,6 +160,7 @@ async fn serve(
     data_dir: &DataDir,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
+    let has_gateway = parts.listen.gateway;
     let (listeners, options, origins) = bind_all(parts.listen)?;
     let mut server = Server::new(options);
     let joined = Arc::new(OnceLock::new());
@@ -194,7 +196,7 @@ async fn serve(
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
-            let http = Http::new(joined, Surface::Client, origins);
+            let http = Http::new(joined, Surface::Client, origins).with_gateway(has_gateway);
             server.accept_clients(
                 listeners.client,
                 listeners.client_http,
@@ -246,6 +248,7 @@ fn bind_all(listen: Listen) -> Result<(Listeners, ServeOptions, Arc<Origins>), S
         reuse_address,
         cors,
         host_whitelist,
+        gateway: _,
         max_concurrent_streams,
         keepalive_min_time,
         keepalive,
@@ -334,10 +337,14 @@ impl Server {
     /// Serves gRPC, HTTP or both on a listener.
     fn accept(&mut self, listener: Listener, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
         let memory = self.memory.clone();
-        let app = move |peer| {
+        let app = move |peer: Arc<Peer>| {
             let share = memory.share();
             let grpc = grpc.clone();
             App {
+                client: Client {
+                    peer: peer.clone(),
+                    sequel: Sequel::default(),
+                },
                 grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
                 http: http.clone(),
                 share,
@@ -424,6 +431,7 @@ fn bind(url: &EtcdUrl, options: SocketOptions) -> Result<Listener, ServeError> {
 
 /// What answers on a connection: gRPC, HTTP, or both, told apart by the content type.
 struct App {
+    client: Client,
     grpc: Option<rpc::Connection>,
     http: Option<Http>,
     share: Arc<Share>,
@@ -433,6 +441,10 @@ type AppBody = UnsyncBoxBody<bytes::Bytes, Box<dyn std::error::Error + Send + Sy
 
 impl ConnectionService for App {
     type Body = AppBody;
+
+    fn sequel(&self) -> Sequel {
+        self.client.sequel.clone()
+    }
 
     fn stalled(&self) -> BoxFuture<'static, &'static str> {
         let share = self.share.clone();
@@ -463,10 +475,9 @@ impl hyper::service::Service<Request<Incoming>> for App {
                 })
             }
             (_, Some(http)) => {
-                let http = http.clone();
+                let (http, client) = (http.clone(), self.client.clone());
                 Box::pin(async move {
-                    let answer = http.call(request).await;
-                    let answer = Sending::response(answer, call, false);
+                    let answer = http.call(request, &client, call).await;
                     Ok(answer.map(|body| body.map_err(|never| match never {}).boxed_unsync()))
                 })
             }

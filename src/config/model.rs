@@ -85,6 +85,8 @@ pub struct Listen {
     pub cors: Allowed,
     /// Hosts accepted in plain HTTP requests.
     pub host_whitelist: Allowed,
+    /// `--enable-grpc-gateway`.
+    pub gateway: bool,
     /// Most streams of a connection.
     pub max_concurrent_streams: u32,
     /// Shortest time between a client's pings; none: the gRPC library's default.

@@ -1,22 +1,40 @@
-//! HTTP/1.1 on the client port and on `--listen-metrics-urls`: health, version and metrics.
+//! HTTP/1.1 on the client port and on `--listen-metrics-urls`: health, version, metrics and the JSON gateway.
 
+pub mod gateway;
 pub mod health;
 pub mod metrics;
 mod origins;
 
 pub use origins::Origins;
 
-use crate::api::{Api, Context};
+use crate::api::{Api, Context, Peer};
+use crate::listen::Sequel;
+use crate::listen::memory::{Call, Sending};
 use bytes::Bytes;
 use health::{Probe, Query};
 use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
+use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
+use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
-/// The body of every answer.
+/// The body of an answer that is there at once.
 pub type Body = Full<Bytes>;
+/// That, or a stream.
+pub type AnyBody = UnsyncBoxBody<Bytes, Infallible>;
+/// An answer whose memory is counted until it is written.
+pub type Sent = Response<Sending<AnyBody>>;
+
+/// The connection that a request came on.
+#[derive(Clone)]
+pub struct Client {
+    /// Who is at its other end.
+    pub peer: Arc<Peer>,
+    /// What it goes on with as a WebSocket.
+    pub sequel: Sequel,
+}
 
 /// Which listeners a handler answers on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +52,7 @@ pub struct Http {
     api: Arc<OnceLock<Arc<Api>>>,
     surface: Surface,
     origins: Arc<Origins>,
+    has_gateway: bool,
 }
 
 impl Http {
@@ -43,23 +62,36 @@ impl Http {
             api,
             surface,
             origins,
+            has_gateway: false,
         }
     }
 
+    /// `--enable-grpc-gateway`.
+    pub fn with_gateway(mut self, enabled: bool) -> Self {
+        self.has_gateway = enabled;
+        self
+    }
+
     /// Answers a request.
-    pub async fn call<B>(&self, request: Request<B>) -> Response<Body> {
+    pub async fn call(&self, request: Request<Incoming>, client: &Client, call: Arc<Call>) -> Sent {
         if self.surface == Surface::Client && !self.origins.host_allowed(&request) {
-            return text(
+            let refusal = text(
                 StatusCode::MISDIRECTED_REQUEST,
                 "the host is not in --host-whitelist\n",
             );
+            return sent(refusal, call);
         }
         let origin = request.headers().get(http::header::ORIGIN).cloned();
         let mut response = if request.method() == Method::OPTIONS && self.surface == Surface::Client
         {
-            text(StatusCode::OK, "")
+            sent(Response::default(), call)
+        } else if self.has_gateway
+            && gateway::below_prefix(request.uri().path()).is_some()
+            && let Some(api) = self.api.get()
+        {
+            gateway::answer(api, request, client, call).await
         } else {
-            self.route(&request).await
+            sent(self.route(&request).await, call)
         };
         if self.surface == Surface::Client {
             self.origins.allow(origin, &mut response);
@@ -88,10 +120,6 @@ impl Http {
             "/debug/vars" if self.surface == Surface::Client => metrics::vars(),
             _ => match Probe::at(path) {
                 Some(probe) => health::probe(context, probe, &query).await,
-                None if is_gateway(path) && self.surface == Surface::Client => text(
-                    StatusCode::NOT_IMPLEMENTED,
-                    "the JSON gateway is not available in this version of rusd: use gRPC\n",
-                ),
                 None => self
                     .redirect(request.uri())
                     .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "404 page not found\n")),
@@ -111,8 +139,9 @@ impl Http {
             }
         }
         let mut to = format!("/{}", segments.join("/"));
+        let is_gateway = self.has_gateway && gateway::below_prefix(&to).is_some();
         // The path of a handler with a slash behind it is another path.
-        if asked.path().ends_with('/') || !self.serves(&to) {
+        if asked.path().ends_with('/') || !(is_gateway || self.serves(&to)) {
             return None;
         }
         if let Some(query) = asked.query() {
@@ -146,8 +175,12 @@ pub fn version(context: Option<&Context>) -> String {
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}","storage":"{storage}"}}"#)
 }
 
-fn is_gateway(path: &str) -> bool {
-    path.starts_with("/v3/") || path.starts_with("/v3beta/")
+fn whole(response: Response<Body>) -> Response<AnyBody> {
+    response.map(BodyExt::boxed_unsync)
+}
+
+fn sent(response: Response<Body>, call: Arc<Call>) -> Sent {
+    Sending::response(whole(response), call, false)
 }
 
 fn answer(

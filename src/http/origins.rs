@@ -1,6 +1,5 @@
 //! Who may ask, from where: `--host-whitelist` (P-06) and `--cors` (P-07).
 
-use super::Body;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response};
 
@@ -35,7 +34,7 @@ impl Origins {
     }
 
     /// Tells a browser that a page from `origin` may read the response, if it may.
-    pub(super) fn allow(&self, origin: Option<HeaderValue>, response: &mut Response<Body>) {
+    pub(super) fn allow<B>(&self, origin: Option<HeaderValue>, response: &mut Response<B>) {
         let allowed = match &self.cors {
             None => Some(HeaderValue::from_static("*")),
             Some(pages) => origin.filter(|origin| pages.iter().any(|page| page == origin)),

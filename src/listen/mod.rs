@@ -8,6 +8,9 @@ pub mod authority;
 pub mod gather;
 pub mod keepalive;
 pub mod memory;
+mod sequel;
+
+pub use sequel::Sequel;
 
 use crate::api::{Peer, PeerAddress};
 use authority::AuthorityIo;
@@ -260,6 +263,11 @@ pub trait ConnectionService:
     /// Resolves when the connection is to be closed, because its client holds up others, and says how.
     fn stalled(&self) -> BoxFuture<'static, &'static str>;
 
+    /// Where a request that upgrades the connection leaves what follows.
+    fn sequel(&self) -> Sequel {
+        Sequel::default()
+    }
+
     /// The body of its responses.
     type Body: http_body::Body<Data = bytes::Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
         + Send
@@ -357,10 +365,20 @@ impl<S: ConnectionService> Serving<S> {
         let io = PolicedIo::new(AuthorityIo::new(io), self.policy);
         let io = TokioIo::new(GatheringIo::new(io));
         let stalled = self.service.stalled();
-        let connection = self.builder.serve_connection(io, self.service);
+        let sequel = self.service.sequel();
+        let connection = self
+            .builder
+            .serve_connection_with_upgrades(io, self.service);
         tokio::pin!(connection);
+        let mut speaks_http = true;
+        let serving = async {
+            connection.as_mut().await?;
+            speaks_http = false;
+            sequel.run().await;
+            Ok(())
+        };
         let served = tokio::select! {
-            served = connection.as_mut() => served,
+            served = serving => served,
             reason = stalled => {
                 if let Some(times) = self.told.due(reason, 1) {
                     warn!(remote = %self.peer.address, times, "closed a connection: {reason}");
@@ -368,6 +386,9 @@ impl<S: ConnectionService> Serving<S> {
                 return;
             }
             () = stopped(&mut self.stop) => {
+                if !speaks_http {
+                    return;
+                }
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

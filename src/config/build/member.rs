@@ -82,6 +82,7 @@ pub(super) fn listen(settings: &Settings) -> Result<Listen, ConfigError> {
         reuse_address: settings.get("socket-reuse-address")?,
         cors: allowed(settings.get("cors")?),
         host_whitelist: allowed(settings.get("host-whitelist")?),
+        gateway: settings.get("enable-grpc-gateway")?,
         max_concurrent_streams: match settings.get("max-concurrent-streams")? {
             0 => u32::MAX,
             streams => streams,

@@ -98,8 +98,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Time after an unanswered ping before the connection is closed. 0: never.";
         "socket-reuse-port", Bool, "false", Works, "Set SO_REUSEPORT on the listeners.";
         "socket-reuse-address", Bool, "false", Works, "Set SO_REUSEADDR on the listeners.";
-        "enable-grpc-gateway", Bool, "true", NoEffect("the JSON gateway is not part of this build"),
-            "Serve the JSON gateway.";
+        "enable-grpc-gateway", Bool, "true", Works, "Serve the JSON gateway.";
         "raft-read-timeout", Duration, "5s", NoEffect(PEER_SILENCE), "Read timeout of peer connections; at least 5s.";
         "raft-write-timeout", Duration, "5s", NoEffect(PEER_SILENCE), "Write timeout of peer connections; at least 5s.";
         "feature-gates", Gates, "", Works, "Feature gates to switch, as A=true,B=false.";

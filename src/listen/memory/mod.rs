@@ -112,6 +112,11 @@ impl Share {
         }
     }
 
+    /// Memory for a large request, before it is collected.
+    pub async fn admit(&self, request_bytes: usize) -> Result<Held, Full> {
+        self.take(&self.requests, request_bytes, PATIENCE).await
+    }
+
     /// Memory for a reply, before it is read; a small one needs none.
     pub async fn reserve(&self, reply_bytes: usize) -> Result<Option<Held>, Full> {
         match reply_bytes {
@@ -153,7 +158,8 @@ impl Share {
         }
     }
 
-    fn moved(&self) {
+    /// Notes that a piece of what is held came or went.
+    pub fn moved(&self) {
         self.moves.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -171,6 +177,11 @@ pub struct Call {
 }
 
 impl Call {
+    /// What its connection holds.
+    pub fn share(&self) -> &Arc<Share> {
+        &self.share
+    }
+
     /// Memory for a message of a stream, before it is encoded. The call keeps it.
     pub async fn make_room(self: Arc<Self>, message_bytes: usize) {
         let share = &self.share;

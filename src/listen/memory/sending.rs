@@ -40,6 +40,7 @@ pub struct Sending<B> {
     reserved: Option<Reserved>,
     /// What is left of a large frame, and what it holds.
     rest: Option<(Bytes, Reserved)>,
+    piece_bytes: usize,
     refused: bool,
 }
 
@@ -65,8 +66,15 @@ impl<B> Sending<B> {
             is_stream,
             reserved,
             rest: None,
+            piece_bytes: PIECE_BYTES,
             refused: false,
         })
+    }
+
+    /// Hands on each frame in one piece, for where its end means something.
+    pub fn unbroken(mut self) -> Self {
+        self.piece_bytes = usize::MAX;
+        self
     }
 
     /// The next piece of a large frame.
@@ -74,7 +82,7 @@ impl<B> Sending<B> {
         let (mut bytes, held) = self.rest.take()?;
         self.call.share.moved();
         let piece = Piece {
-            bytes: bytes.split_to(bytes.len().min(PIECE_BYTES)),
+            bytes: bytes.split_to(bytes.len().min(self.piece_bytes)),
             _held: held.clone(),
         };
         self.rest = (!bytes.is_empty()).then_some((bytes, held));

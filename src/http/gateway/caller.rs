@@ -1,0 +1,42 @@
+//! What the headers of a request say of its caller. gRPC's metadata comes with the prefix `Grpc-Metadata-`.
+
+use super::errors::invalid;
+use crate::api::{ApiVersion, Caller, Peer};
+use bytes::Bytes;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use rusd_proto::EtcdError;
+use std::sync::Arc;
+use std::time::Instant;
+
+pub(super) fn of(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller, EtcdError> {
+    let mut peer = peer.clone();
+    // A browser shows its certificate for any page that asks it to post here, so that names no user.
+    if peer.certificate.is_some() {
+        Arc::make_mut(&mut peer).certificate = None;
+    }
+    let mut caller = Caller::new(peer);
+    caller.token = headers
+        .get("grpc-metadata-token")
+        .or_else(|| headers.get(AUTHORIZATION))
+        .or_else(|| headers.get("grpc-metadata-authorization"))
+        .map(|token| Bytes::copy_from_slice(token.as_bytes()));
+    if let Some(value) = headers.get("grpc-metadata-hasleader") {
+        caller.requires_leader = value == "true";
+    }
+    if let Some(value) = headers.get("grpc-metadata-client-api-version") {
+        caller.api_version = ApiVersion::of(value.as_bytes());
+    }
+    if let Some(value) = headers
+        .get("grpc-timeout")
+        .filter(|value| !value.is_empty())
+    {
+        let text = String::from_utf8_lossy(value.as_bytes());
+        let timeout = crate::rpc::timeout(value)
+            .map_err(|_| invalid(format_args!("invalid grpc-timeout: {text}")))?;
+        if !timeout.is_zero() {
+            caller.deadline = Instant::now().checked_add(timeout);
+        }
+    }
+    Ok(caller)
+}

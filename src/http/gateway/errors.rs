@@ -1,0 +1,76 @@
+//! Errors in the gateway's words: gRPC's code and text in JSON, under the nearest status of HTTP (E-08).
+
+use bytes::Bytes;
+use http::header::WWW_AUTHENTICATE;
+use http::{HeaderValue, Response, StatusCode};
+use rusd_proto::{Code, EtcdError};
+use serde_json::{Value, json};
+use std::fmt::Display;
+
+/// What an error repeats of a request is cut to this.
+const TEXT_CHARS_MAX: usize = 512;
+/// nginx's status for a request that its client gave up.
+const CLIENT_CLOSED_REQUEST: u16 = 499;
+
+/// An error of the gateway's own.
+pub(super) fn refusal(code: Code, why: impl Display) -> EtcdError {
+    let text = why.to_string().chars().take(TEXT_CHARS_MAX).collect();
+    EtcdError::Unreadable { code, text }
+}
+
+pub(super) fn invalid(why: impl Display) -> EtcdError {
+    refusal(Code::InvalidArgument, why)
+}
+
+pub(super) fn internal(why: impl Display) -> EtcdError {
+    refusal(Code::Internal, why)
+}
+
+/// Refuses a request that is too large, as gRPC does (G-10).
+pub(super) fn check_size(bytes: usize, bytes_max: usize) -> Result<(), EtcdError> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    let why = format!("grpc: received message larger than max ({bytes} vs. {bytes_max})");
+    Err(refusal(Code::ResourceExhausted, why))
+}
+
+/// The answer to a call that failed.
+pub(super) fn response(error: &EtcdError) -> Response<crate::http::Body> {
+    let mut response = crate::http::json(status(error), object(error).to_string());
+    if error.code() == Code::Unauthenticated
+        && let Ok(text) = HeaderValue::try_from(error.to_string())
+    {
+        response.headers_mut().insert(WWW_AUTHENTICATE, text);
+    }
+    response
+}
+
+/// The last line of a stream that failed.
+pub(super) fn line(error: &EtcdError) -> Bytes {
+    format!("{}\n", json!({ "error": object(error) })).into()
+}
+
+fn object(error: &EtcdError) -> Value {
+    json!({ "code": error.code() as i32, "message": error.to_string() })
+}
+
+pub(super) fn status(error: &EtcdError) -> StatusCode {
+    match error.code() {
+        Code::Ok => StatusCode::OK,
+        Code::Canceled => {
+            StatusCode::from_u16(CLIENT_CLOSED_REQUEST).unwrap_or(StatusCode::BAD_REQUEST)
+        }
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}
