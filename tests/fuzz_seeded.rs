@@ -81,6 +81,7 @@ seeded! {
     store
     entries
     requests
+    gateway
     configuration
     connection
     authority

@@ -9,6 +9,7 @@
 //! | `store` | every record of an engine | opens, serves and opens again, or is refused |
 //! | `entries` | log entries | applied, or refused; a restart comes to the same state |
 //! | `requests` | gRPC requests | refused by a validator, or answered |
+//! | `gateway` | JSON for the gateway | the same requests however it is cut, and when written and read again |
 //! | `configuration` | argv, environment, `rusd.toml`, etcd's YAML | a sound configuration or an error |
 //! | `connection` | what a client and the server send on a connection | unchanged; judged the same however it is cut |
 //! | `authority` | what a client sends on a connection | the same however it is cut; mended once, and left alone |
@@ -39,6 +40,7 @@ pub mod data_directory;
 pub mod discovery;
 pub mod engine_blocks;
 pub mod entries;
+pub mod gateway;
 pub mod log_directory;
 pub mod log_records;
 pub mod mutate;
@@ -73,7 +75,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 13] = [
+pub const ALL: [Target; 14] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -81,6 +83,7 @@ pub const ALL: [Target; 13] = [
     store::TARGET,
     entries::TARGET,
     requests::TARGET,
+    gateway::TARGET,
     configuration::TARGET,
     connection::TARGET,
     authority::TARGET,
