@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	_ "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	_ "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	_ "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
@@ -25,6 +27,7 @@ import (
 // services are searched in this order for a method.
 var services = []protoreflect.FullName{
 	"etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Cluster", "etcdserverpb.Maintenance", "etcdserverpb.Auth", "grpc.health.v1.Health",
+	"v3lockpb.Lock", "v3electionpb.Election",
 }
 
 func findMethod(name string) (path string, method protoreflect.MethodDescriptor, err error) {
