@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Installs the libraries that the programs of tests/go/clients use under target/clients, in their pinned versions.
+# Needs Python 3.11 or newer with venv, and Node with npm.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+from=tests/go/clients/testdata
+to=target/clients
+
+mkdir -p "$to/node"
+python3 -m venv "$to/python"
+"$to/python/bin/pip" install --quiet --disable-pip-version-check --no-deps --no-compile -r "$from/requirements.txt"
+cp "$from/package.json" "$from/package-lock.json" "$to/node"
+(cd "$to/node" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error)
