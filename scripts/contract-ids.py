@@ -28,6 +28,7 @@ SECTIONS = {
     "L": "Lease",
     "C": "Cluster",
     "M": "Maintenance",
+    "X": "Lock and Election",
     "H": "gRPC health",
     "E": "Errors",
     "V": "Limits",
