@@ -7,7 +7,7 @@
 //!   raft         consensus               log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
-//!   timers       lease, compactor, members
+//!   timers       lease, compactor, members               password-*
 //! ```
 
 mod bootstrap;
@@ -17,6 +17,7 @@ mod parts;
 mod peering;
 mod threads;
 
+use crate::api::auth::{Credentials, Guard};
 use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
@@ -55,6 +56,9 @@ pub enum NodeError {
     /// The log and the store do not fit together.
     #[error(transparent)]
     Start(#[from] StartError),
+    /// The keys for tokens are of no use.
+    #[error("{0}")]
+    Credentials(String),
     /// The system gives no more threads.
     #[error("cannot start the threads of the server: {0}")]
     Threads(#[from] io::Error),
@@ -89,10 +93,12 @@ impl Node {
             disk,
             actors,
             requests,
+            auth,
             facts,
             heartbeat_interval,
             peers,
         } = parts;
+        let credentials = Credentials::start(auth).map_err(NodeError::Credentials)?;
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce = |own| peering::introduction(&peers, &requests, own, Default::default());
         let disk = open_disk(log, bootstrap, disk, data_dir, introduce).await?;
@@ -117,7 +123,7 @@ impl Node {
             (data_dir, engines),
         );
         let ask_leader = peering.ask_leader.clone();
-        let (context, joined) = context(requests, identity, graph, clock, ask_leader)?;
+        let (context, joined) = context(requests, credentials, identity, graph, clock, ask_leader)?;
         let api = Arc::new(Api::new(context));
         Ok(Self {
             peers: peering.server(api.clone()),
@@ -221,6 +227,7 @@ fn rewrite(graph: &Graph) {
 /// What requests share of the graph, and when it has joined its cluster.
 fn context(
     parts: RequestParts,
+    credentials: Credentials,
     identity: Identity,
     graph: Graph,
     clock: Clock,
@@ -247,6 +254,7 @@ fn context(
         connections: graph.connections,
         strict_reconfig_check,
         learners_max,
+        guard: Guard::new(credentials, publications.auth, publications.tokens),
         renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive),
         limits,
         stalls: Stalls::watch(clock, graph.status.clone(), publications.ticked),

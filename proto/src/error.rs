@@ -166,6 +166,44 @@ etcd_errors! {
     UnknownMethod = Unknown, "etcdserver: unknown method";
     /// The health of a service that there is not (text of gRPC in Go).
     UnknownService = NotFound, "unknown service";
+    /// No credentials while auth is on, or a new user without a name.
+    UserEmpty = InvalidArgument, "etcdserver: user name is empty";
+    /// A new role without a name.
+    RoleEmpty = InvalidArgument, "etcdserver: role name is empty";
+    /// A wrong password or an unknown user: which, it does not say.
+    AuthFailed = InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
+    /// A grant of nothing.
+    PermissionNotGiven = InvalidArgument, "etcdserver: permission not given";
+    /// A change that would leave no root, or a permission on no range.
+    InvalidAuthManagement = InvalidArgument, "etcdserver: invalid auth management";
+    /// Users or roles have changed since the caller was identified.
+    AuthOldRevision = InvalidArgument, "etcdserver: revision of auth store is old";
+    /// Auth cannot be switched on without the user root.
+    RootUserMissing = FailedPrecondition, "etcdserver: root user does not exist";
+    /// Nor while that user lacks the role root.
+    RootRoleMissing = FailedPrecondition, "etcdserver: root user does not have root role";
+    /// A user's name that is taken.
+    UserExists = FailedPrecondition, "etcdserver: user name already exists";
+    /// A user that does not exist (any more).
+    UserNotFound = FailedPrecondition, "etcdserver: user name not found";
+    /// A role's name that is taken.
+    RoleExists = FailedPrecondition, "etcdserver: role name already exists";
+    /// A role that does not exist (any more).
+    RoleNotFound = FailedPrecondition, "etcdserver: role name not found";
+    /// Revocation of a role that the user does not have.
+    RoleNotGranted = FailedPrecondition, "etcdserver: role is not granted to the user";
+    /// Revocation of a range that was not granted just so.
+    PermissionNotGranted = FailedPrecondition, "etcdserver: permission is not granted to the role";
+    /// The caller's roles do not cover the request.
+    PermissionDenied = PermissionDenied, "etcdserver: permission denied";
+    /// A token that is unknown, forged or expired.
+    InvalidAuthToken = Unauthenticated, "etcdserver: invalid auth token";
+    /// A login of a user who has no password.
+    NoPasswordUser = Unknown, "auth: authentication failed, password was given for no password user";
+    /// A login at a member that has no key to sign tokens with.
+    VerifyOnly = Unknown, "auth: token signing attempted with verify-only key";
+    /// A new password of which bcrypt would ignore a part.
+    PasswordTooLong = Unknown, "bcrypt: password length exceeds 72 bytes";
     /// `Authenticate` while authentication is off.
     AuthNotEnabled = FailedPrecondition, "etcdserver: authentication is not enabled";
 }

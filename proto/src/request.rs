@@ -1,12 +1,15 @@
 //! A proposal: `etcdserverpb.InternalRaftRequest`, the header id that finds its caller again, and the id's scheme.
 
-use crate::etcdserverpb::{InternalRaftRequest, RequestHeader};
+use crate::etcdserverpb::InternalRaftRequest;
 use crate::ids::{MemberId, RequestId};
 use crate::kind::RequestKind;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The role that may do everything, and the user who has it whenever auth is on.
+pub const ROOT: &str = "root";
 
 /// Fields of `InternalRaftRequest` that are no requests.
 const OLD_ID: u32 = 1;
@@ -40,13 +43,10 @@ impl RequestIds {
     }
 }
 
-/// Encodes `request` under `id`, with no user. The result owns its memory: it shares nothing with a
-/// network buffer.
+/// Encodes `request` under `id`, for the user in its header if it has one. The result owns its memory: it shares
+/// nothing with a network buffer.
 pub fn encode(id: RequestId, mut request: InternalRaftRequest) -> Bytes {
-    request.header = Some(RequestHeader {
-        id: id.0,
-        ..RequestHeader::default()
-    });
+    request.header.get_or_insert_default().id = id.0;
     Bytes::from(request.encode_to_vec())
 }
 
@@ -66,48 +66,23 @@ pub fn first_request_field(data: &[u8]) -> Option<u32> {
         .find(|number| ![OLD_ID, HEADER].contains(number))
 }
 
-/// The name of a request that changes something this version does not keep.
-pub fn unsupported(request: &InternalRaftRequest) -> Option<&'static str> {
-    let kinds = [
-        (request.auth_enable.is_some(), "auth_enable"),
-        (request.auth_disable.is_some(), "auth_disable"),
-        (request.authenticate.is_some(), "authenticate"),
-        (request.auth_user_add.is_some(), "auth_user_add"),
-        (request.auth_user_delete.is_some(), "auth_user_delete"),
-        (
-            request.auth_user_change_password.is_some(),
-            "auth_user_change_password",
-        ),
-        (
-            request.auth_user_grant_role.is_some(),
-            "auth_user_grant_role",
-        ),
-        (
-            request.auth_user_revoke_role.is_some(),
-            "auth_user_revoke_role",
-        ),
-        (request.auth_role_add.is_some(), "auth_role_add"),
-        (request.auth_role_delete.is_some(), "auth_role_delete"),
-        (
-            request.auth_role_grant_permission.is_some(),
-            "auth_role_grant_permission",
-        ),
-        (
-            request.auth_role_revoke_permission.is_some(),
-            "auth_role_revoke_permission",
-        ),
-    ];
-    kinds
-        .into_iter()
-        .find(|(present, _)| *present)
-        .map(|(_, name)| name)
+/// Whether a request brings a password that is not hashed, as those of etcd before 3.5 did. Each member would salt it
+/// in its own way.
+pub fn has_plain_password(request: &InternalRaftRequest) -> bool {
+    let added = request.auth_user_add.iter();
+    let added = added.filter(|add| !add.options.is_some_and(|options| options.no_password));
+    let changed = request.auth_user_change_password.iter();
+    added
+        .map(|add| (&add.password, &add.hashed_password))
+        .chain(changed.map(|change| (&change.password, &change.hashed_password)))
+        .any(|(plain, hashed)| !plain.is_empty() && hashed.is_empty())
 }
 
 /// Whether every member can apply an entry with this data: a request of a kind that it keeps, under an id. One that it
 /// cannot apply ends a member.
 pub fn is_applicable(data: &Bytes) -> bool {
     let request = InternalRaftRequest::decode(data.clone());
-    request.is_ok_and(|request| unsupported(&request).is_none())
+    request.is_ok_and(|request| !has_plain_password(&request))
         && request_id(data).is_some_and(|id| id.0 != 0)
         && RequestKind::of(data) != RequestKind::Unknown
 }
@@ -157,7 +132,7 @@ impl<'a> Iterator for Fields<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::etcdserverpb::{AuthEnableRequest, PutRequest};
+    use crate::etcdserverpb::{AuthUserAddRequest, PutRequest};
 
     #[test]
     fn the_id_is_found_without_decoding_the_request() {
@@ -189,18 +164,23 @@ mod tests {
             put: Some(PutRequest::default()),
             ..InternalRaftRequest::default()
         };
-        let auth = InternalRaftRequest {
-            auth_enable: Some(AuthEnableRequest::default()),
+        let add = |password: &str, hashed_password: &str| InternalRaftRequest {
+            auth_user_add: Some(AuthUserAddRequest {
+                password: password.into(),
+                hashed_password: hashed_password.into(),
+                ..AuthUserAddRequest::default()
+            }),
             ..InternalRaftRequest::default()
         };
         let id = RequestId(7);
         assert!(is_applicable(&encode(id, put())));
+        assert!(is_applicable(&encode(id, add("", "aGFzaA=="))));
         let unknown_field = [
             &encode(id, InternalRaftRequest::default())[..],
             &[0xf2, 0x7f, 0],
         ];
         for data in [
-            encode(id, auth),
+            encode(id, add("plain", "")),
             encode(id, InternalRaftRequest::default()),
             encode(RequestId(0), put()),
             put().encode_to_vec().into(),

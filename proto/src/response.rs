@@ -2,6 +2,7 @@
 
 use crate::EtcdError;
 use crate::etcdserverpb as pb;
+use crate::ids::Index;
 
 /// The answer of the state machine to one proposal. Headers carry the revision only; the
 /// server fills in cluster, member and term.
@@ -17,7 +18,9 @@ pub enum ApplyReply {
     LeaseRevoke(pb::LeaseRevokeResponse),
     LeaseCheckpoint(pb::LeaseCheckpointResponse),
     Alarm(pb::AlarmResponse),
-    /// Internal requests (publishing, the cluster version) and entries without a request.
+    /// A login, and where it is in the log: that is a part of its token.
+    LoggedIn(Index),
+    /// Changes of users and roles, internal requests (publishing, the cluster version) and entries without a request.
     Done,
 }
 

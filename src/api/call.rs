@@ -1,5 +1,5 @@
 //! What every call goes through, whatever transport it came by: the leader requirement (G-04), the client's API version
-//! (G-05), its deadline (G-13), the counters of calls, and the log of slow ones (G-12).
+//! (G-05), who may make it, its deadline (G-13), the counters of calls, and the log of slow ones (G-12).
 
 use super::caller::{ApiVersion, Caller};
 use super::metrics::RpcCounters;
@@ -33,7 +33,7 @@ impl Api {
             slow_after: self.context().limits.warning_unary_request,
             ended: false,
         };
-        let answer = match (self.context().meets_needs(rpc, caller), caller.deadline) {
+        let answer = match (self.context().lets_in(rpc, caller).await, caller.deadline) {
             (Err(error), _) => Err(error),
             (Ok(()), None) => answer.await,
             (Ok(()), Some(deadline)) => tokio::time::timeout_at(deadline.into(), answer)
@@ -54,7 +54,7 @@ impl Api {
         let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         let started = Instant::now();
-        let opened = match self.context().meets_needs(rpc, caller) {
+        let opened = match self.context().lets_in(rpc, caller).await {
             Ok(()) => open.await,
             Err(error) => Err(error),
         };
@@ -74,6 +74,11 @@ impl Api {
 }
 
 impl Context {
+    async fn lets_in(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+        self.meets_needs(rpc, caller)?;
+        self.authorize_call(rpc, caller).await
+    }
+
     /// Whether this member is one that the caller wants an answer from.
     fn meets_needs(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
         // Of ranges it answers those that say that they take what is here.

@@ -45,7 +45,7 @@ pub struct Certificate {
 }
 
 /// The caller of one request.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Caller {
     /// The connection it came on.
     pub peer: Arc<Peer>,
@@ -57,6 +57,15 @@ pub struct Caller {
     pub requires_leader: bool,
     /// The API version it says it speaks (G-05).
     pub api_version: ApiVersion,
+}
+
+impl fmt::Debug for Caller {
+    /// Without the token.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Caller")
+            .field("peer", &self.peer)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Caller {

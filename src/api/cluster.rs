@@ -116,7 +116,11 @@ impl Api {
     ) -> Result<pb::MemberPromoteResponse, EtcdError> {
         self.unary(Rpc::MemberPromote, caller, (), async {
             let (context, member) = (self.context(), MemberId(request.id));
-            let question = |reply| LeaderQuestion::Promote { member, reply };
+            let question = |reply| LeaderQuestion::Promote {
+                member,
+                token: caller.token.clone(),
+                reply,
+            };
             let promoted = context.at_leader(|| context.promote_here(member), question);
             let members = promoted.await?;
             Ok(pb::MemberPromoteResponse {

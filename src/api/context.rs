@@ -1,5 +1,6 @@
 //! What the requests share: the published views, the ports, the ids and the limits.
 
+use super::auth::Guard;
 use super::stalls::Stalls;
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
@@ -127,6 +128,8 @@ pub struct Context {
     pub strict_reconfig_check: bool,
     /// `--max-learners`.
     pub learners_max: u32,
+    /// What callers are checked against.
+    pub guard: Guard,
     /// Renewals of leases.
     pub renewer: Renewer,
     /// What Raft publishes.

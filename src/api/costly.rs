@@ -4,6 +4,7 @@
 //! the log one at a time: then another write waits for one of them at most, however many there are. Connections take
 //! turns with theirs.
 
+use super::auth::Principal;
 use super::proposal::Proposal;
 use super::reading::reader;
 use super::{Api, Caller};
@@ -64,6 +65,7 @@ impl Api {
     pub(super) async fn propose_costing<P: Proposal>(
         &self,
         caller: &Caller,
+        who: &Principal,
         cost_ns: u64,
         request: P,
     ) -> Result<P::Reply, EtcdError> {
@@ -75,6 +77,6 @@ impl Api {
         } else {
             None
         };
-        self.context.propose_in_turn(request, turn).await
+        self.context.propose_for(who, request, turn).await
     }
 }

@@ -8,6 +8,7 @@ use super::{Answers, Api, Caller, Context, Rpc};
 use rusd_messages::{Timed, operations};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::{Access, Rights};
 use rusd_state::kv::size::ReplySize;
 use rusd_state::kv::{cost, quota, range, txn, validate};
 use rusd_storage::At;
@@ -47,11 +48,14 @@ impl Api {
             if !request.serializable {
                 context.linearize().await?;
             }
+            let who = context
+                .authorize(caller, |may| may_read(may, &request))
+                .await?;
             if range::is_plain(&request) {
-                return Ok(Chunks::paged(context, caller, request));
+                return Ok(Chunks::paged(context, caller, who, request));
             }
             let whole = context.read(caller, request).await?;
-            Ok(Chunks::cut(context, caller, whole))
+            Ok(Chunks::cut(context, caller, who, whole))
         })
         .await
     }
@@ -66,7 +70,11 @@ impl Api {
         self.unary(Rpc::Put, caller, asked, async {
             self.context.admit(quota::put_cost(&request)).await?;
             validate::put(&request)?;
-            self.context.propose(request).await
+            let who = self
+                .context
+                .authorize(caller, |may| may.put(&request))
+                .await?;
+            self.context.propose_for(&who, request, None).await
         })
         .await
     }
@@ -79,8 +87,12 @@ impl Api {
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
         self.unary(Rpc::DeleteRange, caller, request.clone(), async {
             validate::delete_range(&request)?;
+            let who = self
+                .context
+                .authorize(caller, |may| may.delete(&request))
+                .await?;
             let cost_ns = cost::delete_ns(&**self.context.views.peek(), &request);
-            self.propose_costing(caller, cost_ns, request).await
+            self.propose_costing(caller, &who, cost_ns, request).await
         })
         .await
     }
@@ -99,8 +111,12 @@ impl Api {
             if txn::is_read_only(&request) {
                 return self.context.read_only_txn(caller, &request).await;
             }
+            let who = self
+                .context
+                .authorize(caller, |may| may.txn(&request))
+                .await?;
             let cost_ns = cost::txn_ns(&**self.context.views.peek(), &request)?;
-            let response = self.propose_costing(caller, cost_ns, request).await?;
+            let response = self.propose_costing(caller, &who, cost_ns, request).await?;
             operations::count_compares(compares, response.succeeded);
             Ok(response)
         })
@@ -127,6 +143,10 @@ impl Api {
     }
 }
 
+fn may_read(may: &Rights<'_>, request: &pb::RangeRequest) -> Result<(), EtcdError> {
+    may.range(Access::Read, &request.key, &request.range_end)
+}
+
 impl Context {
     /// Reads a validated range, once the view is as new as it asks.
     async fn read_up_to_date(
@@ -137,7 +157,11 @@ impl Context {
         if !request.serializable {
             self.linearize().await?;
         }
-        self.read(caller, request).await
+        let who = self
+            .authorize(caller, |may| may_read(may, &request))
+            .await?;
+        let response = self.read(caller, request).await?;
+        self.confirm(&who).map(|()| response)
     }
 
     /// Reads a validated range at the newest view; a large one in turns.
@@ -180,6 +204,7 @@ impl Context {
         if !txn::is_serializable(request) {
             self.linearize().await?;
         }
+        let who = self.authorize(caller, |may| may.txn(request)).await?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match txn::at_once(&self.views, request).map_err(reply_or_fatal) {
             Ok(None) => self.read_large_txn(caller, request.clone()).await,
@@ -187,6 +212,7 @@ impl Context {
         };
         slow::warn_if_slow_txn(self.limits.warning_apply, started, request, &answer);
         let mut response = answer?;
+        self.confirm(&who)?;
         timed.end(true);
         operations::count_read_only(request.compare.len(), &response);
         self.complete(&mut response.header);

@@ -11,6 +11,7 @@ use rusd_messages::peers::LeaderQuestion;
 use rusd_messages::{LeaseId, Renewing, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::Access;
 use rusd_state::kv::quota;
 use std::pin::Pin;
 use tokio_stream::StreamExt;
@@ -33,6 +34,10 @@ impl Api {
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
         self.unary(Rpc::LeaseGrant, caller, request, async {
             self.context.admit(quota::LEASE_COST_BYTES).await?;
+            let who = self
+                .context
+                .authorize(caller, |may| may.authenticated())
+                .await?;
             if request.ttl > MAX_TTL_S {
                 return Err(EtcdError::LeaseTtlTooLarge);
             }
@@ -41,7 +46,7 @@ impl Api {
             if request.id == 0 {
                 request.id = choose_id();
             }
-            self.context.propose(request).await
+            self.context.propose_for(&who, request, None).await
         })
         .await
     }
@@ -52,12 +57,13 @@ impl Api {
         caller: &Caller,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, EtcdError> {
-        self.unary(
-            Rpc::LeaseRevoke,
-            caller,
-            request,
-            self.context.propose(request),
-        )
+        self.unary(Rpc::LeaseRevoke, caller, request, async {
+            let who = self
+                .context
+                .authorize(caller, |may| may.authenticated())
+                .await?;
+            self.context.propose_for(&who, request, None).await
+        })
         .await
     }
 
@@ -73,12 +79,13 @@ impl Api {
         let context = self.context.clone();
         self.streaming(Rpc::LeaseKeepAlive, caller, async {
             let received = Received::on(Rpc::LeaseKeepAlive);
+            let caller = caller.clone();
             let renewed: Renewed = Box::pin(requests.then(move |request| {
-                let context = context.clone();
+                let (context, caller) = (context.clone(), caller.clone());
                 if request.is_ok() {
                     received.message();
                 }
-                async move { context.renew(request?.id).await }
+                async move { context.renew(&caller, request?.id).await }
             }));
             Ok(renewed)
         })
@@ -93,6 +100,7 @@ impl Api {
     ) -> Result<pb::LeaseTimeToLiveResponse, EtcdError> {
         let context = self.context();
         self.unary(Rpc::LeaseTimeToLive, caller, request, async {
+            context.authorize(caller, |may| may.authenticated()).await?;
             let (lease, keys) = (LeaseId(request.id), request.keys);
             let here = || context.time_to_live_here(lease, keys);
             let question = |reply| LeaderQuestion::TimeToLive { lease, keys, reply };
@@ -102,6 +110,9 @@ impl Api {
                 ttl: NO_LEASE_TTL,
                 ..pb::LeaseTimeToLiveResponse::default()
             });
+            context
+                .authorize(caller, |may| may.leased(Access::Read, &response.keys))
+                .await?;
             response.header = Some(context.header());
             Ok(response)
         })
@@ -119,6 +130,9 @@ impl Api {
             let asked = self.context.ports.list_leases.tell(ListLeases { reply });
             asked.map_err(refused)?;
             let leases = self.context.in_time(unfailing(pending)).await?;
+            self.context
+                .authorize_leases(caller, Access::Read, &leases)
+                .await?;
             Ok(pb::LeaseLeasesResponse {
                 header: Some(self.context.header()),
                 leases: leases
@@ -151,8 +165,14 @@ impl Context {
     }
 
     /// One renewal (L-04): 0 for a lease that does not exist (any more). The header is from before it.
-    async fn renew(&self, id: i64) -> Result<pb::LeaseKeepAliveResponse, EtcdError> {
+    async fn renew(
+        &self,
+        caller: &Caller,
+        id: i64,
+    ) -> Result<pb::LeaseKeepAliveResponse, EtcdError> {
         let (header, lease) = (self.header(), LeaseId(id));
+        self.authorize_leases(caller, Access::Write, &[lease])
+            .await?;
         let question = |reply| LeaderQuestion::Renew { lease, reply };
         let ttl = self.at_leader(|| self.renew_here(lease), question).await?;
         Ok(pb::LeaseKeepAliveResponse {
@@ -200,7 +220,7 @@ impl Context {
 
     /// All keys of a lease. They are asked for in parts: what is attached or detached meanwhile may be among them or
     /// not.
-    async fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Bytes>, EtcdError> {
+    pub(super) async fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Bytes>, EtcdError> {
         let mut keys: Vec<Bytes> = Vec::new();
         loop {
             let from = keys

@@ -24,7 +24,13 @@ impl Api {
         request: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, EtcdError> {
         self.unary(Rpc::Alarm, caller, request, async {
-            let mut response = self.context.propose(request).await?;
+            let who = self.context.authorize(caller, |may| {
+                match request.action == AlarmAction::Get as i32 {
+                    true => may.authenticated(),
+                    false => may.root(),
+                }
+            });
+            let mut response = self.context.propose_for(&who.await?, request, None).await?;
             response.header = Some(self.context.header());
             Ok(response)
         })

@@ -4,6 +4,7 @@
 //!   rpc (gRPC), http --> Api::put(&Caller, PutRequest) -> Result<PutResponse, EtcdError>
 //!                          |
 //!                          +- call       leader requirement, deadline, counters, log of slow calls
+//!                          +- auth       who calls, and whether they may
 //!                          +- admission  quota
 //!                          +- reading    large reads, in turns      \
 //!                          +- costly     costly writes, in turns     |
@@ -34,7 +35,6 @@ pub mod range_stream;
 mod readiness;
 mod reading;
 pub mod recipes;
-mod refuse;
 pub mod rpcs;
 pub mod slow;
 pub mod stalls;

@@ -1,6 +1,7 @@
 //! Requests that go through the log: what each is wrapped in, and which reply it gets.
 
 use super::Context;
+use super::auth::Principal;
 use super::context::answered;
 use rusd_messages::{Timed, Turn, fatal};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -21,6 +22,19 @@ pub trait Proposal: Sized {
     fn header(reply: &mut Self::Reply) -> &mut Option<pb::ResponseHeader>;
 }
 
+/// The response in a reply of this kind. For `Done` it is nothing but a header.
+macro_rules! response {
+    ($reply:ident, Done) => {
+        matches!($reply, ApplyReply::Done).then(Default::default)
+    };
+    ($reply:ident, $kind:ident) => {
+        match $reply {
+            ApplyReply::$kind(response) => Some(response),
+            _ => None,
+        }
+    };
+}
+
 macro_rules! proposals {
     ($($request:ident, $field:ident, $kind:ident, $reply:ident -> $response:ident;)*) => {
         $(impl Proposal for pb::$request {
@@ -35,10 +49,7 @@ macro_rules! proposals {
             }
 
             fn reply(reply: ApplyReply) -> Option<Self::Reply> {
-                match reply {
-                    ApplyReply::$reply(response) => Some(response),
-                    _ => None,
-                }
+                response!(reply, $reply)
             }
 
             fn header(reply: &mut Self::Reply) -> &mut Option<pb::ResponseHeader> {
@@ -56,23 +67,61 @@ proposals! {
     LeaseGrantRequest, lease_grant, LeaseGrant, LeaseGrant -> LeaseGrantResponse;
     LeaseRevokeRequest, lease_revoke, LeaseRevoke, LeaseRevoke -> LeaseRevokeResponse;
     AlarmRequest, alarm, Alarm, Alarm -> AlarmResponse;
+    AuthEnableRequest, auth_enable, AuthEnable, Done -> AuthEnableResponse;
+    AuthDisableRequest, auth_disable, AuthDisable, Done -> AuthDisableResponse;
+    AuthUserAddRequest, auth_user_add, AuthUserAdd, Done -> AuthUserAddResponse;
+    AuthUserDeleteRequest, auth_user_delete, AuthUserDelete, Done -> AuthUserDeleteResponse;
+    AuthUserChangePasswordRequest, auth_user_change_password, AuthUserChangePassword,
+        Done -> AuthUserChangePasswordResponse;
+    AuthUserGrantRoleRequest, auth_user_grant_role, AuthUserGrantRole, Done -> AuthUserGrantRoleResponse;
+    AuthUserRevokeRoleRequest, auth_user_revoke_role, AuthUserRevokeRole, Done -> AuthUserRevokeRoleResponse;
+    AuthRoleAddRequest, auth_role_add, AuthRoleAdd, Done -> AuthRoleAddResponse;
+    AuthRoleDeleteRequest, auth_role_delete, AuthRoleDelete, Done -> AuthRoleDeleteResponse;
+    AuthRoleGrantPermissionRequest, auth_role_grant_permission, AuthRoleGrantPermission,
+        Done -> AuthRoleGrantPermissionResponse;
+    AuthRoleRevokePermissionRequest, auth_role_revoke_permission, AuthRoleRevokePermission,
+        Done -> AuthRoleRevokePermissionResponse;
+}
+
+fn entry(who: &Principal, request: impl Proposal) -> InternalRaftRequest {
+    let mut entry = request.wrap();
+    entry.header = who.user.as_deref().map(|user| pb::RequestHeader {
+        username: user.to_owned(),
+        auth_revision: who.revision,
+        ..pb::RequestHeader::default()
+    });
+    entry
 }
 
 impl Context {
     /// Puts a request into the log and waits until it is applied here. The reply has a complete header.
     pub(super) async fn propose<P: Proposal>(&self, request: P) -> Result<P::Reply, EtcdError> {
-        self.propose_in_turn(request, None).await
+        self.propose_for(&Principal::default(), request, None).await
     }
 
-    /// As [`propose`](Self::propose), in a turn that ends when the request is applied.
-    pub(super) async fn propose_in_turn<P: Proposal>(
+    /// As [`propose`](Self::propose), for a user whose permissions are checked again when the request is applied. A
+    /// turn ends then.
+    pub(super) async fn propose_for<P: Proposal>(
         &self,
+        who: &Principal,
         request: P,
         turn: Option<Turn>,
     ) -> Result<P::Reply, EtcdError> {
         let timed = Timed::proposal(P::KIND);
-        let applied = answered(self.proposer.propose_in_turn(P::wrap(request), turn)?);
+        let applied = answered(self.proposer.propose_in_turn(entry(who, request), turn)?);
         self.reply::<P>(timed, self.in_time(applied).await)
+    }
+
+    /// Puts an entry into the log that is no client's request as it came.
+    pub(super) async fn propose_entry(
+        &self,
+        kind: RequestKind,
+        entry: InternalRaftRequest,
+    ) -> ApplyResult {
+        let timed = Timed::proposal(kind);
+        let answer = self.in_time(answered(self.proposer.propose(entry)?)).await;
+        timed.applied(&answer);
+        answer
     }
 
     /// Compacts, and waits until what was superseded is removed: that may take long.

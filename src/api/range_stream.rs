@@ -3,6 +3,7 @@
 //! One kind of request cannot be answered page by page: a target without an order asks for what Range gives, which is
 //! sorted. It is read as Range reads it, and cut.
 
+use super::auth::Principal;
 use super::reading::Step;
 use super::{Caller, Context};
 use bytes::Bytes;
@@ -32,6 +33,7 @@ enum Source {
 pub struct Chunks {
     context: Arc<Context>,
     caller: Caller,
+    who: Principal,
     source: Source,
 }
 
@@ -45,26 +47,33 @@ impl std::fmt::Debug for Chunks {
 
 impl Chunks {
     /// Pages of a range in key order. Pins the newest revision, if the request names none.
-    pub(super) fn paged(context: Arc<Context>, caller: &Caller, request: pb::RangeRequest) -> Self {
+    pub(super) fn paged(
+        context: Arc<Context>,
+        caller: &Caller,
+        who: Principal,
+        request: pb::RangeRequest,
+    ) -> Self {
         let view = context.views.load();
         let pager = Pager::new(&*view, request, context.limits.max_request_bytes);
-        Self::from(context.clone(), caller, Source::Pager(pager))
+        Self::from(context.clone(), caller, who, Source::Pager(pager))
     }
 
     /// Pieces of a reply to Range.
     pub(super) fn cut(
         context: Arc<Context>,
         caller: &Caller,
+        who: Principal,
         mut reply: pb::RangeResponse,
     ) -> Self {
         let kvs = std::mem::take(&mut reply.kvs).into_iter();
-        Self::from(context, caller, Source::Whole(kvs, reply))
+        Self::from(context, caller, who, Source::Whole(kvs, reply))
     }
 
-    fn from(context: Arc<Context>, caller: &Caller, source: Source) -> Self {
+    fn from(context: Arc<Context>, caller: &Caller, who: Principal, source: Source) -> Self {
         Self {
             context,
             caller: caller.clone(),
+            who,
             source,
         }
     }
@@ -144,7 +153,14 @@ impl futures_core::Stream for Chunks {
     type Item = Result<pb::RangeStreamResponse, EtcdError>;
 
     fn poll_next(self: Pin<&mut Self>, task: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
-        let chunk = ready!(self.get_mut().poll(task));
+        let this = self.get_mut();
+        let chunk = ready!(this.poll(task));
+        if chunk.is_some()
+            && let Err(outdated) = this.context.confirm(&this.who)
+        {
+            this.source = Source::End;
+            return Poll::Ready(Some(Err(outdated)));
+        }
         Poll::Ready(chunk.map(|chunk| {
             chunk.map(|response| pb::RangeStreamResponse {
                 range_response: Some(response),

@@ -1,9 +1,11 @@
 //! Requests with probes in place of the actors: what tests of this room and of the transports stand on.
 #![allow(clippy::unwrap_used)]
 
+use super::auth::{Credentials, Guard};
 use super::context::{Limits, Ports, Versions, WatchPorts};
 use super::stalls::Stalls;
 use super::{Api, Caller, Context, Peer, PeerAddress};
+use crate::config::{Auth, AuthToken};
 use rusd_messages::lease::{KeepAlive, ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::mvcc::Defragment;
@@ -58,6 +60,14 @@ type Others = (
 
 fn port<M: Send + 'static>() -> (Port<M>, Probe<M>) {
     Port::probe(16)
+}
+
+fn credentials() -> Credentials {
+    let auth = Auth {
+        token: AuthToken::None,
+        bcrypt_cost: 4,
+    };
+    Credentials::start(auth).unwrap()
 }
 
 impl World {
@@ -116,6 +126,7 @@ impl World {
             connections: Arc::default(),
             strict_reconfig_check: true,
             learners_max: 1,
+            guard: Guard::new(credentials(), machine.auth_views(), Arc::default()),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
             raft: raft.clone(),
             views: machine.views(),

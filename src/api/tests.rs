@@ -348,12 +348,12 @@ async fn w_01_a_client_that_cancels_is_told_so_and_other_errors_are_its_own() {
 #[tokio::test]
 async fn p_13_calls_are_counted_whoever_brings_them() {
     let world = World::new();
-    let counters = RpcCounters::of(Rpc::AuthEnable);
-    let before = counters.handled_with(Code::Unimplemented);
-    let request = pb::AuthEnableRequest::default();
-    let refused = world.api.auth_enable(&caller(), request).await;
-    assert_eq!(refused.unwrap_err().code(), Code::Unimplemented);
-    assert_eq!(counters.handled_with(Code::Unimplemented), before + 1);
+    let counters = RpcCounters::of(Rpc::RoleGet);
+    let before = counters.handled_with(Code::FailedPrecondition);
+    let request = pb::AuthRoleGetRequest::default();
+    let refused = world.api.role_get(&caller(), request).await;
+    assert_eq!(refused.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(counters.handled_with(Code::FailedPrecondition), before + 1);
 }
 
 #[tokio::test]

@@ -12,12 +12,14 @@ use super::{Answers, Api, Caller, Context, Rpc, watch_pieces};
 use futures_core::Stream;
 use rusd_messages::watch::{
     CloseStream, Credits, FromStream, OpenStream, Response as HubResponse, Seen, SinkLimits,
-    SinkReader, SinkReady, StreamId, StreamRequest, WakeStreams, WakeThrough, part_of_one, sink,
+    SinkReader, SinkReady, StreamId, StreamRequest, WakeStreams, WakeThrough, WatchRefusal,
+    part_of_one, sink,
 };
 use rusd_messages::{Port, RaftStatus};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
-use rusd_proto::etcdserverpb::{WatchRequest, WatchResponse};
+use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use rusd_proto::{Code, EtcdError};
+use rusd_state::auth::Access;
 use rusd_storage::ReadAt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,12 +57,12 @@ impl Api {
         R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin + 'static,
     {
         self.streaming(Rpc::Watch, caller, async {
-            self.open_stream(caller.requires_leader, requests)
+            self.open_stream(caller, requests)
         })
         .await
     }
 
-    fn open_stream<R>(&self, requires_leader: bool, requests: R) -> Result<Responses, EtcdError>
+    fn open_stream<R>(&self, caller: &Caller, requests: R) -> Result<Responses, EtcdError>
     where
         R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin + 'static,
     {
@@ -84,10 +86,12 @@ impl Api {
             received: Received::on(Rpc::Watch),
             requests,
             credits,
+            caller: caller.clone(),
             context: context.clone(),
         };
-        let leader =
-            requires_leader.then(|| (context.raft.clone(), context.limits.election_timeout));
+        let leader = caller
+            .requires_leader
+            .then(|| (context.raft.clone(), context.limits.election_timeout));
         Ok(Responses {
             stream,
             reader,
@@ -167,6 +171,7 @@ struct Requests<R> {
     received: Received,
     requests: R,
     credits: Credits,
+    caller: Caller,
     context: Arc<Context>,
 }
 
@@ -195,7 +200,13 @@ where
             if !self.credits.take().await {
                 return EtcdError::Stopped;
             }
-            let request = self.typed(union);
+            let refusal = match &union {
+                RequestUnion::CreateRequest(create) => {
+                    refusal(&self.context, &self.caller, create).await
+                }
+                _ => None,
+            };
+            let request = self.typed(union, refusal);
             let stream = self.stream;
             if let Err(error) = hub.deliver(FromStream { stream, request }) {
                 return refused(error);
@@ -203,7 +214,7 @@ where
         }
     }
 
-    fn typed(&self, union: RequestUnion) -> StreamRequest {
+    fn typed(&self, union: RequestUnion, refusal: Option<WatchRefusal>) -> StreamRequest {
         match union {
             RequestUnion::CreateRequest(request) => {
                 let view = self.context.views.peek();
@@ -211,7 +222,10 @@ where
                     revision: view.revision().0,
                     compacted_revision: view.compacted_revision().0,
                 };
-                StreamRequest::Create { request, seen }
+                match refusal {
+                    Some(refusal) => StreamRequest::Refuse { refusal, seen },
+                    None => StreamRequest::Create { request, seen },
+                }
             }
             RequestUnion::CancelRequest(request) => StreamRequest::Cancel {
                 watch_id: request.watch_id,
@@ -219,6 +233,29 @@ where
             RequestUnion::ProgressRequest(_) => StreamRequest::Progress,
         }
     }
+}
+
+/// Why the caller may not have this watch. Once it has, it keeps it whatever becomes of its permissions (W-08).
+async fn refusal(
+    context: &Context,
+    caller: &Caller,
+    create: &WatchCreateRequest,
+) -> Option<WatchRefusal> {
+    let key: &[u8] = if create.key.is_empty() {
+        b"\0"
+    } else {
+        &create.key
+    };
+    let verdict = context.authorize(caller, |may| {
+        may.range(Access::Read, key, &create.range_end)
+    });
+    Some(match verdict.await.err()? {
+        _ if create.start_revision < 0 => WatchRefusal::NegativeRevision,
+        EtcdError::InvalidAuthToken => WatchRefusal::InvalidAuthToken,
+        EtcdError::AuthOldRevision => WatchRefusal::AuthOldRevision,
+        EtcdError::UserEmpty => WatchRefusal::UserEmpty,
+        _ => WatchRefusal::PermissionDenied,
+    })
 }
 
 /// The server's side of a stream.

@@ -17,6 +17,7 @@
 //! nothing: what is odd without being wrong comes back as [`Warning`]s, to be logged once logging is set up, since how
 //! to log is itself part of the configuration.
 
+mod auth;
 mod build;
 mod choice;
 mod cli;

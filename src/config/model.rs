@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use super::auth::{Auth, AuthToken, JwtOptions};
 use super::choice::choice;
 pub use super::cluster::{Cluster, InitialCluster, InitialClusterState};
 pub use super::discovery::{Discovery, DiscoveryService, SrvRecords, User};
@@ -33,6 +34,8 @@ pub struct Config {
     pub compaction: Compaction,
     /// Bounds on requests, and on how long they may take.
     pub limits: Limits,
+    /// How callers prove who they are.
+    pub auth: Auth,
     /// How watchers are served.
     pub watch: Watch,
     /// The log that operators read.

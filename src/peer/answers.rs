@@ -3,9 +3,9 @@
 use super::comparison::{HashRequest, Hashed};
 use super::handshake::{BAD_PATH, Refusal, refusal};
 use super::server::{Answer, answer, json, text};
-use crate::api::{Caller, Context};
+use crate::api::{Caller, Context, Rpc};
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use prost::Message;
 use rusd_messages::{Index, LeaseId, MemberId};
 use rusd_proto::EtcdError;
@@ -21,6 +21,10 @@ const NO_LEASE: Refusal = refusal(StatusCode::NOT_FOUND, "lease not found");
 const TOO_LATE: Refusal = refusal(
     StatusCode::NOT_FOUND,
     "too much has changed since that entry",
+);
+const NOT_ROOT: Refusal = refusal(
+    StatusCode::UNAUTHORIZED,
+    "a promotion needs a token with the role root",
 );
 const NO_MEMBER: Refusal = refusal(StatusCode::NOT_FOUND, "membership: ID not found");
 
@@ -100,6 +104,17 @@ pub async fn digest(context: &Context, index: &str) -> Answer {
         Ok(None) => Err(TOO_LATE),
         Err(error) => Ok(failed(StatusCode::INTERNAL_SERVER_ERROR, &error)),
     }
+}
+
+/// Whether the client on whose behalf a request comes may promote.
+pub async fn may_promote(context: &Context, headers: &HeaderMap) -> Result<(), Refusal> {
+    let token = headers.get(AUTHORIZATION);
+    let client = Caller {
+        token: token.map(|token| Bytes::copy_from_slice(token.as_bytes())),
+        ..Caller::member()
+    };
+    let verdict = context.authorize_call(Rpc::MemberPromote, &client).await;
+    verdict.map_err(|_| NOT_ROOT)
 }
 
 /// Gives a learner a vote.

@@ -4,7 +4,7 @@ use super::dial::DialError;
 use super::peers::Peers;
 use super::remote::Remote;
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use prost::Message;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
 use rusd_messages::{Delivery, LeaseId, MemberId};
@@ -49,7 +49,11 @@ async fn ask(peers: &Peers, leader: MemberId, question: LeaderQuestion) {
             let body = LeaseInternalRequest { request }.encode_to_vec().into();
             reply.send(put(remote, "/leases/internal", body, time_to_live).await);
         }
-        LeaderQuestion::Promote { member, reply } => reply.send(promote(remote, member).await),
+        LeaderQuestion::Promote {
+            member,
+            token,
+            reply,
+        } => reply.send(promote(remote, member, token).await),
     }
 }
 
@@ -67,10 +71,18 @@ async fn put<T>(
 }
 
 /// Has a learner promoted. What may have reached the leader is not sent again: it would find the learner promoted.
-async fn promote(remote: Option<&Remote>, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
+async fn promote(
+    remote: Option<&Remote>,
+    member: MemberId,
+    token: Option<Bytes>,
+) -> Result<Vec<pb::Member>, EtcdError> {
     let remote = remote.ok_or(EtcdError::NotLeader)?;
     let path = format!("/members/promote/{}", member.0);
-    match remote.ask_once(Method::POST, &path, Bytes::new()).await {
+    let token = token.and_then(|token| HeaderValue::from_maybe_shared(token).ok());
+    match remote
+        .ask_once(Method::POST, &path, Bytes::new(), token)
+        .await
+    {
         Ok((status, body)) => promoted(status, &body),
         Err(DialError::Connect(_) | DialError::NoAddress) => Err(EtcdError::NotLeader),
         Err(_) => Err(EtcdError::Timeout),

@@ -369,25 +369,26 @@ impl Remote {
         let idle = self.idle().pop();
         if let Some(connection) = idle
             && let Ok(answer) = self
-                .ask_on(connection, method.clone(), path, body.clone())
+                .ask_on(connection, method.clone(), path, body.clone(), None)
                 .await
         {
             return Ok(answer);
         }
-        self.ask_once(method, path, body).await
+        self.ask_once(method, path, body, None).await
     }
 
-    /// As [`ask`](Self::ask), and sends it once at most.
+    /// As [`ask`](Self::ask), and sends it once at most, with the token of a client if it is for one.
     pub async fn ask_once(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
+        token: Option<http::HeaderValue>,
     ) -> Result<(StatusCode, Bytes), DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let connection = dial::connect(&url, self.shared.dial_timeout).await;
         let connection = connection.inspect_err(|_| self.try_next_url())?;
-        self.ask_on(connection, method, path, body).await
+        self.ask_on(connection, method, path, body, token).await
     }
 
     async fn ask_on(
@@ -396,10 +397,14 @@ impl Remote {
         method: Method,
         path: &str,
         body: Bytes,
+        token: Option<http::HeaderValue>,
     ) -> Result<(StatusCode, Bytes), DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let headers = self.shared.identity.of_request(self.id);
-        let request = dial::compose(headers, &url, method, path, body)?;
+        let mut request = dial::compose(headers, &url, method, path, body)?;
+        request
+            .headers_mut()
+            .extend(token.map(|token| (http::header::AUTHORIZATION, token)));
         let timeout = self.shared.answer_timeout;
         let answer = tokio::time::timeout(timeout, connection.send_request(request)).await;
         let response = answer.map_err(|_| DialError::Timeout(timeout))??;

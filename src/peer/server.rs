@@ -137,7 +137,8 @@ impl PeerServer {
                 answers::time_to_live(self.api.context(), read(request).await?).await
             }
             _ if promoted.is_some() => {
-                answers::promote(self.api.context(), promoted.unwrap_or_default()).await
+                self.promote(request.headers(), promoted.unwrap_or_default())
+                    .await
             }
             _ if path.starts_with(comparison::DIGEST_PATH) => {
                 self.rusd_sender(request.headers())?;
@@ -184,6 +185,14 @@ impl PeerServer {
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
         Ok(response)
+    }
+
+    /// A member of rusd has checked its client, who may have a certificate and no token. Others bring root's (C-06).
+    async fn promote(&self, headers: &HeaderMap, member: &str) -> Answer {
+        if self.rusd_sender(headers).is_err() {
+            answers::may_promote(self.api.context(), headers).await?;
+        }
+        answers::promote(self.api.context(), member).await
     }
 
     /// The member that asks for what only members of rusd understand, and means this one.

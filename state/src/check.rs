@@ -20,10 +20,16 @@ impl StateMachine {
         );
         self.leases().check();
         self.alarms().check();
+        self.auth().check();
         self.members().check_order();
         assert_eq!(
             self.digest_at(applied),
-            Some(Digest::of(self.leases(), self.members(), self.alarms())),
+            Some(Digest::of(
+                self.leases(),
+                self.members(),
+                self.alarms(),
+                self.auth()
+            )),
             "a change is not in the digest"
         );
         self.check_attachments();

@@ -8,6 +8,7 @@
 //!   leases    id, seconds granted, seconds left at the last checkpoint     (deadlines are the leader's own business)
 //!   members   members, removed ids, the version of the cluster and of a downgrade
 //!   alarms    those that are raised
+//!   auth      users, roles, the auth revision, and whether it is on
 //! ```
 //!
 //! A new part is a field, a name, and the effect after which the machine adds it up again. Members of different
@@ -20,6 +21,7 @@ use rusd_proto::ids::Index;
 use rusd_storage::engine::Tally;
 
 use crate::alarm::Alarms;
+use crate::auth::Auth;
 use crate::lease::Leases;
 use crate::members::Members;
 
@@ -33,6 +35,7 @@ pub struct Digest {
     pub(crate) leases: Tally,
     pub(crate) members: Tally,
     pub(crate) alarms: Tally,
+    pub(crate) auth: Tally,
 }
 
 impl Digest {
@@ -43,20 +46,22 @@ impl Digest {
     }
 
     /// Of all there is.
-    pub(crate) fn of(leases: &Leases, members: &Members, alarms: &Alarms) -> Self {
+    pub(crate) fn of(leases: &Leases, members: &Members, alarms: &Alarms, auth: &Auth) -> Self {
         Self {
             leases: leases.tally(),
             members: members.tally(),
             alarms: alarms.tally(),
+            auth: auth.tally(),
         }
     }
 
     /// Each part under its name.
-    pub fn parts(&self) -> [(&'static str, Tally); 3] {
+    pub fn parts(&self) -> [(&'static str, Tally); 4] {
         [
             ("leases", self.leases),
             ("members", self.members),
             ("alarms", self.alarms),
+            ("auth", self.auth),
         ]
     }
 }

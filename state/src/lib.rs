@@ -5,7 +5,7 @@
 //!                      |
 //!        +-------------+-------------+-----------+------------+
 //!        |             |             |           |            |
-//!   kv (MvccStore)   lease        alarm       members     compaction
+//!   kv (MvccStore)   lease     alarm, auth    members     compaction
 //!        |             |             |           |            |
 //!        +-------------+-- one batch per run of entries ------+--seal--> engine (by the shell)
 //! ```
@@ -20,13 +20,14 @@
 //! applied. A local one (a failed disk, an entry that cannot be decoded) is a [`StateError`]: this member must stop,
 //! because going on would part it from the others.
 //!
-//! The rules of requests ([`kv`], [`members`]) are public: handlers validate with them before they propose,
+//! The rules of requests ([`kv`], [`auth`], [`members`]) are public: handlers validate with them before they propose,
 //! and answer reads with them from a read view.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
 pub mod alarm;
+pub mod auth;
 mod check;
 mod digest;
 pub mod error;

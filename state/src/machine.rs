@@ -15,7 +15,7 @@ use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::ids::{Index, LeaseId, MemberId, Revision, Term};
-use rusd_proto::request::{first_request_field, unsupported};
+use rusd_proto::request::{first_request_field, has_plain_password};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, membershippb};
 use rusd_storage::engine::Engine;
 use rusd_storage::{
@@ -24,6 +24,7 @@ use rusd_storage::{
 };
 
 use crate::alarm::Alarms;
+use crate::auth::{Auth, AuthViews, TokenChange};
 use crate::digest::{Digest, Digests};
 use crate::error::{KvError, StateError};
 use crate::kv::unread::{ReplyReads, Unread};
@@ -127,6 +128,10 @@ pub enum Effect {
     },
     /// Members, their attributes, or the cluster version changed.
     MembersChanged,
+    /// Users or roles may have changed, or whether they count.
+    AuthChanged,
+    /// Simple tokens begin or end.
+    Tokens(TokenChange),
     /// The entry was a conf change: what it did, or None if it was turned down, so that Raft must not take it
     /// either.
     ConfApplied(Option<MemberChange>),
@@ -145,24 +150,29 @@ pub struct StateMachine {
     leases: Leases,
     alarms: Alarms,
     members: Members,
+    auth: Arc<Auth>,
+    auth_views: AuthViews,
     digests: Digests,
     /// The last entry applied.
     applied: LogPosition,
 }
 
 impl StateMachine {
-    /// Takes over a store, and reads leases, alarms and members from its engine.
+    /// Takes over a store, and reads leases, alarms, members and users from its engine.
     pub fn open(store: MvccStore) -> Result<Self, StateError> {
         let engine = store.engine();
         let leases = Leases::load(&*engine)?;
         let alarms = Alarms::load(&*engine)?;
         let members = Members::load(&*engine)?;
+        let auth = Arc::new(Auth::load(&*engine)?);
         let applied = store.applied();
-        let digest = Digest::of(&leases, &members, &alarms);
+        let digest = Digest::of(&leases, &members, &alarms, &auth);
         let mut machine = Self {
             leases,
             alarms,
             members,
+            auth,
+            auth_views: AuthViews::default(),
             digests: Digests::new(Index(applied.index), digest),
             applied,
             store,
@@ -209,7 +219,8 @@ impl StateMachine {
                 | Effect::LeaseCheckpointed { .. } => digest.leases = self.leases.tally(),
                 Effect::AlarmChanged { .. } => digest.alarms = self.alarms.tally(),
                 Effect::MembersChanged => digest.members = self.members.tally(),
-                Effect::ConfApplied(_) | Effect::Compacted { .. } => {}
+                Effect::AuthChanged => digest.auth = self.auth.tally(),
+                Effect::Tokens(_) | Effect::ConfApplied(_) | Effect::Compacted { .. } => {}
             }
         }
         if digest != before {
@@ -228,7 +239,8 @@ impl StateMachine {
                 index,
                 reason: error.to_string(),
             })?;
-        if let Err(refused) = self.alarms.admit(&request) {
+        let admitted = self.alarms.admit(&request);
+        if let Err(refused) = admitted.and_then(|()| self.auth.admit(&request, &self.leases)) {
             return Ok(Applied::error(refused));
         }
         let result = if let Some(request) = &request.put {
@@ -254,6 +266,11 @@ impl StateMachine {
         } else if let Some(request) = request.downgrade_info_set {
             self.members.set_downgrade(request, self.store.batch());
             Ok(Applied::reply(ApplyReply::Done).with(Effect::MembersChanged))
+        } else if has_plain_password(&request) {
+            let kind = "a password that is not hashed".to_owned();
+            return Err(StateError::UnknownRequest { index, kind });
+        } else if let Some(applied) = self.apply_auth(index, &request) {
+            Ok(applied)
         } else {
             return Self::pass_over(index, &request, &data);
         };
@@ -264,19 +281,36 @@ impl StateMachine {
         }
     }
 
+    /// None if the entry is neither a login nor a change of users or roles.
+    fn apply_auth(&mut self, index: u64, request: &InternalRaftRequest) -> Option<Applied> {
+        let (mut applied, tokens) = match &request.authenticate {
+            Some(login) => (
+                Applied::reply(ApplyReply::LoggedIn(Index(index))),
+                self.auth.log_in(login),
+            ),
+            None => (
+                Applied::reply(ApplyReply::Done).with(Effect::AuthChanged),
+                self.auth.apply(request, self.store.batch())?,
+            ),
+        };
+        match tokens {
+            Ok(tokens) => applied.effects.extend(tokens.map(Effect::Tokens)),
+            Err(refused) => applied = Applied::error(refused),
+        }
+        Some(applied)
+    }
+
     /// Nothing to do, if that is certain.
     fn pass_over(
         index: u64,
         request: &InternalRaftRequest,
         data: &[u8],
     ) -> Result<Applied, StateError> {
-        let kind = match unsupported(request) {
-            Some(name) => Some(name.to_owned()),
-            None if request::only_reads(request) => None,
-            None => first_request_field(data).map(|field| format!("field {field}")),
-        };
-        match kind {
-            Some(kind) => Err(StateError::UnknownRequest { index, kind }),
+        match first_request_field(data).filter(|_| !request::only_reads(request)) {
+            Some(field) => Err(StateError::UnknownRequest {
+                index,
+                kind: format!("field {field}"),
+            }),
             None => Ok(Applied::reply(ApplyReply::Done)),
         }
     }
@@ -473,6 +507,9 @@ impl StateMachine {
 
     /// Shows readers everything applied. Seal first, so that the view carries the applied index.
     pub fn publish(&mut self) {
+        if !Arc::ptr_eq(&self.auth_views.load(), &self.auth) {
+            self.auth_views.store(self.auth.clone());
+        }
         self.store
             .count_others(quota::leases_cost(self.leases.len()));
         self.store.publish();
@@ -526,6 +563,16 @@ impl StateMachine {
     /// The leases.
     pub fn leases(&self) -> &Leases {
         &self.leases
+    }
+
+    /// Users and roles.
+    pub fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    /// Where handlers find the latest published users and roles.
+    pub fn auth_views(&self) -> AuthViews {
+        self.auth_views.clone()
     }
 
     /// The alarms.
@@ -598,6 +645,8 @@ impl StateMachine {
     /// Takes the place of `older`, as [`MvccStore::succeed`] says.
     pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
         self.members.learners_max = older.members.learners_max;
+        self.auth_views = older.auth_views();
+        self.auth_views.store(self.auth.clone());
         self.store.succeed(&older.store, last_read);
     }
 }

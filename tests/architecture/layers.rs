@@ -56,7 +56,14 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-state",
         ours: &["rusd-proto", "rusd-storage"],
-        foreign: &["bytes", "prost", "thiserror", "tracing"],
+        foreign: &[
+            "arc-swap",
+            "base64",
+            "bytes",
+            "prost",
+            "thiserror",
+            "tracing",
+        ],
         ours_for_tests: &["rusd-kit", "rusd-model"],
     },
     Room {
@@ -69,6 +76,7 @@ const ROOMS: &[Room] = &[
             "prometheus",
             "prost",
             "rustix",
+            "subtle",
             "thiserror",
             "tokio",
         ],
@@ -134,8 +142,25 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit"],
     },
     Room {
+        name: "rusd-auth",
+        ours: &["rusd-messages", "rusd-proto"],
+        foreign: &[
+            "aws-lc-rs",
+            "bcrypt",
+            "bytes",
+            "jsonwebtoken",
+            "parking_lot",
+            "rand",
+            "rustls",
+            "serde",
+            "serde_json",
+        ],
+        ours_for_tests: &[],
+    },
+    Room {
         name: "rusd",
         ours: &[
+            "rusd-auth",
             "rusd-compactor",
             "rusd-lease",
             "rusd-members",

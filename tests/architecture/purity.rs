@@ -52,6 +52,9 @@ const CORES: &[&str] = &[
     "actors/members/src/reconciler.rs",
     "actors/members/src/version.rs",
     "actors/members/src/waiting.rs",
+    "actors/auth/src/fair_queue.rs",
+    "actors/auth/src/jwt.rs",
+    "actors/auth/src/sign_method.rs",
 ];
 
 /// What is between a core and the world.
@@ -101,6 +104,8 @@ const SHELLS: &[&str] = &[
     "actors/members/src/metrics.rs",
     "actors/members/src/report.rs",
     "actors/members/src/start.rs",
+    "actors/auth/src/lib.rs",
+    "actors/auth/src/passwords.rs",
 ];
 
 /// In these folders every file is a core or a shell. (Messages are letters and the ways that they travel.)
@@ -111,6 +116,7 @@ const CHOSEN: &[&str] = &[
     "actors/lease/src/",
     "actors/compactor/src/",
     "actors/members/src/",
+    "actors/auth/src/",
 ];
 
 const FORBIDDEN: &[(&str, &str)] = &[

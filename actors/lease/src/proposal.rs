@@ -2,8 +2,9 @@
 
 use rusd_messages::LeaseId;
 use rusd_proto::etcdserverpb::{
-    InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest,
+    InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest, RequestHeader,
 };
+use rusd_proto::request::ROOT;
 
 /// Something for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,11 @@ impl Proposal {
     pub fn request(&self) -> InternalRaftRequest {
         match self {
             Self::Revoke(id) => InternalRaftRequest {
+                // Keys expire whoever may write them.
+                header: Some(RequestHeader {
+                    username: ROOT.to_owned(),
+                    ..Default::default()
+                }),
                 lease_revoke: Some(LeaseRevokeRequest { id: id.0 }),
                 ..Default::default()
             },

@@ -1,6 +1,7 @@
 //! What the connections to other members receive, besides Raft's messages: requests that only the leader can answer.
 
 use crate::{Index, LeaseId, MemberId, Reply};
+use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{LeaseTimeToLiveResponse, Member};
 
@@ -47,6 +48,8 @@ pub enum LeaderQuestion {
     Promote {
         /// The learner.
         member: MemberId,
+        /// The client's, for a leader that wants to see for itself who asks.
+        token: Option<Bytes>,
         /// The members, once that is done.
         reply: Reply<Result<Vec<Member>, EtcdError>>,
     },

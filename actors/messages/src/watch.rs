@@ -131,6 +131,13 @@ pub enum StreamRequest {
         /// What the store said meanwhile.
         seen: Seen,
     },
+    /// Be told, in its turn, that a watch is not permitted.
+    Refuse {
+        /// Why not.
+        refusal: WatchRefusal,
+        /// What the store said meanwhile.
+        seen: Seen,
+    },
     /// End a watch; an unknown one is not answered.
     Cancel {
         /// As the response to its creation has it.

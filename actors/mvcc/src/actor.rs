@@ -90,6 +90,8 @@ impl Mvcc {
     fn perform(&mut self, effect: Effect) {
         if let Effect::Published { through } = effect {
             metrics::publish(&self.views.peek());
+            let auth = self.connected().core.machine().auth();
+            metrics::AUTH_REVISION.set(auth.revision().cast_signed());
             self.applied.send_replace(through);
             return;
         }

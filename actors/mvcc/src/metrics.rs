@@ -44,6 +44,8 @@ metrics! {
     KEYS: IntGauge = gauge("etcd_debugging_mvcc_keys_total", "Live keys.");
     /// Current revision.
     REVISION: IntGauge = gauge("etcd_debugging_mvcc_current_revision", "The current revision.");
+    /// Auth revision.
+    AUTH_REVISION: IntGauge = gauge("etcd_debugging_auth_revision", "Counts changes of users and roles.");
     /// Compacted revision.
     COMPACTED: IntGauge =
         gauge("etcd_debugging_mvcc_compact_revision", "The last compacted revision.");

@@ -75,6 +75,6 @@ fn reply_bytes(reply: &ApplyReply) -> usize {
         ApplyReply::LeaseRevoke(response) => response.encoded_len(),
         ApplyReply::LeaseCheckpoint(response) => response.encoded_len(),
         ApplyReply::Alarm(response) => response.encoded_len(),
-        ApplyReply::Done => 0,
+        ApplyReply::LoggedIn(_) | ApplyReply::Done => 0,
     }
 }

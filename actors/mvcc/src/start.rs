@@ -9,6 +9,7 @@ use crate::readers::compaction_hash::CompactionHasher;
 use crate::snapshot::{InstallState, PinState};
 use actix::{Actor, Addr, ArbiterHandle};
 use arc_swap::ArcSwap;
+use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::members::MembersChanged;
@@ -18,6 +19,7 @@ use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
 use rusd_messages::{Clock, Index, LiveLeases, Moment, Port, Published, Stop, Tick};
 use rusd_state::StateMachine;
+use rusd_state::auth::AuthViews;
 use rusd_storage::Views;
 use std::io;
 use std::sync::Arc;
@@ -137,6 +139,10 @@ pub struct Publications {
     pub applied: watch::Receiver<Index>,
     /// Members, alarms, cluster version.
     pub published: Arc<ArcSwap<Published>>,
+    /// Users and roles.
+    pub auth: AuthViews,
+    /// The simple tokens that were issued through the log.
+    pub tokens: Arc<SimpleTokens>,
     /// The leases that exist, to be renewed in place.
     pub live_leases: Arc<LiveLeases>,
     /// The last tick that the thread has taken.
@@ -169,6 +175,8 @@ pub fn start(
         views: machine.views(),
         applied: receiver,
         published: Arc::new(ArcSwap::from_pointee(published(&machine))),
+        auth: machine.auth_views(),
+        tokens: Arc::default(),
         live_leases: Arc::default(),
         ticked: Arc::default(),
     };
@@ -202,7 +210,8 @@ impl Started {
     pub fn connect(self, links: Links) -> Ports {
         let live_leases = self.publications.live_leases;
         self.address.do_send(Connect {
-            core: Core::new(self.machine, live_leases, links.demand.clone()),
+            core: Core::new(self.machine, live_leases, links.demand.clone())
+                .sharing_tokens(self.publications.tokens),
             links,
             writer: self.writer,
             hasher: self.hasher,

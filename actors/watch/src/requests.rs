@@ -17,6 +17,10 @@ impl Hub {
         };
         match request {
             StreamRequest::Create { request, seen } => self.create(stream, &request, seen),
+            StreamRequest::Refuse { refusal, seen } => {
+                let revision = self.revision.max(seen.revision);
+                self.respond(stream, NO_WATCH, revision, Content::Refused(refusal));
+            }
             StreamRequest::Cancel { watch_id } => self.cancel(stream, watch_id),
             StreamRequest::Progress => self.progress(stream),
         }

@@ -30,6 +30,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
     let storage = storage::storage(settings)?;
     let compaction = storage::compaction(settings)?;
     let limits = limits::limits(settings)?;
+    let auth = super::auth::auth(settings)?;
     let watch = watch(settings)?;
     cluster::check_peers(settings)?;
     let logging = logging::logging(settings)?;
@@ -46,6 +47,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         storage,
         compaction,
         limits,
+        auth,
         watch,
         logging,
         metrics,

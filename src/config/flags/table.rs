@@ -16,10 +16,8 @@ const BATCHES: &str =
     "the engine is written in runs of committed entries, after the log made them durable";
 const V2_DISCOVERY: &str = "v2 discovery, which etcd 3.7 has removed, is";
 const TLS: &str = "TLS is";
-const AUTH: &str = "authentication is";
 const TRACING: &str = "distributed tracing is";
 const NO_TLS: &str = "this build serves no TLS";
-const NO_AUTH: &str = "this build has neither passwords nor tokens";
 const NO_V2_DISCOVERY: &str = "there is no v2 discovery";
 const NO_TRACES: &str = "this build sends no traces";
 const NO_PROFILES: &str = "there are no profiles to serve: use perf on the process";
@@ -179,9 +177,10 @@ pub(super) const TABLE: &[Flag] = sections! {
         "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", NoEffect(NO_TLS), "Highest TLS version to accept.";
         "cors", Origins, "*", Works, "Origins allowed to call the HTTP endpoints from a browser. * or empty: all.";
         "host-whitelist", List, "*", Works, "Host names accepted in plain HTTP requests. * or empty: all.";
-        "auth-token", Text, "simple", NotBuilt(AUTH), "Kind of authentication tokens and its options.";
-        "bcrypt-cost", Uint(32), "10", NoEffect(NO_AUTH), "Cost of hashing passwords.";
-        "auth-token-ttl", Uint(32), "300", NoEffect(NO_AUTH), "Seconds for which a simple token is valid.";
+        "auth-token", Text, "simple", Works,
+            "Kind of tokens: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m.";
+        "bcrypt-cost", Uint(32), "10", Works, "Cost of hashing passwords.";
+        "auth-token-ttl", Uint(32), "300", Works, "Seconds for which a simple token may lie unused.";
     }
     Monitoring {
         "enable-pprof", Bool, "false", NoEffect(NO_PROFILES), "Serve profiles of the process over HTTP.";

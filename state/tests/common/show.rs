@@ -129,6 +129,7 @@ pub fn result(result: &ApplyResult) -> String {
             format!("checkpoint {}", header(&response.header))
         }
         Ok(ApplyReply::Alarm(response)) => alarms(response),
+        Ok(ApplyReply::LoggedIn(index)) => format!("logged in at {index}"),
         Ok(ApplyReply::Done) => "done".to_owned(),
         Err(error) => format!("error {:?}: {error}", error.code()),
     }
@@ -160,6 +161,8 @@ fn effect(effect: &Effect) -> String {
             let word = if *raised { "raised" } else { "disarmed" };
             format!("alarm of {} {word}", alarm.member_id)
         }
+        Effect::AuthChanged => "auth changed".to_owned(),
+        Effect::Tokens(change) => format!("tokens {change:?}"),
         Effect::MembersChanged => "members changed".to_owned(),
         Effect::ConfApplied(Some(change)) => format!("conf change {change:?}"),
         Effect::ConfApplied(None) => "conf change rejected".to_owned(),

@@ -5,6 +5,7 @@
 //! | [`raft_status`] | Raft | handlers, health, metrics |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |
+//! | [`simple_tokens`] | state machine; handlers note each use | handlers |
 //! | [`watch_demand`] | watch hub (what it wants), state machine (the published revision) | each the other's part |
 //! | [`sink`] | watch hub | one gRPC stream |
 //! | [`outbox`] | Raft | the connections to other members |
@@ -18,5 +19,6 @@ pub mod moment;
 pub mod outbox;
 pub mod published;
 pub mod raft_status;
+pub mod simple_tokens;
 pub mod sink;
 pub mod watch_demand;

@@ -1,6 +1,7 @@
 //! What the hub says on a stream: small, typed, and with its events shared.
 
 use bytes::Bytes;
+use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use std::sync::Arc;
 use thiserror::Error;
@@ -104,6 +105,27 @@ pub enum WatchRefusal {
     /// The watches of all clients take as much memory as they may.
     #[error("etcdserver: too many requests")]
     TooMany,
+    /// The caller may not read the range (W-08). Clients know this and the next three as Go prints a status.
+    #[error(
+        "rpc error: code = PermissionDenied desc = {}",
+        EtcdError::PermissionDenied
+    )]
+    PermissionDenied,
+    /// The stream's token is not valid (any more).
+    #[error(
+        "rpc error: code = Unauthenticated desc = {}",
+        EtcdError::InvalidAuthToken
+    )]
+    InvalidAuthToken,
+    /// It is older than the last change of users or roles.
+    #[error(
+        "rpc error: code = InvalidArgument desc = {}",
+        EtcdError::AuthOldRevision
+    )]
+    AuthOldRevision,
+    /// The stream has no credentials.
+    #[error("rpc error: code = InvalidArgument desc = {}", EtcdError::UserEmpty)]
+    UserEmpty,
 }
 
 /// Marshalled events: a slice of a vector that all watchers who get the same events share.

@@ -1,7 +1,7 @@
 //! The core of the state machine's thread: committed entries and ticks in, effects out.
 //!
-//! It has no thread, clock, file or metric. Its time is that of the last tick. It changes three things outside of
-//! itself, which other threads read in place: the read views, the table of live leases, and the published revision.
+//! It has no thread, clock, file or metric. Its time is that of the last tick. It changes a few things outside of
+//! itself, which other threads read in place: the views, live leases, simple tokens, and the published revision.
 //! Everything else is an [`Effect`], and whoever drives the core performs the effects in the order in which they come:
 //!
 //! ```text
@@ -23,6 +23,7 @@ mod effect;
 mod hub;
 mod outbox;
 mod snapshot;
+mod tokens;
 mod unread;
 
 pub use effect::{Effect, Write};
@@ -33,6 +34,7 @@ use batching::{Batching, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use hub::Hub;
 use outbox::Outbox;
+use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::LeaseChange;
 use rusd_messages::members::{AlarmChange, MembersChanged};
@@ -54,6 +56,8 @@ pub const PREVIOUS_MAX: usize = 1_000;
 pub struct Core {
     machine: StateMachine,
     live_leases: Arc<LiveLeases>,
+    tokens: Arc<SimpleTokens>,
+    now_ms: u64,
     hub: Hub,
     batching: Batching,
     /// The revision has moved since the compactor was told of it.
@@ -76,6 +80,8 @@ impl Core {
         Self {
             machine,
             live_leases,
+            tokens: Arc::default(),
+            now_ms: 0,
             hub: Hub::new(demand),
             batching: Batching::default(),
             revision_unreported: false,
@@ -236,6 +242,9 @@ impl Core {
                 Change::AlarmChanged { alarm, raised } => {
                     outbox.alarms.push(AlarmChange { alarm, raised });
                 }
+                // Published with the view.
+                Change::AuthChanged => {}
+                Change::Tokens(ref change) => self.change_tokens(index, change),
                 Change::MembersChanged => outbox.members_changed = true,
                 Change::ConfApplied(ref change) => outbox.conf_changes.push(ConfApplied {
                     index,
@@ -291,6 +300,7 @@ impl Core {
 
     /// Time has passed.
     pub fn tick(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.now_ms = now_ms;
         self.batching.tick(now_ms);
         self.hub.tick(effects);
         if self.revision_unreported {

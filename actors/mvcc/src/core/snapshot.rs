@@ -35,6 +35,8 @@ impl Core {
         last_read: Box<dyn Send + Sync>,
         effects: &mut Vec<Effect>,
     ) {
+        // Any of them may have ended in the entries that this member will never see.
+        self.tokens.clear();
         machine.succeed(&self.machine, last_read);
         let older = std::mem::replace(&mut self.machine, machine);
         self.is_frozen = false;

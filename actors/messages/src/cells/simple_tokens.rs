@@ -1,0 +1,112 @@
+//! The simple tokens that this member knows. The state machine enters and removes them as it applies the log,
+//! before it publishes the same entries; handlers look them up, which keeps them alive.
+//!
+//! A token reads `<secret>.<number>`, the number being the index before its login in the log, as in etcd (PP-62). It is
+//! found by the number, so that nothing but a comparison in constant time looks at the secret.
+
+use crate::Index;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use subtle::ConstantTimeEq;
+
+/// With so many, the quarter that has been idle for longest goes: the expired ones first.
+const TOKENS_MAX: usize = 65_536;
+
+/// See the module.
+#[derive(Default)]
+pub struct SimpleTokens(RwLock<BTreeMap<u64, Token>>);
+
+struct Token {
+    text: String,
+    user: Arc<str>,
+    used_ms: AtomicU64,
+}
+
+impl SimpleTokens {
+    /// The token for the login at this index.
+    pub fn text(secret: &str, login: Index) -> String {
+        format!("{secret}.{}", login.0.saturating_sub(1))
+    }
+
+    /// Enters the token of a login.
+    pub fn issue(&self, login: Index, user: &str, secret: &str, now_ms: u64) {
+        let mut tokens = self.write();
+        if tokens.len() >= TOKENS_MAX {
+            let last_use = |(number, token): (&u64, &Token)| (token.used_ms.load(Relaxed), *number);
+            let mut uses: Vec<_> = tokens.iter().map(last_use).collect();
+            for (_, number) in uses.select_nth_unstable(TOKENS_MAX / 4).0 {
+                tokens.remove(number);
+            }
+        }
+        let token = Token {
+            text: Self::text(secret, login),
+            user: user.into(),
+            used_ms: now_ms.into(),
+        };
+        tokens.insert(login.0.saturating_sub(1), token);
+    }
+
+    /// Ends those of a user.
+    pub fn end_for(&self, user: &str) {
+        self.write().retain(|_, token| *token.user != *user);
+    }
+
+    /// Ends all.
+    pub fn clear(&self) {
+        self.write().clear();
+    }
+
+    /// Whose token this is, unless it has been idle for more than `ttl_ms`.
+    pub fn user(&self, text: &[u8], now_ms: u64, ttl_ms: u64) -> Option<Arc<str>> {
+        let number = text.rsplit(|byte| *byte == b'.').next()?;
+        let number: u64 = str::from_utf8(number).ok()?.parse().ok()?;
+        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let token = tokens.get(&number)?;
+        let idle_ms = now_ms.saturating_sub(token.used_ms.load(Relaxed));
+        if bool::from(token.text.as_bytes().ct_ne(text)) || idle_ms > ttl_ms {
+            return None;
+        }
+        token.used_ms.fetch_max(now_ms, Relaxed);
+        Some(token.user.clone())
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, Token>> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for SimpleTokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SimpleTokens").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_04_a_token_lives_while_it_is_used() {
+        let tokens = SimpleTokens::default();
+        tokens.issue(Index(8), "ann", "abc", 0);
+        let user = |text: &str, now_ms| tokens.user(text.as_bytes(), now_ms, 100);
+        assert_eq!(user("abc.7", 100).as_deref(), Some("ann"));
+        assert_eq!(user("abc.7", 200).as_deref(), Some("ann"));
+        for wrong in ["abd.7", "abc.8", "abc.07", ".7", "7", ""] {
+            assert_eq!(user(wrong, 300), None, "{wrong}");
+        }
+        assert_eq!(user("abc.7", 301), None, "a wrong guess is no use of it");
+    }
+
+    #[test]
+    fn a_04_tokens_are_bounded_and_one_in_use_stays() {
+        let tokens = SimpleTokens::default();
+        for n in 1..=TOKENS_MAX as u64 + 1 {
+            tokens.issue(Index(n), "ann", "abc", n);
+            assert!(tokens.user(b"abc.0", n, 1).is_some());
+        }
+        assert!(tokens.write().len() < TOKENS_MAX);
+    }
+}

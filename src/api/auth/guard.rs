@@ -1,0 +1,159 @@
+//! Whether a caller may, by the users and roles that are published.
+
+use super::{Credentials, Principal};
+use crate::api::{Caller, Context, Rpc};
+use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::{LeaseId, Seldom};
+use rusd_proto::EtcdError;
+use rusd_state::auth::{Access, Auth, AuthViews, Rights};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Checks that ask the state machine for the keys of a lease at a time: fewer than its port takes, so that many
+/// renewals at once wait rather than fail.
+const LEASE_CHECKS_MAX: usize = 64;
+
+/// What callers are checked against.
+pub struct Guard {
+    pub(super) credentials: Credentials,
+    pub(super) views: AuthViews,
+    pub(super) failed_logins: Seldom,
+    issued: Arc<SimpleTokens>,
+    lease_checks: Semaphore,
+}
+
+impl Guard {
+    /// Over what the state machine publishes.
+    pub fn new(credentials: Credentials, views: AuthViews, issued: Arc<SimpleTokens>) -> Self {
+        super::login::init_metrics();
+        Self {
+            credentials,
+            views,
+            failed_logins: Seldom::default(),
+            issued,
+            lease_checks: Semaphore::new(LEASE_CHECKS_MAX),
+        }
+    }
+}
+
+type Rule = fn(&Rights<'_>) -> Result<(), EtcdError>;
+
+/// What a call needs whatever its request says. Every call is named, so that a new one has to be thought about.
+#[rustfmt::skip]
+fn rule_of(rpc: Rpc) -> Option<Rule> {
+    use Rpc::*;
+    match rpc {
+        HealthCheck | HealthList | HealthWatch | Authenticate => None,
+        // Checked by their handlers: by what they ask for, or to put the user into the log.
+        Range | RangeStream | Put | DeleteRange | Txn | Watch | Alarm
+        | LeaseGrant | LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive
+        | AuthEnable | AuthDisable | AuthStatus
+        | UserAdd | UserGet | UserList | UserDelete | UserChangePassword | UserGrantRole | UserRevokeRole
+        | RoleAdd | RoleGet | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => None,
+        // Made of other calls, by the same caller.
+        Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => None,
+        Status | MemberList | LeaseLeases => Some(|may| may.authenticated()),
+        Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade
+        | MemberAdd | MemberRemove | MemberUpdate | MemberPromote => Some(|may| may.root()),
+    }
+}
+
+impl Context {
+    /// Whether callers have to say who they are.
+    pub fn auth_enabled(&self) -> bool {
+        self.guard.views.load().is_enabled()
+    }
+
+    /// The user that a caller's credentials name; None if they name none, or auth is off.
+    pub fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
+        self.authorize_here(caller, |_| Ok(())).ok()?.user
+    }
+
+    /// Checks what a call needs whatever its request says.
+    pub async fn authorize_call(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+        match rule_of(rpc) {
+            Some(rule) => self.authorize(caller, rule).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Who calls, if `rule` allows it. Before it refuses, a member catches up if it can: another one may just have
+    /// acknowledged the login or the grant.
+    pub(in crate::api) async fn authorize(
+        &self,
+        caller: &Caller,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        let verdict = self.authorize_here(caller, &rule);
+        if verdict.is_ok() || self.raft.reads_are_local() || self.raft.leader().is_none() {
+            return verdict;
+        }
+        // Boxed, or every call would carry room for it.
+        let _as_far_as_possible = Box::pin(self.linearize()).await;
+        self.authorize_here(caller, rule)
+    }
+
+    fn authorize_here(
+        &self,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        self.authorize_by(&self.guard.views.load(), caller, rule)
+    }
+
+    pub(super) fn authorize_by(
+        &self,
+        auth: &Auth,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        if !auth.is_enabled() {
+            return Ok(Principal::default());
+        }
+        let Guard {
+            credentials,
+            issued,
+            ..
+        } = &self.guard;
+        let who = credentials.identify(caller, auth.revision(), issued, self.clock.now_ms())?;
+        rule(&auth.rights(who.identity()))?;
+        Ok(who)
+    }
+
+    /// After a read: it may have seen what was written behind a revocation, unless nothing has changed since `who` was
+    /// authorized.
+    pub(in crate::api) fn confirm(&self, who: &Principal) -> Result<(), EtcdError> {
+        let auth = self.guard.views.load();
+        match who.user {
+            Some(_) if who.revision != auth.revision() => Err(EtcdError::AuthOldRevision),
+            Some(_) => Ok(()),
+            None => auth.rights(who.identity()).authenticated(),
+        }
+    }
+
+    /// Checks for access to all keys of these leases (L-04, L-08).
+    pub(in crate::api) async fn authorize_leases(
+        &self,
+        caller: &Caller,
+        access: Access,
+        leases: &[LeaseId],
+    ) -> Result<(), EtcdError> {
+        let to_every_key =
+            |may: &Rights<'_>| may.root().or_else(|_| may.range(access, b"\0", b"\0"));
+        if self.authorize_here(caller, to_every_key).is_ok() {
+            return Ok(());
+        }
+        Box::pin(async {
+            self.authorize(caller, |may| may.authenticated()).await?;
+            for lease in leases {
+                let turn = self.guard.lease_checks.acquire().await;
+                let keys = self.lease_keys(*lease).await?;
+                drop(turn);
+                self.authorize(caller, |may| may.leased(access, &keys))
+                    .await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+}

@@ -1,0 +1,210 @@
+//! The Auth service, and the checks that the other services make.
+//!
+//! Changes go through the log under the caller's name. Questions do not: they are linearizable reads. No request of
+//! this service is shown in the log of slow calls.
+
+mod credentials;
+mod guard;
+mod login;
+
+pub use credentials::Credentials;
+pub(super) use credentials::Principal;
+pub use guard::Guard;
+
+use super::{Api, Caller, Context, Rpc};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::{Auth, Rights};
+use std::sync::Arc;
+
+/// Implements the calls that root puts into the log, each after what `$prepare` does to its request.
+macro_rules! changes {
+    ($($(#[$doc:meta])* $method:ident, $rpc:ident, $request:ident -> $response:ident $(, $prepare:ident)?;)*) => {
+        impl Api {
+            $($(#[$doc])*
+            pub async fn $method(&self, caller: &Caller, request: pb::$request) -> Result<pb::$response, EtcdError> {
+                self.unary(Rpc::$rpc, caller, (), async {
+                    let who = self.context.authorize(caller, |may| may.root()).await?;
+                    $(let request = self.context.$prepare(caller, request).await?;)?
+                    let response = self.context.propose_for(&who, request, None).await?;
+                    tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth has changed");
+                    Ok(response)
+                })
+                .await
+            })*
+        }
+    };
+}
+
+changes! {
+    /// Has permissions checked from now on.
+    auth_enable, AuthEnable, AuthEnableRequest -> AuthEnableResponse;
+    /// Lets everybody do everything. Users and roles are kept.
+    auth_disable, AuthDisable, AuthDisableRequest -> AuthDisableResponse;
+    /// Adds a user without roles.
+    user_add, UserAdd, AuthUserAddRequest -> AuthUserAddResponse, hash_first_password;
+    /// Deletes a user, and ends its tokens.
+    user_delete, UserDelete, AuthUserDeleteRequest -> AuthUserDeleteResponse;
+    /// Sets a password, and ends the user's tokens.
+    user_change_password, UserChangePassword,
+        AuthUserChangePasswordRequest -> AuthUserChangePasswordResponse, hash_next_password;
+    /// Gives a user a role.
+    user_grant_role, UserGrantRole, AuthUserGrantRoleRequest -> AuthUserGrantRoleResponse;
+    /// Takes a role from a user.
+    user_revoke_role, UserRevokeRole, AuthUserRevokeRoleRequest -> AuthUserRevokeRoleResponse;
+    /// Adds a role without permissions.
+    role_add, RoleAdd, AuthRoleAddRequest -> AuthRoleAddResponse;
+    /// Deletes a role, and takes it from all who have it.
+    role_delete, RoleDelete, AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
+    /// Lets a role read or write a range.
+    role_grant_permission, RoleGrantPermission, AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
+    /// Takes a range from a role, as it was granted.
+    role_revoke_permission, RoleRevokePermission, AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
+}
+
+impl Api {
+    /// Gives a token for a password.
+    pub async fn authenticate(
+        &self,
+        caller: &Caller,
+        request: pb::AuthenticateRequest,
+    ) -> Result<pb::AuthenticateResponse, EtcdError> {
+        self.unary(Rpc::Authenticate, caller, (), async {
+            let login = self
+                .context
+                .log_in(caller, &request.name, &request.password);
+            Ok(pb::AuthenticateResponse {
+                token: login.await?,
+                header: Some(self.context.header()),
+            })
+        })
+        .await
+    }
+
+    /// Says whether auth is on, also to a caller without credentials.
+    pub async fn auth_status(
+        &self,
+        caller: &Caller,
+        _: pb::AuthStatusRequest,
+    ) -> Result<pb::AuthStatusResponse, EtcdError> {
+        self.unary(Rpc::AuthStatus, caller, (), async {
+            let auth = self.context.read_auth(caller, |_| Ok(())).await?;
+            Ok(pb::AuthStatusResponse {
+                header: Some(self.context.header()),
+                enabled: auth.is_enabled(),
+                auth_revision: auth.revision(),
+            })
+        })
+        .await
+    }
+
+    /// Lists the roles of a user.
+    pub async fn user_get(
+        &self,
+        caller: &Caller,
+        request: pb::AuthUserGetRequest,
+    ) -> Result<pb::AuthUserGetResponse, EtcdError> {
+        self.unary(Rpc::UserGet, caller, (), async {
+            let auth = self
+                .context
+                .read_auth(caller, |may| may.see_user(&request.name))
+                .await?;
+            Ok(pb::AuthUserGetResponse {
+                header: Some(self.context.header()),
+                roles: auth.roles_of(&request.name)?.to_vec(),
+            })
+        })
+        .await
+    }
+
+    /// Lists the users.
+    pub async fn user_list(
+        &self,
+        caller: &Caller,
+        _: pb::AuthUserListRequest,
+    ) -> Result<pb::AuthUserListResponse, EtcdError> {
+        self.unary(Rpc::UserList, caller, (), async {
+            let auth = self.context.read_auth(caller, |may| may.root()).await?;
+            Ok(pb::AuthUserListResponse {
+                header: Some(self.context.header()),
+                users: auth.users(),
+            })
+        })
+        .await
+    }
+
+    /// Lists the permissions of a role.
+    pub async fn role_get(
+        &self,
+        caller: &Caller,
+        request: pb::AuthRoleGetRequest,
+    ) -> Result<pb::AuthRoleGetResponse, EtcdError> {
+        self.unary(Rpc::RoleGet, caller, (), async {
+            let auth = self
+                .context
+                .read_auth(caller, |may| may.see_role(&request.role))
+                .await?;
+            Ok(pb::AuthRoleGetResponse {
+                header: Some(self.context.header()),
+                perm: auth.permissions_of(&request.role)?,
+            })
+        })
+        .await
+    }
+
+    /// Lists the roles.
+    pub async fn role_list(
+        &self,
+        caller: &Caller,
+        _: pb::AuthRoleListRequest,
+    ) -> Result<pb::AuthRoleListResponse, EtcdError> {
+        self.unary(Rpc::RoleList, caller, (), async {
+            let auth = self.context.read_auth(caller, |may| may.root()).await?;
+            Ok(pb::AuthRoleListResponse {
+                header: Some(self.context.header()),
+                roles: auth.roles(),
+            })
+        })
+        .await
+    }
+}
+
+impl Context {
+    /// Users and roles with every change that was acknowledged, if they let the caller look.
+    async fn read_auth(
+        &self,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Arc<Auth>, EtcdError> {
+        self.linearize().await?;
+        let auth = self.guard.views.load_full();
+        self.authorize_by(&auth, caller, rule)?;
+        Ok(auth)
+    }
+
+    /// A hash that comes alone is kept. etcd drops it, and lets that user in by the empty password.
+    async fn hash_first_password(
+        &self,
+        caller: &Caller,
+        mut request: pb::AuthUserAddRequest,
+    ) -> Result<pb::AuthUserAddRequest, EtcdError> {
+        let password = std::mem::take(&mut request.password);
+        let is_hashed = password.is_empty() && !request.hashed_password.is_empty();
+        if !is_hashed && !request.options.is_some_and(|options| options.no_password) {
+            request.hashed_password = self.hash_password(caller, &password).await?;
+        }
+        Ok(request)
+    }
+
+    async fn hash_next_password(
+        &self,
+        caller: &Caller,
+        mut request: pb::AuthUserChangePasswordRequest,
+    ) -> Result<pb::AuthUserChangePasswordRequest, EtcdError> {
+        let password = std::mem::take(&mut request.password);
+        if !password.is_empty() {
+            request.hashed_password = self.hash_password(caller, &password).await?;
+        }
+        Ok(request)
+    }
+}

@@ -1,0 +1,51 @@
+//! The union of the ranges that a user's roles grant.
+
+use bytes::Bytes;
+use rusd_proto::authpb::Permission;
+
+/// Where an interval ends. The derived order is the right one.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    Before(Bytes),
+    Never,
+}
+
+/// Intervals in order, no two of which touch: a range is covered by one of them, or not at all.
+#[derive(PartialEq)]
+pub(super) struct KeySet(Vec<(Bytes, End)>);
+
+impl KeySet {
+    pub(super) fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
+        let mut intervals: Vec<_> = permissions.map(interval).collect();
+        intervals.sort();
+        intervals.dedup_by(|(start, end), (_, end_so_far)| {
+            let touches = End::Before(start.clone()) <= *end_so_far;
+            if touches && end > end_so_far {
+                std::mem::swap(end, end_so_far);
+            }
+            touches
+        });
+        Self(intervals)
+    }
+
+    /// Whether all of a range is in the set. One that ends before it begins needs its first key.
+    pub(super) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
+        let begun = self.0.partition_point(|(start, _)| **start <= *key);
+        match self.0[..begun].last() {
+            None => false,
+            Some((_, End::Never)) => true,
+            Some((_, End::Before(end))) => {
+                *key < **end && range_end != b"\0" && *range_end <= **end
+            }
+        }
+    }
+}
+
+fn interval(Permission { key, range_end, .. }: &Permission) -> (Bytes, End) {
+    let end = match range_end.as_ref() {
+        b"" => End::Before([key.as_ref(), b"\0"].concat().into()),
+        b"\0" => End::Never,
+        _ => End::Before(range_end.clone()),
+    };
+    (key.clone(), end)
+}

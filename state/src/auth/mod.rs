@@ -1,0 +1,176 @@
+//! Users, roles, and who may do what.
+//!
+//! One value answers twice. Handlers ask the newest published [`Auth`]; the state machine asks its own when it applies
+//! an entry, for the user and the auth revision in the entry's header. So a write that races with the revocation of its
+//! permission is decided by their order in the log, on every member alike.
+//!
+//! Passwords are only seen as hashes here, and tokens are no part of the state.
+
+mod changes;
+mod key_set;
+mod record;
+mod rules;
+
+pub use rules::{Access, Identity, Rights};
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use rusd_proto::authpb::{self, permission::Type};
+use rusd_proto::{EtcdError, request::ROOT};
+
+use key_set::KeySet;
+
+/// Where the newest [`Auth`] is published. That is done before the keys of the same entries are: whoever has read keys
+/// and then finds the auth revision unchanged has read nothing that was written after a revocation.
+pub type AuthViews = Arc<ArcSwap<Auth>>;
+
+/// Users and roles as of one entry.
+#[derive(Clone, PartialEq)]
+pub struct Auth {
+    enabled: bool,
+    revision: u64,
+    users: BTreeMap<Arc<str>, Arc<User>>,
+    roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
+}
+
+/// A user, and what its roles come to.
+#[derive(PartialEq)]
+struct User {
+    record: authpb::User,
+    is_root: bool,
+    readable: KeySet,
+    writable: KeySet,
+}
+
+/// What an entry means for simple tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenChange {
+    /// A user has logged in.
+    Issued {
+        /// Who.
+        user: String,
+        /// The random part of the token.
+        secret: String,
+    },
+    /// Those of this user end.
+    EndedFor(String),
+    /// All end.
+    Ended,
+}
+
+impl Default for Auth {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            // 0 is that of a caller who is nobody.
+            revision: 1,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+        }
+    }
+}
+
+impl fmt::Debug for Auth {
+    /// Without the hashes of passwords.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Auth")
+            .field("enabled", &self.enabled)
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Auth {
+    /// Whether permissions are checked.
+    pub fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// Counts the changes of users and roles.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The names of the users, in order.
+    pub fn users(&self) -> Vec<String> {
+        self.users.keys().map(ToString::to_string).collect()
+    }
+
+    /// The names of the roles, in order.
+    pub fn roles(&self) -> Vec<String> {
+        self.roles.keys().map(ToString::to_string).collect()
+    }
+
+    /// The roles of a user, in order.
+    pub fn roles_of(&self, user: &str) -> Result<&[String], EtcdError> {
+        Ok(&self.user(user)?.roles)
+    }
+
+    /// What a role permits, in the order of the keys.
+    pub fn permissions_of(&self, role: &str) -> Result<Vec<authpb::Permission>, EtcdError> {
+        let granted = &self.role(role)?.key_permission;
+        if role != ROOT {
+            return Ok(granted.clone());
+        }
+        Ok(vec![authpb::Permission {
+            perm_type: Type::Readwrite as i32,
+            key: Bytes::new(),
+            range_end: Bytes::from_static(b"\0"),
+        }])
+    }
+
+    /// The hash that a password has to match; None if there is no such user.
+    pub fn password_hash(&self, user: &str) -> Result<Option<Bytes>, EtcdError> {
+        match self.user(user) {
+            _ if !self.enabled => Err(EtcdError::AuthNotEnabled),
+            Ok(user) if !has_password(user) => Err(EtcdError::NoPasswordUser),
+            user => Ok(user.ok().map(|user| user.password.clone())),
+        }
+    }
+
+    fn user(&self, name: &str) -> Result<&authpb::User, EtcdError> {
+        Ok(&self.users.get(name).ok_or(EtcdError::UserNotFound)?.record)
+    }
+
+    fn role(&self, name: &str) -> Result<&authpb::Role, EtcdError> {
+        Ok(self.roles.get(name).ok_or(EtcdError::RoleNotFound)?)
+    }
+
+    /// What a user may do, by the roles as they are now.
+    fn resolve(&self, record: authpb::User) -> Arc<User> {
+        let keys = |wanted: Type| {
+            let roles = record.roles.iter().filter_map(|role| self.role(role).ok());
+            let permissions = roles.flat_map(|role| &role.key_permission);
+            let kinds = [wanted as i32, Type::Readwrite as i32];
+            KeySet::of(permissions.filter(|permission| kinds.contains(&permission.perm_type)))
+        };
+        Arc::new(User {
+            is_root: has_role(&record, ROOT),
+            readable: keys(Type::Read),
+            writable: keys(Type::Write),
+            record,
+        })
+    }
+
+    /// Panics unless somebody can administer, and every user has what its roles give.
+    pub(crate) fn check(&self) {
+        let has_root = self.users.get(ROOT).is_some_and(|root| root.is_root);
+        assert!(has_root || !self.enabled, "auth is on without root");
+        for (name, user) in &self.users {
+            let is_current = *user == self.resolve(user.record.clone());
+            assert!(is_current, "{name} has other rights than its roles give");
+        }
+    }
+}
+
+fn has_password(user: &authpb::User) -> bool {
+    !user.options.is_some_and(|options| options.no_password)
+}
+
+fn has_role(user: &authpb::User, role: &str) -> bool {
+    user.roles.iter().any(|held| held == role)
+}

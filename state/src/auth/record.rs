@@ -1,0 +1,78 @@
+//! The auth tree. Values are those of etcd's buckets `auth`, `authUsers` and `authRoles`.
+//!
+//! ```text
+//!   e          one byte: 1 if auth is on                 absent: off
+//!   r <name>   authpb.Role
+//!   u <name>   authpb.User
+//!   v          the auth revision, 8 bytes big-endian     absent: 1
+//! ```
+
+use std::error::Error;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use prost::Message;
+use rusd_proto::authpb;
+use rusd_storage::engine::{Direction, Engine, Tally, Tree};
+
+use super::Auth;
+use crate::error::StateError;
+
+pub(super) const ENABLED: u8 = b'e';
+pub(super) const ROLE: u8 = b'r';
+pub(super) const USER: u8 = b'u';
+pub(super) const REVISION: u8 = b'v';
+
+pub(super) fn key(kind: u8, name: &str) -> Vec<u8> {
+    Tree::Auth.key(&[&[kind], name.as_bytes()].concat())
+}
+
+impl Auth {
+    pub(crate) fn load(engine: &dyn Engine) -> Result<Self, StateError> {
+        let (mut auth, mut read) = (Self::default(), Ok(()));
+        let (start, end) = Tree::Auth.range();
+        engine.scan(&start, &end, Direction::Forward, &mut |key, value| {
+            read = auth.read(key, value);
+            match read {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(_) => ControlFlow::Break(()),
+            }
+        })?;
+        read.map(|()| auth).map_err(|error| StateError::Damaged {
+            tree: "auth",
+            reason: error.to_string(),
+        })
+    }
+
+    fn read(&mut self, key: &[u8], value: &[u8]) -> Result<(), Box<dyn Error>> {
+        match (key, value) {
+            ([_, ENABLED], [enabled @ (0 | 1)]) => self.enabled = *enabled == 1,
+            ([_, REVISION], _) => self.revision = u64::from_be_bytes(value.try_into()?).max(1),
+            ([_, ROLE, name @ ..], _) => {
+                let role = Arc::new(authpb::Role::decode(value)?);
+                self.roles.insert(str::from_utf8(name)?.into(), role);
+            }
+            // All roles have been read by now: their keys come first.
+            ([_, USER, name @ ..], _) => {
+                let user = self.resolve(authpb::User::decode(value)?);
+                self.users.insert(str::from_utf8(name)?.into(), user);
+            }
+            _ => return Err(format!("\"{}\" is of no known kind", key.escape_ascii()).into()),
+        }
+        Ok(())
+    }
+
+    /// What all records add up to, whether the defaults are stored or not.
+    pub(crate) fn tally(&self) -> Tally {
+        let mut tally = Tally::default();
+        tally.add(&key(ENABLED, ""), &[self.enabled.into()]);
+        tally.add(&key(REVISION, ""), &self.revision.to_be_bytes());
+        for (name, role) in &self.roles {
+            tally.add(&key(ROLE, name), &role.encode_to_vec());
+        }
+        for (name, user) in &self.users {
+            tally.add(&key(USER, name), &user.record.encode_to_vec());
+        }
+        tally
+    }
+}
