@@ -82,6 +82,7 @@ seeded! {
     entries
     requests
     gateway
+    tokens
     configuration
     connection
     authority

@@ -10,6 +10,7 @@
 //! | `entries` | log entries | applied, or refused; a restart comes to the same state |
 //! | `requests` | gRPC requests | refused by a validator, or answered |
 //! | `gateway` | JSON for the gateway | the same requests however it is cut, and when written and read again |
+//! | `tokens` | what a client sends as its token | names nobody unless it was issued just so |
 //! | `configuration` | argv, environment, `rusd.toml`, etcd's YAML | a sound configuration or an error |
 //! | `connection` | what a client and the server send on a connection | unchanged; judged the same however it is cut |
 //! | `authority` | what a client sends on a connection | the same however it is cut; mended once, and left alone |
@@ -49,6 +50,7 @@ pub mod peer_pages;
 pub mod peer_stream;
 pub mod requests;
 pub mod store;
+pub mod tokens;
 
 /// The parts of one input.
 pub type Case = Vec<Vec<u8>>;
@@ -75,7 +77,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 14] = [
+pub const ALL: [Target; 15] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -84,6 +86,7 @@ pub const ALL: [Target; 14] = [
     entries::TARGET,
     requests::TARGET,
     gateway::TARGET,
+    tokens::TARGET,
     configuration::TARGET,
     connection::TARGET,
     authority::TARGET,

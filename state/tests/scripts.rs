@@ -7,6 +7,9 @@
 //! `restart`, `log KIND`. Options are written `name=value`, flags as `name=true`. A transaction is `begin`, any number
 //! of `if TARGET KEY RESULT OPERAND`, operations after `then` and `else`, and `end`; it nests. Every request is
 //! validated first, as a handler does; `raw=true` on `end` skips that, as a foreign log would.
+//!
+//! `auth WORDS` is an entry of `common/auth.rs`, `as USER [AUTH_REVISION]` says who proposes from now on, and `records`
+//! shows the auth tree.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -35,6 +38,7 @@ use rusd_state::EntryKind;
 use rusd_state::kv::range::{self, Pager};
 use rusd_state::kv::{txn, validate};
 use rusd_storage::ReadAt;
+use rusd_storage::engine::{Direction, Tree};
 
 type Outcome = Result<String, Box<dyn Error>>;
 
@@ -129,6 +133,7 @@ struct OpenTxn {
 struct Runner {
     node: Node,
     open: Vec<OpenTxn>,
+    header: Option<pb::RequestHeader>,
 }
 
 impl Runner {
@@ -136,6 +141,7 @@ impl Runner {
         Self {
             node: Node::new(),
             open: Vec::new(),
+            header: None,
         }
     }
 
@@ -150,7 +156,20 @@ impl Runner {
         Ok(String::new())
     }
 
-    fn apply(&mut self, request: InternalRaftRequest) -> Outcome {
+    fn records(&mut self) -> Outcome {
+        self.node.flush();
+        let ((start, end), mut shown) = (Tree::Auth.range(), String::new());
+        self.node
+            .engine
+            .scan(&start, &end, Direction::Forward, &mut |key, value| {
+                writeln!(shown, "{} = {}", key.escape_ascii(), value.escape_ascii()).unwrap();
+                std::ops::ControlFlow::Continue(())
+            })?;
+        Ok(shown)
+    }
+
+    fn apply(&mut self, mut request: InternalRaftRequest) -> Outcome {
+        request.header = self.header.clone();
         let applied = self.node.apply(request)?;
         Ok(show::applied(&applied))
     }
@@ -337,10 +356,7 @@ impl Runner {
             "field-1400" => data = Some(Bytes::from_static(b"\xc2\x57\x00")),
             "header" => request.header = Some(pb::RequestHeader::default()),
             "range" => request.range = Some(pb::RangeRequest::default()),
-            "auth_enable" => request.auth_enable = Some(pb::AuthEnableRequest {}),
-            "authenticate" => {
-                request.authenticate = Some(pb::InternalAuthenticateRequest::default())
-            }
+            "plain_password" => request.auth_user_add.get_or_insert_default().password = "x".into(),
             "auth_status" => request.auth_status = Some(pb::AuthStatusRequest {}),
             other => panic!("{other}"),
         }
@@ -465,6 +481,12 @@ impl goldenscript::Runner for Runner {
                 self.node.restart();
                 Ok(format!("applied {}", self.node.machine.applied().0))
             }
+            "auth" => self.apply(common::auth::entry(args.words())),
+            "as" => {
+                self.header = common::auth::header(args.word(0), args.number_or(1, 0));
+                Ok(String::new())
+            }
+            "records" => self.records(),
             "log" => self.log(args.word(0)),
             other => Err(format!("unknown command {other}").into()),
         }
@@ -477,6 +499,11 @@ impl goldenscript::Runner for Runner {
 }
 
 rusd_kit::run_dir!("tests/scripts", Runner::new(), [
+    a_01_root
+    a_04_tokens
+    a_07_a_revoked_right_loses_the_race
+    a_13_records
+    kv_p06_keys_of_a_lease
     kv_key_ranges
     kv_r01_empty_key
     kv_r02_limit

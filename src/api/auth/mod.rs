@@ -6,6 +6,8 @@
 mod credentials;
 mod guard;
 mod login;
+#[cfg(test)]
+mod tests;
 
 pub use credentials::Credentials;
 pub(super) use credentials::Principal;

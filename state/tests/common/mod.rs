@@ -2,6 +2,8 @@
 
 #![allow(dead_code, clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
+pub mod auth;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

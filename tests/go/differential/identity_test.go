@@ -203,9 +203,6 @@ func TestVersion_P10_PR12(t *testing.T) {
 // which ../cluster compares, are the only ones left out here.
 var unbuilt = []string{
 	"Snapshot", "Downgrade",
-	"AuthEnable", "AuthDisable",
-	"UserAdd", "UserGet", "UserList", "UserDelete", "UserChangePassword", "UserGrantRole", "UserRevokeRole",
-	"RoleAdd", "RoleGet", "RoleList", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
 }
 
 // TestUnbuiltCalls checks that rusd says clearly what it does not have.
