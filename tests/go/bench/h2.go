@@ -26,6 +26,8 @@ const (
 
 // conn is one HTTP/2 connection, driven by one goroutine.
 type conn struct {
+	token string
+
 	net    net.Conn
 	in     *bufio.Reader
 	out    []byte
@@ -168,6 +170,9 @@ func (c *conn) requestBlock(path string) []byte {
 	c.encBuf.b = nil
 	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "bench"}, {"content-type", "application/grpc"}, {"te", "trailers"}} {
 		c.enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})
+	}
+	if c.token != "" {
+		c.enc.WriteField(hpack.HeaderField{Name: "token", Value: c.token})
 	}
 	if onlyIndexed(c.encBuf.b) {
 		c.requestBlocks[path] = c.encBuf.b

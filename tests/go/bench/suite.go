@@ -151,6 +151,11 @@ func (s *settings) round(sub subject, number int) ([]measure, error) {
 			return r.measures, err
 		}
 	}
+	for _, kind := range []string{"off", "simple", "JWT"} {
+		if err := r.authenticated(sub, kind); err != nil {
+			return r.measures, err
+		}
+	}
 	if s.bigKeys > 0 && s.wants("after filling") {
 		return r.measures, s.big(sub, r)
 	}
