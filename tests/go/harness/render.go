@@ -81,6 +81,10 @@ func (r *Renderer) field(b *strings.Builder, m protoreflect.Message, f protorefl
 	case protoreflect.BytesKind:
 		b.WriteString(Quote(v.Bytes()))
 	case protoreflect.StringKind:
+		if f.Name() == "token" {
+			b.WriteString("TOKEN")
+			break
+		}
 		b.WriteString(strconv.Quote(r.text(v.String())))
 	case protoreflect.EnumKind:
 		if d := f.Enum().Values().ByNumber(v.Enum()); d != nil {

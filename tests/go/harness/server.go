@@ -22,6 +22,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -176,6 +177,10 @@ func (s *Server) WaitReady(timeout time.Duration) error {
 			list, err = pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		}
 		cancel()
+		// With auth on, being asked for a name is as far as one gets.
+		if errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+			return nil
+		}
 		if err == nil && len(list.Members) > 0 && list.Members[0].Name != "" {
 			return nil
 		}
