@@ -26,6 +26,7 @@ SECTIONS = {
     "KV-C": "Compact",
     "W": "Watch",
     "L": "Lease",
+    "A": "Auth",
     "C": "Cluster",
     "M": "Maintenance",
     "X": "Lock and Election",
