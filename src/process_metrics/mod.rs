@@ -62,11 +62,6 @@ fn show_once(facts: Facts, member: MemberId) {
         &[&version],
     );
     labelled("etcd_server_id", "This member.", &["server_id"], &[&member]);
-    plain(
-        "etcd_debugging_auth_revision",
-        "The revision of users, roles and permissions; 1 while there are none.",
-        1,
-    );
     let quota = quota_bytes.unwrap_or(0);
     plain(
         "etcd_server_quota_backend_bytes",
