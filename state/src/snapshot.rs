@@ -88,6 +88,11 @@ impl Pin {
         Index(self.snapshot.applied().index)
     }
 
+    /// Its records.
+    pub fn into_snapshot(self) -> Snapshot {
+        self.snapshot
+    }
+
     /// Whether a member belonged to the cluster then. It is of no use to others.
     pub fn has_member(&self, member: MemberId) -> bool {
         self.members.contains(&member)

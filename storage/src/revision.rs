@@ -87,7 +87,7 @@ pub struct RecordRevision {
 
 impl RecordRevision {
     /// The engine key of the record of this revision.
-    pub(crate) fn engine_key(self, tombstone: bool) -> ([u8; REVISION_KEY_BYTES + 1], usize) {
+    pub fn engine_key(self, tombstone: bool) -> ([u8; REVISION_KEY_BYTES + 1], usize) {
         let mut key = [TOMBSTONE_MARK; REVISION_KEY_BYTES + 1];
         key[0] = Tree::KvRev as u8;
         key[1..9].copy_from_slice(&(self.main.0 as u64).to_be_bytes());
@@ -106,7 +106,7 @@ impl RecordRevision {
     }
 
     /// Reads an engine key back: the revision, and whether it is a tombstone.
-    pub(crate) fn from_engine_key(key: &[u8]) -> Option<(RecordRevision, bool)> {
+    pub fn from_engine_key(key: &[u8]) -> Option<(RecordRevision, bool)> {
         let tombstone = match key.len() {
             REVISION_KEY_BYTES => false,
             len if len == REVISION_KEY_BYTES + 1 && key.last() == Some(&TOMBSTONE_MARK) => true,
@@ -125,6 +125,15 @@ impl RecordRevision {
             },
             tombstone,
         ))
+    }
+
+    /// Reads a [key of etcd](Self::wire_key) back: the revision, and whether it is a tombstone.
+    pub fn from_wire_key(key: &[u8]) -> Option<(RecordRevision, bool)> {
+        let (main, rest) = key.split_first_chunk()?;
+        let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+        let main = Revision(u64::from_be_bytes(*main).try_into().ok()?);
+        let sub = u32::try_from(u64::from_be_bytes(*sub)).ok()?.into();
+        matches!(mark, [] | [TOMBSTONE_MARK]).then_some((Self { main, sub }, !mark.is_empty()))
     }
 
     /// The 17 or 18 bytes under which etcd stores the record, which is what HashKV covers.

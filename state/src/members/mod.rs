@@ -13,6 +13,8 @@
 //!   'd'               the version a downgrade aims at
 //! ```
 
+mod roster;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -25,6 +27,8 @@ use rusd_proto::{EtcdError, Incarnation};
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
 use crate::error::StateError;
+
+pub use roster::Roster;
 
 const MEMBER: u8 = b'm';
 const REMOVED: u8 = b'r';

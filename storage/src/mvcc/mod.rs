@@ -61,7 +61,7 @@ pub use kept_hashes::HashKv;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
 pub use read::{Estimate, ReadAt};
-pub use snapshot::{Cursor, Snapshot, SnapshotPage};
+pub use snapshot::{Cursor, Snapshot, SnapshotPage, Standing};
 pub use txn::{Change, ChangeKind, TxnEnd, WriteTxn};
 pub use view::{PinnedView, ReadView, Views};
 

@@ -43,6 +43,28 @@ pub struct SnapshotPage {
     pub is_last: bool,
 }
 
+/// Where a store stands: what its records alone do not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// The last entry of the log that is part of it.
+    pub applied: LogPosition,
+    /// The newest revision.
+    pub revision: Revision,
+    /// The compacted revision, if there is one.
+    pub compacted: Option<Revision>,
+}
+
+impl Standing {
+    /// Notes it for an engine that no store has open. The next one removes what the compaction has superseded.
+    pub fn write(self, batch: &mut WriteBatch) {
+        meta::put_format(batch);
+        meta::put_applied(batch, self.applied, self.revision);
+        if let Some(compacted) = self.compacted {
+            meta::put_compact_scheduled(batch, compacted);
+        }
+    }
+}
+
 /// See the module. Physical compaction of later revisions waits while it lives.
 pub struct Snapshot {
     view: PinnedView,
@@ -65,6 +87,22 @@ impl Snapshot {
     /// The last entry of the log that is part of it.
     pub fn applied(&self) -> LogPosition {
         self.view.applied
+    }
+
+    /// Where the store stood.
+    pub fn standing(&self) -> Standing {
+        Standing {
+            applied: self.view.applied,
+            revision: self.view.revision,
+            compacted: Some(self.view.compacted).filter(|at| *at >= Revision(0)),
+        }
+    }
+
+    /// The records of a tree other than `kv_rev`, their keys without its prefix.
+    pub fn small_tree(&self, tree: Tree) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let records = self.small_trees.iter();
+        records
+            .filter_map(move |(key, value)| Some((key.strip_prefix(&[tree.prefix()])?, &value[..])))
     }
 
     /// How large it is, at most.

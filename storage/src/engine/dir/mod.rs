@@ -344,9 +344,17 @@ impl EngineDir {
 
     /// A fresh, empty engine beside the live one.
     pub fn begin_rewrite(&self) -> Result<Rewrite, EngineError> {
-        let name = self.next_name(Role::Engine)?;
+        self.begin_rewrite_as(&self.options)
+    }
+
+    /// The same, of any kind. After a switch to another kind, open the directory anew.
+    pub fn begin_rewrite_as(&self, options: &EngineOptions) -> Result<Rewrite, EngineError> {
+        let name = Name {
+            kind: options.kind,
+            ..self.next_name(Role::Engine)?
+        };
         let dir = self.base.join(name.to_string());
-        match super::open(&dir, &self.options) {
+        match super::open(&dir, options) {
             Ok(engine) => Ok(Rewrite { name, dir, engine }),
             Err(error) => {
                 // Half an engine may be what fills the disk. If it stays, the next open removes it.
@@ -382,7 +390,7 @@ fn check_kind(base: &Path, found: EngineKind, wanted: EngineKind) -> Result<(), 
     }
     let reason = format!(
         "the data was written by the engine \"{found}\" but --storage-engine asks for \
-         \"{wanted}\"; start with --storage-engine={found}, or move the data over first"
+         \"{wanted}\"; start with --storage-engine={found}, or move the data over first, with `rusdutl migrate`"
     );
     Err(EngineError::fatal("engine directory", base, reason))
 }
