@@ -1,0 +1,112 @@
+//! An image of a pinned state, as a stream.
+//!
+//! The state is read twice, so that it takes neither memory nor a file: the first pass throws its pages away and learns
+//! what the beginning of the image has to say of them.
+
+use bytes::Bytes;
+use rusd_bbolt::{Head, Writer};
+use rusd_state::members::Roster;
+use rusd_storage::RecordRevision;
+use rusd_storage::engine::Tree;
+use rusd_storage::mvcc::{Cursor, Snapshot};
+
+use crate::{BackupError, STEP_BYTES, schema};
+
+/// The pieces of an image. Each is a short step of work; those of the first pass are empty.
+pub struct Export {
+    snapshot: Snapshot,
+    roster: Roster,
+    /// Known after the first pass.
+    head: Option<Head>,
+    /// None after the last piece, and after an error.
+    pass: Option<Pass>,
+}
+
+struct Pass {
+    writer: Writer,
+    cursor: Cursor,
+}
+
+impl Pass {
+    fn new() -> Self {
+        let (key, _) = Tree::KvRev.range();
+        Self {
+            writer: Writer::default(),
+            cursor: Cursor { key, hash: None },
+        }
+    }
+}
+
+impl Export {
+    /// For etcd of the cluster's version, or later.
+    pub fn new(snapshot: Snapshot) -> Result<Self, BackupError> {
+        Ok(Self {
+            roster: Roster::of(&snapshot)?,
+            snapshot,
+            head: None,
+            pass: Some(Pass::new()),
+        })
+    }
+
+    /// For etcd of this version instead, as `3.5.0`.
+    pub fn for_version(mut self, version: String) -> Self {
+        self.roster.cluster_version = Some(version);
+        self.roster.downgrade_target = None;
+        self
+    }
+
+    /// The storage version that the image has; empty before 3.6.
+    pub fn storage_version(&self) -> &str {
+        schema::storage_version(&self.roster).unwrap_or_default()
+    }
+
+    /// The size of the image, from its first byte on.
+    pub fn total_bytes(&self) -> Option<u64> {
+        self.head.map(Head::file_bytes)
+    }
+
+    fn step(&mut self, Pass { mut writer, cursor }: Pass) -> Result<Bytes, BackupError> {
+        let page = self.snapshot.page(&cursor, STEP_BYTES)?;
+        for (key, value) in &page.records {
+            let read = RecordRevision::from_engine_key(key);
+            let (revision, tombstone) =
+                read.ok_or_else(|| BackupError::record(schema::KEY, key))?;
+            let (key, length) = revision.wire_key(tombstone);
+            writer.put(&key[..length], value)?;
+        }
+        if page.is_last {
+            return self.end_pass(writer);
+        }
+        let (pages, cursor) = (writer.take(), page.next);
+        self.pass = Some(Pass { writer, cursor });
+        Ok(self.head.map_or_else(Bytes::new, |_| pages.into()))
+    }
+
+    fn end_pass(&mut self, mut writer: Writer) -> Result<Bytes, BackupError> {
+        writer.end_bucket(schema::KEY.as_bytes())?;
+        for (name, records) in schema::small_buckets(&self.snapshot, &self.roster) {
+            for (key, value) in records {
+                writer.put(&key, &value)?;
+            }
+            writer.end_bucket(name.as_bytes())?;
+        }
+        let (head, pages) = writer.finish()?;
+        match self.head.replace(head) {
+            None => {
+                self.pass = Some(Pass::new());
+                Ok(head.encode().into())
+            }
+            Some(sent) if sent == head => Ok(pages.into()),
+            Some(_) => Err(BackupError::Changed),
+        }
+    }
+}
+
+impl Iterator for Export {
+    type Item = Result<Bytes, BackupError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let pass = self.pass.take()?;
+        Some(self.step(pass))
+    }
+}

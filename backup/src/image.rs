@@ -1,0 +1,147 @@
+//! An image that is read, into an engine.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::{io, mem, panic, thread};
+
+use bytes::{Bytes, BytesMut};
+use rusd_bbolt::{Bucket, Reader, Source};
+use rusd_proto::ids::Revision;
+use rusd_state::StateMachine;
+use rusd_storage::engine::Engine;
+use rusd_storage::{MvccOptions, MvccStore, RecordRevision};
+
+use crate::schema::{self, SmallTrees};
+use crate::{BackupError, Progress, STEP_BYTES};
+
+/// How far reading may be ahead of the engine.
+const STEPS_AHEAD: usize = 8;
+
+/// A backend of etcd 3.4 to 3.7, with or without a checksum behind it.
+pub struct Image<'a> {
+    pub(crate) reader: Reader<'a>,
+    pub(crate) buckets: Vec<Bucket>,
+}
+
+impl<'a> Image<'a> {
+    /// Reads which buckets it has.
+    pub fn open(source: &'a dyn Source) -> Result<Self, BackupError> {
+        let reader = Reader::open(source)?;
+        let buckets = reader.buckets()?;
+        Ok(Self { reader, buckets })
+    }
+
+    fn bucket(&self, name: &'static str) -> Result<&Bucket, BackupError> {
+        let found = self
+            .buckets
+            .iter()
+            .find(|bucket| bucket.name == name.as_bytes());
+        found.ok_or(BackupError::MissingBucket(name))
+    }
+
+    /// Empty before 3.6.
+    pub(crate) fn storage_version(&self) -> Result<String, BackupError> {
+        let mut version = String::new();
+        self.reader.scan(self.bucket(schema::META)?, |key, value| {
+            if key == schema::STORAGE_VERSION {
+                version = String::from_utf8_lossy(value).into_owned();
+            }
+            Ok::<_, BackupError>(())
+        })?;
+        Ok(version)
+    }
+
+    /// Fills an empty engine with the state, members and place in the log included, and reads it back as a start would.
+    /// It is not durable yet.
+    pub fn load(
+        &self,
+        engine: Arc<dyn Engine>,
+        options: MvccOptions,
+        progress: Progress<'_>,
+    ) -> Result<StateMachine, BackupError> {
+        let SmallTrees {
+            mut standing,
+            roster,
+            mut rest,
+        } = self.small_trees()?;
+        let newest = self.load_keys(&*engine, progress)?;
+        // A compaction may have removed the newest record, if that was a tombstone.
+        standing.revision = newest.max(standing.compacted.unwrap_or_default());
+        standing.write(&mut rest);
+        roster.write(&mut rest);
+        engine.write(&rest)?;
+        Ok(StateMachine::open(MvccStore::open(engine, options)?)?)
+    }
+
+    fn small_trees(&self) -> Result<SmallTrees, BackupError> {
+        let version = self.storage_version()?;
+        if !matches!(&*version, "" | "3.5.0") && !schema::STORAGE_VERSIONS.contains(&&*version) {
+            return Err(BackupError::Version(version));
+        }
+        let mut trees = SmallTrees::default();
+        for bucket in &self.buckets {
+            let name = String::from_utf8_lossy(&bucket.name);
+            if name != schema::KEY {
+                self.reader.scan(bucket, |key, value| {
+                    let taken = trees.take(&name, key, value);
+                    taken.ok_or_else(|| BackupError::record(&name, key))
+                })?;
+            }
+        }
+        Ok(trees)
+    }
+
+    /// Returns the newest revision. An engine is fastest when it gets all records in one call, so that has a thread.
+    fn load_keys(
+        &self,
+        engine: &dyn Engine,
+        progress: Progress<'_>,
+    ) -> Result<Revision, BackupError> {
+        let (steps, queue) = sync_channel::<Vec<_>>(STEPS_AHEAD);
+        thread::scope(|scope| {
+            let load = || engine.bulk_load(&mut queue.into_iter().flatten());
+            let loader = thread::Builder::new().name("image-load".to_owned());
+            let loader = loader.spawn_scoped(scope, load)?;
+            let newest = self.read_keys(steps, progress);
+            loader
+                .join()
+                .unwrap_or_else(|bug| panic::resume_unwind(bug))?;
+            newest
+        })
+    }
+
+    fn read_keys(
+        &self,
+        steps: SyncSender<Vec<(Bytes, Bytes)>>,
+        progress: Progress<'_>,
+    ) -> Result<Revision, BackupError> {
+        let send = |step| {
+            steps
+                .send(step)
+                .map_err(|_| io::Error::other("the engine takes no more"))
+        };
+        let (mut step, mut buffer, mut newest) = (Vec::new(), BytesMut::new(), Revision(1));
+        self.reader.scan(self.bucket(schema::KEY)?, |key, value| {
+            let read = RecordRevision::from_wire_key(key);
+            let (revision, tombstone) =
+                read.ok_or_else(|| BackupError::record(schema::KEY, key))?;
+            newest = newest.max(revision.main);
+            // What `etcdutl snapshot restore --bump-revision` leaves to hold the revision: it is of no key.
+            if value.is_empty() {
+                return Ok(());
+            }
+            let (key, length) = revision.engine_key(tombstone);
+            if buffer.capacity() < length + value.len() {
+                send(mem::take(&mut step))?;
+                buffer = BytesMut::with_capacity(STEP_BYTES.max(length + value.len()));
+                progress(buffer.capacity() as u64);
+            }
+            buffer.extend_from_slice(&key[..length]);
+            buffer.extend_from_slice(value);
+            step.push((buffer.split_to(length).freeze(), buffer.split().freeze()));
+            Ok::<_, BackupError>(())
+        })?;
+        send(step)?;
+        Ok(newest)
+    }
+}

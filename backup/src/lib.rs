@@ -1,0 +1,40 @@
+//! The state of a member in etcd's form, and back.
+//!
+//! ```text
+//!   a pinned state --Export--> image --Image::load--> an engine --Tail::replay, refound--> a new cluster's state
+//! ```
+//!
+//! An *image* is etcd's backend: a bbolt file with its buckets. Members of etcd send it to each other as it is; a
+//! *snapshot*, which clients get, is an image with its SHA-256 behind it. Nothing here knows a transport.
+
+#![forbid(unsafe_code)]
+
+mod checksum;
+mod error;
+mod export;
+mod image;
+mod refound;
+mod schema;
+mod status;
+pub mod wal;
+
+pub use checksum::{Checksum, verify};
+pub use error::BackupError;
+pub use export::Export;
+pub use image::Image;
+pub use refound::refound;
+pub use status::Status;
+
+use rusd_state::StateMachine;
+use rusd_storage::mvcc::Snapshot;
+
+/// Told now and then how many more bytes are done.
+pub type Progress<'a> = &'a (dyn Fn(u64) + Sync);
+
+/// How much is read or written at a time.
+const STEP_BYTES: usize = 256 << 10;
+
+/// The state of a machine that is at rest: its engine has all that was applied.
+pub fn snapshot_of(machine: &StateMachine) -> Result<Snapshot, BackupError> {
+    Ok(machine.pin()?.complete(&*machine.engine())?.into_snapshot())
+}

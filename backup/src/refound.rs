@@ -1,0 +1,51 @@
+//! The data of one cluster becomes that of a new one (O-16).
+
+use std::num::NonZeroU64;
+
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::Revision;
+use rusd_state::StateMachine;
+use rusd_state::members::Roster;
+use rusd_storage::LogPosition;
+use rusd_storage::engine::{Tree, WriteBatch};
+use rusd_storage::mvcc::Standing;
+
+use crate::{BackupError, snapshot_of};
+
+/// Half of what a store can count to.
+const BUMPED_MAX: i64 = 1 << 60;
+
+/// Leaves the machine's engine with these members, who will agree on their version anew, at the beginning of a log.
+/// `bump` raises the revision and compacts there, so that no client takes what it has cached for current.
+pub fn refound(
+    machine: StateMachine,
+    members: Vec<Member>,
+    bump: Option<NonZeroU64>,
+) -> Result<Standing, BackupError> {
+    let snapshot = snapshot_of(&machine)?;
+    let mut standing = snapshot.standing();
+    // One entry further than founders get by themselves: a member that was not restored is behind, and is sent the
+    // state. Else it would pass for equal, without any data.
+    let index = members.len() as u64 + 1;
+    standing.applied = LogPosition { index, term: 1 };
+    if let Some(bump) = bump.map(NonZeroU64::get) {
+        let bumped = standing.revision.0.saturating_add_unsigned(bump);
+        if bumped > BUMPED_MAX {
+            return Err(BackupError::Bump(bump));
+        }
+        standing.revision = Revision(bumped);
+        standing.compacted = Some(standing.revision);
+    }
+    let mut batch = WriteBatch::new();
+    for (key, _) in snapshot.small_tree(Tree::Member) {
+        batch.delete(Tree::Member.key(key));
+    }
+    Roster {
+        members,
+        ..Roster::default()
+    }
+    .write(&mut batch);
+    standing.write(&mut batch);
+    machine.engine().write(&batch)?;
+    Ok(standing)
+}

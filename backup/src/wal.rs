@@ -1,0 +1,222 @@
+//! etcd's write-ahead log: what was acknowledged, and had not reached the backend when etcd ended.
+//!
+//! ```text
+//!   file    := frame* | zeros                    member/wal/<number>-<first index>.wal, in order of their names
+//!   frame   := length u56 le | 0x80 + padding u8, or 0 | record | padding to 8 bytes
+//!   record  := protobuf { 1 kind, 2 crc, 3 data }          crc: CRC-32C of the data of all records so far
+//!   kind    := 1 ids | 2 raftpb.Entry | 3 raftpb.HardState | 4 the crc that a file begins with | 5 a snapshot's place
+//! ```
+//!
+//! An entry replaces those from its index on. All that remain are applied, also beyond the logged commit index: etcd
+//! acknowledges before it notes that. The price is that a write whose client got no answer may take effect.
+
+use bytes::Bytes;
+use prost::Message;
+use rusd_bbolt::Source;
+use rusd_proto::etcdserverpb::InternalRaftRequest;
+use rusd_proto::ids::{Index, Term};
+use rusd_proto::request::has_plain_password;
+use rusd_proto::{EtcdError, raftpb};
+use rusd_state::{Entry, EntryKind, StateMachine};
+
+use crate::BackupError;
+
+const IDS: i64 = 1;
+const ENTRY: i64 = 2;
+const HARD_STATE: i64 = 3;
+const CRC: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// What a disk writes whole or not at all.
+const SECTOR_BYTES: usize = 512;
+/// etcd commits its backend ten times a second.
+const TAIL_BYTES_MAX: usize = 2 << 30;
+
+#[derive(Message)]
+struct Record {
+    #[prost(int64, tag = "1")]
+    kind: i64,
+    #[prost(uint32, tag = "2")]
+    crc: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    data: Bytes,
+}
+
+#[derive(Message)]
+struct HardState {
+    #[prost(uint64, tag = "3")]
+    commit: u64,
+}
+
+/// A request to etcd 2's store, bare or wrapped: either has this field, and no other request does.
+#[derive(Message)]
+struct V2Request {
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    mark: Option<Bytes>,
+}
+
+/// The entries of a log behind those that a state has applied.
+#[derive(Default)]
+pub struct Tail {
+    applied: u64,
+    entries: Vec<raftpb::Entry>,
+    bytes: usize,
+    commit: u64,
+    /// The index of the last entry read, applied or not.
+    newest: u64,
+    /// None before the first record: older files are removed.
+    crc: Option<u32>,
+}
+
+impl Tail {
+    /// None yet.
+    pub fn behind(machine: &StateMachine) -> Self {
+        let (Index(applied), _) = machine.applied();
+        Self {
+            applied,
+            ..Self::default()
+        }
+    }
+
+    /// Reads the next file. The last one may end in a write that a crash has torn.
+    pub fn read(
+        &mut self,
+        name: &str,
+        file: &dyn Source,
+        is_last: bool,
+    ) -> Result<(), BackupError> {
+        let damaged = |at| BackupError::Wal(format!("is damaged in {name}, at byte {at}"));
+        let (size, mut at) = (file.size()?, 0);
+        while at + 8 <= size {
+            let mut word = [0; 8];
+            file.fill(&mut word, at)?;
+            let (start, length) = (at + 8, u64::from_le_bytes(word) & (u64::MAX >> 8));
+            if word == [0; 8] {
+                break;
+            }
+            let padded = length.next_multiple_of(8);
+            if u64::from(word[7] & 0x7f) != padded - length {
+                return Err(damaged(at));
+            }
+            let mut frame = vec![0; padded.min(size - start) as usize];
+            file.fill(&mut frame, start)?;
+            let record = frame
+                .get(..length as usize)
+                .and_then(|bytes| self.verified(bytes));
+            match record {
+                Some(record) => self.take(record).ok_or_else(|| damaged(at))?,
+                None if is_last && (start + padded > size || is_torn(&frame, start)) => break,
+                None => return Err(damaged(at)),
+            }
+            if self.bytes > TAIL_BYTES_MAX {
+                return Err(BackupError::Wal(
+                    "is too far ahead of its backend".to_owned(),
+                ));
+            }
+            at = start + padded;
+        }
+        // A file gets its name once its first records are synced.
+        if at == 0 { Err(damaged(0)) } else { Ok(()) }
+    }
+
+    fn verified(&mut self, bytes: &[u8]) -> Option<Record> {
+        let record = Record::decode(bytes).ok()?;
+        let before = self.crc.or((record.kind == CRC).then_some(record.crc))?;
+        self.crc = Some(record.crc);
+        (crc32c::crc32c_append(before, &record.data) == record.crc).then_some(record)
+    }
+
+    fn take(&mut self, record: Record) -> Option<()> {
+        match record.kind {
+            ENTRY => {
+                let entry = raftpb::Entry::decode(record.data).ok()?;
+                let kept = self
+                    .entries
+                    .partition_point(|older| older.index < entry.index);
+                self.entries.truncate(kept);
+                self.newest = entry.index;
+                if entry.index > self.applied {
+                    self.bytes += size_of_val(&entry) + entry.data.len();
+                    self.entries.push(entry);
+                }
+            }
+            HARD_STATE => self.commit = HardState::decode(record.data).ok()?.commit,
+            IDS | CRC | SNAPSHOT => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Applies what they do to the data, and gives it to the engine; the membership is left as it is. Returns how many
+    /// there were.
+    pub fn replay(self, machine: &mut StateMachine) -> Result<usize, BackupError> {
+        // A hole of zeros looks like the end.
+        if self.newest.max(self.commit) < self.applied {
+            return Err(BackupError::Wal(format!(
+                "ends before entry {}, where its backend is",
+                self.applied
+            )));
+        }
+        let count = self.entries.len();
+        let last = self
+            .entries
+            .last()
+            .map_or(self.applied, |entry| entry.index);
+        if last != self.applied + count as u64 || last < self.commit {
+            let (applied, end) = (self.applied, last.max(self.commit));
+            return Err(BackupError::Wal(format!(
+                "lacks entries between {applied}, where its backend is, and {end}"
+            )));
+        }
+        // Permissions are checked as 3.7 does, and earlier versions let more pass: they may have acknowledged it.
+        let has_same_rules = machine.members().cluster_version() == Some("3.7.0");
+        for entry in self.entries {
+            let index = Index(entry.index);
+            let applied = machine.apply(Entry {
+                index,
+                term: Term(entry.term),
+                kind: EntryKind::Request,
+                data: request_of(entry)?,
+                wanted: false,
+            })?;
+            let refusal = applied.and_then(|applied| applied.result.err());
+            if refusal == Some(EtcdError::PermissionDenied) && !has_same_rules {
+                return Err(BackupError::Wal(format!(
+                    "has in entry {index} what that etcd may or may not have permitted"
+                )));
+            }
+        }
+        machine.seal();
+        if let Some(sealed) = machine.take_sealed() {
+            machine.engine().write(&sealed.batch)?;
+            machine.wrote(sealed.seq);
+        }
+        machine.publish();
+        Ok(count)
+    }
+}
+
+/// Whether a sector of a frame was never written: files are made of zeros.
+fn is_torn(frame: &[u8], offset: u64) -> bool {
+    let to_border = SECTOR_BYTES - (offset % SECTOR_BYTES as u64) as usize;
+    let (first, rest) = frame.split_at(to_border.min(frame.len()));
+    let mut sectors = std::iter::once(first).chain(rest.chunks(SECTOR_BYTES));
+    sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
+}
+
+/// What of an entry concerns the data; nothing if it is empty.
+fn request_of(entry: raftpb::Entry) -> Result<Bytes, BackupError> {
+    let is_v2 = V2Request::decode(entry.data.clone()).is_ok_and(|request| request.mark.is_some());
+    if is_v2 || entry.r#type != raftpb::EntryType::EntryNormal as i32 {
+        return Ok(Bytes::new());
+    }
+    // What cannot be decoded, the state machine refuses.
+    let request = InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+    if has_plain_password(&request) {
+        return Err(BackupError::Wal(format!(
+            "has a password in entry {} that etcd 3.4 has yet to hash",
+            entry.index
+        )));
+    }
+    Ok(entry.data)
+}
