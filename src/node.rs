@@ -273,6 +273,7 @@ fn context(
             list_leases: graph.lease.list,
             lease_keys: graph.mvcc.lease_keys,
             digest_at: graph.mvcc.digest_at,
+            pin: graph.mvcc.pin,
             defragment: graph.mvcc.defragment,
             raise_alarm: graph.members.raise_alarm,
             watch: watch_ports(graph.watch),

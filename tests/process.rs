@@ -118,7 +118,7 @@ fn a_directory_of_go_etcd_is_refused_with_the_way_to_import_it() {
     let (code, log) = refused(directory.path(), &Options::default());
     assert_eq!(code, Some(1));
     assert!(
-        log.contains("Go etcd") && log.contains("make-mirror"),
+        log.contains("Go etcd") && log.contains("rusdutl snapshot restore"),
         "{log}"
     );
 }

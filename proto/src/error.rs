@@ -43,6 +43,9 @@ macro_rules! etcd_errors {
             /// What a lock or an election failed with. Whatever the cause, etcd tells its text alone.
             #[error("{0}")]
             Recipe(String),
+            /// A snapshot was given up; the text says why.
+            #[error("etcdserver: cannot send a snapshot: {0}")]
+            Snapshot(String),
             /// A reply that is too large to be sent, and how large it was when that was noticed. The text is that of
             /// gRPC in Go, which etcd leaves it to.
             #[error("grpc: trying to send message larger than max ({0} vs. {REPLY_BYTES_MAX})")]
@@ -65,7 +68,7 @@ macro_rules! etcd_errors {
             pub fn code(&self) -> Code {
                 match self {
                     $(Self::$name => Code::$code,)*
-                    Self::Defragment(_) | Self::Recipe(_) => Code::Unknown,
+                    Self::Defragment(_) | Self::Recipe(_) | Self::Snapshot(_) => Code::Unknown,
                     Self::ReplyTooLarge(_) => Code::ResourceExhausted,
                     Self::Unreadable { code, .. } => *code,
                     Self::Unimplemented(_) | Self::StreamUnsupported(_) => Code::Unimplemented,

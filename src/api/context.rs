@@ -17,6 +17,7 @@ use rusd_messages::{
     Clock, ClusterId, Index, MemberId, Pending, Port, Proposer, Published, RaftStatus, Refused,
     Renewer, Reply, fatal,
 };
+use rusd_mvcc::snapshot::PinState;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::RequestIds;
@@ -70,6 +71,8 @@ pub struct Ports {
     pub lease_keys: Port<LeaseKeys>,
     /// State machine: what the state beside the keys adds up to.
     pub digest_at: Port<DigestAt>,
+    /// State machine: its state, for a snapshot.
+    pub pin: Port<PinState>,
     /// State machine: defragmentation.
     pub defragment: Port<Defragment>,
     /// Lease timer: what is left of a lease.

@@ -30,6 +30,13 @@ static HASH_KV_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
         HASH_BUCKETS,
     )
 });
+static SNAPSHOT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
+    histogram(
+        "etcd_disk_backend_snapshot_duration_seconds",
+        "Time to make a snapshot and send it to a client.",
+        (0.01, 2.0, 17),
+    )
+});
 static CONTROL_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
     histogram(
         "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
@@ -57,12 +64,18 @@ pub fn init() {
     for histogram in [
         &HASH_SECONDS,
         &HASH_KV_SECONDS,
+        &SNAPSHOT_SECONDS,
         &CONTROL_SECONDS,
         &WATCH_SECONDS,
         &EVENT_SECONDS,
     ] {
         LazyLock::force(histogram);
     }
+}
+
+/// Counts a Snapshot.
+pub fn sent_snapshot(started: Instant) {
+    SNAPSHOT_SECONDS.observe(started.elapsed().as_secs_f64());
 }
 
 /// Counts a Hash.

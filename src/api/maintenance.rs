@@ -2,7 +2,7 @@
 
 use super::context::{answered, ask, refused, unfailing};
 use super::reading::Step;
-use super::{Answers, Api, Caller, Context, Rpc, durations};
+use super::{Api, Caller, Context, Rpc, durations};
 use rusd_messages::mvcc::{Defragment, Digest, DigestAt};
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::{Index, MemberId, Reply};
@@ -12,9 +12,6 @@ use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::ids::Revision;
 use rusd_storage::{At, Hashing};
 use std::time::Instant;
-
-/// What a snapshot is sent as.
-pub type Snapshot = tokio_stream::Empty<Result<pb::SnapshotResponse, EtcdError>>;
 
 impl Api {
     /// Raises, clears and lists alarms.
@@ -91,21 +88,6 @@ impl Api {
             let response = self.context.hash_at(caller, request.revision).await?;
             durations::hashed_kv(started);
             Ok(response)
-        })
-        .await
-    }
-
-    /// Refused: there is no snapshot to send yet.
-    pub async fn snapshot(
-        &self,
-        caller: &Caller,
-        _: pb::SnapshotRequest,
-    ) -> Result<Answers<Snapshot>, EtcdError> {
-        self.streaming(Rpc::Snapshot, caller, async {
-            Err(EtcdError::Unimplemented(
-                "Snapshot is not available in this version of rusd: stop the server and copy its data directory"
-                    .to_owned(),
-            ))
         })
         .await
     }

@@ -37,6 +37,7 @@ mod reading;
 pub mod recipes;
 pub mod rpcs;
 pub mod slow;
+pub mod snapshot;
 pub mod stalls;
 pub mod watch;
 mod watch_pieces;
@@ -58,6 +59,7 @@ use std::sync::Arc;
 pub struct Api {
     context: Arc<Context>,
     streams: watch::Streams,
+    snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
 }
 
@@ -67,6 +69,7 @@ impl Api {
         Self {
             context: Arc::new(context),
             streams: watch::Streams::default(),
+            snapshots: snapshot::Snapshots::default(),
             costly_writes: costly::CostlyWrites::default(),
         }
     }

@@ -145,6 +145,7 @@ impl World {
                 read,
                 lease_keys: port().0,
                 digest_at: port().0,
+                pin: port().0,
                 defragment: defragment_port,
                 time_to_live,
                 list_leases,

@@ -9,6 +9,9 @@ use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 
+use rusd_proto::derived_ids;
+use rusd_proto::etcdserverpb::Member;
+
 use super::Config;
 use super::choice::choice;
 use super::discovery::Discovery;
@@ -87,6 +90,48 @@ impl InitialCluster {
         ))
     }
 
+    /// Checks that each member has URLs of its own, and that one of them is this one.
+    pub fn check_member(
+        &self,
+        name: &str,
+        advertised: &Urls,
+        resolve: Resolve<'_>,
+    ) -> Result<(), ConfigError> {
+        let rule = |text: String| Err(ConfigError::Rule(text));
+        let mut known = HashSet::new();
+        let mut urls = self.members().flat_map(|(_, urls)| urls);
+        if let Some(url) = urls.find(|url| !known.insert(*url)) {
+            return rule(format!(
+                "initial cluster {} has duplicate url {url}: each member needs its own",
+                self
+            ));
+        }
+        let Some(urls) = self.member(name) else {
+            return rule(format!(
+                "--initial-cluster ({}) does not include this member, whose --name is {name:?}",
+                self
+            ));
+        };
+        if *urls != *advertised && !same_addresses(urls, advertised, resolve) {
+            return rule(format!(
+                "--initial-cluster says that {name} is at {urls}, but --initial-advertise-peer-urls says {}",
+                advertised
+            ));
+        }
+        Ok(())
+    }
+
+    /// The members, with the ids that they have as founders of the cluster named `token`.
+    pub fn founders(&self, token: &str) -> Vec<Member> {
+        let founder = |(name, urls): (&str, &Urls)| Member {
+            id: derived_ids::member_id(&urls.to_strings(), token, None).0,
+            name: name.to_owned(),
+            peer_ur_ls: urls.to_strings(),
+            ..Member::default()
+        };
+        self.members().map(founder).collect()
+    }
+
     /// A cluster of one member.
     pub fn one(name: &str, urls: Urls) -> Self {
         InitialCluster(BTreeMap::from([(name.to_owned(), urls)]))
@@ -149,29 +194,8 @@ impl Cluster {
                  network that only the members reach"
             ));
         }
-        let mut known = HashSet::new();
-        let mut urls = self.initial.members().flat_map(|(_, urls)| urls);
-        if let Some(url) = urls.find(|url| !known.insert(*url)) {
-            return rule(format!(
-                "initial cluster {} has duplicate url {url}: each member needs its own",
-                self.initial
-            ));
-        }
-        let Some(urls) = self.initial.member(name) else {
-            return rule(format!(
-                "--initial-cluster ({}) does not include this member, whose --name is {name:?}",
-                self.initial
-            ));
-        };
-        if *urls != self.advertise_peer_urls
-            && !same_addresses(urls, &self.advertise_peer_urls, resolve)
-        {
-            return rule(format!(
-                "--initial-cluster says that {name} is at {urls}, but --initial-advertise-peer-urls says {}",
-                self.advertise_peer_urls
-            ));
-        }
-        Ok(())
+        self.initial
+            .check_member(name, &self.advertise_peer_urls, resolve)
     }
 
     /// Checks that the cluster has no more learners than this member allows. It is the one sign by which a limit shows

@@ -4,6 +4,7 @@
 //! <data-dir>/
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
 //!   FORMAT     "rusd data format 1"
+//!   RESTORING  empty; only until `rusdutl snapshot restore` has finished
 //!   log/       the Raft log (or --wal-dir)
 //!   store/     the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
 //! ```
@@ -27,10 +28,15 @@ const FILE_MODE: u32 = 0o600;
 pub enum DataDirError {
     /// etcd has made it.
     #[error(
-        "the data directory {path} was made by Go etcd, whose files rusd does not read: choose another --data-dir, and \
-         move the data over with a client while both servers run (for example `etcdctl make-mirror`)"
+        "the data directory {path} was made by Go etcd, whose files rusd does not serve: import it with `rusdutl \
+         snapshot restore {path} --data-dir NEW`, and start with that --data-dir"
     )]
     GoEtcd { path: PathBuf },
+    /// `rusdutl` was ended while it filled it.
+    #[error(
+        "the restore into the data directory {path} was not finished: empty the directory, and restore again"
+    )]
+    Unfinished { path: PathBuf },
     /// Another process has it.
     #[error(
         "the data directory {path} is in use by another process (pid {pid}): stop that process or choose another \
@@ -119,6 +125,11 @@ impl DataDir {
         }
         make_dir(path)?;
         let lock = lock(path)?;
+        if path.join(super::restore::UNFINISHED).exists() {
+            return Err(DataDirError::Unfinished {
+                path: path.to_owned(),
+            });
+        }
         let is_new = check_format(path)?;
         let log = log_dir.map_or_else(|| path.join("log"), Path::to_owned);
         let store = path.join("store");

@@ -7,19 +7,24 @@
 //!              or else to be fetched from another member (others)
 //! ```
 //!
-//! Everything here happens before the first actor starts, on the thread that starts the member.
+//! Everything here happens before the first actor starts, on the thread that starts the member; or in
+//! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline).
 
 mod data_dir;
 mod error;
 mod log;
+mod offline;
 mod others;
 mod recovery;
+mod restore;
 
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
 pub(crate) use log::open as open_log;
+pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
+pub use restore::Restoring;
 
 use crate::config::{Cluster, Storage, StorageEngine};
 use recovery::{LogSpan, Opened, RecoveryError};

@@ -138,7 +138,7 @@ pub(super) fn open(
 }
 
 /// What there is besides the live engine.
-enum Found {
+pub(super) enum Found {
     /// A checkpoint that the log goes on from.
     Usable(Checkpoint),
     /// No such thing, and why.
@@ -147,7 +147,7 @@ enum Found {
     Contradiction(String),
 }
 
-fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, EngineError> {
+pub(super) fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, EngineError> {
     let checkpoint = match EngineDir::checkpoint_of(base) {
         Ok(Some(checkpoint)) => checkpoint,
         Ok(None) => return Ok(Found::Nothing("there is no checkpoint".to_owned())),
@@ -173,7 +173,7 @@ fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, EngineError> {
 }
 
 /// Opens what is live; what is wrong with it is the inner error.
-fn open_live(
+pub(super) fn open_live(
     base: &Path,
     options: &EngineOptions,
 ) -> Result<Result<Opened, String>, RecoveryError> {
@@ -196,7 +196,9 @@ fn open_live(
 }
 
 /// Reads all that an engine holds. Damage may show as a panic of the engine.
-fn read(engine: &Arc<dyn Engine>) -> Result<Result<StateMachine, String>, RecoveryError> {
+pub(super) fn read(
+    engine: &Arc<dyn Engine>,
+) -> Result<Result<StateMachine, String>, RecoveryError> {
     let read = caught(|| {
         let store = MvccStore::open(engine.clone(), MvccOptions::default())?;
         StateMachine::open(store)

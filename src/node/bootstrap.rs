@@ -1,11 +1,10 @@
 //! How a member without data begins: as a founder of a new cluster, or as one more member of a cluster that exists.
 
-use crate::config::{Cluster, ConfigError, Discovery, Urls, system_resolver};
+use crate::config::{Cluster, ConfigError, Discovery, system_resolver};
 use crate::discovery::{self, DiscoveryError};
 use crate::peer::{self, JoinError};
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
-use rusd_proto::etcdserverpb::Member;
 use rusd_raft::{Bootstrap, Identity};
 use thiserror::Error;
 use tracing::warn;
@@ -53,30 +52,22 @@ impl BootstrapParts {
         } = self;
         let cluster = discovery::find(&name, cluster).await?;
         cluster.check_bootstrap(&name, &system_resolver)?;
-        let founder = |(name, urls): (&str, &Urls)| {
-            let peer_urls = urls.to_strings();
-            Member {
-                id: derived_ids::member_id(&peer_urls, &cluster.token, None).0,
-                name: name.to_owned(),
-                peer_ur_ls: peer_urls,
-                ..Member::default()
-            }
-        };
         let own = cluster.initial.member(&name);
-        let own = founder((&name, own.unwrap_or(&cluster.advertise_peer_urls)));
-        let joined = peer::join(&name, &cluster, MemberId(own.id), takes_etcd).await?;
+        let own = own.unwrap_or(&cluster.advertise_peer_urls).to_strings();
+        let own = derived_ids::member_id(&own, &cluster.token, None);
+        let joined = peer::join(&name, &cluster, own, takes_etcd).await?;
         if let Some((cluster, member)) = joined {
             return Ok(Bootstrap {
                 identity: Identity { cluster, member },
                 members: Vec::new(),
             });
         }
-        let members: Vec<Member> = cluster.initial.members().map(founder).collect();
+        let members = cluster.initial.founders(&cluster.token);
         let ids: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
         Ok(Bootstrap {
             identity: Identity {
                 cluster: derived_ids::cluster_id(&ids),
-                member: MemberId(own.id),
+                member: own,
             },
             members,
         })

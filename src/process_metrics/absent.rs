@@ -31,7 +31,7 @@ const GAUGES: [(&str, &str); 6] = [
 ];
 
 /// With the first bucket and their number; each is twice the one before.
-const HISTOGRAMS: [(&str, &str, f64, usize); 10] = [
+const HISTOGRAMS: [(&str, &str, f64, usize); 9] = [
     (
         "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
         COMMIT,
@@ -67,12 +67,6 @@ const HISTOGRAMS: [(&str, &str, f64, usize); 10] = [
         SNAPSHOT,
         0.001,
         14,
-    ),
-    (
-        "etcd_disk_backend_snapshot_duration_seconds",
-        "Snapshots of the database for a client, which are not built.",
-        0.01,
-        17,
     ),
     ("etcd_snap_db_fsync_duration_seconds", SNAPSHOT, 0.001, 14),
     (

@@ -3,7 +3,7 @@
 use super::large_reply::{self, Records};
 use super::metadata;
 use super::status::{error, status};
-use crate::api::{Answers, Api, Caller, Peer, lease, maintenance, range_stream, recipes, watch};
+use crate::api::{Answers, Api, Caller, Peer, lease, range_stream, recipes, snapshot, watch};
 use crate::listen::memory::{Call, Full, Reserved, SMALL_BYTES, Share};
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
@@ -186,7 +186,7 @@ service! {
         downgrade: DowngradeRequest -> DowngradeResponse;
     }
 
-    type SnapshotStream = Messages<maintenance::Snapshot>;
+    type SnapshotStream = Messages<snapshot::Blobs>;
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let call = call_of(&request);

@@ -18,6 +18,8 @@ const ALL: &[&str] = &[
     "proto/src/",
     "storage/src/",
     "state/src/",
+    "bbolt/src/",
+    "backup/src/",
     "actors/",
 ];
 

@@ -67,6 +67,25 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit", "rusd-model"],
     },
     Room {
+        name: "rusd-bbolt",
+        ours: &[],
+        foreign: &["thiserror"],
+        ours_for_tests: &[],
+    },
+    Room {
+        name: "rusd-backup",
+        ours: &["rusd-bbolt", "rusd-proto", "rusd-state", "rusd-storage"],
+        foreign: &[
+            "aws-lc-rs",
+            "bytes",
+            "crc32c",
+            "prost",
+            "serde_json",
+            "thiserror",
+        ],
+        ours_for_tests: &[],
+    },
+    Room {
         name: "rusd-messages",
         ours: &["rusd-proto"],
         foreign: &[
@@ -161,6 +180,7 @@ const ROOMS: &[Room] = &[
         name: "rusd",
         ours: &[
             "rusd-auth",
+            "rusd-backup",
             "rusd-compactor",
             "rusd-lease",
             "rusd-members",
@@ -177,6 +197,8 @@ const ROOMS: &[Room] = &[
             "arc-swap",
             "bytes",
             "clap",
+            "clap_complete",
+            "clap_mangen",
             "config",
             "crc32c",
             "domain",
@@ -190,6 +212,7 @@ const ROOMS: &[Room] = &[
             "http-body-util",
             "hyper",
             "hyper-util",
+            "indicatif",
             "jiff",
             "libc",
             "mimalloc",
@@ -202,6 +225,7 @@ const ROOMS: &[Room] = &[
             "serde_json",
             "saphyr-parser",
             "socket2",
+            "tempfile",
             "thiserror",
             "tokio",
             "tokio-stream",

@@ -1,0 +1,160 @@
+//! Snapshot: the state of this member as an image of etcd's backend, and its SHA-256 (M-05).
+//!
+//! Readers make the image from a pin, a piece in each turn, and no faster than the client takes it. Compaction removes
+//! nothing while there is a pin, so a client that takes nothing is given up.
+
+use super::context::{refused, unfailing};
+use super::reading::Step;
+use super::{Answers, Api, Caller, Context, Rpc, durations};
+use bytes::Bytes;
+use rusd_backup::{BackupError, Checksum, Export};
+use rusd_messages::Reply;
+use rusd_mvcc::snapshot::PinState;
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::{info, warn};
+
+/// As etcd's.
+const BLOB_BYTES: usize = 32 << 10;
+/// Enough for the next piece to be made while one is sent.
+const BLOBS_AHEAD: usize = 32;
+/// For a client to take the next blob.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Each has a copy of all leases and users.
+const AT_ONCE_MAX: usize = 8;
+
+type Blob = Result<pb::SnapshotResponse, EtcdError>;
+
+/// What a snapshot is sent as.
+pub type Blobs = ReceiverStream<Blob>;
+
+/// The snapshots under way.
+#[derive(Debug)]
+pub(super) struct Snapshots(Arc<Semaphore>);
+
+impl Default for Snapshots {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(AT_ONCE_MAX)))
+    }
+}
+
+impl Api {
+    /// Sends what this member has applied. It needs no leader.
+    pub async fn snapshot(
+        &self,
+        caller: &Caller,
+        _: pb::SnapshotRequest,
+    ) -> Result<Answers<Blobs>, EtcdError> {
+        self.streaming(Rpc::Snapshot, caller, async {
+            let place = self.snapshots.0.clone().try_acquire_owned();
+            let place = place.map_err(|_| EtcdError::TooManyRequests)?;
+            let (context, caller) = (self.context.clone(), caller.clone());
+            let export = context.export().await?;
+            let (blobs, stream) = mpsc::channel(BLOBS_AHEAD);
+            // The checksum, or why there is none, never waits for room.
+            let last = blobs
+                .clone()
+                .try_reserve_owned()
+                .map_err(|_| EtcdError::Stopped)?;
+            tokio::spawn(async move {
+                let end = tokio::select! {
+                    end = context.send_image(&caller, export, &blobs) => end,
+                    () = blobs.closed() => return,
+                };
+                drop(place);
+                last.send(
+                    end.inspect_err(|error| warn!(%error, "gave up a snapshot for a client")),
+                );
+            });
+            Ok(Blobs::new(stream))
+        })
+        .await
+    }
+}
+
+fn failed(error: BackupError) -> EtcdError {
+    EtcdError::Snapshot(error.to_string())
+}
+
+impl Context {
+    async fn export(&self) -> Result<Export, EtcdError> {
+        let (reply, pin) = Reply::channel();
+        self.ports.pin.tell(PinState { reply }).map_err(refused)?;
+        let pin = self.at_length(unfailing(pin), || true).await?;
+        Export::new(pin.into_snapshot()).map_err(failed)
+    }
+
+    /// Returns the message that is to follow it.
+    async fn send_image(
+        &self,
+        caller: &Caller,
+        export: Export,
+        blobs: &mpsc::Sender<Blob>,
+    ) -> Blob {
+        let (started, version) = (Instant::now(), export.storage_version().to_owned());
+        let message = |blob, remaining_bytes| pb::SnapshotResponse {
+            header: None,
+            remaining_bytes,
+            blob,
+            version: version.clone(),
+        };
+        let checksum = Checksum::default();
+        let (mut image, mut sent_bytes) = (Making { export, checksum }, 0);
+        loop {
+            let piece;
+            (piece, image) = self.next_piece(caller, image).await?;
+            let Some((mut piece, total_bytes)) = piece.zip(image.export.total_bytes()) else {
+                break;
+            };
+            while !piece.is_empty() {
+                let blob = piece.split_to(piece.len().min(BLOB_BYTES));
+                sent_bytes += blob.len() as u64;
+                let blob = message(blob, total_bytes.saturating_sub(sent_bytes));
+                let sent = blobs.send_timeout(Ok(blob), PATIENCE).await;
+                sent.map_err(|_| EtcdError::Snapshot("the client has stopped reading".to_owned()))?;
+            }
+        }
+        durations::sent_snapshot(started);
+        // etcd's words.
+        info!(total_bytes = sent_bytes, took = ?started.elapsed(), "successfully sent database snapshot to client");
+        Ok(message(image.checksum.finish(), 0))
+    }
+
+    /// Lends the image to the readers until they have a piece that is not empty, or its end.
+    async fn next_piece(
+        &self,
+        caller: &Caller,
+        image: Making,
+    ) -> Result<(Option<Bytes>, Making), EtcdError> {
+        let mut lent = Some(image);
+        self.in_turns(caller, move |_| {
+            match lent.as_mut().and_then(Making::step).transpose() {
+                Ok(Some(piece)) if piece.is_empty() => Ok(Step::More(0)),
+                Ok(piece) => Ok(Step::of(lent.take().map(|image| (piece, image)), || 0)),
+                Err(BackupError::Storage(error)) => Err(error.into()),
+                Err(error) => Err(failed(error).into()),
+            }
+        })
+        .await
+    }
+}
+
+/// An image, and the checksum of its pieces so far.
+struct Making {
+    export: Export,
+    checksum: Checksum,
+}
+
+impl Making {
+    fn step(&mut self) -> Option<Result<Bytes, BackupError>> {
+        Some(
+            self.export
+                .next()?
+                .inspect(|piece| self.checksum.add(piece)),
+        )
+    }
+}

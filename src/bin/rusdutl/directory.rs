@@ -1,0 +1,72 @@
+//! The commands that work on a data directory of rusd.
+
+use crate::Result;
+use crate::cli::Args;
+use crate::output::{Field, print, size, with_progress};
+use rusd::disk::{Offline, OfflineError};
+use rusd_storage::engine::EngineKind;
+use std::path::{Path, PathBuf};
+
+const ENGINE: [&str; 3] = ["engine", "engine", "Engine"];
+
+pub fn take(args: Args<'_>, path: &Path) -> Result<Offline> {
+    let open = || Offline::open(path, args.path("wal-dir"));
+    Ok(args.await_lock(open, |opened| {
+        opened.as_ref().is_err_and(OfflineError::is_in_use)
+    })?)
+}
+
+pub fn defrag(args: Args<'_>) -> Result {
+    let dir = take(args, args.get::<PathBuf>("data-dir")?)?;
+    rewrite(args, dir.engine(), dir)
+}
+
+pub fn migrate(args: Args<'_>) -> Result {
+    let dir = take(args, args.get::<PathBuf>("data-dir")?)?;
+    let found = dir.engine();
+    match args.optional::<EngineKind>("storage-engine") {
+        Some(&wanted) if wanted != found => rewrite(args, wanted, dir),
+        _ => {
+            let said = format!(
+                "nothing to do: the data is in {found}, in rusd's format, which etcd does not read"
+            );
+            print(args, &[Field::new(ENGINE, found.name())], Some(said))
+        }
+    }
+}
+
+fn rewrite(args: Args<'_>, engine: EngineKind, dir: Offline) -> Result {
+    let (before, after) = with_progress("rewriting", None, |_| dir.rewrite(engine))?;
+    let fields = [
+        Field::new(ENGINE, engine.name()),
+        Field::bytes(["sizeBefore", "size before", "Size before"], before),
+        Field::bytes(["size", "size", "Size"], after),
+    ];
+    let said = format!(
+        "the data takes {} in {engine}, and took {}",
+        size(after),
+        size(before)
+    );
+    print(args, &fields, Some(said))
+}
+
+pub fn check(args: Args<'_>) -> Result {
+    let path: &PathBuf = args.get("data-dir")?;
+    let dir = take(args, path)?;
+    let findings = with_progress("checking", None, |_| dir.check())?;
+    let is_sound = findings.iter().all(|(_, finding)| finding.is_ok());
+    let (mut fields, mut lines) = (vec![Field::new(["sound"; 3], is_sound)], Vec::new());
+    for (part, finding) in findings {
+        let text = match finding {
+            Ok(held) => format!("ok: {held}"),
+            Err(wrong) => format!("damaged: {wrong}"),
+        };
+        lines.push(format!("{part} {text}"));
+        fields.push(Field::new([part; 3], text));
+    }
+    print(args, &fields, Some(lines.join("\n")))?;
+    match is_sound {
+        true => Ok(()),
+        false => Err(format!("{} is damaged", path.display()).into()),
+    }
+}

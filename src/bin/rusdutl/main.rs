@@ -1,0 +1,66 @@
+//! `rusdutl`: work on snapshots, and on the data directories of members that are stopped, with the commands and flags
+//! of `etcdutl`.
+//!
+//! Of the library it calls `config` and `disk` alone, so nothing of the server is linked into it.
+
+#![deny(unsafe_code)]
+
+mod cli;
+mod directory;
+mod output;
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code)] // It defines a function of the C library.
+#[path = "../../sled_sync.rs"]
+mod sled_sync;
+mod snapshot;
+mod source;
+
+use cli::Args;
+use std::io::{Write, stdout};
+use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Every error is for a person to read.
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+fn main() -> ExitCode {
+    rusd::process::make_files_private();
+    match run(Args(&cli::command().get_matches())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(args: Args<'_>) -> Result {
+    let (name, args) = args.0.subcommand().ok_or("a command is missing")?;
+    let args = Args(args);
+    match name {
+        "snapshot" => run(args),
+        "status" => snapshot::status(args),
+        "restore" => snapshot::restore(args),
+        "export" => snapshot::export(args),
+        "hashkv" => snapshot::hash_kv(args),
+        "defrag" => directory::defrag(args),
+        "migrate" => directory::migrate(args),
+        "check" => directory::check(args),
+        "completion" => {
+            let (shell, mut script): (&clap_complete::Shell, _) = (args.get("SHELL")?, Vec::new());
+            clap_complete::generate(*shell, &mut cli::command(), "rusdutl", &mut script);
+            Ok(stdout().write_all(&script)?)
+        }
+        "man" => Ok(clap_mangen::Man::new(cli::command()).render(&mut stdout())?),
+        "version" => {
+            let own = env!("CARGO_PKG_VERSION");
+            Ok(writeln!(
+                stdout(),
+                "etcdutl version: 3.7.0\nAPI version: 3.7\nrusdutl version: {own}"
+            )?)
+        }
+        _ => Err(format!("unknown command {name:?}").into()),
+    }
+}

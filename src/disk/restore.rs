@@ -1,0 +1,100 @@
+//! A data directory that begins with the data of another cluster (O-16).
+//!
+//! Its log begins behind the state, as that of a member which was sent one. So there are no entries from which another
+//! member could come to the data, and each that joins is sent the state in turn.
+
+use super::DataDir;
+use super::offline::OfflineError;
+use rusd_messages::MemberId;
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::ClusterId;
+use rusd_raft::log::Truncated;
+use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
+use rusd_storage::LogPosition;
+use rusd_storage::engine::{self, Engine, EngineDir, EngineOptions, replace_file};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The file that keeps a server from a directory until its restore is complete.
+pub(super) const UNFINISHED: &str = "RESTORING";
+
+/// A data directory while it is filled.
+pub struct Restoring {
+    path: PathBuf,
+    dir: DataDir,
+    engines: EngineDir,
+}
+
+/// What is in a directory, but for what a fresh file system has.
+fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
+    let listed = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = match listed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(OfflineError::at(dir))?,
+    };
+    let paths = entries.iter().map(fs::DirEntry::path);
+    Ok(paths.filter(|path| !path.ends_with("lost+found")).collect())
+}
+
+impl Restoring {
+    /// Takes directories that are empty, or not there.
+    pub fn begin(
+        path: &Path,
+        log_dir: Option<&Path>,
+        options: &EngineOptions,
+    ) -> Result<Self, OfflineError> {
+        for (flag, dir) in [("data-dir", path)]
+            .into_iter()
+            .chain(Some("wal-dir").zip(log_dir))
+        {
+            if !contents(dir)?.is_empty() {
+                return Err(OfflineError::NotEmpty(flag, dir.to_owned()));
+            }
+        }
+        let dir = DataDir::open(path, log_dir)?;
+        replace_file(path, UNFINISHED, b"").map_err(OfflineError::at(path))?;
+        Ok(Self {
+            path: path.to_owned(),
+            engines: EngineDir::open(&dir.store, options)?,
+            dir,
+        })
+    }
+
+    /// The engine to fill.
+    pub fn engine(&self) -> Arc<dyn Engine> {
+        self.engines.engine()
+    }
+
+    /// The engine has these members, and stands at `applied`: makes all of it durable, and fit to be served.
+    pub fn finish(
+        self,
+        cluster: ClusterId,
+        member: MemberId,
+        members: Vec<Member>,
+        applied: LogPosition,
+    ) -> Result<(), OfflineError> {
+        self.engine().close()?;
+        let (identity, LogPosition { index, term }) = (Identity { cluster, member }, applied);
+        let mut log = Log::open(LogConfig::new(&self.dir.log))?;
+        log.bootstrap(&Bootstrap { identity, members })?;
+        log.reset(Truncated { index, term })?;
+        let sync = |dir: &Path| File::open(dir)?.sync_all();
+        sync(&self.path)
+            .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))
+            .and_then(|()| sync(&self.path))
+            .and_then(|()| sync(&self.path.join("..")))
+            .map_err(OfflineError::at(&self.path))
+    }
+
+    /// Removes what it has made, so that another attempt can be.
+    pub fn abandon(self) -> Result<(), OfflineError> {
+        // A full disk may be why: nobody wants what cannot be written.
+        let _closed = self.engine().close();
+        for name in ["store", "log", "FORMAT", UNFINISHED, "LOCK"] {
+            engine::destroy(&self.path.join(name))?;
+        }
+        Ok(())
+    }
+}
