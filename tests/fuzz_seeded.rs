@@ -80,6 +80,8 @@ seeded! {
     engine_blocks
     store
     entries
+    etcd_image
+    etcd_log
     requests
     gateway
     tokens

@@ -8,6 +8,8 @@
 //! | `engine_blocks` | packed blocks of `kv_rev` | read and written, or refused as damaged |
 //! | `store` | every record of an engine | opens, serves and opens again, or is refused |
 //! | `entries` | log entries | applied, or refused; a restart comes to the same state |
+//! | `etcd_image` | a snapshot | refused, or loaded to a state whose image gives that state again |
+//! | `etcd_log` | etcd's write-ahead log | replayed, or refused |
 //! | `requests` | gRPC requests | refused by a validator, or answered |
 //! | `gateway` | JSON for the gateway | the same requests however it is cut, and when written and read again |
 //! | `tokens` | what a client sends as its token | names nobody unless it was issued just so |
@@ -41,6 +43,8 @@ pub mod data_directory;
 pub mod discovery;
 pub mod engine_blocks;
 pub mod entries;
+pub mod etcd_image;
+pub mod etcd_log;
 pub mod gateway;
 pub mod log_directory;
 pub mod log_records;
@@ -77,13 +81,15 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 15] = [
+pub const ALL: [Target; 17] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
     engine_blocks::TARGET,
     store::TARGET,
     entries::TARGET,
+    etcd_image::TARGET,
+    etcd_log::TARGET,
     requests::TARGET,
     gateway::TARGET,
     tokens::TARGET,

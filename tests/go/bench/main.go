@@ -5,6 +5,7 @@
 //	bench soak      runs a long mixed load and fails on a stall
 //	bench starve    watches small calls while a few clients make expensive ones
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
+//	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -24,7 +25,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -37,6 +38,8 @@ func main() {
 		err = starve(os.Args[2:])
 	case "cluster":
 		err = clusters(os.Args[2:])
+	case "backup":
+		err = backups(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

@@ -202,7 +202,7 @@ func TestVersion_P10_PR12(t *testing.T) {
 // what is behind them is built. They and the calls of the Cluster service,
 // which ../cluster compares, are the only ones left out here.
 var unbuilt = []string{
-	"Snapshot", "Downgrade",
+	"Downgrade",
 }
 
 // TestUnbuiltCalls checks that rusd says clearly what it does not have.

@@ -62,3 +62,10 @@ func SelfCheck() bool {
 	b, errB := os.Stat(SubjectBin())
 	return errA == nil && errB == nil && os.SameFile(a, b)
 }
+
+// EtcdutlBin is the real etcdutl: $ETCDUTL_BIN, or what scripts/go-tools.sh
+// built.
+func EtcdutlBin() string { return goBin("ETCDUTL_BIN", "etcdutl") }
+
+// RusdutlBin is the tool that was built with the server under test.
+func RusdutlBin() string { return filepath.Join(filepath.Dir(SubjectBin()), "rusdutl") }

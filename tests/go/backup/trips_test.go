@@ -1,0 +1,204 @@
+package backup
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"rusd/tests/harness"
+)
+
+// move ends a member, and starts one of another kind from its snapshot.
+func (m member) move(t *testing.T, to kind) member {
+	t.Helper()
+	want, file := m.state(t), m.save(t)
+	m.Kill()
+	status := []string{"snapshot", "status", file, "-w", "json"}
+	equal(t, "status", run(t, rusd.tool, status...), run(t, etcd.tool, status...))
+	if to != rusd && to != etcd {
+		run(t, rusd.tool, "snapshot", "export", file, file+".older", "--target-version", to.minor)
+		file += ".older"
+	}
+	next := to.start(t, to.restore(t, file))
+	equal(t, "state in "+to.server, next.state(t), want)
+	return next
+}
+
+func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, k kind) {
+		m := k.start(t, "").move(t, rusd).move(t, k)
+		m.put(t, 1, 1)
+		m = m.move(t, rusd).move(t, k)
+		m.put(t, *manyKeys, 200)
+		m.liveAndCompact(t)
+		m = m.secure(t)
+		// The last step shows that bbolt can go on with a tree that it has not made.
+		for _, to := range []kind{rusd, k, rusd} {
+			m = m.move(t, to)
+			m.liveAndCompact(t)
+			reader := connect(t, m.Server, "reader")
+			must(reader.c.Get(m.ctx, "/k/1"))(t)
+			_, err := reader.c.Put(m.ctx, "/k/1", "")
+			equal(t, "a reader's put", err, rpctypes.ErrPermissionDenied)
+		}
+	})
+}
+
+func TestAlarmsAndACompactionAtADeletionSurvive_M05(t *testing.T) {
+	m := rusd.start(t, "").secure(t)
+	m.put(t, 3, 1)
+	deleted := must(m.c.Delete(m.ctx, "/k/00000001"))(t).Header.Revision
+	must(m.c.Compact(m.ctx, deleted))(t)
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}
+	must(pb.NewMaintenanceClient(m.c.ActiveConnection()).Alarm(m.ctx, alarm))(t)
+	authRevision := must(m.c.AuthStatus(m.ctx))(t).AuthRevision
+	m = m.move(t, etcd).move(t, rusd)
+	equal(t, "auth revision", must(m.c.AuthStatus(m.ctx))(t).AuthRevision, authRevision)
+	_, err := connect(t, m.Server, "reader").c.SnapshotWithVersion(m.ctx)
+	equal(t, "a snapshot for somebody who is not root", rpctypes.Error(err), rpctypes.ErrPermissionDenied)
+}
+
+// stream begins a snapshot, of which little is sent before it is read.
+func (m member) stream(t *testing.T) pb.Maintenance_SnapshotClient {
+	conn := must(grpc.NewClient(m.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(1<<16)))(t)
+	t.Cleanup(func() { conn.Close() })
+	return must(pb.NewMaintenanceClient(conn).Snapshot(m.ctx, &pb.SnapshotRequest{}))(t)
+}
+
+func TestASnapshotIsOfItsBeginningWhateverHappensMeanwhile_M05(t *testing.T) {
+	m := rusd.start(t, "")
+	m.put(t, 100, 100_000)
+	want, stream := m.state(t), m.stream(t)
+	part := must(stream.Recv())(t)
+	equal(t, "version", part.Version, "3.7.0")
+	deleted := must(m.c.Delete(m.ctx, "", clientv3.WithPrefix()))(t).Header.Revision
+	must(m.c.Compact(m.ctx, deleted))(t)
+	must(m.c.Defragment(m.ctx, m.Addr))(t)
+	m.live(t)
+
+	image, total := part.Blob, len(part.Blob)+int(part.RemainingBytes)
+	for part.RemainingBytes > 0 {
+		part = must(stream.Recv())(t)
+		image = append(image, part.Blob...)
+		equal(t, "bytes", len(image)+int(part.RemainingBytes), total)
+		equal(t, "a blob is small", len(part.Blob) <= 32<<10, true)
+	}
+	sum := sha256.Sum256(image)
+	equal(t, "checksum", string(must(stream.Recv())(t).Blob), string(sum[:]))
+	_, err := stream.Recv()
+	equal(t, "end", err, io.EOF)
+	file := filepath.Join(t.TempDir(), "db")
+	check(t, os.WriteFile(file, append(image, sum[:]...), 0o600))
+	equal(t, "state", etcd.start(t, etcd.restore(t, file)).state(t), want)
+}
+
+func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
+	source := etcd.start(t, "")
+	source.liveAndCompact(t)
+	want, file := source.state(t), source.save(t)
+	for _, size := range []int{1, 3} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			t.Parallel()
+			c := &harness.Cluster{Flags: []string{"--strict-reconfig-check=false"}}
+			defer c.Close()
+			var founders []string
+			for range size {
+				m := must(c.Reserve(harness.Options{Bin: rusd.server}))(t)
+				founders = append(founders, m.Name+"="+m.PeerURL)
+			}
+			for n, m := range c.Members {
+				run(t, rusd.tool, "snapshot", "restore", file, "--data-dir", m.DataDir(), "--name", m.Name,
+					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL,
+					"--storage-engine", []string{"redb", "sled"}[n%2])
+			}
+			check(t, c.Found(founders))
+			first, late := connect(t, c.Members[0].Server, ""), must(c.Reserve(harness.Options{Bin: rusd.server}))(t)
+			added := must(first.c.MemberAdd(first.ctx, []string{late.PeerURL}))(t)
+			equal(t, "members", len(added.Members), size+1)
+			check(t, c.Join(late, c.Members[0]))
+			for _, m := range c.Members {
+				equal(t, "state of "+m.Name, connect(t, m.Server, "").state(t), want)
+			}
+		})
+	}
+}
+
+func TestIdsAndABumpedRevisionAreThoseOfEtcd_O16(t *testing.T) {
+	source := rusd.start(t, "")
+	old := source.live(t)
+	file, want := source.save(t), source.keys(t, 0)
+	var seen []string
+	for _, k := range []kind{etcd, rusd} {
+		m := k.start(t, k.restore(t, file, "--bump-revision=1000000", "--mark-compacted", "--initial-cluster-token=anew"))
+		header := must(m.c.Get(m.ctx, "k"))(t).Header
+		watched := <-m.c.Watch(m.ctx, "k", clientv3.WithRev(old))
+		seen = append(seen, fmt.Sprint(header.ClusterId, header.MemberId, header.Revision, watched.CompactRevision))
+		for _, to := range []kind{etcd, rusd} {
+			again := to.start(t, to.restore(t, m.save(t)))
+			equal(t, "keys", again.keys(t, 0), want)
+			equal(t, "revision", must(again.c.Put(m.ctx, "k", ""))(t).Header.Revision, header.Revision+1)
+		}
+	}
+	equal(t, "ids and revisions", seen[1], seen[0])
+}
+
+// crashed leaves a data directory whose backend lacks most of what its log has.
+func crashed(t *testing.T, k kind, more ...func(member)) (dir, state string) {
+	m := k.start(t, "")
+	m.liveAndCompact(t)
+	m = m.secure(t)
+	check(t, m.Terminate(harness.Patience))
+	backend := filepath.Join(m.DataDir(), "member/snap/db")
+	old := must(os.ReadFile(backend))(t)
+	m = k.start(t, m.Dir)
+	m.liveAndCompact(t)
+	must(m.c.RoleAdd(m.ctx, "late"))(t)
+	must(m.c.Put(m.ctx, "last", "the last words"))(t)
+	for _, step := range more {
+		step(m)
+	}
+	state = m.state(t)
+	refused(t, "in use", "hashkv", m.DataDir(), "--timeout=1ms")
+	m.Kill()
+	check(t, os.WriteFile(backend, old, 0o600))
+	return m.DataDir(), state
+}
+
+func TestADataDirectoryOfEtcdIsImportedWithItsLog(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, k kind) {
+		dir, want := crashed(t, k)
+		equal(t, "state", rusd.start(t, rusd.restore(t, dir)).state(t), want)
+		file := filepath.Join(t.TempDir(), "db")
+		run(t, rusd.tool, "snapshot", "export", dir, file)
+		equal(t, "exported state", k.start(t, k.restore(t, file)).state(t), want)
+	})
+}
+
+func TestALogOfSeveralFilesInAnotherPlaceIsImported(t *testing.T) {
+	wal := filepath.Join(t.TempDir(), "wal")
+	m := etcd.start(t, "", "--wal-dir="+wal)
+	// Writes that fail fill the log, and not the backend.
+	for range 65 {
+		_, err := m.c.Put(m.ctx, "k", strings.Repeat("v", 1<<20), clientv3.WithLease(1))
+		equal(t, "put", err, rpctypes.ErrLeaseNotFound)
+	}
+	m.live(t)
+	want := m.state(t)
+	m.Kill()
+	files := must(filepath.Glob(wal + "/*.wal"))(t)
+	equal(t, "files", len(files), 2)
+	refused(t, "--source-wal-dir", "hashkv", m.DataDir())
+	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).state(t), want)
+	check(t, os.Truncate(files[0], 1<<20))
+	refused(t, "is damaged in", "hashkv", m.DataDir(), "--source-wal-dir", wal)
+}
