@@ -21,5 +21,6 @@ pub mod process_metrics;
 pub mod reload;
 pub mod rpc;
 pub mod server;
+pub mod tls;
 
 pub use rusd_storage as storage;

@@ -24,6 +24,7 @@ use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError};
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
+use crate::tls::Connector;
 use bootstrap::{BootstrapError, BootstrapParts};
 use graph::{Graph, Unlinked};
 pub(crate) use parts::Parts;
@@ -86,7 +87,11 @@ pub struct Node {
 impl Node {
     /// Opens what is on disk, builds the graph and sets it in motion. Only a member without data waits for others in
     /// here; nothing is left of it if nobody waits for this any more.
-    pub async fn start(parts: NodeParts, data_dir: &DataDir) -> Result<Self, NodeError> {
+    pub async fn start(
+        parts: NodeParts,
+        data_dir: &DataDir,
+        connector: Connector,
+    ) -> Result<Self, NodeError> {
         let NodeParts {
             log,
             bootstrap,
@@ -100,8 +105,9 @@ impl Node {
         } = parts;
         let credentials = Credentials::start(auth).map_err(NodeError::Credentials)?;
         // No start has begun while the state is fetched, and nobody asks which it is.
-        let introduce = |own| peering::introduction(&peers, &requests, own, Default::default());
-        let disk = open_disk(log, bootstrap, disk, data_dir, introduce).await?;
+        let introduce =
+            |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
+        let disk = open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let incarnation = disk.incarnation;
         let has_grown = disk.has_grown;
@@ -118,6 +124,7 @@ impl Node {
             peers,
             &requests,
             (identity, incarnation),
+            &connector,
             &graph,
             clock,
             (data_dir, engines),
@@ -189,6 +196,7 @@ async fn open_disk(
     bootstrap: BootstrapParts,
     settings: disk::Settings,
     data_dir: &DataDir,
+    connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
 ) -> Result<Disk, NodeError> {
     let mut log = disk::open_log(config.clone(), data_dir)?;
@@ -198,7 +206,7 @@ async fn open_disk(
             identity
         }
         None => {
-            let bootstrap = bootstrap.begin().await?;
+            let bootstrap = bootstrap.begin(connector).await?;
             log.bootstrap(&bootstrap).map_err(DiskError::from)?;
             bootstrap.identity
         }

@@ -5,15 +5,18 @@ use crate::api::Peer;
 use crate::config::{Allowed, BindAddress, Config, EtcdUrl, Listen, MetricsDetail, Urls};
 use crate::disk::{DataDir, DataDirError};
 use crate::http::{Client, Http, Origins, Surface};
+use crate::listen::guests::{Guest, Guests};
+use crate::listen::handshakes::Handshakes;
 use crate::listen::keepalive::KeepAlivePolicy;
 use crate::listen::memory::{Full, Memory, Share};
 use crate::listen::{
     self, Address, ConnectionService, ListenError, Listener, Sequel, ServeOptions, SocketOptions,
 };
 use crate::node::{Node, NodeError, Parts};
-use crate::peer::{Guest, Guests, PeerBody, PeerServer};
+use crate::peer::{PeerBody, PeerServer};
 use crate::process::{self, ServiceState, StopSignal};
 use crate::rpc::{self, Grpc};
+use crate::tls::{Acceptor, Endpoints, TlsError};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -36,6 +39,8 @@ const INSECURE: &str = "serving client traffic insecurely; this is strongly disc
 
 /// Connections of other members: each needs a few.
 const PEER_CONNECTIONS_MAX: usize = 64;
+/// Those of them on which no member has said yet who it is, which it does as soon as it is connected.
+const PEER_GUESTS_MAX: usize = 32;
 /// How long another member may leave unread what it is sent, as in etcd. It dials again if it is there.
 const PEER_UNREAD_MAX: Duration = Duration::from_secs(5);
 /// Files kept back from connections: the log, the engine, the listeners (V-11).
@@ -59,6 +64,9 @@ pub enum ServeError {
     /// A listener.
     #[error(transparent)]
     Listen(#[from] ListenError),
+    /// Certificates and keys.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
     /// The node.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -161,24 +169,25 @@ async fn serve(
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
     let has_gateway = parts.listen.gateway;
-    let (listeners, options, origins) = bind_all(parts.listen)?;
+    let tls = Endpoints::load(&parts.tls, &parts.listen)?;
+    let (listeners, options, origins) = bind_all(parts.listen, &tls)?;
     let mut server = Server::new(options);
     let joined = Arc::new(OnceLock::new());
     // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
     let probes = Http::new(joined.clone(), Surface::Metrics, origins.clone());
-    for (url, listener) in listeners.metrics {
-        info!(address = %url, "serving metrics");
+    for listener in listeners.metrics {
+        info!(address = %listener.urls, "serving metrics");
         server.accept(listener, None, Some(probes.clone()));
     }
     // A member without data may wait long for others.
     let mut node = tokio::select! {
-        node = Node::start(parts.node, data_dir) => node?,
+        node = Node::start(parts.node, data_dir, tls.connector) => node?,
         signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
     };
     process::storage_is_open();
     // Others may have to be heard before this member has joined them.
-    for (url, listener) in listeners.peer {
-        info!(address = %url, "serving peer traffic");
+    for listener in listeners.peer {
+        info!(address = %listener.urls, "serving peer traffic");
         server.accept_peers(listener, node.peers());
     }
     let mut end = End {
@@ -229,16 +238,37 @@ async fn leave(ended: Ended, node: &Node) {
     }
 }
 
-/// Listeners that are bound and not served yet, each with the URL it was configured by.
+/// A listener, with the URLs it was configured by: two if it serves both TLS and plain text (P-03).
+struct Bound {
+    urls: Urls,
+    socket: Listener,
+    tls: Option<Arc<Handshakes>>,
+}
+
+impl Bound {
+    fn announce(&self, traffic: &str) {
+        for url in &self.urls {
+            match url.scheme().is_tls() {
+                true => info!(traffic, address = %url, "serving client traffic securely"),
+                false => info!(traffic, address = %url, "{INSECURE}"),
+            }
+        }
+    }
+}
+
+/// Listeners that are bound and not served yet.
 struct Listeners {
-    client: Vec<(EtcdUrl, Listener)>,
-    client_http: Vec<(EtcdUrl, Listener)>,
-    metrics: Vec<(EtcdUrl, Listener)>,
-    peer: Vec<(EtcdUrl, Listener)>,
+    client: Vec<Bound>,
+    client_http: Vec<Bound>,
+    metrics: Vec<Bound>,
+    peer: Vec<Bound>,
 }
 
 /// Binds every address before anything is started, so that a port that is taken changes nothing.
-fn bind_all(listen: Listen) -> Result<(Listeners, ServeOptions, Arc<Origins>), ServeError> {
+fn bind_all(
+    listen: Listen,
+    tls: &Endpoints,
+) -> Result<(Listeners, ServeOptions, Arc<Origins>), ServeError> {
     let Listen {
         client_urls,
         client_http_urls,
@@ -263,16 +293,12 @@ fn bind_all(listen: Listen) -> Result<(Listeners, ServeOptions, Arc<Origins>), S
         unread_max: Some(PEER_UNREAD_MAX),
         ..clients
     };
-    let bind = |urls: &Urls, sockets| -> Result<Vec<(EtcdUrl, Listener)>, ServeError> {
-        urls.iter()
-            .map(|url| Ok((url.clone(), bind(url, sockets)?)))
-            .collect()
-    };
+    let bind = |urls| bind_each(urls, clients, &tls.client, connections.available_permits());
     let listeners = Listeners {
-        client: bind(&client_urls, clients)?,
-        client_http: bind(&client_http_urls, clients)?,
-        metrics: bind(&metrics_urls, clients)?,
-        peer: bind(&without_tls(peer_urls), peers)?,
+        client: bind(&client_urls)?,
+        client_http: bind(&client_http_urls)?,
+        metrics: bind(&metrics_urls)?,
+        peer: bind_each(&peer_urls, peers, &tls.peer, PEER_CONNECTIONS_MAX)?,
     };
     let options = ServeOptions {
         max_concurrent_streams,
@@ -290,20 +316,47 @@ fn bind_all(listen: Listen) -> Result<(Listeners, ServeOptions, Arc<Origins>), S
     Ok((listeners, options, Arc::new(origins)))
 }
 
-/// The peer URLs that can be listened on. A member alone needs none; plain text is not served where TLS is asked for.
-fn without_tls(peer_urls: Urls) -> Urls {
-    let (secure, plain): (Vec<EtcdUrl>, Vec<EtcdUrl>) = peer_urls
-        .iter()
-        .cloned()
-        .partition(|url| url.scheme().is_tls());
-    if !secure.is_empty() {
-        let urls = Urls::from(secure).to_string();
-        warn!(
-            urls,
-            "no other member can join: TLS between members is not part of this build"
-        );
+/// Binds each address of some URLs once.
+fn bind_each(
+    urls: &Urls,
+    sockets: SocketOptions,
+    acceptor: &Option<Arc<Acceptor>>,
+    connections_max: usize,
+) -> Result<Vec<Bound>, ServeError> {
+    let (mut secure, plain): (Vec<_>, Vec<_>) =
+        urls.iter().cloned().partition(|url| url.scheme().is_tls());
+    let handshakes = |takes_plain_text| {
+        let acceptor = acceptor.clone()?;
+        Some(Arc::new(Handshakes::new(
+            acceptor,
+            takes_plain_text,
+            connections_max,
+        )))
+    };
+    let mut bound = Vec::new();
+    for url in plain {
+        let is_twin = |other: &mut EtcdUrl| {
+            url.port() != Some(0) && other.bind_address() == url.bind_address()
+        };
+        let twin = secure.extract_if(.., is_twin).next();
+        bound.push(Bound {
+            socket: bind(&url, sockets)?,
+            tls: twin.as_ref().and_then(|_| handshakes(true)),
+            urls: Urls::from(twin.into_iter().chain([url]).collect::<Vec<_>>()),
+        });
     }
-    Urls::from(plain)
+    for url in secure {
+        let tls = handshakes(false).ok_or_else(|| ServeError::Url {
+            url: url.to_string(),
+            reason: "there is no certificate".to_owned(),
+        })?;
+        bound.push(Bound {
+            socket: bind(&url, sockets)?,
+            tls: Some(tls),
+            urls: Urls::from(vec![url]),
+        });
+    }
+    Ok(bound)
 }
 
 fn names(allowed: Allowed) -> Option<Vec<String>> {
@@ -335,7 +388,7 @@ impl Server {
     }
 
     /// Serves gRPC, HTTP or both on a listener.
-    fn accept(&mut self, listener: Listener, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
+    fn accept(&mut self, listener: Bound, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
         let memory = self.memory.clone();
         let app = move |peer: Arc<Peer>| {
             let share = memory.share();
@@ -351,30 +404,40 @@ impl Server {
             }
         };
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
-        self.served
-            .spawn(listen::serve(listener, app, options, stop));
+        self.served.spawn(listen::serve(
+            listener.socket,
+            listener.tls,
+            app,
+            options,
+            stop,
+        ));
     }
 
-    fn accept_peers(&mut self, listener: Listener, peers: PeerServer) {
+    fn accept_peers(&mut self, listener: Bound, peers: PeerServer) {
         // Members get in however many clients there are.
         let options = ServeOptions {
             connections: Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX)),
             ..self.options.clone()
         };
         let stop = self.stop.subscribe();
-        let guests = Arc::<Guests>::default();
+        let guests = Guests::new(PEER_GUESTS_MAX);
         let serve = move |_| PeerApp {
             peers: peers.clone(),
             guest: guests.enter(),
         };
-        self.peers
-            .spawn(listen::serve(listener, serve, options, stop));
+        self.peers.spawn(listen::serve(
+            listener.socket,
+            listener.tls,
+            serve,
+            options,
+            stop,
+        ));
     }
 
     fn accept_clients(
         &mut self,
-        client: Vec<(EtcdUrl, Listener)>,
-        client_http: Vec<(EtcdUrl, Listener)>,
+        client: Vec<Bound>,
+        client_http: Vec<Bound>,
         grpc: Arc<Grpc>,
         http: Http,
     ) {
@@ -384,13 +447,13 @@ impl Server {
                 "Running http and grpc server on single port. This is not recommended for production."
             );
         }
-        for (url, listener) in client {
-            info!(traffic = "grpc+http", address = %url, "{INSECURE}");
+        for listener in client {
+            listener.announce("grpc+http");
             let http = (!split).then(|| http.clone());
             self.accept(listener, Some(grpc.clone()), http);
         }
-        for (url, listener) in client_http {
-            info!(traffic = "http", address = %url, "{INSECURE}");
+        for listener in client_http {
+            listener.announce("http");
             self.accept(listener, None, Some(http.clone()));
         }
     }
@@ -513,7 +576,7 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let peers = self.peers.clone();
         if peers.knows(request.headers()) {
-            self.guest.is_member();
+            self.guest.stays();
         }
         Box::pin(async move { Ok(peers.call(request).await) })
     }

@@ -12,7 +12,9 @@ use std::time::Instant;
 pub struct Peer {
     /// Where the client connects from.
     pub address: PeerAddress,
-    /// What the client proved with TLS; None without a client certificate.
+    /// Whether it speaks TLS.
+    pub is_secure: bool,
+    /// What the client proved with TLS; None unless certificates stand for users (`--client-cert-auth`).
     pub certificate: Option<Certificate>,
 }
 
@@ -73,6 +75,7 @@ impl Caller {
     pub fn member() -> Self {
         Self::new(Arc::new(Peer {
             address: PeerAddress::Member,
+            is_secure: false,
             certificate: None,
         }))
     }

@@ -144,11 +144,6 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, EtcdError> {
     if urls.is_empty() || urls.iter().any(|url| url.check_advertised().is_err()) {
         return Err(EtcdError::BadPeerUrls);
     }
-    if urls.iter().any(|url| url.scheme().is_tls()) {
-        return Err(EtcdError::Unimplemented(
-            "peer URLs with TLS are not available in this version of rusd".to_owned(),
-        ));
-    }
     Ok(urls.to_strings())
 }
 

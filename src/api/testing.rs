@@ -193,6 +193,7 @@ impl World {
 pub(crate) fn caller() -> Caller {
     Caller::new(Arc::new(Peer {
         address: PeerAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 4711))),
+        is_secure: false,
         certificate: None,
     }))
 }

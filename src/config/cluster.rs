@@ -184,16 +184,6 @@ pub fn system_resolver(host: &str, port: u16) -> Vec<IpAddr> {
 impl Cluster {
     /// Checks what only matters to a member that has no data yet.
     pub fn check_bootstrap(&self, name: &str, resolve: Resolve<'_>) -> Result<(), ConfigError> {
-        let rule = |text: String| Err(ConfigError::Rule(text));
-        let has_company = self.initial.members().count() > 1
-            || self.initial_state == InitialClusterState::Existing;
-        let mut urls = self.initial.members().flat_map(|(_, urls)| urls);
-        if has_company && let Some(url) = urls.find(|url| url.scheme().is_tls()) {
-            return rule(format!(
-                "--initial-cluster names {url}, and TLS between members is not part of this build: use http on a \
-                 network that only the members reach"
-            ));
-        }
         self.initial
             .check_member(name, &self.advertise_peer_urls, resolve)
     }

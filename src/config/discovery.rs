@@ -1,6 +1,7 @@
 //! Who knows the other members, where `--initial-cluster` does not name them.
 
 use super::model::KeepAlive;
+use super::tls::Security;
 use super::url::EtcdUrl;
 use std::fmt;
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub struct DiscoveryService {
     pub keepalive: Option<KeepAlive>,
     /// As whom to register; none: as nobody.
     pub user: Option<User>,
+    /// For the endpoints that want TLS.
+    pub security: Box<Security>,
 }
 
 /// A user of another cluster.

@@ -91,9 +91,6 @@ const NESTED: &[Nested] = &[
     ),
 ];
 
-/// Keys of client TLS that only the file has; they must be at their defaults, as TLS is not part of this build.
-const CLIENT_TLS_ONLY: &[&str] = &["allowed-cn", "skip-client-san-verification"];
-
 /// Keys of older releases that etcd skips today and that sample files still have.
 const RETIRED: &[&str] = &[
     "debug",
@@ -227,38 +224,24 @@ fn apply_nested(
             apply_nested(settings, path, &inner, flags, value)?;
             continue;
         }
-        let missing = match table {
-            "client-transport-security" if CLIENT_TLS_ONLY.contains(&key.as_str()) => "TLS is",
-            _ => {
-                skip(settings, &place(&full), &key);
-                continue;
+        match inner.as_str() {
+            "client-transport-security.allowed-cn" => {
+                let names =
+                    yaml_value(Kind::List, &value).map_err(|reason| ConfigError::BadValue {
+                        place: place(&full),
+                        value: show(&value),
+                        reason,
+                    })?;
+                if let Some(Value::List(names)) = names {
+                    settings.client_common_names = names;
+                }
             }
-        };
-        if !is_zero(&value) {
-            settings.refuse(not_built(place(&full), &value, missing));
+            // The addresses of clients are never matched to their certificates (T-05).
+            "client-transport-security.skip-client-san-verification" => {}
+            _ => skip(settings, &place(&full), &key),
         }
     }
     Ok(())
-}
-
-fn not_built(place: String, value: &Yaml, feature: &str) -> ConfigError {
-    ConfigError::NotBuilt {
-        place,
-        value: show(value),
-        feature: feature.to_owned(),
-    }
-}
-
-/// Whether a value is what Go would have without it.
-fn is_zero(value: &Yaml) -> bool {
-    match value {
-        Yaml::Null | Yaml::Bool(false) => true,
-        Yaml::Text(text) => text.is_empty(),
-        Yaml::List(items) => items.is_empty(),
-        Yaml::Table(keys) => keys.is_empty(),
-        Yaml::Int(number) => *number == 0,
-        _ => false,
-    }
 }
 
 /// A YAML value as its kind wants it; none if it counts as absent.

@@ -37,6 +37,7 @@ pub mod render;
 mod rusd_toml;
 mod settings;
 mod summary;
+mod tls;
 mod url;
 mod value;
 mod version;
@@ -56,6 +57,7 @@ pub use layers::ReadFile;
 pub use model::*;
 pub use settings::Warning;
 pub use summary::Summary;
+pub use tls::{AllowedNames, KeyPair, Protocol, Security, SelfSigned, Tls, TlsVersion};
 pub use url::{BindAddress, EtcdUrl, Scheme, Urls};
 
 /// The most bytes that a configuration file may have. A longer one is not a configuration file.

@@ -12,6 +12,7 @@ use super::choice::choice;
 pub use super::cluster::{Cluster, InitialCluster, InitialClusterState};
 pub use super::discovery::{Discovery, DiscoveryService, SrvRecords, User};
 pub use super::gates::{FeatureGates, Gate, Stage};
+use super::tls::Tls;
 use super::url::Urls;
 pub use super::version::ReportedVersion;
 
@@ -22,6 +23,8 @@ pub struct Config {
     pub member: Member,
     /// What to listen on, and what a connection may do.
     pub listen: Listen,
+    /// What is shown and asked for where a URL wants TLS.
+    pub tls: Tls,
     /// The cluster at its start, and what this member advertises.
     pub cluster: Cluster,
     /// How Raft elects and writes.
@@ -72,7 +75,7 @@ pub struct Member {
 /// What to listen on, and what a connection may do.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listen {
-    /// For clients; never TLS in this build.
+    /// For clients.
     pub client_urls: Urls,
     /// For HTTP only. When there are any, `client_urls` serve gRPC only.
     pub client_http_urls: Urls,

@@ -85,10 +85,10 @@ pub(super) struct Settings {
     /// Gates that older flags switched one by one.
     pub(super) gates: Vec<(Gate, bool, Place)>,
     pub(super) warnings: Vec<Warning>,
-    /// What this build does not have, of what was asked for: told all at once.
-    refusals: Vec<ConfigError>,
     /// Whether the settings come from etcd's own configuration file, which is laxer in one rule (F-08).
     pub(super) from_etcd_file: bool,
+    /// Common names accepted in clients' certificates: that file has a key for them, and there is no flag.
+    pub(super) client_common_names: Vec<String>,
 }
 
 /// What a value of the table can be read as.
@@ -148,8 +148,8 @@ impl Settings {
             values,
             gates: Vec::new(),
             warnings: Vec::new(),
-            refusals: Vec::new(),
             from_etcd_file: false,
+            client_common_names: Vec::new(),
         })
     }
 
@@ -180,6 +180,7 @@ impl Settings {
 
     /// Refuses what this build does not have, and warns of what has no effect.
     pub(super) fn check_statuses(&mut self) -> Result<(), ConfigError> {
+        let mut refusals = Vec::new();
         for flag in flags::all() {
             let Some(setting) = self
                 .values
@@ -197,7 +198,7 @@ impl Settings {
                 }
                 Status::NotBuilt(feature) => {
                     if !Self::is_default(flag, &setting.value) {
-                        self.refusals.push(ConfigError::NotBuilt {
+                        refusals.push(ConfigError::NotBuilt {
                             place: setting.place.show(flag.name),
                             value: show_value(flag, &setting.value),
                             feature: feature.to_owned(),
@@ -211,12 +212,7 @@ impl Settings {
                 self.warnings.push(Warning::new(*text));
             }
         }
-        ConfigError::all_of(std::mem::take(&mut self.refusals))
-    }
-
-    /// Takes note of something that this build does not have.
-    pub(super) fn refuse(&mut self, refusal: ConfigError) {
-        self.refusals.push(refusal);
+        ConfigError::all_of(refusals)
     }
 
     /// A setting's value, in the type of the field that it is for.

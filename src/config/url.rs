@@ -119,6 +119,12 @@ impl EtcdUrl {
         }
     }
 
+    /// Whom the certificate of its server names. Sockets are often called `host:port`.
+    pub fn server_name(&self) -> &str {
+        let of_socket = || Some(self.unix_path()?.file_name()?.to_str()?.split_once(':')?.0);
+        self.host().or_else(of_socket).unwrap_or("localhost")
+    }
+
     /// Where to listen for this URL. Host names are not bound: which of a name's addresses is meant would be a guess.
     pub fn bind_address(&self) -> Result<BindAddress, String> {
         match &self.address {

@@ -16,6 +16,7 @@ mod service;
 mod srv;
 
 use crate::config::{Cluster, Discovery, InitialClusterState};
+use crate::tls::{Connector, TlsError};
 use thiserror::Error;
 
 pub use dns::{Target, read as read_targets};
@@ -34,6 +35,9 @@ pub enum DiscoveryError {
     /// The discovery service does not, or has enough of them.
     #[error("failed to join discovery cluster ({0})")]
     Service(#[from] RegistryError),
+    /// It cannot be spoken to.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
     /// A discovery service knows founders, and this member is to join a cluster that has some.
     #[error(
         "discovery URL should not be set when joining existing initial cluster: give --initial-cluster in the place of \
@@ -52,7 +56,10 @@ pub async fn find(name: &str, mut cluster: Cluster) -> Result<Cluster, Discovery
         Some(Discovery::Service(_)) if cluster.initial_state == InitialClusterState::Existing => {
             return Err(DiscoveryError::Existing);
         }
-        Some(Discovery::Service(service)) => service::join(service, &cluster.initial).await?,
+        Some(Discovery::Service(service)) => {
+            let connector = Connector::load("discovery", &service.security, &["h2"])?;
+            service::join(service, &connector, &cluster.initial).await?
+        }
     };
     cluster.discovery = None;
     Ok(cluster)

@@ -2,7 +2,9 @@
 
 use super::registry::{Registry, RegistryError};
 use crate::config::{DiscoveryService, EtcdUrl, InitialCluster, User};
+use crate::tls::Connector;
 use futures_util::{StreamExt, stream};
+use hyper_util::rt::TokioIo;
 use prost::Message;
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::auth_client::AuthClient;
@@ -53,6 +55,7 @@ impl From<Status> for Failure {
 /// waited for, however long it takes.
 pub(super) async fn join(
     service: &DiscoveryService,
+    connector: &Connector,
     own: &InitialCluster,
 ) -> Result<InitialCluster, RegistryError> {
     let urls: Vec<String> = own
@@ -63,7 +66,7 @@ pub(super) async fn join(
     let registry = Registry::new(&service.token, id);
     let mut failures = 0;
     loop {
-        match attempt(service, &registry, own, &mut failures).await {
+        match attempt(service, connector, &registry, own, &mut failures).await {
             Ok(cluster) => {
                 info!(%cluster, "discovery joined cluster successfully");
                 return Ok(cluster);
@@ -82,11 +85,12 @@ pub(super) async fn join(
 /// One attempt, from the connection to the cluster. Whatever is registered already stays.
 async fn attempt(
     service: &DiscoveryService,
+    connector: &Connector,
     registry: &Registry,
     own: &InitialCluster,
     failures: &mut u32,
 ) -> Result<InitialCluster, Failure> {
-    let client = Client::connect(service, *failures as usize).await?;
+    let client = Client::connect(service, connector, *failures as usize).await?;
     // Whoever comes too late leaves nothing behind.
     client.cluster(registry).await?;
     client.register(registry, own).await?;
@@ -111,11 +115,15 @@ struct Client {
 
 impl Client {
     /// Connects to the first endpoint that takes the connection, of all that follow the given one.
-    async fn connect(service: &DiscoveryService, after: usize) -> Result<Self, Failure> {
+    async fn connect(
+        service: &DiscoveryService,
+        connector: &Connector,
+        after: usize,
+    ) -> Result<Self, Failure> {
         let count = service.endpoints.len();
         let mut reasons = Vec::new();
         for url in service.endpoints.iter().cycle().skip(after).take(count) {
-            match dial(service, url).await {
+            match dial(service, connector, url).await {
                 Ok(channel) => {
                     let mut client = Self {
                         channel,
@@ -234,15 +242,30 @@ impl Client {
     }
 }
 
-/// Connects, in plain text: an endpoint that wants TLS is refused with the configuration.
-async fn dial(service: &DiscoveryService, url: &EtcdUrl) -> Result<Channel, String> {
-    let mut endpoint = Endpoint::from_shared(url.to_string()).map_err(|error| chain(&error))?;
+/// Connects. TLS is below what gRPC sees.
+async fn dial(
+    service: &DiscoveryService,
+    connector: &Connector,
+    url: &EtcdUrl,
+) -> Result<Channel, String> {
+    let mut endpoint = Endpoint::from_shared(format!("http://{}", url.authority()))
+        .map_err(|error| chain(&error))?;
     if let Some(keepalive) = service.keepalive {
         endpoint = endpoint
             .http2_keep_alive_interval(keepalive.interval.max(PING_INTERVAL_MIN))
             .keep_alive_timeout(keepalive.timeout);
     }
-    match tokio::time::timeout(service.dial_timeout, endpoint.connect()).await {
+    let (connector, url) = (connector.clone(), url.clone());
+    let connect = tower::service_fn(move |_| {
+        let (connector, url) = (connector.clone(), url.clone());
+        async move { connector.connect(&url).await.map(TokioIo::new) }
+    });
+    match tokio::time::timeout(
+        service.dial_timeout,
+        endpoint.connect_with_connector(connect),
+    )
+    .await
+    {
         Ok(channel) => channel.map_err(|error| chain(&error)),
         Err(_) => Err("nobody takes the connection in time".to_owned()),
     }

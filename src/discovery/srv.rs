@@ -5,8 +5,7 @@
 //!   _etcd-server._tcp.example.com        members that do not
 //! ```
 //!
-//! A record has a host and a port, and no name. This member finds itself by where it is. Whether members may speak TLS
-//! at all is not decided here: `Cluster::check_bootstrap` looks at those that are found as at those that are given.
+//! A record has a host and a port, and no name. This member finds itself by where it is.
 
 use super::dns;
 use crate::config::{EtcdUrl, InitialCluster, Scheme, SrvRecords, Urls};

@@ -74,7 +74,11 @@ impl Http {
 
     /// Answers a request.
     pub async fn call(&self, request: Request<Incoming>, client: &Client, call: Arc<Call>) -> Sent {
-        if self.surface == Surface::Client && !self.origins.host_allowed(&request) {
+        // Against DNS rebinding, which TLS rules out by itself (P-07).
+        if self.surface == Surface::Client
+            && !client.peer.is_secure
+            && !self.origins.host_allowed(&request)
+        {
             let refusal = text(
                 StatusCode::MISDIRECTED_REQUEST,
                 "the host is not in --host-whitelist\n",

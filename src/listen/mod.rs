@@ -6,6 +6,8 @@
 
 pub mod authority;
 pub mod gather;
+pub mod guests;
+pub mod handshakes;
 pub mod keepalive;
 pub mod memory;
 mod sequel;
@@ -13,9 +15,11 @@ mod sequel;
 pub use sequel::Sequel;
 
 use crate::api::{Peer, PeerAddress};
+use crate::tls::Stream;
 use authority::AuthorityIo;
 use futures_util::future::BoxFuture;
 use gather::GatheringIo;
+use handshakes::Handshakes;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
@@ -154,6 +158,7 @@ impl Listener {
         };
         let peer = Peer {
             address,
+            is_secure: false,
             certificate: None,
         };
         Ok((connection, peer))
@@ -235,6 +240,15 @@ enum Connection {
     Unix(UnixStream),
 }
 
+impl Connection {
+    fn boxed(self) -> Box<dyn Stream> {
+        match self {
+            Self::Tcp(io) => Box::new(io),
+            Self::Unix(io) => Box::new(io),
+        }
+    }
+}
+
 /// What listeners share: HTTP/2 settings, limits, and the signal to stop.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
@@ -280,13 +294,26 @@ pub trait ConnectionService:
 /// Returns once every connection of this listener is closed; the caller bounds how long it waits for that.
 pub async fn serve<S: ConnectionService>(
     listener: Listener,
-    make: impl Fn(Arc<Peer>) -> S,
+    tls: Option<Arc<Handshakes>>,
+    make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
     options: ServeOptions,
     mut stop: watch::Receiver<bool>,
 ) {
     let builder = connection_builder(&options);
     let open = OpenConnections::default();
     let told = Arc::<Seldom>::default();
+    let (policy, stopping) = (options.keep_alive.clone(), stop.clone());
+    let serving = Arc::new(move |peer: Peer| {
+        let peer = Arc::new(peer);
+        Serving {
+            service: make(peer.clone()),
+            peer,
+            builder: builder.clone(),
+            policy: policy.clone(),
+            stop: stopping.clone(),
+            told: told.clone(),
+        }
+    });
     loop {
         let Ok(permit) = options.connections.clone().acquire_owned().await else {
             break;
@@ -296,7 +323,7 @@ pub async fn serve<S: ConnectionService>(
             () = stopped(&mut stop) => break,
             accepted = listener.accept() => accepted,
         };
-        let (connection, peer) = match accepted {
+        let (connection, mut peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
@@ -304,21 +331,19 @@ pub async fn serve<S: ConnectionService>(
                 continue;
             }
         };
-        let peer = Arc::new(peer);
-        let serving = Serving {
-            service: make(peer.clone()),
-            peer,
-            builder: builder.clone(),
-            policy: options.keep_alive.clone(),
-            stop: stop.clone(),
-            told: told.clone(),
-        };
-        let guard = open.clone();
+        let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
         tokio::spawn(async move {
             let _open = (permit, guard);
-            match connection {
-                Connection::Tcp(io) => serving.run(io).await,
-                Connection::Unix(io) => serving.run(io).await,
+            match (tls, connection) {
+                (None, Connection::Tcp(io)) => serving(peer).run(io).await,
+                (None, other) => serving(peer).run(other.boxed()).await,
+                (Some(tls), connection) => {
+                    // In a box, or every connection would have room for a handshake all its life.
+                    let admitted = Box::pin(tls.admit(connection.boxed(), &mut peer)).await;
+                    if let Some(io) = admitted {
+                        serving(peer).run(io).await;
+                    }
+                }
             }
         });
     }

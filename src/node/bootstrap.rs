@@ -3,6 +3,7 @@
 use crate::config::{Cluster, ConfigError, Discovery, system_resolver};
 use crate::discovery::{self, DiscoveryError};
 use crate::peer::{self, JoinError};
+use crate::tls::Connector;
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
 use rusd_raft::{Bootstrap, Identity};
@@ -44,7 +45,7 @@ impl BootstrapParts {
 
     /// How the log begins: with the first entries of a cluster, which every founder makes by itself, or with none, if
     /// the member gets them from others. This asks others, and may take long.
-    pub async fn begin(self) -> Result<Bootstrap, BootstrapError> {
+    pub async fn begin(self, connector: &Connector) -> Result<Bootstrap, BootstrapError> {
         let Self {
             name,
             cluster,
@@ -55,7 +56,7 @@ impl BootstrapParts {
         let own = cluster.initial.member(&name);
         let own = own.unwrap_or(&cluster.advertise_peer_urls).to_strings();
         let own = derived_ids::member_id(&own, &cluster.token, None);
-        let joined = peer::join(&name, &cluster, own, takes_etcd).await?;
+        let joined = peer::join(connector, &name, &cluster, own, takes_etcd).await?;
         if let Some((cluster, member)) = joined {
             return Ok(Bootstrap {
                 identity: Identity { cluster, member },

@@ -30,6 +30,7 @@ pub(crate) struct Parts {
     /// The directory of the log, if it is not inside the data directory.
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) listen: Listen,
+    pub(crate) tls: config::Tls,
     pub(crate) metrics: MetricsDetail,
     pub(crate) node: NodeParts,
 }
@@ -106,6 +107,7 @@ impl Parts {
         let Config {
             member,
             listen,
+            tls,
             cluster,
             raft,
             log,
@@ -169,6 +171,7 @@ impl Parts {
             data_dir,
             wal_dir,
             listen,
+            tls,
             metrics,
             node,
         }

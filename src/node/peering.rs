@@ -6,6 +6,7 @@ use crate::api::Api;
 use crate::disk::DataDir;
 use crate::peer::snapshot::{self, Pins, Receiver};
 use crate::peer::{self, PeerServer, Peers, Shared};
+use crate::tls::Connector;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Port};
 use rusd_proto::Incarnation;
@@ -41,6 +42,7 @@ pub fn introduction(
     requests: &RequestParts,
     identity: Identity,
     incarnation: Incarnation,
+    connector: &Connector,
 ) -> peer::Identity {
     peer::Identity {
         cluster: identity.cluster,
@@ -49,6 +51,7 @@ pub fn introduction(
         version: requests.version.to_string(),
         peer_urls: parts.urls.join(","),
         takes_etcd: parts.takes_etcd,
+        connector: connector.clone(),
         learners_max: requests.learners_max,
     }
 }
@@ -59,11 +62,18 @@ impl Peering {
         parts: PeerParts,
         requests: &RequestParts,
         (identity, incarnation): (Identity, Incarnation),
+        connector: &Connector,
         graph: &Graph,
         clock: Clock,
         (data_dir, engines): (&DataDir, Arc<EngineDir>),
     ) -> Self {
-        let identity = Arc::new(introduction(&parts, requests, identity, incarnation));
+        let identity = Arc::new(introduction(
+            &parts,
+            requests,
+            identity,
+            incarnation,
+            connector,
+        ));
         let PeerParts {
             urls: _,
             takes_etcd: _,

@@ -1,6 +1,7 @@
 //! Connections to other members: HTTP/1.1, one request at a time.
 
 use crate::config::EtcdUrl;
+use crate::tls::Connector;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -10,8 +11,6 @@ use hyper_util::rt::TokioIo;
 use std::io;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
 
 /// The largest answer that is taken into memory, and how long it may take.
 const SMALL_BODY_BYTES_MAX: usize = 4 << 20;
@@ -46,11 +45,12 @@ pub type Connection = http1::SendRequest<Full<Bytes>>;
 /// Sends a request on a connection of its own and returns the head of the answer; its body goes on for as long as the
 /// other side writes.
 pub async fn request(
+    connector: &Connector,
     url: &EtcdUrl,
     request: Request<Full<Bytes>>,
     timeout: Duration,
 ) -> Result<Response<Incoming>, DialError> {
-    let mut connection = connect(url, timeout).await?;
+    let mut connection = connect(connector, url, timeout).await?;
     let answer = tokio::time::timeout(timeout, connection.send_request(request)).await;
     Ok(answer.map_err(|_| DialError::Timeout(timeout))??)
 }
@@ -80,31 +80,13 @@ pub fn reason(body: &[u8]) -> String {
 }
 
 /// Connects. Names are resolved here, each time: a member that moved is found again (PP-10).
-pub async fn connect(url: &EtcdUrl, timeout: Duration) -> Result<Connection, DialError> {
-    tokio::time::timeout(timeout, connect_at_leisure(url))
-        .await
-        .unwrap_or(Err(DialError::Timeout(timeout)))
-}
-
-async fn connect_at_leisure(url: &EtcdUrl) -> Result<Connection, DialError> {
-    match url.unix_path() {
-        Some(path) => over(UnixStream::connect(path).await?).await,
-        None => {
-            let address = (
-                url.host().unwrap_or_default(),
-                url.port().unwrap_or_default(),
-            );
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            over(stream).await
-        }
-    }
-}
-
-async fn over<I>(io: I) -> Result<Connection, DialError>
-where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+pub async fn connect(
+    connector: &Connector,
+    url: &EtcdUrl,
+    timeout: Duration,
+) -> Result<Connection, DialError> {
+    let io = tokio::time::timeout(timeout, connector.connect(url)).await;
+    let io = io.map_err(|_| DialError::Timeout(timeout))??;
     let (sender, connection) = http1::handshake(TokioIo::new(io)).await?;
     // Ends with the last answer's body.
     tokio::spawn(connection);

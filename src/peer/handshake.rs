@@ -3,6 +3,7 @@
 //! A header that etcd does not know says that more than etcd's protocol is understood, and by which rules the member
 //! goes (PP-83): `x-rusd-peer: 1; max-learners=1`.
 
+use crate::tls::Connector;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
@@ -39,6 +40,8 @@ pub struct Identity {
     pub takes_etcd: bool,
     /// `--max-learners`.
     pub learners_max: u32,
+    /// Dials others, and shows them its certificate.
+    pub connector: Connector,
 }
 
 /// Why a request is refused.
@@ -220,6 +223,7 @@ mod tests {
             version: "3.7.0".to_owned(),
             peer_urls: String::new(),
             takes_etcd: false,
+            connector: Connector::default(),
             learners_max: 3,
         };
         let headers = identity.of_response();

@@ -6,6 +6,7 @@ use super::handshake::{self, NOT_RUSD};
 use crate::config::{
     Cluster, ConfigError, EtcdUrl, InitialClusterState, Urls, same_addresses, system_resolver,
 };
+use crate::tls::Connector;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
@@ -83,6 +84,7 @@ impl Found {
 
 /// The cluster and id of a member that joins an existing cluster; None if it is to found a new one.
 pub async fn join(
+    connector: &Connector,
     name: &str,
     cluster: &Cluster,
     founder: MemberId,
@@ -97,7 +99,7 @@ pub async fn join(
     match cluster.initial_state {
         InitialClusterState::New => {
             // Whoever is not there yet will find out by himself.
-            let answers = others().map(|url| ask(url, FOUNDERS_TIMEOUT, takes_etcd));
+            let answers = others().map(|url| ask(connector, url, FOUNDERS_TIMEOUT, takes_etcd));
             for found in join_all(answers).await {
                 if let Ok(found) = found
                     && found
@@ -113,7 +115,7 @@ pub async fn join(
         InitialClusterState::Existing => {
             let mut last = "there is nobody else in it".to_owned();
             for url in others() {
-                match ask(url, TIMEOUT, takes_etcd).await {
+                match ask(connector, url, TIMEOUT, takes_etcd).await {
                     Ok(found) => return find(name, cluster, found).map(Some),
                     Err(reason) => {
                         warn!(address = %url, reason, "failed to get cluster response");
@@ -177,6 +179,7 @@ fn find(name: &str, cluster: &Cluster, found: Found) -> Result<(ClusterId, Membe
 
 /// Asks one member who is in its cluster.
 pub(super) async fn ask(
+    connector: &Connector,
     url: &EtcdUrl,
     timeout: Duration,
     takes_etcd: bool,
@@ -184,7 +187,7 @@ pub(super) async fn ask(
     let request = dial::compose(HeaderMap::new(), url, Method::GET, "/members", Bytes::new());
     let request = request.map_err(|error| error.to_string())?;
     let answered = async {
-        let response = dial::request(url, request, timeout).await?;
+        let response = dial::request(connector, url, request, timeout).await?;
         let (status, headers) = (response.status(), response.headers().clone());
         Ok::<_, DialError>((status, headers, dial::small_body(response).await?))
     };

@@ -8,7 +8,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `server`, `guests` | the peer port: what others ask, and who they are not yet known to be |
+//! | `server` | the peer port: what others ask |
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers` | whom there is to dial |
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what is believed |
@@ -25,7 +25,6 @@ pub mod blame;
 mod comparison;
 mod dial;
 mod frame;
-mod guests;
 mod handshake;
 mod join;
 mod messages;
@@ -42,7 +41,6 @@ mod trust;
 
 pub use comparison::{Differs, check as check_data, watch_compactions, watch_newest};
 pub use frame::Frame;
-pub use guests::{Guest, Guests};
 pub use handshake::Identity;
 pub use join::{JoinError, join};
 pub use peers::Peers;

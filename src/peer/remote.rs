@@ -386,7 +386,12 @@ impl Remote {
         token: Option<http::HeaderValue>,
     ) -> Result<(StatusCode, Bytes), DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
-        let connection = dial::connect(&url, self.shared.dial_timeout).await;
+        let connection = dial::connect(
+            &self.shared.identity.connector,
+            &url,
+            self.shared.dial_timeout,
+        )
+        .await;
         let connection = connection.inspect_err(|_| self.try_next_url())?;
         self.ask_on(connection, method, path, body, token).await
     }
@@ -430,6 +435,12 @@ impl Remote {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let headers = self.shared.identity.of_request(self.id);
         let request = dial::compose(headers, &url, method, path, body)?;
-        dial::request(&url, request, self.shared.dial_timeout).await
+        dial::request(
+            &self.shared.identity.connector,
+            &url,
+            request,
+            self.shared.dial_timeout,
+        )
+        .await
     }
 }

@@ -252,6 +252,7 @@ mod tests {
     fn g_04_g_05_a_caller_is_what_the_headers_say_and_the_connection_is() {
         let peer = Arc::new(Peer {
             address: PeerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 4711))),
+            is_secure: false,
             certificate: None,
         });
         let silent = caller(&HeaderMap::new(), None, &peer);

@@ -70,6 +70,7 @@ const BORDERS: &[Border] = &[
 
 const GATE: &[&str] = &["actors/raft/src/gate/"];
 const HTTP: &[&str] = &[
+    "src/discovery/service.rs",
     "src/rpc/",
     "src/http/",
     "src/listen/",

@@ -85,10 +85,12 @@ fn service(
         name: settings.get("discovery-user")?,
         password: settings.get("discovery-password")?,
     };
+    let (security, wants_tls) = super::tls::discovery(settings)?;
     Ok(DiscoveryService {
+        security: Box::new(security),
         endpoints: endpoints
             .iter()
-            .map(|endpoint| url(settings, endpoint))
+            .map(|endpoint| url(settings, endpoint, wants_tls))
             .collect::<Result<_, _>>()?,
         token,
         dial_timeout: timeout("discovery-dial-timeout")?,
@@ -102,7 +104,7 @@ fn service(
 }
 
 /// An endpoint: a URL, or a host and a port.
-fn url(settings: &Settings, endpoint: &str) -> Result<EtcdUrl, ConfigError> {
+fn url(settings: &Settings, endpoint: &str, wants_tls: bool) -> Result<EtcdUrl, ConfigError> {
     const NAME: &str = "discovery-endpoints";
     if endpoint.is_empty() {
         return Err(rule(
@@ -111,16 +113,10 @@ fn url(settings: &Settings, endpoint: &str) -> Result<EtcdUrl, ConfigError> {
     }
     let is_socket = endpoint.starts_with("unix:") || endpoint.starts_with("unixs:");
     let url: Result<EtcdUrl, String> = match is_socket || endpoint.contains("://") {
+        true if wants_tls && is_socket => endpoint.replacen("unix:", "unixs:", 1).parse(),
         true => endpoint.parse(),
+        false if wants_tls => format!("https://{endpoint}").parse(),
         false => format!("http://{endpoint}").parse(),
     };
-    let url = url.map_err(|reason| settings.bad(NAME, reason))?;
-    if url.scheme().is_tls() {
-        return Err(ConfigError::NotBuilt {
-            place: settings.place(NAME),
-            value: format!("{endpoint:?}"),
-            feature: "TLS is".to_owned(),
-        });
-    }
-    Ok(url)
+    url.map_err(|reason| settings.bad(NAME, reason))
 }

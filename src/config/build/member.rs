@@ -38,13 +38,6 @@ pub(super) fn member(settings: &mut Settings) -> Result<Member, ConfigError> {
 fn listen_urls(settings: &Settings, name: &str) -> Result<Urls, ConfigError> {
     let urls: Urls = settings.get(name)?;
     for url in &urls {
-        if url.scheme().is_tls() {
-            return Err(ConfigError::NotBuilt {
-                place: settings.place(name),
-                value: format!("{:?}", url.to_string()),
-                feature: "TLS is".to_owned(),
-            });
-        }
         url.bind_address()
             .map_err(|reason| settings.bad(name, reason))?;
     }

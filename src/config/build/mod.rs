@@ -6,6 +6,7 @@ mod limits;
 mod logging;
 mod member;
 mod storage;
+mod tls;
 
 use super::error::ConfigError;
 use super::gates::{FeatureGates, Gate};
@@ -24,6 +25,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
     let gates = gates(settings)?;
     let member = member::member(settings)?;
     let listen = member::listen(settings)?;
+    let tls = tls::tls(settings, &member, &listen)?;
     let cluster = cluster::cluster(settings, &member.name)?;
     let raft = cluster::raft(settings)?;
     let log = cluster::log(settings)?;
@@ -41,6 +43,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
     Ok(Config {
         member,
         listen,
+        tls,
         cluster,
         raft,
         log,

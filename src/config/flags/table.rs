@@ -15,9 +15,8 @@ const PEER_SILENCE: &str = "a connection between members ends after 5s of silenc
 const BATCHES: &str =
     "the engine is written in runs of committed entries, after the log made them durable";
 const V2_DISCOVERY: &str = "v2 discovery, which etcd 3.7 has removed, is";
-const TLS: &str = "TLS is";
 const TRACING: &str = "distributed tracing is";
-const NO_TLS: &str = "this build serves no TLS";
+const OWN_CLIENT: &str = "the server never connects to its own client port";
 const NO_V2_DISCOVERY: &str = "there is no v2 discovery";
 const NO_TRACES: &str = "this build sends no traces";
 const NO_PROFILES: &str = "there are no profiles to serve: use perf on the process";
@@ -127,13 +126,13 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Interval of pings to the discovery service; at least 10s pass between two.";
         "discovery-keepalive-timeout", Duration, "6s", Works,
             "Time for the discovery service to answer a ping.";
-        "discovery-insecure-transport", Bool, "true", NotBuilt(TLS),
+        "discovery-insecure-transport", Bool, "true", Works,
             "Talk to the discovery service without TLS.";
-        "discovery-insecure-skip-tls-verify", Bool, "false", NotBuilt(TLS),
+        "discovery-insecure-skip-tls-verify", Bool, "false", Works,
             "Do not verify the discovery service's certificate.";
-        "discovery-cert", Text, "", NotBuilt(TLS), "Certificate to show to the discovery service.";
-        "discovery-key", Text, "", NotBuilt(TLS), "Key of that certificate.";
-        "discovery-cacert", Text, "", NotBuilt(TLS),
+        "discovery-cert", Text, "", Works, "Certificate to show to the discovery service.";
+        "discovery-key", Text, "", Works, "Key of that certificate.";
+        "discovery-cacert", Text, "", Works,
             "Authority that the discovery service's certificate must come from.";
         "discovery-user", Text, "", Works, "User at the discovery service.";
         "discovery-password", Text, "", Works, "Password at the discovery service.";
@@ -150,31 +149,31 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Stage of the removal of the v2 store.";
     }
     Security {
-        "cert-file", Text, "", NotBuilt(TLS), "Certificate of the client listeners.";
-        "key-file", Text, "", NotBuilt(TLS), "Key of that certificate.";
-        "client-cert-file", Text, "", NotBuilt(TLS), "Certificate that the server shows as a client.";
-        "client-key-file", Text, "", NotBuilt(TLS), "Key of that certificate.";
-        "client-cert-auth", Bool, "false", NotBuilt(TLS), "Require certificates of clients.";
-        "client-crl-file", Text, "", NotBuilt(TLS), "Revocation list for clients' certificates.";
-        "client-cert-allowed-hostname", List, "", NotBuilt(TLS), "Host names accepted in clients' certificates.";
-        "trusted-ca-file", Text, "", NotBuilt(TLS), "Authority that clients' certificates must come from.";
-        "auto-tls", Bool, "false", NotBuilt(TLS), "Make certificates for the client listeners.";
-        "peer-cert-file", Text, "", NoEffect(NO_TLS), "Certificate of the peer listeners.";
-        "peer-key-file", Text, "", NoEffect(NO_TLS), "Key of that certificate.";
-        "peer-client-cert-file", Text, "", NoEffect(NO_TLS), "Certificate shown to other members.";
-        "peer-client-key-file", Text, "", NoEffect(NO_TLS), "Key of that certificate.";
-        "peer-client-cert-auth", Bool, "false", NoEffect(NO_TLS), "Require certificates of other members.";
-        "peer-trusted-ca-file", Text, "", NoEffect(NO_TLS), "Authority that members' certificates must come from.";
-        "peer-crl-file", Text, "", NoEffect(NO_TLS), "Revocation list for members' certificates.";
-        "peer-cert-allowed-cn", List, "", NoEffect(NO_TLS), "Common names accepted in members' certificates.";
-        "peer-cert-allowed-hostname", List, "", NoEffect(NO_TLS), "Host names accepted in members' certificates.";
-        "peer-auto-tls", Bool, "false", NoEffect(NO_TLS), "Make certificates for the peer listeners.";
-        "peer-skip-client-san-verification", Bool, "false", NoEffect(NO_TLS),
+        "cert-file", Text, "", Works, "Certificate of the client listeners.";
+        "key-file", Text, "", Works, "Key of that certificate.";
+        "client-cert-file", Text, "", NoEffect(OWN_CLIENT), "Certificate that the server shows as a client.";
+        "client-key-file", Text, "", NoEffect(OWN_CLIENT), "Key of that certificate.";
+        "client-cert-auth", Bool, "false", Works, "Require certificates of clients.";
+        "client-crl-file", Text, "", Works, "Revocation list for clients' certificates.";
+        "client-cert-allowed-hostname", List, "", Works, "Host names accepted in clients' certificates.";
+        "trusted-ca-file", Text, "", Works, "Authority that clients' certificates must come from.";
+        "auto-tls", Bool, "false", Works, "Make certificates for the client listeners.";
+        "peer-cert-file", Text, "", Works, "Certificate of the peer listeners.";
+        "peer-key-file", Text, "", Works, "Key of that certificate.";
+        "peer-client-cert-file", Text, "", Works, "Certificate shown to other members.";
+        "peer-client-key-file", Text, "", Works, "Key of that certificate.";
+        "peer-client-cert-auth", Bool, "false", Works, "Require certificates of other members.";
+        "peer-trusted-ca-file", Text, "", Works, "Authority that members' certificates must come from.";
+        "peer-crl-file", Text, "", Works, "Revocation list for members' certificates.";
+        "peer-cert-allowed-cn", List, "", Works, "Common names accepted in members' certificates.";
+        "peer-cert-allowed-hostname", List, "", Works, "Host names accepted in members' certificates.";
+        "peer-auto-tls", Bool, "false", Works, "Make certificates for the peer listeners.";
+        "peer-skip-client-san-verification", Bool, "false", Works,
             "Do not match members' certificates to their addresses.";
-        "self-signed-cert-validity", Uint(32), "1", NoEffect(NO_TLS), "Years for which made certificates are valid.";
-        "cipher-suites", List, "", NoEffect(NO_TLS), "Cipher suites to accept.";
-        "tls-min-version", Word(&["", "TLS1.2", "TLS1.3"]), "TLS1.2", NoEffect(NO_TLS), "Lowest TLS version to accept.";
-        "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", NoEffect(NO_TLS), "Highest TLS version to accept.";
+        "self-signed-cert-validity", Uint(32), "1", Works, "Years for which made certificates are valid.";
+        "cipher-suites", List, "", Works, "Cipher suites to accept.";
+        "tls-min-version", Word(&["", "TLS1.2", "TLS1.3"]), "TLS1.2", Works, "Lowest TLS version to accept.";
+        "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", Works, "Highest TLS version to accept.";
         "cors", Origins, "*", Works, "Origins allowed to call the HTTP endpoints from a browser. * or empty: all.";
         "host-whitelist", List, "*", Works, "Host names accepted in plain HTTP requests. * or empty: all.";
         "auth-token", Text, "simple", Works,

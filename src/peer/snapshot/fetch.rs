@@ -2,11 +2,13 @@
 
 use super::{PAGE_PATH, PATIENCE, RETRY_PAUSE, Wanted};
 use crate::config::EtcdUrl;
+use crate::peer::Identity;
 use crate::peer::dial::{self, Connection, DialError};
+use crate::tls::Connector;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message;
-use rusd_messages::Index;
+use rusd_messages::{Index, MemberId};
 use rusd_state::StateMachine;
 use rusd_state::snapshot::{Page, Staging, StagingError};
 use rusd_storage::MvccOptions;
@@ -61,15 +63,17 @@ fn read_page(body: Bytes) -> Option<Page> {
 pub(super) struct Source {
     url: EtcdUrl,
     headers: HeaderMap,
+    connector: Connector,
     connection: Option<Connection>,
 }
 
 impl Source {
-    /// `headers` say who asks whom.
-    pub(super) fn new(url: EtcdUrl, headers: HeaderMap) -> Self {
+    /// The member `from` at a URL, as this one asks it.
+    pub(super) fn new(url: EtcdUrl, identity: &Identity, from: MemberId) -> Self {
         Self {
             url,
-            headers,
+            headers: identity.of_request(from),
+            connector: identity.connector.clone(),
             connection: None,
         }
     }
@@ -154,7 +158,7 @@ impl Source {
     async fn exchange(&mut self, wanted: &Wanted) -> Result<(StatusCode, Bytes), DialError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => dial::connect(&self.url, PAGE_TIMEOUT).await?,
+            None => dial::connect(&self.connector, &self.url, PAGE_TIMEOUT).await?,
         };
         let (headers, body) = (self.headers.clone(), wanted.encode_to_vec().into());
         let request = dial::compose(headers, &self.url, Method::POST, PAGE_PATH, body)?;

@@ -52,8 +52,8 @@ impl Receiver {
             return Err(NOT_LEADER);
         }
         let url = self.peers.remote(from).and_then(|remote| remote.url());
-        let headers = self.peers.shared().identity.of_request(from);
-        let source = Source::new(url.ok_or(handshake::STRANGER)?, headers);
+        let identity = &self.peers.shared().identity;
+        let source = Source::new(url.ok_or(handshake::STRANGER)?, identity, from);
         let outcome = async {
             let mut running = self.running.0.lock().await;
             if running.is_none() && self.raft.committed() >= least {

@@ -16,7 +16,7 @@ pub async fn rescue(identity: &Identity, damaged: &Damaged) {
     warn!(damage = %damaged.reason, "fetching the state of another member");
     loop {
         for (member, url) in &damaged.others {
-            let source = Source::new(url.clone(), identity.of_request(*member));
+            let source = Source::new(url.clone(), identity, *member);
             match fetch(source, damaged).await {
                 Ok(()) => return,
                 Err(error) => {

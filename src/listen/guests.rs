@@ -1,16 +1,16 @@
-//! Connections on which no member has said yet who it is. Whoever reaches the peer port can make them by the thousand;
-//! members get in all the same, as the oldest ones make room for new ones.
+//! Connections on which nobody has said yet who he is. Whoever reaches a port can make them by the thousand; others get
+//! in all the same, as the oldest ones make room for new ones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// So many at a time. A member says who it is as soon as it is connected.
-const GUESTS_MAX: usize = 32;
-
 /// All of them.
-#[derive(Debug, Default)]
-pub struct Guests(Mutex<Waiting>);
+#[derive(Debug)]
+pub struct Guests {
+    waiting: Mutex<Waiting>,
+    max: usize,
+}
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -28,8 +28,16 @@ pub struct Guest {
 }
 
 impl Guests {
+    /// Room for so many at a time.
+    pub fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self {
+            waiting: Mutex::default(),
+            max,
+        })
+    }
+
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A new connection. The oldest one goes if there are too many.
@@ -39,7 +47,7 @@ impl Guests {
         waiting.newest += 1;
         let number = waiting.newest;
         waiting.guests.insert(number, leave);
-        if waiting.guests.len() > GUESTS_MAX
+        if waiting.guests.len() > self.max
             && let Some((_, oldest)) = waiting.guests.pop_first()
         {
             // It may have gone by itself.
@@ -54,8 +62,8 @@ impl Guests {
 }
 
 impl Guest {
-    /// A member has said that it is its connection: it stays.
-    pub fn is_member(&self) {
+    /// It is known now, and need not make room.
+    pub fn stays(&self) {
         self.guests.lock().guests.remove(&self.number);
     }
 
@@ -77,7 +85,7 @@ impl Guest {
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        self.is_member();
+        self.stays();
     }
 }
 
@@ -86,11 +94,13 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
+    const GUESTS_MAX: usize = 32;
+
     #[test]
     fn the_oldest_stranger_makes_room_and_members_stay() {
-        let guests = Arc::<Guests>::default();
+        let guests = Guests::new(GUESTS_MAX);
         let member = guests.enter();
-        member.is_member();
+        member.stays();
         let first = guests.enter();
         let mut others: Vec<Guest> = (1..GUESTS_MAX).map(|_| guests.enter()).collect();
         let mut leaves = Box::pin(first.leaves());

@@ -1,0 +1,70 @@
+//! The side of a handshake that dials.
+
+use super::credentials::Credentials;
+use super::{Stream, TlsError};
+use crate::config::{EtcdUrl, Security};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::Arc;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+/// Connects to URLs of any scheme. By default it shows no certificate, and trusts whom the system trusts.
+#[derive(Clone, Debug, Default)]
+pub struct Connector(Arc<Credentials>);
+
+impl Connector {
+    /// Reads the files. `of` says in errors whose they are; `alpn` are the protocols to offer.
+    pub fn load(of: &'static str, security: &Security, alpn: &[&str]) -> Result<Self, TlsError> {
+        let own = security
+            .client_key_pair
+            .as_ref()
+            .or(security.key_pair.as_ref());
+        let credentials = Credentials::load(security, own, alpn).map_err(TlsError::of(of))?;
+        Ok(Self(Arc::new(credentials)))
+    }
+
+    /// Connects, with TLS if the URL asks for it. The caller bounds the time.
+    pub async fn connect(&self, url: &EtcdUrl) -> io::Result<Box<dyn Stream>> {
+        let stream: Box<dyn Stream> = match url.unix_path() {
+            Some(path) => Box::new(UnixStream::connect(path).await?),
+            None => {
+                let address = (
+                    url.host().unwrap_or_default(),
+                    url.port().unwrap_or_default(),
+                );
+                let stream = TcpStream::connect(address).await?;
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+        };
+        if !url.scheme().is_tls() {
+            return Ok(stream);
+        }
+        let name = self
+            .0
+            .security
+            .server_name
+            .as_deref()
+            .unwrap_or(url.server_name());
+        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(Arc::new(self.config()?));
+        Ok(Box::new(connector.connect(name, stream).await?))
+    }
+
+    fn config(&self) -> io::Result<ClientConfig> {
+        let builder = self.0.builder(ClientConfig::builder_with_provider)?;
+        let builder = builder
+            .dangerous()
+            .with_custom_certificate_verifier(self.0.verifier());
+        let mut config = match self.0.own() {
+            Some(own) => builder.with_client_cert_resolver(own),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = self.0.alpn.clone();
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+}

@@ -1,0 +1,133 @@
+//! All that is asked of the other end's certificate, in the form that rustls calls.
+
+use super::authorities::Authorities;
+use super::certificate::{Certificate, Role};
+use super::credentials::ALGORITHMS;
+use super::revocations::Revocations;
+use crate::config::AllowedNames;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use std::sync::Arc;
+
+/// The rules of one handshake.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    pub(super) authorities: Arc<Authorities>,
+    pub(super) revocations: Option<Arc<Revocations>>,
+    pub(super) allowed: AllowedNames,
+    pub(super) takes_any_server: bool,
+}
+
+impl Verifier {
+    fn verify<'a>(
+        &self,
+        der: &'a CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<Certificate<'a>, CertificateError> {
+        self.authorities.verify(der, intermediates, role, now)?;
+        if let Some(revocations) = &self.revocations {
+            for link in intermediates.iter().chain([der]) {
+                if revocations.contains(&Certificate::parse(link)?) {
+                    return Err(CertificateError::Revoked);
+                }
+            }
+        }
+        let certificate = Certificate::parse(der)?;
+        let is_allowed = match &self.allowed {
+            AllowedNames::Any => true,
+            AllowedNames::CommonNames(names) => {
+                names.iter().any(|name| name == certificate.common_name())
+            }
+            AllowedNames::Hosts(hosts) => hosts.iter().any(|host| certificate.names(host)),
+        };
+        if !is_allowed {
+            let reason = format!("{} has none of the allowed names", certificate.0.subject());
+            let reason: Box<dyn std::error::Error + Send + Sync> = reason.into();
+            return Err(CertificateError::Other(OtherError(reason.into())));
+        }
+        Ok(certificate)
+    }
+}
+
+/// The proof that the other end has the key, which is the same for both roles. It goes by the key alone, as rustls'
+/// own functions refuse a certificate of version 1.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let certificate = Certificate::parse(der)?;
+            let mut schemes = ALGORITHMS.mapping.iter();
+            match schemes.find(|(scheme, _)| *scheme == signed.scheme) {
+                Some((_, by)) if certificate.has_signed(message, signed.signature(), by) => {
+                    Ok(HandshakeSignatureValid::assertion())
+                }
+                _ => Err(CertificateError::BadSignature.into()),
+            }
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let certificate = Certificate::parse(der)?;
+            let key = certificate.public_key();
+            rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            ALGORITHMS.supported_schemes()
+        }
+    };
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.authorities.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify(der, intermediates, Role::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.takes_any_server
+            || self
+                .verify(der, intermediates, Role::Server, now)?
+                .names(&name.to_str())
+        {
+            return Ok(ServerCertVerified::assertion());
+        }
+        Err(CertificateError::NotValidForName.into())
+    }
+
+    verify_signatures!();
+}
