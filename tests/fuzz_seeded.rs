@@ -88,6 +88,7 @@ seeded! {
     configuration
     connection
     authority
+    certificates
     peer_pages
     peer_stream
     discovery

@@ -16,6 +16,7 @@
 //! | `configuration` | argv, environment, `rusd.toml`, etcd's YAML | a sound configuration or an error |
 //! | `connection` | what a client and the server send on a connection | unchanged; judged the same however it is cut |
 //! | `authority` | what a client sends on a connection | the same however it is cut; mended once, and left alone |
+//! | `certificates` | certificates, bundles, revocation lists | nothing is vouched for that was not signed |
 //! | `peer_pages` | the state of another member | verified and staged, or refused |
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
 //! | `discovery` | answers of the DNS and of a discovery service | a cluster that this member is in, or refused |
@@ -37,6 +38,7 @@
 //! [`mutate`] how it is changed.
 
 pub mod authority;
+pub mod certificates;
 pub mod configuration;
 pub mod connection;
 pub mod data_directory;
@@ -81,7 +83,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 17] = [
+pub const ALL: [Target; 18] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -96,6 +98,7 @@ pub const ALL: [Target; 17] = [
     configuration::TARGET,
     connection::TARGET,
     authority::TARGET,
+    certificates::TARGET,
     peer_pages::TARGET,
     peer_stream::TARGET,
     discovery::TARGET,
