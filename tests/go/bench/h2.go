@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -81,10 +82,15 @@ type blockBuffer struct{ b []byte }
 
 func (b *blockBuffer) Write(p []byte) (int, error) { b.b = append(b.b, p...); return len(p), nil }
 
-func dial(addr string, h handler) (*conn, error) {
+func dial(addr string, h handler) (*conn, error) { return dialTLS(addr, nil, h) }
+
+func dialTLS(addr string, config *tls.Config, h handler) (*conn, error) {
 	nc, err := net.DialTimeout("tcp", addr, 10*time.Second)
 	if err != nil {
 		return nil, err
+	}
+	if config != nil {
+		nc = tls.Client(nc, config)
 	}
 	c := &conn{net: nc, in: bufio.NewReaderSize(nc, 1<<18), requestBlocks: map[string][]byte{}, replyBlocks: map[string]replyHeader{}, nextStream: 1, sendWindow: 65535, handler: h}
 	c.enc = hpack.NewEncoder(&c.encBuf)

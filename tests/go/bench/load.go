@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -25,6 +26,8 @@ type load struct {
 	// addr may name several, between commas: connections go to them in turn.
 	addr    string
 	clients int
+	// tls is nil for plain text.
+	tls *tls.Config
 	// conns is how many connections the clients share.
 	conns    int
 	duration time.Duration
@@ -171,7 +174,7 @@ func (l *load) runWith(shared *progress) (*result, error) {
 	workers := make([]*worker, conns)
 	for i := range workers {
 		w := &worker{load: l, rnd: rand.New(rand.NewPCG(uint64(i), 7)), shared: shared, slots: map[uint32]*slot{}}
-		c, err := dial(addrs[i%len(addrs)], w)
+		c, err := dialTLS(addrs[i%len(addrs)], l.tls, w)
 		if err != nil {
 			return nil, err
 		}

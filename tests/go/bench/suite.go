@@ -156,6 +156,9 @@ func (s *settings) round(sub subject, number int) ([]measure, error) {
 			return r.measures, err
 		}
 	}
+	if err := overTLS(sub, r); err != nil {
+		return r.measures, err
+	}
 	if s.bigKeys > 0 && s.wants("after filling") {
 		return r.measures, s.big(sub, r)
 	}
