@@ -34,6 +34,7 @@ SECTIONS = {
     "E": "Errors",
     "V": "Limits",
     "P": "HTTP and the ports",
+    "T": "TLS",
     "F": "Flags, variables and the configuration file",
     "K": "What Kubernetes relies on",
     "O": "Operation",

@@ -140,6 +140,7 @@ rusd_kit::run_dir!("tests/scripts/config", Loader::default(), [
     f08_f09_f10_pr08_urls_and_the_initial_cluster
     f09_o03_o04_discovery
     o17_log_settings
+    t04_t06_t07_tls
     toml_file_is_the_base_layer
     v08_v13_o05_rules_of_values
     what_is_not_built_is_refused_by_name_unless_it_is_the_default

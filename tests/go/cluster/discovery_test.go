@@ -135,7 +135,7 @@ func TestDiscovery_O04(t *testing.T) {
 // user.
 func prepare(t *testing.T, service *harness.Server, password bool) {
 	t.Helper()
-	conn, err := harness.Dial(service.Addr)
+	conn, err := harness.DialTLS(service.Addr, service.TLS())
 	if err != nil {
 		t.Fatal(err)
 	}

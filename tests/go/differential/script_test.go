@@ -15,7 +15,12 @@ import (
 // a new pair. Files run in parallel.
 //
 // DIFF_TRANSCRIPT=1 prints every step with etcd's answer.
-func TestScripts(t *testing.T) {
+func TestScripts(t *testing.T) { runScripts(t, nil) }
+
+// TestOverTLS_P02 runs them over mutual TLS, with a certificate that names no user.
+func TestOverTLS_P02(t *testing.T) { runScripts(t, harness.NewAuthority(t, "ca").Issue(t, "")) }
+
+func runScripts(t *testing.T, certificate *harness.Certificate) {
 	cases, err := Load("cases")
 	if err != nil {
 		t.Fatal(err)
@@ -31,12 +36,12 @@ func TestScripts(t *testing.T) {
 	for _, name := range order {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runGroup(t, groups[name])
+			runGroup(t, certificate, groups[name])
 		})
 	}
 }
 
-func runGroup(t *testing.T, cases []*Case) {
+func runGroup(t *testing.T, certificate *harness.Certificate, cases []*Case) {
 	var shared *harness.Pair
 	defer func() {
 		if shared != nil {
@@ -48,7 +53,7 @@ func runGroup(t *testing.T, cases []*Case) {
 			pair := shared
 			if c.Fresh || pair == nil {
 				var err error
-				if pair, err = harness.StartPair(c.Flags...); err != nil {
+				if pair, err = harness.StartPairTLS(certificate, c.Flags...); err != nil {
 					t.Fatal(err)
 				}
 				if c.Fresh {
