@@ -116,7 +116,8 @@ func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
 				m := must(c.Reserve(harness.Options{Bin: rusd.server}))(t)
 				founders = append(founders, m.Name+"="+m.PeerURL)
 			}
-			for n, m := range c.Members {
+			// The third is forgotten, and must not pass for one that has the data.
+			for n, m := range c.Members[:min(size, 2)] {
 				run(t, rusd.tool, "snapshot", "restore", file, "--data-dir", m.DataDir(), "--name", m.Name,
 					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL,
 					"--storage-engine", []string{"redb", "sled"}[n%2])
