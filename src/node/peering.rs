@@ -141,11 +141,9 @@ fn receiver(peers: Arc<Peers>, engines: Arc<EngineDir>, graph: &Graph) -> Receiv
         peers,
         engines,
         raft: graph.status.clone(),
-        steps: (
-            graph.raft.offer_snapshot.clone(),
-            graph.mvcc.install.clone(),
-            graph.raft.snapshot_installed.clone(),
-        ),
+        offer: graph.raft.offer_snapshot.clone(),
+        install: graph.mvcc.install.clone(),
+        installed: graph.raft.snapshot_installed.clone(),
         running: Default::default(),
     }
 }

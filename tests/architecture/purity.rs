@@ -76,6 +76,7 @@ const SHELLS: &[&str] = &[
     "actors/mvcc/src/engine/copy.rs",
     "actors/mvcc/src/engine/copying.rs",
     "actors/mvcc/src/engine/mod.rs",
+    "actors/mvcc/src/engine/install.rs",
     "actors/mvcc/src/engine/persist.rs",
     "actors/mvcc/src/engine/thread.rs",
     "actors/mvcc/src/lib.rs",

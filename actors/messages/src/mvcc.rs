@@ -82,3 +82,21 @@ pub struct Defragment {
     /// Answered when the new directory is current, or with why not.
     pub reply: Reply<Result<(), EtcdError>>,
 }
+
+/// Pin the state as it is, for another member. What a pin is, this crate does not know.
+#[derive(Debug)]
+pub struct PinState<Pin> {
+    /// Not answered while the state is being replaced.
+    pub reply: Reply<Pin>,
+}
+
+/// Go on with the state of another member. Raft has taken the offer of it, and hands on no entries.
+#[derive(Debug)]
+pub struct InstallState<Engine, Machine> {
+    /// The engine that it was staged in.
+    pub staged: Engine,
+    /// What that holds.
+    pub machine: Box<Machine>,
+    /// Answered when it is the live engine, durably, and readers see it.
+    pub reply: Reply<()>,
+}

@@ -3,21 +3,21 @@
 
 use crate::connection::{Connect, expect_open};
 use crate::core::{Core, Effect};
-use crate::engine::{EngineReplaced, Work};
+use crate::engine::{EngineReplaced, Install, StateSwitched, Work};
 use crate::metrics;
 use crate::slow_applies::SlowApplies;
-use crate::snapshot::{InstallState, PinState, StateSwitched};
 use crate::start::MvccConfig;
 use actix::{Actor, ActorContext, Context, Handler};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rusd_messages::mvcc::{
-    Apply, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys,
+    Apply, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
 };
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, Moment, Published, Reply, Stop, Tick, fatal, receive};
 use rusd_proto::RequestKind;
 use rusd_state::Applied;
+use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
 use std::sync::Arc;
 use std::time::Instant;
@@ -147,8 +147,8 @@ receive! { Mvcc:
     };
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.connected().core.digest_at(wanted.index));
     Defragment => |actor, wanted, _context| actor.connected().writer.send(Work::Defragment { reply: wanted.reply });
-    PinState => |actor, wanted, _context| actor.connected().pin(wanted.reply);
-    InstallState => |actor, install, _context| actor.connected().switch(install);
+    PinState<Pin> => |actor, wanted, _context| actor.connected().pin(wanted.reply);
+    Install => |actor, install, _context| actor.connected().switch(install);
     StateSwitched => |actor, switched, _context| {
         actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
         switched.reply.send(());

@@ -1,9 +1,8 @@
 //! What the actor works with once it is connected, and which effect of the core goes to whom.
 
 use crate::core::{Core, Effect};
-use crate::engine::{EngineWriter, Work};
+use crate::engine::{EngineWriter, Install, StateSwitched, Work};
 use crate::readers::compaction_hash::CompactionHasher;
-use crate::snapshot::{InstallState, StateSwitched};
 use crate::start::Links;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::{Port, Refused, Reply};
@@ -33,7 +32,7 @@ impl Connect {
         }
     }
 
-    pub(crate) fn switch(&mut self, install: InstallState) {
+    pub(crate) fn switch(&mut self, install: Install) {
         self.core.freeze();
         self.writer
             .send(Work::Install(install, self.switched.clone()));

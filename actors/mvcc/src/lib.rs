@@ -26,7 +26,6 @@ mod events;
 pub mod metrics;
 pub mod readers;
 mod slow_applies;
-pub mod snapshot;
 mod start;
 pub mod turns;
 

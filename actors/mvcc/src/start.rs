@@ -3,21 +3,23 @@
 use crate::actor::Mvcc;
 use crate::connection::Connect;
 use crate::core::{Core, published};
-use crate::engine::{EngineReplaced, EngineSetup, EngineWriter};
+use crate::engine::{EngineReplaced, EngineSetup, EngineWriter, Install};
 use crate::metrics;
 use crate::readers::compaction_hash::CompactionHasher;
-use crate::snapshot::{InstallState, PinState};
 use actix::{Actor, Addr, ArbiterHandle};
 use arc_swap::ArcSwap;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::mvcc::{Apply, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys};
+use rusd_messages::mvcc::{
+    Apply, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
+};
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
 use rusd_messages::{Clock, Index, LiveLeases, Moment, Port, Published, Stop, Tick};
 use rusd_state::StateMachine;
+use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
 use std::io;
 use std::sync::Arc;
@@ -79,9 +81,9 @@ pub struct Ports {
     /// Online rewrite.
     pub defragment: Port<Defragment>,
     /// The whole state, for another member.
-    pub pin: Port<PinState>,
+    pub pin: Port<PinState<Pin>>,
     /// That of another member.
-    pub install: Port<InstallState>,
+    pub install: Port<Install>,
     /// The time: batches are due by it.
     pub tick: Port<Tick>,
     /// The end.

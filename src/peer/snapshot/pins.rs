@@ -6,9 +6,9 @@ use crate::peer::server::{Answer, answer};
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
+use rusd_messages::mvcc::PinState;
 use rusd_messages::reader::{Read, ReaderId, Slice};
 use rusd_messages::{MemberId, Port, Reply, fatal};
-use rusd_mvcc::snapshot::PinState;
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::{Cursor, Pin};
 use rusd_storage::StorageError;
@@ -37,7 +37,7 @@ const BUSY: Refusal = refusal(
 
 /// See the module. There is one at most for each member that is known, and they share where they can.
 pub struct Pins {
-    pin: Port<PinState>,
+    pin: Port<PinState<Pin>>,
     read: Port<Read>,
     /// What each member reads, and until when it is kept for it.
     held: Mutex<BTreeMap<MemberId, (Arc<Pin>, Instant)>>,
@@ -48,7 +48,7 @@ pub struct Pins {
 impl Pins {
     /// None yet. A task of the runtime that this is called in lets go of those that nobody reads: compaction waits for
     /// them.
-    pub fn start(pin: Port<PinState>, read: Port<Read>) -> Arc<Self> {
+    pub fn start(pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
         let pins = Arc::new(Self {
             pin,
             read,

@@ -6,9 +6,9 @@ use crate::peer::metrics::{SNAPSHOT_APPLYING, Transfer};
 use crate::peer::peers::Peers;
 use crate::peer::server::{Answer, text};
 use http::StatusCode;
+use rusd_messages::mvcc::InstallState;
 use rusd_messages::raft::{OfferSnapshot, SnapshotInstalled};
 use rusd_messages::{Index, MemberId, Port, RaftStatus, Reply};
-use rusd_mvcc::snapshot::InstallState;
 use rusd_state::StateMachine;
 use rusd_storage::engine::{EngineDir, EngineError, Rewrite};
 use std::sync::Arc;
@@ -30,12 +30,12 @@ pub struct Receiver {
     pub engines: Arc<EngineDir>,
     /// Who leads, and how far this member is.
     pub raft: Arc<RaftStatus>,
-    /// The three steps of an install, in their order.
-    pub steps: (
-        Port<OfferSnapshot>,
-        Port<InstallState>,
-        Port<SnapshotInstalled>,
-    ),
+    /// The first step of an install: Raft decides.
+    pub offer: Port<OfferSnapshot>,
+    /// The second: engine and state machine are switched.
+    pub install: Port<InstallState<Rewrite, StateMachine>>,
+    /// The third: Raft resets its log.
+    pub installed: Port<SnapshotInstalled>,
     /// The one transfer that there may be.
     pub running: Running,
 }
@@ -109,7 +109,7 @@ impl Receiver {
                 members,
                 reply,
             };
-            Ok(ask(&self.steps.0, offer).await?.then_some(machine))
+            Ok(ask(&self.offer, offer).await?.then_some(machine))
         };
         match offered.await {
             Ok(Some(machine)) => self.install(staged, machine).await,
@@ -122,15 +122,14 @@ impl Receiver {
 
     async fn install(&self, staged: Rewrite, machine: StateMachine) -> Result<(), FetchError> {
         let ((index, term), machine) = (machine.applied(), Box::new(machine));
-        let (_, install, installed) = &self.steps;
         SNAPSHOT_APPLYING.set(1);
-        ask(install, |reply| InstallState {
+        ask(&self.install, |reply| InstallState {
             staged,
             machine,
             reply,
         })
         .await?;
-        ask(installed, |reply| SnapshotInstalled { reply }).await?;
+        ask(&self.installed, |reply| SnapshotInstalled { reply }).await?;
         SNAPSHOT_APPLYING.set(0);
         info!(index = index.0, term = term.0, "applied snapshot");
         Ok(())

@@ -4,7 +4,6 @@
 use super::fetch::{FetchError, Source};
 use crate::disk::Damaged;
 use crate::peer::handshake::Identity;
-use rusd_raft::WAY_OUT;
 use std::time::Duration;
 use tracing::warn;
 
@@ -24,7 +23,9 @@ pub async fn rescue(identity: &Identity, damaged: &Damaged) {
                 }
             }
         }
-        warn!("the storage is damaged, and no other member could help; trying again. {WAY_OUT}");
+        warn!(
+            "the storage is damaged, and no other member could help; trying again. If none is left, restore a backup"
+        );
         tokio::time::sleep(ROUND_PAUSE).await;
     }
 }

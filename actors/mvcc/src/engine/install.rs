@@ -2,13 +2,25 @@
 
 use super::Progress;
 use super::thread::Writer;
-use crate::snapshot::{InstallState, StateSwitched};
-use rusd_messages::{Port, fatal};
-use rusd_storage::engine::Retired;
+use rusd_messages::mvcc::InstallState;
+use rusd_messages::{Port, Reply, fatal};
+use rusd_state::StateMachine;
+use rusd_storage::engine::{Retired, Rewrite};
 use std::convert::Infallible;
 
+/// The message, with what it carries here.
+pub type Install = InstallState<Rewrite, StateMachine>;
+
+/// The engine writer has done its part of an [`Install`].
+pub struct StateSwitched {
+    pub(crate) machine: Box<StateMachine>,
+    /// The old engine is removed when this is dropped.
+    pub(crate) last_read: Box<dyn Send + Sync>,
+    pub(crate) reply: Reply<()>,
+}
+
 impl Writer {
-    pub(super) fn install(&mut self, install: InstallState, switched: &Port<StateSwitched>) {
+    pub(super) fn install(&mut self, install: Install, switched: &Port<StateSwitched>) {
         let InstallState {
             staged,
             machine,

@@ -22,10 +22,10 @@ mod thread;
 
 pub use self::core::{Action, Core, Purpose};
 pub use checkpoint::{CheckpointPolicy, Schedule};
+pub use install::{Install, StateSwitched};
 
 use crate::core::Write;
 use crate::core::batching::BATCHES_OUT_MAX;
-use crate::snapshot::{InstallState, StateSwitched};
 use persist::Persister;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
@@ -107,7 +107,7 @@ pub enum Work {
         reply: Reply<Pin>,
     },
     /// Make the state of another member the live engine, and say so.
-    Install(InstallState, Port<StateSwitched>),
+    Install(Install, Port<StateSwitched>),
     /// Nobody reads from this engine any more.
     Retire {
         /// The engine that was replaced.
