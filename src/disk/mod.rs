@@ -156,7 +156,11 @@ fn open_storage(
     let opened = recovery::open(&data_dir.store, &options, &span);
     let others = others::read(&data_dir.store);
     let is_lost = match &opened {
-        Err(RecoveryError::Lost { damage, .. }) => Some(damage.clone()),
+        Err(RecoveryError::Lost {
+            damage,
+            with_log: false,
+            ..
+        }) => Some(damage.clone()),
         Ok(opened) if opened.machine.applied().0.0 < span.begins_after => {
             Some("it is older than the log".to_owned())
         }

@@ -47,6 +47,8 @@ pub enum RecoveryError {
         damage: String,
         /// Why there is nothing else.
         reason: String,
+        /// Whether the log is known to have lost something too, so that no state of another member helps.
+        with_log: bool,
     },
 }
 
@@ -89,11 +91,12 @@ pub(super) fn open(
         }
         Err(damage) => (damage, None),
     };
-    let lost = |reason: String| {
+    let lost = |reason: String, with_log| {
         Err(RecoveryError::Lost {
             path: base.to_owned(),
             damage: damage.clone(),
             reason,
+            with_log,
         })
     };
     let mut reasons = Vec::new();
@@ -103,7 +106,7 @@ pub(super) fn open(
             reasons.push(reason);
             None
         }
-        Found::Contradiction(reason) => return lost(reason),
+        Found::Contradiction(reason) => return lost(reason, true),
     };
     let from_beginning = (log.begins_after == 0).then_some(None);
     if checkpoint.is_some() || from_beginning.is_some() {
@@ -134,7 +137,7 @@ pub(super) fn open(
             log.begins_after
         ));
     }
-    lost(reasons.join("; "))
+    lost(reasons.join("; "), false)
 }
 
 /// What there is besides the live engine.
@@ -330,7 +333,7 @@ mod tests {
                 engines.engine().close().unwrap();
                 Ok(machine.applied().0.0)
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(format!("{error} {error:?}")),
         }
     }
 
@@ -359,6 +362,8 @@ mod tests {
             let base = damaged(with_checkpoint);
             for _ in 0..2 {
                 let refusal = opened(base.path(), begins_after, ends_at, term).unwrap_err();
+                let others_may_help = reason.contains("only entry") || !with_checkpoint;
+                assert_eq!(refusal.contains("with_log: false"), others_may_help);
                 for part in [
                     reason,
                     "engine-000001-redb",

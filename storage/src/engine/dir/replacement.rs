@@ -46,14 +46,17 @@ impl Replacement {
     ) -> Result<Self, EngineError> {
         let listed = list(base)?;
         // What an earlier attempt left. Without knowing which one was live, nothing is removed.
-        if let Ok(Some(live)) = read_current(base) {
+        let live = read_current(base).ok().flatten();
+        if let Some(live) = &live {
             for leftover in &listed {
-                if leftover.name.role == Role::Engine && leftover.name != live {
+                if leftover.name.role == Role::Engine && leftover.name != *live {
                     engine::destroy(&base.join(&leftover.text))?;
                 }
             }
         }
-        let highest = listed.iter().map(|listed| listed.name.number).max();
+        // What `CURRENT` names may be gone. An engine of that name would be live before it is filled.
+        let names = listed.iter().map(|listed| &listed.name).chain(&live);
+        let highest = names.map(|name| name.number).max();
         let name = Name {
             role: Role::Engine,
             number: number_after(base, highest.unwrap_or(0))?,

@@ -283,3 +283,17 @@ fn without_current_a_directory_with_a_checkpoint_is_damaged_and_not_new() {
     // It cannot be known that this was the live one, so it is not deleted.
     assert!(base.path().join("damaged-000001-redb").is_dir());
 }
+
+#[test]
+fn a_replacement_is_not_live_before_the_switch_though_the_live_engine_is_gone() {
+    let (base, options) = (
+        tempfile::tempdir().unwrap(),
+        EngineOptions::new(EngineKind::Redb),
+    );
+    let engines = EngineDir::open(base.path(), &options).unwrap();
+    engines.engine().close().unwrap();
+    fs::remove_dir_all(engines.engine_dir()).unwrap();
+    let unfinished = Replacement::begin(base.path(), &options, None).unwrap();
+    unfinished.engine().close().unwrap();
+    assert!(EngineDir::open(base.path(), &options).is_err_and(|error| error.is_rebuild()));
+}
