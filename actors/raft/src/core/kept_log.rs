@@ -87,10 +87,14 @@ impl KeptLog {
         slowest: Index,
         matched: impl Fn(MemberId) -> Option<Index>,
     ) -> Index {
-        self.awaited.retain(|member, awaited| {
-            matched(*member).is_some_and(|matched| matched.0 < awaited.beyond)
-        });
         let lag = self.bound(last, limits::LAG_ENTRIES_MAX, limits::LAG_BYTES_MAX);
+        // With its snapshot a member is still a whole transfer behind: it is awaited until the usual bound covers it.
+        self.awaited.retain(|member, awaited| {
+            matched(*member).is_some_and(|matched| {
+                awaited.beyond = awaited.beyond.max(matched.0);
+                matched.0 < awaited.beyond.max(lag)
+            })
+        });
         let mut through = needed.0.min(slowest.0.max(lag));
         if let Some(beyond) = self.awaited.values().map(|awaited| awaited.beyond).min() {
             let bound = self.bound(last, limits::SENDING_ENTRIES_MAX, limits::SENDING_BYTES_MAX);
@@ -151,6 +155,17 @@ mod tests {
         log.snapshot_sent(AWAY, true);
         assert_eq!(cut(&mut log, later), first);
         assert_eq!(log.cut(later, later, later, |_| Some(first)), later);
+    }
+
+    #[test]
+    fn a_transfer_that_took_long_is_not_followed_by_another() {
+        let mut log = KeptLog::default();
+        log.sends_snapshot(AWAY, Index(1));
+        log.snapshot_sent(AWAY, true);
+        let last = Index(3 * limits::LAG_ENTRIES_MAX);
+        for matched in [Index(100), Index(limits::LAG_ENTRIES_MAX)] {
+            assert_eq!(log.cut(last, last, matched, |_| Some(matched)), matched);
+        }
     }
 
     #[test]
