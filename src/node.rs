@@ -61,6 +61,9 @@ pub enum NodeError {
     /// Its data is not that of the other members.
     #[error(transparent)]
     Differs(#[from] peer::Differs),
+    /// Its storage is damaged, and the others do not want it any more.
+    #[error(transparent)]
+    Removed(#[from] peer::snapshot::Removed),
     /// An actor stopped while the member started.
     #[error("the member stopped while it started")]
     Stopped,
@@ -201,7 +204,7 @@ async fn open_disk(
         Err(DiskError::Damaged(damaged)) => damaged,
         opened => return Ok(opened?),
     };
-    peer::snapshot::rescue(&introduce(identity), &damaged).await;
+    peer::snapshot::rescue(&introduce(identity), &damaged).await?;
     let log = disk::open_log(config, data_dir)?;
     Ok(Disk::open(settings, data_dir, log, identity)?)
 }

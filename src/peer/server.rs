@@ -190,7 +190,10 @@ impl PeerServer {
     fn rusd_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
         self.identity.accepts(headers)?;
         let from = handshake::sender(headers).ok_or(handshake::BAD_FROM)?;
-        if self.was_removed(from) || !handshake::is_rusd(headers) {
+        if self.was_removed(from) {
+            return Err(handshake::REMOVED);
+        }
+        if !handshake::is_rusd(headers) {
             return Err(handshake::NOT_RUSD);
         }
         if self.peers.remote(from).is_none() {

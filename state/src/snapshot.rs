@@ -24,6 +24,9 @@ use crate::{Digest, StateError, StateMachine};
 /// Bytes after which what is staged is made durable, so that an engine need not keep them in memory.
 const PERSIST_BYTES: usize = 32 << 20;
 
+/// No log gets to such an index or term: there is room above them to count on.
+const COUNT_MAX: u64 = 1 << 61;
+
 /// A part of the state.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Page {
@@ -143,6 +146,8 @@ pub struct Staging {
     engine: Arc<dyn Engine>,
     index: Option<u64>,
     last_key: Bytes,
+    /// Where the last page has said that the next begins.
+    cursor: Vec<u8>,
     unpersisted_bytes: usize,
     sums: BTreeMap<String, String>,
 }
@@ -154,6 +159,7 @@ impl Staging {
             engine,
             index: None,
             last_key: Bytes::new(),
+            cursor: Vec::new(),
             unpersisted_bytes: 0,
             sums: BTreeMap::new(),
         }
@@ -168,6 +174,7 @@ impl Staging {
         };
         let keys = std::iter::once(&self.last_key).chain(&page.keys);
         let follows = *self.index.get_or_insert(page.index) == page.index
+            && page.next.as_ref().is_none_or(|next| next.key > self.cursor)
             && page.keys.len() == page.values.len()
             && page.keys.iter().all(has_tree)
             && keys.is_sorted_by(|key, next| key < next);
@@ -183,6 +190,7 @@ impl Staging {
             .chain(&page.values)
             .map(Bytes::len)
             .sum::<usize>();
+        self.cursor = page.next.unwrap_or_default().key;
         self.sums = page.sums;
         self.engine
             .bulk_load(&mut page.keys.into_iter().zip(page.values))?;
@@ -196,7 +204,11 @@ impl Staging {
     /// All pages are there: opens and verifies the state, marks it as installed, and makes it durable.
     pub fn finish(self, options: MvccOptions) -> Result<StateMachine, StagingError> {
         let store = MvccStore::open(self.engine.clone(), options)?;
-        if self.index != Some(store.applied().index) || !self.sums.contains_key(HASH_KV) {
+        let applied = store.applied();
+        if self.index != Some(applied.index)
+            || applied.index.max(applied.term) > COUNT_MAX
+            || !self.sums.contains_key(HASH_KV)
+        {
             return Err(StagingError::Pages);
         }
         store.mark_installed()?;

@@ -277,6 +277,22 @@ impl Cluster {
     }
 }
 
+impl Drop for Cluster {
+    /// A test that fails shows what the members said last.
+    fn drop(&mut self) {
+        for server in self
+            .members
+            .iter_mut()
+            .flatten()
+            .filter(|_| std::thread::panicking())
+        {
+            println!("--- {}", server.data_dir.display());
+            let log = server.log_so_far();
+            println!("{}", log[log.len().saturating_sub(15)..].join("\n"));
+        }
+    }
+}
+
 /// Starts a member of a cluster of these, each with its name and URL, at a peer URL of its own.
 pub fn launch_at(
     peer_url: &str,

@@ -1,6 +1,6 @@
 //! The state of another member is fetched, page by page, and staged in a fresh engine.
 
-use super::{PAGE_PATH, PATIENCE, RETRY_PAUSE, Wanted};
+use super::{PAGE_PATH, PAGE_TIMEOUT, PATIENCE, RETRY_PAUSE, Wanted};
 use crate::config::EtcdUrl;
 use crate::peer::dial::{self, Connection, DialError};
 use bytes::Bytes;
@@ -20,8 +20,6 @@ use tracing::info;
 
 /// The largest page: what is sent at a time, and the largest record that members pass on.
 const BODY_BYTES_MAX: usize = 80 << 20;
-/// How long a page may take.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a long transfer says how far it is.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -94,7 +92,7 @@ impl Source {
         check_room(dir, total_bytes)?;
         let (mut staging, mut next) = (Staging::new(engine), Some(first));
         let (mut records, mut reported) = (0, Instant::now());
-        while let Some(mut page) = next {
+        while let Some(page) = next {
             check_room(dir, 0)?;
             records += page.keys.len();
             if reported.elapsed() >= REPORT_INTERVAL {
@@ -103,7 +101,7 @@ impl Source {
             }
             let wanted = Wanted {
                 index,
-                cursor: page.next.take(),
+                cursor: page.next.clone(),
             };
             let (written, fetched) = tokio::join!(
                 blocking(move || staging.take(page).map(|()| staging)),

@@ -20,7 +20,7 @@ mod send;
 
 pub use pins::Pins;
 pub use receive::Receiver;
-pub use rescue::rescue;
+pub use rescue::{Removed, rescue};
 pub use send::send_all;
 
 use rusd_state::snapshot::Cursor;
@@ -33,6 +33,8 @@ pub const PAGE_PATH: &str = "/rusd/snapshot";
 
 /// For how long either side waits for the other before it gives the transfer up.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a page may take.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a question that was not answered, or an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 

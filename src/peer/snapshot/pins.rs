@@ -1,6 +1,6 @@
 //! The states that are pinned for other members, and their pages.
 
-use super::{PATIENCE, Wanted};
+use super::{PAGE_TIMEOUT, PATIENCE, Wanted};
 use crate::peer::handshake::{Refusal, refusal};
 use crate::peer::server::{Answer, answer};
 use bytes::Bytes;
@@ -22,8 +22,10 @@ use tokio::time::Instant;
 const PAGE_BYTES: usize = 1 << 20;
 /// Between two pages, whoever gets them: 200 MB a second at most.
 const PAGE_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a pin stays after its last page, should that be lost; and how often pins are looked at.
-const LINGER: Duration = Duration::from_secs(2);
+/// How often pins are looked at.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a pin stays after its last page: until whoever has lost that asks again.
+const LINGER: Duration = PAGE_TIMEOUT.saturating_add(SWEEP_INTERVAL);
 
 const UNREADABLE: Refusal = refusal(
     StatusCode::BAD_REQUEST,
@@ -58,7 +60,7 @@ impl Pins {
         let watched = pins.clone();
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(LINGER).await;
+                tokio::time::sleep(SWEEP_INTERVAL).await;
                 watched
                     .held()
                     .retain(|_, (_, until)| *until > Instant::now());

@@ -4,20 +4,32 @@
 use super::fetch::{FetchError, Source};
 use crate::disk::Damaged;
 use crate::peer::handshake::Identity;
+use http::StatusCode;
 use std::time::Duration;
 use tracing::warn;
 
 /// Pause when nobody could help.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
+/// There is nothing to rescue.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the member has been permanently removed from the cluster: delete its directory, and add it as a new member"
+)]
+pub struct Removed;
+
 /// Asks one member after the other until the damaged storage is replaced, as a founder waits for the others.
-pub async fn rescue(identity: &Identity, damaged: &Damaged) {
+pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
     warn!(damage = %damaged.reason, "fetching the state of another member");
     loop {
         for (member, url) in &damaged.others {
             let source = Source::new(url.clone(), identity.of_request(*member));
             match fetch(source, damaged).await {
-                Ok(()) => return,
+                Ok(()) => return Ok(()),
+                Err(FetchError::Refused {
+                    status: StatusCode::GONE,
+                    ..
+                }) => return Err(Removed),
                 Err(error) => {
                     warn!(from = %member, %url, %error, "cannot fetch the state of this member")
                 }
