@@ -141,13 +141,14 @@ impl Context {
     /// Makes sure that the lease timer of this member is the one that counts (L-05): it leads, and has applied every
     /// lease granted before the call. Costs nothing while nobody else has a vote.
     async fn confirm_leadership(&self) -> Result<(), EtcdError> {
-        self.linearize().await.map_err(|error| {
-            if self.raft.leader() == Some(self.member) {
-                EtcdError::NotPrimary
-            } else {
-                error
-            }
-        })
+        let term = self.raft.term();
+        let linearized = self.linearize().await;
+        // A follower's reads are confirmed too, and its timer may not have heard yet that it leads no more.
+        match (linearized, self.raft.leader() == Some(self.member)) {
+            (Ok(()), true) if self.raft.term() == term => Ok(()),
+            (Err(error), false) => Err(error),
+            _ => Err(EtcdError::NotPrimary),
+        }
     }
 
     /// One renewal (L-04): 0 for a lease that does not exist (any more). The header is from before it.

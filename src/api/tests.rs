@@ -5,7 +5,7 @@ use super::metrics::RpcCounters;
 use super::testing::{MAX_REQUEST_BYTES, World, caller};
 use super::*;
 use rusd_messages::watch::{Content, Response, StreamRequest};
-use rusd_messages::{LeaseId, Probe};
+use rusd_messages::{Index, LeaseId, MemberId, Probe, Term};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::{ApplyReply, Code, EtcdError};
@@ -298,6 +298,24 @@ async fn l_04_renewals_are_a_stream_of_answers() {
         assert_eq!((renewal.id, renewal.ttl), (id, id * 10));
     }
     assert!(renewed.next().await.is_none());
+}
+
+#[tokio::test]
+async fn l_05_a_deposed_leader_renews_nothing_though_its_timer_has_not_heard_of_it() {
+    let (world, lease) = (World::new(), LeaseId(3));
+    world.raft.set_reads_are_local(false);
+    world.live_leases.insert(lease, 60);
+    world.live_leases.get(lease).unwrap().open(u64::MAX);
+    for (term, leader, expected) in [(2, 7, Ok(60)), (3, 8, Err(EtcdError::NotPrimary))] {
+        let (answer, ()) = tokio::join!(world.api.context().renew_here(lease), async {
+            let asked = told(&world.read_index).await;
+            world
+                .raft
+                .set_leadership(Term(term), Some(MemberId(leader)));
+            asked.reply.send(Ok(Index(0)));
+        });
+        assert_eq!(answer, expected);
+    }
 }
 
 #[tokio::test]
