@@ -210,6 +210,7 @@ const ROOMS: &[Room] = &[
         name: "rusd-simulation",
         ours: &[
             "rusd-compactor",
+            "rusd-history",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",

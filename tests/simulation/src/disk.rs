@@ -4,11 +4,10 @@
 //! It takes the place of raft-engine at the seam that the log offers, [`StableEntries`] and [`Append`]: records, not
 //! bytes. What the log makes of a torn record's bytes is tried by its own tests.
 
+use crate::network::{id, row};
 use crate::random::Random;
 use raft::eraftpb::{Entry, EntryType};
-use rusd_messages::MemberId;
 use rusd_proto::conf_change;
-use rusd_proto::etcdserverpb::Member;
 use rusd_raft::LogError;
 use rusd_raft::log::{Append, Conf, LogTail, StableEntries, Truncated, Vote};
 use std::collections::{BTreeMap, VecDeque};
@@ -21,23 +20,23 @@ struct Content {
     vote: Vote,
     conf: Conf,
     truncated: Truncated,
+    /// Whether reads fail.
+    is_unreadable: bool,
+    hidden_before: u64,
 }
 
 impl Content {
     /// A log as it is set up for each founder.
-    fn founded(members: &[MemberId]) -> Self {
+    fn founded(founders: usize) -> Self {
         let mut content = Self::default();
-        for (member, index) in members.iter().zip(1..) {
+        for (member, index) in (0..founders).zip(1..) {
             let mut entry = Entry::default();
             entry.set_entry_type(EntryType::EntryConfChange);
             entry.index = index;
             entry.term = 1;
-            entry.data = conf_change::founder(Member {
-                id: member.0,
-                ..Member::default()
-            });
+            entry.data = conf_change::founder(row(member));
             content.entries.insert(index, entry);
-            content.conf.state.voters.push(member.0);
+            content.conf.state.voters.push(id(member).0);
         }
         let last = content.last();
         content.vote = Vote {
@@ -61,7 +60,9 @@ impl Content {
                 "a gap before entry {}",
                 entry.index
             );
-            self.entries.split_off(&entry.index);
+            if entry.index <= self.last() {
+                self.entries.split_off(&entry.index);
+            }
             self.entries.insert(entry.index, entry.clone());
         }
         self.vote = append.vote.unwrap_or(self.vote);
@@ -71,6 +72,9 @@ impl Content {
         if let Some(truncated) = append.truncate {
             self.truncated = truncated;
             self.entries = self.entries.split_off(&(truncated.index + 1));
+        }
+        if append.resets {
+            self.entries.clear();
         }
     }
 }
@@ -83,13 +87,30 @@ impl Visible {
     fn lock(&self) -> MutexGuard<'_, Content> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// For a read of the process, which may fail.
+    fn read(&self) -> Result<MutexGuard<'_, Content>, LogError> {
+        let content = self.lock();
+        match content.is_unreadable {
+            true => Err(LogError::Damaged {
+                path: "log".into(),
+                reason: "input/output error".to_owned(),
+            }),
+            false => Ok(content),
+        }
+    }
 }
 
 impl StableEntries for Visible {
     fn entries(&self, low: u64, high: u64, max_bytes: Option<u64>) -> Result<Vec<Entry>, LogError> {
+        let content = self.read()?;
+        assert!(
+            low > content.truncated.index && low >= content.hidden_before,
+            "entry {low} is needed, and was cut off"
+        );
         let mut left = max_bytes.unwrap_or(u64::MAX);
         let mut found = Vec::new();
-        for entry in self.lock().entries.range(low..high).map(|(_, entry)| entry) {
+        for entry in content.entries.range(low..high).map(|(_, entry)| entry) {
             let bytes = entry.data.len() as u64;
             if bytes > left && !found.is_empty() {
                 break;
@@ -101,7 +122,7 @@ impl StableEntries for Visible {
     }
 
     fn term(&self, index: u64) -> Result<Option<u64>, LogError> {
-        Ok(self.lock().entries.get(&index).map(|entry| entry.term))
+        Ok(self.read()?.entries.get(&index).map(|entry| entry.term))
     }
 }
 
@@ -114,8 +135,8 @@ pub struct LogDisk {
 
 impl LogDisk {
     /// The log of a founder that has never started.
-    pub fn founded(members: &[MemberId]) -> Self {
-        Self::holding(Content::founded(members))
+    pub fn founded(founders: usize) -> Self {
+        Self::holding(Content::founded(founders))
     }
 
     /// The log of a member that joins: it gets everything from the others.
@@ -144,9 +165,39 @@ impl LogDisk {
         }
     }
 
+    /// Begins anew after an entry, as a start does.
+    pub fn reset(&mut self, after: Truncated) {
+        self.write(Append::reset(
+            after,
+            self.durable.vote,
+            self.durable.conf.clone(),
+        ));
+        self.sync();
+    }
+
     /// The last entry that no crash can take away.
     pub fn durable_last(&self) -> u64 {
         self.durable.last()
+    }
+
+    /// The term and vote that no crash can take away.
+    pub fn durable_vote(&self) -> Vote {
+        self.durable.vote
+    }
+
+    /// Lets reads fail, or succeed again.
+    pub fn set_unreadable(&self, fails: bool) {
+        self.visible.lock().is_unreadable = fails;
+    }
+
+    /// Takes the entries before one away from the process, behind its back, as a planted bug does.
+    pub fn hide_before(&self, index: u64) {
+        self.visible.lock().hidden_before = index;
+    }
+
+    /// The last change of the membership that no crash makes Raft forget.
+    pub fn durable_conf_index(&self) -> u64 {
+        self.durable.conf.index
     }
 
     /// The last entry that is gone.
@@ -163,13 +214,20 @@ impl LogDisk {
     }
 
     /// Power is lost while `in_flight` is being written: some of what was not synced is there, torn records are not.
-    pub fn crash(&mut self, in_flight: Option<Append>, random: &mut Random) {
+    /// Returns the entries that were lucky.
+    pub fn crash(&mut self, in_flight: Option<Append>, random: &mut Random) -> Vec<Entry> {
         let mut survivors = self.unsynced.len() + usize::from(in_flight.is_some());
         survivors = random.size(0..survivors + 1);
         self.unsynced.extend(in_flight);
         self.unsynced.truncate(survivors);
+        let lucky = self
+            .unsynced
+            .iter()
+            .flat_map(|append| append.entries.clone())
+            .collect();
         self.sync();
         self.visible = Visible(Arc::new(Mutex::new(self.durable.clone())));
+        lucky
     }
 
     /// The log as a starting process opens it.

@@ -6,6 +6,7 @@ use rusd_storage::engine::{
     Capabilities, Direction, Engine, EngineError, EngineStats, Memory, Op, Tree, Visit, WriteBatch,
 };
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
@@ -52,6 +53,7 @@ pub enum LeftOut {
 pub struct VirtualEngine {
     memory: Memory,
     durable: Mutex<Durable>,
+    is_unreadable: AtomicBool,
 }
 
 impl VirtualEngine {
@@ -66,6 +68,7 @@ impl VirtualEngine {
         assert!(loaded.is_ok(), "memory takes everything");
         Self {
             memory,
+            is_unreadable: AtomicBool::new(false),
             durable: Mutex::new(Durable {
                 records,
                 ..Durable::default()
@@ -75,6 +78,25 @@ impl VirtualEngine {
 
     fn lock(&self) -> MutexGuard<'_, Durable> {
         self.durable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets reads fail during some work, if they are to. The checks read too, and must see what is there.
+    pub fn failing<T>(&self, fails: bool, work: impl FnOnce() -> T) -> T {
+        self.is_unreadable.store(fails, Ordering::Relaxed);
+        let result = work();
+        self.is_unreadable.store(false, Ordering::Relaxed);
+        result
+    }
+
+    fn readable(&self) -> Result<&Memory, EngineError> {
+        match self.is_unreadable.load(Ordering::Relaxed) {
+            true => Err(EngineError::fatal(
+                self.name(),
+                "engine".as_ref(),
+                "input/output error",
+            )),
+            false => Ok(&self.memory),
+        }
     }
 
     /// Batches written since it was opened: what a persist that begins now will cover.
@@ -131,7 +153,7 @@ impl Engine for VirtualEngine {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.memory.get(key)
+        self.readable()?.get(key)
     }
 
     fn scan(
@@ -141,7 +163,7 @@ impl Engine for VirtualEngine {
         direction: Direction,
         visit: &mut Visit<'_>,
     ) -> Result<(), EngineError> {
-        self.memory.scan(start, end, direction, visit)
+        self.readable()?.scan(start, end, direction, visit)
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {

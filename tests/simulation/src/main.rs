@@ -1,54 +1,38 @@
-//! `cargo run -p rusd-simulation -- --seed N [--seeds COUNT] [--trace] [--cluster]`: runs seeds, and says which broke a
-//! promise.
-#![allow(clippy::panic)]
+//! `rusd-simulation [--seed FIRST] [--seeds COUNT] [--trace]`: runs seeds, and says which broke a promise.
 
-use rusd_simulation::{Run, cluster, explore, run};
+use rusd_simulation::{Tracing, explore};
 use std::process::ExitCode;
 use std::time::Instant;
 
 fn main() -> ExitCode {
-    let (mut seed, mut seeds, mut prints) = (1, 1, false);
-    let mut simulation: Run = run;
+    let (mut first, mut seeds, mut tracing) = (1_u64, 1, Tracing::Off);
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok());
         let known = match argument.as_str() {
-            "--seed" => number().map(|number| seed = number),
+            "--seed" => number().map(|number| first = number),
             "--seeds" => number().map(|number| seeds = number),
             "--trace" => {
-                prints = true;
-                Some(())
-            }
-            "--cluster" => {
-                simulation = cluster::run;
+                tracing = Tracing::Printed;
                 Some(())
             }
             _ => None,
         };
         if known.is_none() {
-            eprintln!("usage: --seed N [--seeds COUNT] [--trace] [--cluster]");
+            eprintln!("usage: [--seed FIRST] [--seeds COUNT] [--trace]");
             return ExitCode::FAILURE;
         }
     }
     let began = Instant::now();
-    let found = if seeds == 1 {
-        let report = simulation(seed, None, prints);
-        println!("{report:?}");
-        report.err().into_iter().collect()
-    } else {
-        explore(simulation, seed, seeds)
-    };
-    for one in &found {
-        println!("seed {}: {}", one.seed, one.what);
-    }
+    let (found, tally) = explore(first..first.saturating_add(seeds), tracing);
+    tally
+        .iter()
+        .for_each(|(what, times)| println!("{times:>12} {what}"));
+    found.iter().for_each(|one| println!("{one}"));
     println!(
-        "{seeds} seeds from {seed} on, {} found something, in {:?}",
+        "{seeds} seeds from {first} on, {} found something, in {:.1?}",
         found.len(),
         began.elapsed()
     );
-    if found.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    ExitCode::from(u8::from(!found.is_empty()))
 }

@@ -1,7 +1,7 @@
 //! The only source of chance: everything is drawn from one generator, so that a seed says it all.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::ops::Range;
 
 /// Nothing is slower than this, unless it always is: everything comes to rest in the end.
@@ -34,13 +34,6 @@ impl Random {
     /// One of several.
     pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.size(0..of.len())]
-    }
-
-    /// Bytes to seed another generator with.
-    pub fn seed(&mut self) -> [u8; 32] {
-        let mut seed = [0; 32];
-        self.0.fill_bytes(&mut seed);
-        seed
     }
 
     /// A delay in microseconds: mostly below `usual_us`, at times up to fifty times as long.

@@ -10,15 +10,22 @@ use rusd_watch::HubConfig;
 use std::time::Duration;
 
 /// See the module.
+#[derive(Debug)]
 pub struct Settings {
-    /// What clients do in all.
-    pub actions: u64,
-    /// How long they pause between two actions, at most.
-    pub action_us: u64,
-    /// How often the process dies.
-    pub crashes: u64,
-    /// How often something stands still.
-    pub stalls: u64,
+    /// How many members there are at first.
+    pub founders: usize,
+    /// How many times in a hundred the operator changes the membership in a turn.
+    pub changes_percent: u64,
+    /// The time between two things that go wrong, at most.
+    pub trouble_ms: u64,
+    /// What clients do in a row, on average.
+    pub burst_actions: u64,
+    /// Whether no keys are written but registers, so that their history can be checked by revision too.
+    pub only_registers: bool,
+    /// `--pre-vote`.
+    pub pre_vote: bool,
+    /// `--snapshot-catchup-entries`.
+    pub catch_up_entries: u64,
     /// What a hop between threads usually takes at most.
     pub hop_us: u64,
     /// What a synced write of the log, or a write of the engine, usually takes at most.
@@ -43,6 +50,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Whether there is one member, and never another.
+    pub fn stays_alone(&self) -> bool {
+        self.founders == 1 && self.changes_percent == 0
+    }
+
     /// Draws them.
     pub fn draw(random: &mut Random) -> Self {
         let mut hub = HubConfig::new(random.within(500..3_000), random.within(0..1 << 32));
@@ -52,12 +64,16 @@ impl Settings {
         hub.ring_bytes = random.pick(&[0, 1_000, 100_000]);
         hub.ring_revisions = random.size(0..12);
         let often = random.percent(50);
+        let founders = random.pick(&[1, 3, 3, 3, 5, 5]);
         Self {
-            actions: random.within(200..500),
-            action_us: random.pick(&[5_000, 30_000, 120_000]),
-            crashes: random.within(1..6),
-            stalls: random.within(0..4),
-            hop_us: random.pick(&[50, 500, 5_000, 50_000]),
+            founders,
+            changes_percent: random.pick(&[0, 0, 10, 40]),
+            trouble_ms: random.pick(&[2_000, 4_000, 8_000]),
+            burst_actions: random.pick(&[1, 4, 20]),
+            only_registers: random.percent(20),
+            pre_vote: random.percent(80),
+            catch_up_entries: random.pick(&[0, 3, 20, 5_000]),
+            hop_us: random.pick(&[50, 500, 5_000, if founders == 1 { 50_000 } else { 10_000 }]),
             disk_us: random.pick(&[200, 2_000, 20_000]),
             persist_us: random.pick(&[2_000, 50_000, 500_000]),
             store: MvccOptions {
@@ -88,7 +104,7 @@ impl Settings {
                 step_records: random.size(3..30),
                 pause_ms: random.within(1..100),
             },
-            large_value_bytes: if random.percent(10) { 300 << 10 } else { 200 },
+            large_value_bytes: if random.percent(3) { 300 << 10 } else { 200 },
             page_bytes: random.pick(&[100, 1_000, 1 << 20]),
         }
     }

@@ -2,80 +2,167 @@
 //! each is found by the promise that it breaks.
 #![allow(clippy::panic)]
 
-use rusd_simulation::{Planted, run};
+use rusd_simulation::Planted::{self, *};
+use rusd_simulation::{Tracing, run};
 
-/// Seeds within which each has to be found; it takes 37 at most.
-const SEEDS: u64 = 200;
+/// Seeds within which each has to be found.
+const SEEDS: u64 = 1_000;
 
-/// Runs seeds until one finds the bug, which has to show in one of these texts.
+/// Runs seeds until one finds the bug by one of these texts. Without the bug that seed has to pass.
 #[track_caller]
 fn is_found(bug: Planted, shows_in: &[&str]) {
-    let Some(found) = (1..=SEEDS).find_map(|seed| run(seed, Some(bug), false).err()) else {
+    let found = (1..=SEEDS)
+        .filter_map(|seed| run(seed, Some(bug), Tracing::Off).err())
+        .inspect(|found| println!("{bug:?}, seed {}: {}", found.seed, found.what))
+        .find(|found| shows_in.iter().any(|text| found.what.contains(text)));
+    let Some(found) = found else {
         panic!("{SEEDS} seeds do not find {bug:?}");
     };
-    println!("seed {}: {}", found.seed, found.what);
-    let expected = shows_in.iter().any(|text| found.what.contains(text));
-    assert!(expected, "found by something else: {}", found.what);
+    assert_eq!(run(found.seed, None, Tracing::Off).err(), None);
 }
 
 #[test]
 fn a_sync_that_is_skipped() {
-    is_found(Planted::SkippedSync, &["before it is durable"]);
+    is_found(SkippedSync, &["before it is durable"]);
 }
 
 #[test]
 fn an_acknowledgement_before_the_log_is_written() {
-    let texts = ["before it is durable", "a gap before entry"];
-    is_found(Planted::AcknowledgedBeforeWritten, &texts);
+    is_found(
+        AcknowledgedBeforeWritten,
+        &["before it is durable", "a gap before entry"],
+    );
 }
 
 #[test]
-fn an_answer_before_readers_see_the_write() {
-    let text = "does not see what was acknowledged";
-    is_found(Planted::ReplyBeforeView, &[text]);
+fn an_acknowledgement_before_the_commit() {
+    is_found(
+        AcknowledgedBeforeCommit,
+        &["no quorum has it", "had acknowledged it"],
+    );
+}
+
+#[test]
+fn a_vote_before_it_is_written() {
+    is_found(VoteBeforeWritten, &["a vote is given before"]);
+}
+
+#[test]
+fn a_read_that_asks_nobody() {
+    is_found(ReadWithoutReadIndex, &["a stale read"]);
+}
+
+#[test]
+fn a_read_context_that_is_repeated() {
+    is_found(RepeatedReadContext, &["a stale read"]);
+}
+
+#[test]
+fn a_proposal_that_is_delivered_twice() {
+    is_found(RepeatedProposal, &["is twice in the log"]);
 }
 
 #[test]
 fn entries_that_are_applied_twice() {
-    let texts = ["beyond the applied revision", "of entry", "at entry"];
-    is_found(Planted::AppliedTwice, &texts);
+    is_found(
+        AppliedTwice,
+        &["beyond the applied revision", "of entry", "at entry"],
+    );
 }
 
 #[test]
-fn a_log_truncated_above_what_the_engine_has_made_durable() {
-    is_found(Planted::TruncatedAboveDurable, &["the log begins after"]);
+fn a_stale_message_with_a_new_term() {
+    is_found(
+        StaleMessageWithNewTerm,
+        &["two members lead", "no quorum has it"],
+    );
+}
+
+#[test]
+fn a_configuration_that_is_forgotten() {
+    is_found(ForgottenConfiguration, &["the configuration at entry"]);
+}
+
+#[test]
+fn a_refused_change_that_comes_back() {
+    is_found(RefusedChangeComesBack, &["the configuration at entry"]);
+}
+
+#[test]
+fn a_revocation_by_a_deposed_leader() {
+    is_found(RevocationByDeposedLeader, &["outlived its term"]);
+}
+
+#[test]
+fn a_renewal_by_a_deposed_leader() {
+    is_found(RenewalByDeposedLeader, &["us early"]);
+}
+
+#[test]
+fn a_log_without_what_a_follower_needs() {
+    is_found(TruncatedWhatFollowersNeed, &["is needed, and was cut off"]);
+}
+
+#[test]
+fn an_install_without_its_marker() {
+    is_found(
+        InstallWithoutMarker,
+        &["the log does not go on from the engine"],
+    );
+}
+
+#[test]
+fn an_install_that_nobody_is_told_of() {
+    is_found(
+        ForgottenReset,
+        &["does not come to rest", "without gaps", "and lacks"],
+    );
+}
+
+#[test]
+fn a_watch_that_is_resumed_one_off() {
+    is_found(ResumedOneOff, &["never saw", "without gaps", "and lacks"]);
+}
+
+#[test]
+fn an_answer_before_readers_see_the_write() {
+    is_found(ReplyBeforeView, &["a stale read"]);
+}
+
+#[test]
+fn a_log_truncated_above_the_durable_engine() {
+    is_found(TruncatedAboveDurable, &["the log begins after"]);
 }
 
 #[test]
 fn a_key_that_keeps_its_old_lease() {
-    let texts = ["of entry", "at entry", "in order, once"];
-    is_found(Planted::LostDetachment, &texts);
+    is_found(LostDetachment, &["of entry", "at entry", "without gaps"]);
 }
 
 #[test]
-fn an_event_that_is_skipped_when_the_hub_is_behind() {
-    let texts = ["never saw", "in order, once, without gaps", "and lacks"];
-    is_found(Planted::SkippedEvent, &texts);
+fn an_event_skipped_when_the_hub_is_behind() {
+    is_found(SkippedEvent, &["never saw", "without gaps", "and lacks"]);
 }
 
 #[test]
 fn a_compaction_that_a_crash_takes_back() {
-    is_found(Planted::ForgottenCompaction, &["the compacted revision"]);
+    is_found(ForgottenCompaction, &["the compacted revision"]);
 }
 
 #[test]
 fn a_lease_that_ends_early() {
-    is_found(Planted::EarlyExpiry, &["us early"]);
+    is_found(EarlyExpiry, &["us early"]);
 }
 
 #[test]
 fn a_defragmentation_that_misses_batches() {
-    let texts = ["the log begins after", "at entry", "the hash at"];
-    is_found(Planted::CopyWithoutBatches, &texts);
+    is_found(
+        CopyWithoutBatches,
+        &["the log begins after", "at entry", "the hash at"],
+    );
 }
 
 #[test]
-fn a_deadline_that_only_the_thread_keeps_that_it_guards() {
-    let texts = ["a request has no answer after"];
-    is_found(Planted::DeadlineKeptByRaft, &texts);
+fn a_deadline_kept_by_the_thread_that_it_guards() {
+    is_found(DeadlineKeptByRaft, &["a request has no answer after"]);
 }

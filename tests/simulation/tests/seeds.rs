@@ -1,39 +1,62 @@
-//! Many seeds keep every promise, and each replays.
+//! Many seeds keep every promise, everything happens in them that is meant to, and each replays.
+
 #![allow(clippy::unwrap_used)]
 
-use rusd_simulation::{explore, run};
-use std::time::Instant;
+use rusd_simulation::{Tracing, explore, run};
 
-/// Enough that every planted bug is found several times over (`planted.rs`), and no more than CI has time for.
-const SEEDS: u64 = 1_000;
+/// Few, as most cores are not optimised here: `scripts/simulate.sh` runs thousands.
+const SEEDS: u64 = 200;
+
+/// Each of these happens many times in so many seeds.
+const HAPPENS: &[&str] = &[
+    "additions refused",
+    "answers held back",
+    "crashes in an install: staged",
+    "crashes in an install: held",
+    "crashes in an install: switched",
+    "crashes in an install: visible",
+    "crashes in an install: resetting",
+    "crashes in an install: done",
+    "cuts",
+    "cuts of one way",
+    "defragmentations",
+    "ends by a full disk",
+    "ends by a read error",
+    "ends by lost data",
+    "engines fetched",
+    "engines rebuilt",
+    "events watched",
+    "installs",
+    "installs finished by a start",
+    "leases expired",
+    "members joined",
+    "members left",
+    "pins shared",
+    "renewals",
+    "snapshots given up",
+    "stalls",
+    "watches resumed",
+];
 
 #[test]
-fn every_promise_is_kept_from_a_thousand_seeds() {
-    let began = Instant::now();
-    let found = explore(run, 1, SEEDS);
-    println!("{SEEDS} seeds in {:?}", began.elapsed());
-    let broken: Vec<String> = found
-        .iter()
-        .map(|found| {
-            format!(
-                "{}\n  again: cargo run -p rusd-simulation -- --seed {} --trace",
-                found.what, found.seed
-            )
-        })
-        .collect();
+fn every_promise_is_kept_whatever_happens() {
+    let (found, tally) = explore(1..SEEDS + 1, Tracing::Off);
+    let broken: Vec<String> = found.iter().map(ToString::to_string).collect();
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+    for what in HAPPENS {
+        assert!(tally.of(what) > 0, "there are no {what}: {tally:#?}");
+    }
+    assert!(tally.of("revisions") > 50 * SEEDS, "{tally:#?}");
+    assert!(tally.of("leaders") > 5 * SEEDS, "{tally:#?}");
 }
 
 #[test]
-fn a_seed_replays_bit_for_bit() {
-    let mut traces = Vec::new();
-    for seed in [1, 2, 3, 1_000_000] {
-        let first = run(seed, None, false).unwrap();
-        assert_eq!(first, run(seed, None, false).unwrap());
-        assert!(first.lines > 500, "{first:?}");
-        traces.push(first.trace);
+fn a_seed_replays_bit_for_bit_traced_or_not() {
+    let mut traces = std::collections::BTreeSet::new();
+    for seed in 1..=10 {
+        let first = run(seed, None, Tracing::Hashed).unwrap();
+        assert_eq!(first, run(seed, None, Tracing::Hashed).unwrap());
+        assert_eq!(first.tally, run(seed, None, Tracing::Off).unwrap().tally);
+        assert!(traces.insert(first.trace), "two seeds are the same");
     }
-    traces.sort_unstable();
-    traces.dedup();
-    assert_eq!(traces.len(), 4, "other seeds, other things that happen");
 }

@@ -1,6 +1,7 @@
 //! What always holds after the core has been driven.
 
 use super::Core;
+use crate::log::Conf;
 use rusd_messages::Index;
 
 impl Core {
@@ -17,6 +18,11 @@ impl Core {
         assert!(collecting.is_sorted_by(|a, b| a.index + 1 == b.index));
         let readies = self.after_persist.iter().map(|(ready, _)| *ready);
         assert!(readies.is_sorted());
+    }
+
+    /// The configuration that this member goes by, for simulators to compare with that of others.
+    pub fn conf(&self) -> &Conf {
+        self.gate.membership().conf()
     }
 
     /// The part of [`Core::check`] that costs nothing, so that every debug build makes it.
@@ -78,7 +84,7 @@ impl Core {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::log::{Conf, LogError, LogTail, StableEntries, Truncated, Vote};
+    use crate::log::{LogError, LogTail, StableEntries, Truncated, Vote};
     use crate::{Core, CoreConfig};
     use raft::eraftpb::Entry;
     use rusd_messages::{MemberId, RaftStatus};

@@ -1,11 +1,12 @@
 //! What the shells of the light actors do, which change the world only by proposing: lease timer, compactor, members.
 
 use super::message::Message;
+use super::peers::Identity;
 use super::{ELECTION_MS, Process, REQUEST_TIMEOUT_MS};
-use crate::clock::{Micros, ms};
-use crate::faults::Planted;
+use crate::checks::leases::Deadlines;
 use crate::host::Host;
 use crate::network::Party;
+use crate::planted::Planted;
 use rusd_compactor::pacing::Pacing;
 use rusd_compactor::policy::AutoCompaction;
 use rusd_lease::timer::{LeaseTimer, Renewal, Settled};
@@ -14,14 +15,16 @@ use rusd_members::MembersConfig;
 use rusd_members::reconciler::Reconciler;
 use rusd_members::version::ClusterVersion;
 use rusd_messages::lease::{KeepAlive, LeaseChange};
-use rusd_messages::{LeaseId, LiveLeases, MemberId, Pending, Reply, Role};
+use rusd_messages::{LeaseId, LiveLeases, Pending, Reply, Role, Term};
 use rusd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
-use rusd_proto::{ApplyResult, EtcdError, Incarnation};
+use rusd_proto::{ApplyResult, EtcdError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub struct Lease {
     timer: LeaseTimer,
+    term: Term,
+    pub deadlines: Deadlines,
     proposed: BTreeMap<LeaseId, Pending<ApplyResult>>,
     /// Renewals that are answered when an entry is applied.
     waiting: Vec<(LeaseId, Reply<Result<i64, EtcdError>>)>,
@@ -36,12 +39,21 @@ impl Lease {
         };
         Self {
             timer: LeaseTimer::new(config, live.clone()),
+            term: Term::default(),
+            deadlines: Deadlines::default(),
             proposed: BTreeMap::new(),
             waiting: Vec::new(),
         }
     }
 
     fn change(&mut self, change: LeaseChange, at_ms: u64) {
+        match change {
+            LeaseChange::Granted { id, ttl_s } => self.deadlines.begins(id.0, ttl_s, at_ms),
+            LeaseChange::Restored { id, ttl_s, .. } => {
+                self.deadlines.begins(id.0, ttl_s, at_ms + ELECTION_MS)
+            }
+            _ => {}
+        }
         let settled = self.timer.change(change, at_ms);
         let (lease, ttl_s) = match (change, settled) {
             (LeaseChange::Revoked { id }, _) => (id, 0),
@@ -53,14 +65,13 @@ impl Lease {
         }
     }
 
-    /// `started_us` is when the clock showed 0.
-    fn keep_alive(&mut self, renewal: KeepAlive, started_us: Micros, host: &mut Host) {
-        let KeepAlive { id, at_ms, reply } = renewal;
-        match self.timer.renew(id, at_ms) {
-            Renewal::Renewed(ttl_s) => {
-                host.checks.renewed(id.0, ttl_s, started_us + ms(at_ms));
-                reply.send(Ok(ttl_s));
-            }
+    fn keep_alive(&mut self, KeepAlive { id, at_ms, reply }: KeepAlive) {
+        let renewal = self.timer.renew(id, at_ms);
+        if let Renewal::Renewed(_) | Renewal::AwaitsCheckpoint = renewal {
+            self.deadlines.renewed(id.0, at_ms);
+        }
+        match renewal {
+            Renewal::Renewed(ttl_s) => reply.send(Ok(ttl_s)),
             Renewal::Unknown => reply.send(Ok(0)),
             Renewal::NotPrimary => reply.send(Err(EtcdError::NotPrimary)),
             Renewal::Expired | Renewal::AwaitsCheckpoint => self.waiting.push((id, reply)),
@@ -81,6 +92,7 @@ impl Lease {
 pub struct Compactor {
     policy: AutoCompaction,
     pacing: Pacing,
+    term: Term,
     proposed: Option<Pending<ApplyResult>>,
 }
 
@@ -89,6 +101,7 @@ impl Compactor {
         Self {
             policy: AutoCompaction::new(host.settings.auto_compaction),
             pacing: Pacing::new(host.settings.pace),
+            term: Term::default(),
             proposed: None,
         }
     }
@@ -105,21 +118,28 @@ impl Compactor {
 pub struct Members {
     config: MembersConfig,
     reconciler: Reconciler,
+    term: Term,
     proposed: Vec<(rusd_members::Proposal, Pending<ApplyResult>)>,
 }
 
 impl Members {
-    pub fn start(member: MemberId) -> Self {
+    pub fn start(
+        Identity {
+            member,
+            incarnation,
+        }: Identity,
+    ) -> Self {
         let config = MembersConfig {
             member,
             name: "m".to_owned(),
             client_urls: vec!["http://m:2379".to_owned()],
-            incarnation: Incarnation::default(),
+            incarnation,
             cluster_version: ClusterVersion { major: 3, minor: 6 },
         };
         Self {
             reconciler: Reconciler::new(config.clone()),
             config,
+            term: Term::default(),
             proposed: Vec::new(),
         }
     }
@@ -139,6 +159,11 @@ impl Members {
 }
 
 impl Process {
+    /// Whether the lease timer knows of any lease.
+    pub fn counts_leases(&self) -> bool {
+        !self.lease.timer.is_empty()
+    }
+
     pub(super) fn lease_message(&mut self, message: Message, host: &mut Host) {
         let now_ms = self.now_ms(host);
         let fast = host.has(Planted::EarlyExpiry);
@@ -151,9 +176,10 @@ impl Process {
                 lease.waiting.retain(|(_, reply)| reply.is_wanted());
             }
             Message::Role(role) => {
+                lease.term = role.term;
                 let leads = (role.role == Role::Leader).then_some(role.term);
                 if leads.is_some() {
-                    host.checks.inherited(host.clock.now_us() + ms(ELECTION_MS));
+                    lease.deadlines.inherited(now_ms + ELECTION_MS);
                 }
                 if lease.timer.lead(leads, now_ms) {
                     lease.proposed.clear();
@@ -166,7 +192,7 @@ impl Process {
                 .changes
                 .into_iter()
                 .for_each(|change| lease.change(change, changed.at_ms)),
-            Message::KeepAlive(renewal) => lease.keep_alive(renewal, self.started_us, host),
+            Message::KeepAlive(renewal) => lease.keep_alive(renewal),
             Message::TimeToLive(question) => {
                 let remaining = lease.timer.remaining(question.id, question.at_ms);
                 question.reply.send(remaining.ok_or(EtcdError::NotPrimary));
@@ -179,9 +205,16 @@ impl Process {
             Vec::new()
         };
         for proposal in proposals {
-            let (id, pending) = self.propose(Party::Lease, proposal.request(), host);
+            let (id, pending) = self.propose(
+                Party::Lease,
+                proposal.request(),
+                Some(self.lease.term),
+                host,
+            );
             if let Proposal::Revoke(lease) = proposal {
-                host.checks.expires(lease, id);
+                host.mark("leases expired");
+                host.checks.leases.expires(id);
+                self.lease.deadlines.expires(lease.0);
                 self.lease.proposed.insert(lease, pending);
             }
         }
@@ -203,11 +236,15 @@ impl Process {
                         compaction: Some(compaction),
                         ..Default::default()
                     };
-                    let (_, pending) = self.propose(Party::Compactor, request, host);
+                    let (_, pending) =
+                        self.propose(Party::Compactor, request, Some(self.compactor.term), host);
                     self.compactor.proposed = Some(pending);
                 }
             }
-            Message::Role(role) => compactor.policy.lead(role.role == Role::Leader),
+            Message::Role(role) => {
+                compactor.term = role.term;
+                compactor.policy.lead(role.role == Role::Leader);
+            }
             Message::Revision(revision) => {
                 self.mvcc.revision_taken();
                 compactor.policy.revision(revision.revision);
@@ -226,8 +263,16 @@ impl Process {
     pub(super) fn members_message(&mut self, message: Message, host: &mut Host) {
         let members = &mut self.members;
         match message {
-            Message::Tick(now_ms) => members.reconciler.tick(now_ms),
-            Message::Role(role) => members.reconciler.role(&role),
+            Message::Tick(now_ms) => {
+                let others = self.peers.connected.iter();
+                let versions = others.map(|id| (*id, members.config.cluster_version));
+                members.reconciler.connected(versions.collect());
+                members.reconciler.tick(now_ms);
+            }
+            Message::Role(role) => {
+                members.term = role.term;
+                members.reconciler.role(&role);
+            }
             Message::Members(published) => {
                 let spoken = members.reconciler.changed(published);
                 assert!(
@@ -240,7 +285,9 @@ impl Process {
         self.serves |= members.settle();
         for proposal in self.members.reconciler.proposals() {
             let request = proposal.request(&self.members.config);
-            let (_, pending) = self.propose(Party::Members, request, host);
+            let is_leaders = matches!(proposal, rusd_members::Proposal::Version(_));
+            let term = is_leaders.then_some(self.members.term);
+            let (_, pending) = self.propose(Party::Members, request, term, host);
             self.members.proposed.push((proposal, pending));
         }
     }

@@ -1,17 +1,17 @@
 //! What the engine's threads do.
 
+use super::disks::Checkpoint;
 use super::message::{Input, Message};
-use super::{Checkpoint, Disks, Process};
+use super::{Disks, Process};
 use crate::engine::VirtualEngine;
-use crate::faults::Planted;
 use crate::host::Host;
 use crate::network::Party;
+use crate::planted::Planted;
+use rusd_messages::Index;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, Reply};
 use rusd_mvcc::engine::copy::{Copy, Damage};
 use rusd_mvcc::engine::{Action, Core, Purpose, Schedule};
 use rusd_mvcc::{CheckpointPolicy, Progress, Write};
-use rusd_proto::EtcdError;
 use rusd_state::StateMachine;
 use rusd_storage::LogPosition;
 use rusd_storage::engine::Engine;
@@ -19,14 +19,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-enum Work {
-    Write(Write),
-    Defragment(Reply<Result<(), EtcdError>>),
-}
-
 pub struct EngineWriter {
     core: Core,
-    queue: VecDeque<Work>,
+    queue: VecDeque<Message>,
     copying: Option<Copy<Arc<VirtualEngine>>>,
     persisting: bool,
     /// Wake-ups so far: only the last one counts.
@@ -37,15 +32,6 @@ pub struct EngineWriter {
 
 impl EngineWriter {
     pub fn start(disks: &Disks, machine: &StateMachine, host: &Host) -> Self {
-        let (index, term) = machine.applied();
-        let progress = Progress {
-            has_company: false,
-            applied: LogPosition {
-                index: index.0,
-                term: term.0,
-            },
-            sizes: machine.sizes(),
-        };
         let found = disks.checkpoint.as_ref().map(|checkpoint| {
             let age_us = host.now_us() - checkpoint.made_us;
             (
@@ -60,7 +46,7 @@ impl EngineWriter {
         };
         let schedule = Schedule::new(policy, found, 0);
         Self {
-            core: Core::new(host.settings.persist, schedule, progress),
+            core: Core::new(host.settings.persist, schedule, Progress::of(machine)),
             queue: VecDeque::new(),
             copying: None,
             persisting: false,
@@ -68,15 +54,28 @@ impl EngineWriter {
             waits: false,
         }
     }
+
+    fn take(&mut self, work: Message, disks: &mut Disks, host: &mut Host) {
+        match work {
+            Message::Write(write) => self.core.write(write),
+            Message::Defragment(reply) => self.core.defragment(reply),
+            Message::CompletePin(pinning, reply) => {
+                reply.send(pinning.complete(&*disks.engine).unwrap())
+            }
+            Message::Install(install) => {
+                disks.replace_engine(install.engine.clone());
+                self.core.installed(Progress::of(&install.machine));
+                host.may_crash("crashes in an install: switched");
+                host.send(Party::EngineWriter, Party::Mvcc, Message::Switched(install));
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Process {
     pub(super) fn engine_work(&mut self, message: Message, host: &mut Host) {
-        match message {
-            Message::Write(write) => self.writer.queue.push_back(Work::Write(write)),
-            Message::Defragment(reply) => self.writer.queue.push_back(Work::Defragment(reply)),
-            _ => {}
-        }
+        self.writer.queue.push_back(message);
         if self.writer.waits {
             self.wake_engine_writer(host);
         }
@@ -98,12 +97,11 @@ impl Process {
         let writer = &mut self.writer;
         match writer.core.next(now_ms, !writer.queue.is_empty()) {
             Action::Wait { until_ms } => match writer.queue.pop_front() {
-                Some(Work::Write(write)) => writer.core.write(write),
-                Some(Work::Defragment(reply)) => writer.core.defragment(reply),
+                Some(work) => writer.take(work, disks, host),
                 None => {
                     writer.waits = true;
                     if let Some(until_ms) = until_ms {
-                        let at_us = self.started_us + until_ms.max(now_ms + 1) * 1_000;
+                        let at_us = self.clock.when_us(until_ms.max(now_ms + 1));
                         host.at(at_us, Input::EngineWriter { wake });
                     }
                     return;
@@ -130,7 +128,7 @@ impl Process {
                     },
                 );
             }
-            Action::BeginCopy(_) if host.random.percent(5) => {
+            Action::BeginCopy(_) if host.fails(5) => {
                 self.writer.core.copy_refused("no room".to_owned());
             }
             Action::BeginCopy(purpose) => {
@@ -143,7 +141,7 @@ impl Process {
                     .in_pages_of(host.settings.page_bytes);
                 self.writer.copying = Some(copy);
             }
-            Action::CopyPage if host.random.percent(5) => {
+            Action::CopyPage if host.fails(5) => {
                 self.writer.core.copy_failed("the disk is full".to_owned());
             }
             Action::CopyPage => {
@@ -178,6 +176,7 @@ impl Process {
         {
             copy.tee(&write.batch.batch).unwrap();
         }
+        disks.need_room("writing the engine");
         disks.engine.write(&write.batch.batch).unwrap();
         let wrote = Message::EngineWrote(write.batch.seq);
         host.send(Party::EngineWriter, Party::Mvcc, wrote);
@@ -233,7 +232,7 @@ impl Process {
         let Some((target, _)) = self.writer.copying.take().map(Copy::end) else {
             return;
         };
-        let succeeds = !host.random.percent(5);
+        let succeeds = !host.fails(5);
         if succeeds {
             target.persist().unwrap();
             disks.checkpoint = Some(Checkpoint {

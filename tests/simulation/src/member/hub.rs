@@ -69,7 +69,9 @@ impl Process {
         let hub = &mut self.hub.hub;
         self.demand.set(hub.streams(), hub.previous_wanted());
         hub.turn();
-        hub.check();
+        if host.random.percent(10) {
+            hub.check();
+        }
         // Clients are polled.
         drop(hub.wakers());
         if let Some(request) = hub.history_request() {

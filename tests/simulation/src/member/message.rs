@@ -1,22 +1,36 @@
 //! What the actors of a member tell each other, and what else happens to it.
 
-use crate::client::Ask;
+use super::api::{Ask, Caller};
+use super::stalls::Stall;
 use crate::engine::VirtualEngine;
 use crate::network::Party;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::{KeepAlive, LeasesChanged, TimeToLive};
 use rusd_messages::mvcc::Apply;
-use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted, Propose, ReadIndex};
+use rusd_messages::raft::{
+    Applied, ConfApplied, EnginePersisted, OfferSnapshot, Propose, ProposeChange, ReadIndex,
+};
 use rusd_messages::watch::{
     Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, StreamId,
 };
-use rusd_messages::{Published, Reply, RoleChanged};
+use rusd_messages::{MemberId, Published, Reply, RoleChanged};
 use rusd_mvcc::Write;
 use rusd_proto::EtcdError;
+use rusd_raft::PeerMessage;
 use rusd_raft::log::ReadyNumber;
+use rusd_state::StateMachine;
+use rusd_state::snapshot::{Pin, Pinning};
 use rusd_storage::CompactionHash;
 use rusd_watch::HistoryRequest;
+use std::fmt;
 use std::sync::Arc;
+
+/// The state of another member, staged, on its way to take the place of this one's.
+pub struct Install {
+    pub engine: Arc<VirtualEngine>,
+    pub machine: Box<StateMachine>,
+    pub reply: Reply<()>,
+}
 
 /// A message from one actor, thread or client to another.
 pub enum Message {
@@ -24,6 +38,15 @@ pub enum Message {
     Tick(u64),
     /// To lease timer, compactor and members.
     Role(RoleChanged),
+    Ask(Box<Ask>, Caller),
+
+    Step(Box<PeerMessage>),
+    Connection(MemberId, bool),
+    Unreachable(MemberId),
+    /// Another member knows this one by data that it does not have.
+    KnowsMore,
+    Change(ProposeChange),
+    MoveLeader(MemberId),
     Propose(Propose),
     ReadIndex(ReadIndex),
     LogPersisted(ReadyNumber),
@@ -36,6 +59,14 @@ pub enum Message {
     EngineReplaced(Arc<VirtualEngine>),
     Write(Write),
     Defragment(Reply<Result<(), EtcdError>>),
+    Pin(Reply<Pin>),
+    CompletePin(Box<Pinning>, Reply<Pin>),
+    OfferSnapshot(OfferSnapshot),
+    Install(Install),
+    Switched(Install),
+    SnapshotInstalled(Reply<()>),
+    SnapshotSent(MemberId, bool),
+
     Committed(Committed),
     Lagged(Lagged),
     Compacted(Compacted),
@@ -60,6 +91,13 @@ impl Message {
         match self {
             Self::Tick(now_ms) => format!("tick {now_ms}"),
             Self::Role(role) => format!("{:?} in term {}", role.role, role.term.0),
+            Self::Ask(ask, caller) => format!("knows {}, asks {ask:?}", caller.known),
+            Self::Step(message) => text_of(message),
+            Self::Connection(member, stands) => format!("connected with {member}: {stands}"),
+            Self::Unreachable(member) => format!("{member} is unreachable"),
+            Self::KnowsMore => "others know more of this member".to_owned(),
+            Self::Change(propose) => format!("propose {}, {:?}", propose.id, propose.change),
+            Self::MoveLeader(target) => format!("let {target} lead"),
             Self::Propose(propose) => {
                 format!("propose {}, {} bytes", propose.id, propose.data.len())
             }
@@ -77,6 +115,12 @@ impl Message {
             Self::EngineReplaced(_) => "engine replaced".to_owned(),
             Self::Write(write) => format!("write batch {}", write.batch.seq),
             Self::Defragment(_) => "defragment".to_owned(),
+            Self::Pin(_) | Self::CompletePin(..) => "pin".to_owned(),
+            Self::OfferSnapshot(offer) => format!("offer a snapshot of entry {}", offer.index),
+            Self::Install(_) => "install".to_owned(),
+            Self::Switched(_) => "engine switched".to_owned(),
+            Self::SnapshotInstalled(_) => "snapshot installed".to_owned(),
+            Self::SnapshotSent(member, arrived) => format!("{member} has caught up: {arrived}"),
             Self::Committed(committed) => {
                 let revisions = committed.revisions.iter().map(|events| events.revision);
                 format!("committed {:?}", revisions.collect::<Vec<_>>())
@@ -101,13 +145,29 @@ impl Message {
     }
 }
 
+fn text_of(message: &PeerMessage) -> String {
+    let PeerMessage {
+        msg_type,
+        from,
+        term,
+        index,
+        commit,
+        ..
+    } = message;
+    let entries = message.entries.len();
+    let verdict = if message.reject { ", rejected" } else { "" };
+    format!(
+        "{msg_type:?} of {from:x} in term {term}: index {index} + {entries}, commit {commit}{verdict}"
+    )
+}
+
 /// What happens to a member.
 pub enum Input {
     /// A message arrives.
     Message {
         from: Party,
         to: Party,
-        message: Box<Message>,
+        message: Message,
     },
     /// Time to tell everybody the time.
     Clock,
@@ -129,8 +189,8 @@ pub enum Input {
     ContinueHub,
     /// Readers see the newest view, which a planted bug has kept from them.
     ShowView,
-    /// A client's request, made when it knew of a revision.
-    Ask { ask: Ask, floor: i64 },
+    /// What stood still goes on.
+    Resume(Stall),
 }
 
 impl Input {
@@ -138,20 +198,20 @@ impl Input {
     pub fn party(&self) -> Party {
         match self {
             Self::Message { to, .. } => *to,
-            Self::Clock => Party::Clock,
+            Self::Clock | Self::Resume(_) => Party::Clock,
             Self::LogWritten => Party::LogWriter,
             Self::DriveRaft => Party::Raft,
             Self::EngineWriter { .. } | Self::Persisted { .. } => Party::EngineWriter,
             Self::Hash(_) => Party::History,
             Self::ContinueHub => Party::Hub,
             Self::ShowView => Party::Mvcc,
-            Self::Ask { .. } => Party::Clients,
         }
     }
+}
 
-    /// For the trace.
-    pub fn text(&self) -> String {
-        match self {
+impl fmt::Display for Input {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&match self {
             Self::Message { from, to, message } => {
                 format!("{from:?} -> {to:?}: {}", message.text())
             }
@@ -163,7 +223,7 @@ impl Input {
             Self::Hash(_) => "hash a compaction".to_owned(),
             Self::ContinueHub => "hub goes on".to_owned(),
             Self::ShowView => "show view".to_owned(),
-            Self::Ask { ask, floor } => format!("knows {floor}, asks {}", ask.text()),
-        }
+            Self::Resume(stall) => format!("** {stall:?} goes on"),
+        })
     }
 }

@@ -1,10 +1,10 @@
 //! What the shell of the state machine does.
 
-use super::message::{Input, Message};
+use super::message::{Input, Install, Message};
 use super::{Disks, Process};
-use crate::faults::Planted;
 use crate::host::Host;
 use crate::network::Party;
+use crate::planted::Planted;
 use bytes::Bytes;
 use prost::Message as _;
 use rusd_messages::lease::LeasesChanged;
@@ -69,18 +69,48 @@ impl Process {
             }
             Message::Apply(apply) => self.apply(disks, apply.entries, host),
             Message::CompactStep(records) => {
-                self.drive_mvcc(host, |core, effects| core.compact_step(records, effects));
+                self.drive_mvcc(host, |core, effects| {
+                    disks.reading(|| core.compact_step(records, effects))
+                });
             }
             Message::EngineWrote(batch) => {
                 self.drive_mvcc(host, |core, effects| core.engine_wrote(batch, effects));
             }
+            Message::Pin(reply) => {
+                let mut pinning = None;
+                self.drive_mvcc(host, |core, effects| pinning = core.pin(effects));
+                if let Some(pinning) = pinning {
+                    host.send(
+                        Party::Mvcc,
+                        Party::EngineWriter,
+                        Message::CompletePin(Box::new(pinning), reply),
+                    );
+                }
+            }
+            Message::Install(_) => {
+                self.mvcc.core.freeze();
+                host.send(Party::Mvcc, Party::EngineWriter, message);
+            }
+            Message::Switched(install) => self.install(install, host),
             Message::EngineReplaced(engine) => {
                 self.mvcc.core.engine_replaced(engine);
+                host.tally.count("defragmentations");
                 host.checks.machine(self.mvcc.core.machine());
                 host.checks.hashed(self.views.hash_kv(At::Newest).unwrap());
             }
             _ => {}
         }
+    }
+
+    fn install(&mut self, Install { machine, reply, .. }: Install, host: &mut Host) {
+        let mut effects = Vec::new();
+        self.mvcc.core.install(*machine, Box::new(()), &mut effects);
+        if host.has(Planted::ForgottenReset) {
+            effects.retain(|effect| matches!(effect, Effect::Published { .. }));
+        }
+        self.perform_mvcc_all(effects, host);
+        host.may_crash("crashes in an install: visible");
+        reply.send(());
     }
 
     fn apply(&mut self, disks: &Disks, mut entries: Vec<CommittedEntry>, host: &mut Host) {
@@ -91,7 +121,7 @@ impl Process {
                 .then(|| still_attached(entry, host.checks.model()))
                 .flatten();
             host.checks
-                .entry(entry, disks.log.durable_last(), host.now_us());
+                .entry(entry, disks.log.term(entry.index.0), host.now_us());
             expected.push((
                 entry.index,
                 entry.reply.as_ref().is_some_and(Reply::is_wanted),
@@ -99,16 +129,19 @@ impl Process {
             entry.data = attached.unwrap_or_else(|| entry.data.clone());
         }
         let mut effects = Vec::new();
-        let mut expected = expected.into_iter();
-        let checks = &host.checks;
+        let mut next = expected.iter().copied();
+        let checks = &mut host.checks;
         let observe = |_: Option<&Bytes>, applied: Option<&rusd_state::Applied>| {
-            if let (Some((index, wanted)), Some(applied)) = (expected.next(), applied) {
+            if let (Some((index, wanted)), Some(applied)) = (next.next(), applied) {
                 checks.applied(index, wanted, applied);
             }
         };
-        self.mvcc.core.apply(entries, observe, &mut effects);
+        disks.reading(|| self.mvcc.core.apply(entries, observe, &mut effects));
+        for (index, _) in expected {
+            host.checks.digested(index, self.mvcc.core.machine());
+        }
         self.perform_mvcc_all(effects, host);
-        if host.random.percent(5) {
+        if host.random.percent(2) {
             host.checks.machine(self.mvcc.core.machine());
         }
     }
@@ -148,7 +181,10 @@ impl Process {
             }
             Effect::Applied(credits) => (Party::Raft, Message::Credits(credits)),
             Effect::ConfApplied(change) => (Party::Raft, Message::ConfApplied(change)),
-            Effect::Members(changed) => (Party::Members, Message::Members(changed.published)),
+            Effect::Members(changed) => {
+                self.peers.follow(changed.published.clone(), host.now_us());
+                (Party::Members, Message::Members(changed.published))
+            }
             Effect::Leases(changes) => {
                 let at_ms = self.now_ms(host);
                 (

@@ -2,22 +2,27 @@
 
 use super::message::{Input, Message};
 use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process};
-use crate::faults::Planted;
+use crate::checks::consensus;
 use crate::host::Host;
-use crate::network::Party;
-use rusd_messages::RaftStatus;
-use rusd_raft::core::Effect;
+use crate::network::{Party, row};
+use crate::planted::Planted;
+use rusd_messages::raft::TransferLeader;
+use rusd_messages::{RaftStatus, Reply, fatal};
+use rusd_proto::etcdserverpb::Member;
+use rusd_raft::core::{Effect, LostData};
 use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
 use std::sync::Arc;
 
 pub struct Raft {
-    core: Core,
+    pub core: Core,
     /// What is being written to the log.
     pub writing: Option<Append>,
     /// It is to be driven soon.
     driving: bool,
+    /// The entry of the configuration that was looked at last.
+    conf_index: u64,
 }
 
 impl Raft {
@@ -32,25 +37,54 @@ impl Raft {
             applied: machine.applied().0,
             heartbeat_ms: HEARTBEAT_MS,
             election_ms: ELECTION_MS,
-            pre_vote: true,
+            pre_vote: host.settings.pre_vote,
             initial_election_tick_advance: true,
-            members: machine.members().list().to_vec(),
-            incarnation: host.boot,
-            catch_up_entries: 5_000,
+            members: members_at_start(machine, host),
+            incarnation: disks.incarnation.mark,
+            catch_up_entries: host.settings.catch_up_entries,
             priority_requests: false,
         };
         Self {
             core: Core::new(config, disks.log.open(), status.clone()).unwrap(),
             writing: None,
             driving: false,
+            conf_index: 0,
         }
     }
 }
 
+fn members_at_start(machine: &StateMachine, host: &Host) -> Vec<Member> {
+    let table = machine.members().list();
+    match host.planted {
+        Some(Planted::ForgottenConfiguration) if !table.is_empty() => {
+            (0..host.settings.founders).map(row).collect()
+        }
+        Some(Planted::RefusedChangeComesBack) => {
+            [table, &host.checks.roster_at(machine.applied().0.0).refused].concat()
+        }
+        _ => table.to_vec(),
+    }
+}
+
 impl Process {
-    pub(super) fn raft_message(&mut self, message: Message, host: &mut Host) {
+    pub(super) fn raft_message(&mut self, disks: &Disks, mut message: Message, host: &mut Host) {
+        if let Message::Step(message) = &mut message {
+            self.tamper_with_received(message, host);
+        }
         let core = &mut self.raft.core;
         match message {
+            Message::Step(message) => core.step(*message),
+            Message::Connection(member, stands) => core.connection(member, stands),
+            Message::Unreachable(member) => core.unreachable(member),
+            Message::KnowsMore => core.lost_data(LostData::Incarnation),
+            Message::Change(change) => core.propose_change(change),
+            Message::MoveLeader(target) => core.transfer_leader(TransferLeader {
+                target,
+                reply: Reply::ignored(),
+            }),
+            Message::OfferSnapshot(offer) => core.offer_snapshot(offer),
+            Message::SnapshotInstalled(reply) => core.snapshot_installed(reply),
+            Message::SnapshotSent(member, arrived) => core.snapshot_sent(member, arrived),
             Message::Tick(now_ms) => core.tick(now_ms),
             Message::Propose(propose) => core.propose(propose),
             Message::ReadIndex(read) => core.read_index(read),
@@ -61,27 +95,42 @@ impl Process {
             _ => {}
         }
         // As the shell, which drives once the messages at hand are taken in.
-        if host.random.percent(60) {
-            self.drive_raft(host);
+        if host.random.percent(75) {
+            self.drive_raft(disks, host);
         } else if !std::mem::replace(&mut self.raft.driving, true) {
             host.later(host.settings.hop_us, Input::DriveRaft);
         }
     }
 
-    pub(super) fn drive_raft(&mut self, host: &mut Host) {
+    pub(super) fn drive_raft(&mut self, disks: &Disks, host: &mut Host) {
         self.raft.driving = false;
         let mut effects = Vec::new();
         self.raft.core.drive(&mut effects);
-        self.raft.core.check();
+        // It looks at all that it holds, which takes longer than what it does.
+        if host.random.percent(5) {
+            self.raft.core.check();
+        }
+        let conf = self.raft.core.conf();
+        if std::mem::replace(&mut self.raft.conf_index, conf.index) != conf.index {
+            host.checks.goes_by(conf);
+        }
         for effect in effects {
-            self.perform_raft(effect, host);
+            self.perform_raft(disks, effect, host);
         }
     }
 
-    fn perform_raft(&mut self, effect: Effect, host: &mut Host) {
+    fn perform_raft(&mut self, disks: &Disks, effect: Effect, host: &mut Host) {
         match effect {
             Effect::Append(append) => {
-                if host.has(Planted::AcknowledgedBeforeWritten) {
+                if append.resets {
+                    host.may_crash("crashes in an install: resetting");
+                }
+                let is_vote = append.entries.is_empty() && append.vote.is_some();
+                if host.has(if is_vote {
+                    Planted::VoteBeforeWritten
+                } else {
+                    Planted::AcknowledgedBeforeWritten
+                }) {
                     host.send(
                         Party::LogWriter,
                         Party::Raft,
@@ -93,31 +142,44 @@ impl Process {
                     before.is_none() || host.planted.is_some(),
                     "one write at a time"
                 );
-                host.later(host.settings.disk_us, Input::LogWritten);
+                host.later(disks.write_us(host), Input::LogWritten);
             }
             Effect::Send(messages) => {
-                panic!("a sole voter has nobody to talk to: {messages:?}")
+                for message in messages {
+                    consensus::sent(&message, &disks.log);
+                    self.post(message, host);
+                }
             }
             Effect::Apply(apply) => host.send(Party::Raft, Party::Mvcc, Message::Apply(apply)),
             Effect::RoleChanged(role) => {
+                if let Some(leader) = role.leader {
+                    host.checks.consensus.leads(role.term, leader);
+                }
                 for to in [Party::Lease, Party::Compactor, Party::Members] {
                     host.send(Party::Raft, to, Message::Role(role));
                 }
             }
             Effect::Stopped(reply) => reply.send(()),
+            Effect::LostData(lost) if disks.is_wiped => fatal("taking part in the cluster", &lost),
             Effect::LostData(lost) => panic!("{lost}"),
         }
     }
 
     pub(super) fn log_written(&mut self, disks: &mut Disks, host: &mut Host) {
+        disks.need_room("writing the log");
         let Some(append) = self.raft.writing.take() else {
             return;
         };
         let (ready, must_sync) = (append.ready, append.must_sync);
+        host.checks.consensus.written(disks.id, &append.entries);
         disks.log.write(append);
+        if host.has(Planted::TruncatedWhatFollowersNeed) {
+            disks.log.hide_before(disks.engine.durable_applied());
+        }
         if must_sync && !host.has(Planted::SkippedSync) {
             disks.log.sync();
         }
+        disks.check(host);
         host.send(Party::LogWriter, Party::Raft, Message::LogPersisted(ready));
     }
 }

@@ -1,8 +1,9 @@
 //! What stands still for a while: a thread, a disk, or the whole process. What is meant for it happens afterwards.
 
-use crate::clock::{Micros, ms};
+use super::message::Input;
+use crate::clock::ms;
+use crate::host::Host;
 use crate::network::Party;
-use crate::random::Random;
 
 /// The longest stall: every caller gives up meanwhile.
 const STALL_MS_MAX: u64 = 12_000;
@@ -24,7 +25,8 @@ pub enum Stall {
     Timers,
 }
 
-const ALL: &[Stall] = &[
+/// All that can.
+pub const STALLS: &[Stall] = &[
     Stall::Process,
     Stall::Raft,
     Stall::Log,
@@ -46,23 +48,37 @@ impl Stall {
     }
 }
 
-/// What stands still in a process now, and until when.
+/// What stands still in a process now, and what waits for it.
 #[derive(Default)]
-pub struct Stalls(Vec<(Stall, Micros)>);
+pub struct Stalls {
+    now: Vec<Stall>,
+    held: Vec<Input>,
+}
 
 impl Stalls {
-    /// Lets something stand still, and says what.
-    pub fn begin(&mut self, now_us: Micros, random: &mut Random) -> Stall {
-        let stall = random.pick(ALL);
-        let until_us = now_us + random.within(0..ms(STALL_MS_MAX));
-        self.0.push((stall, until_us));
-        stall
+    /// Lets something stand still.
+    pub fn begin(&mut self, stall: Stall, host: &mut Host) {
+        let most_ms = host.random.pick(&[STALL_MS_MAX / 4, STALL_MS_MAX]);
+        let until_us = host.now_us() + host.random.within(0..ms(most_ms));
+        host.mark("stalls");
+        host.note(format_args!("** {stall:?} stands still"));
+        host.at(until_us, Input::Resume(stall));
+        self.now.push(stall);
     }
 
-    /// When a party goes on, if it stands still.
-    pub fn until_us(&self, party: Party, now_us: Micros) -> Option<Micros> {
-        let stalls = self.0.iter().filter(|(stall, _)| stall.holds(party));
-        let until_us = stalls.map(|(_, until_us)| *until_us).max();
-        until_us.filter(|until_us| *until_us > now_us)
+    /// It goes on. Returns all that has waited, in order.
+    pub fn end(&mut self, stall: Stall) -> Vec<Input> {
+        self.now.retain(|other| *other != stall);
+        std::mem::take(&mut self.held)
+    }
+
+    /// Whether a party stands still.
+    pub fn holds(&self, party: Party) -> bool {
+        self.now.iter().any(|stall| stall.holds(party))
+    }
+
+    /// Keeps an input for later.
+    pub fn keep(&mut self, input: Input) {
+        self.held.push(input);
     }
 }

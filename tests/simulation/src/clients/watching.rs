@@ -12,7 +12,7 @@ use rusd_proto::mvccpb;
 #[derive(Debug)]
 pub struct Watch {
     request: WatchCreateRequest,
-    /// The newest revision that the client knew of when it asked.
+    /// The newest revision that its member showed when it was asked for.
     floor: i64,
     /// The first revision that it wants; known once it is created.
     start: i64,
@@ -28,7 +28,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// A watch that is asked for by a client who knows of `floor`.
+    /// A watch that is asked for at a member that shows `floor`.
     pub fn new(request: WatchCreateRequest, floor: i64) -> Self {
         Self {
             start: request.start_revision,
@@ -64,10 +64,16 @@ impl Watch {
         within && event.revision >= self.start && !self.request.filters.contains(&(filter as i32))
     }
 
-    /// The next event it is to see, from a place in the model's events on.
-    fn next<'m>(&self, model: &'m Model, from: usize) -> Option<(usize, &'m Event)> {
-        let events = model.events().iter().enumerate().skip(from);
-        events.into_iter().find(|(_, event)| self.wants(event))
+    /// The events that it may see from here on, and their places among those of the model.
+    fn ahead<'m>(&self, model: &'m Model) -> impl Iterator<Item = (usize, &'m Event)> {
+        let events = model.events().iter().enumerate().skip(self.position);
+        events.filter(|(_, event)| self.wants(event))
+    }
+
+    /// The next one that it has to see.
+    fn next<'m>(&self, model: &'m Model) -> Option<(usize, &'m Event)> {
+        self.ahead(model)
+            .find(|(place, _)| !may_be_gone(*place, model))
     }
 
     /// A response comes.
@@ -117,7 +123,7 @@ impl Watch {
             self.seen <= revision,
             "the header is behind its events: {response:?}"
         );
-        if let Some((_, missed)) = self.next(model, self.position) {
+        if let Some((_, missed)) = self.next(model) {
             // Behind events the header may be ahead of them, if they are of the past (W-13).
             let through = if response.events.is_empty() {
                 revision
@@ -135,7 +141,7 @@ impl Watch {
     pub fn progress(&self, response: &WatchResponse, model: &Model) {
         let revision = response.header.unwrap_or_default().revision;
         if let Some((_, missed)) = self
-            .next(model, self.position)
+            .next(model)
             .filter(|_| self.created && !self.lost && !self.ended)
         {
             assert!(
@@ -147,16 +153,17 @@ impl Watch {
 
     fn event(&mut self, encoded: &[u8], model: &Model) {
         let event = mvccpb::Event::decode(encoded).unwrap();
-        let Some((place, expected)) = self.next(model, self.position) else {
-            panic!("{event:?} never happened");
-        };
         let kv = mvccpb::KeyValue::decode(event.kv).unwrap();
-        let wanted = expected.kv.clone().unwrap_or(mvccpb::KeyValue {
-            key: expected.key.clone(),
-            mod_revision: expected.revision,
-            ..Default::default()
-        });
-        assert_eq!(kv, wanted, "in order, once, without gaps: {self:?}");
+        let is_it =
+            |(place, event): &(usize, &Event)| !may_be_gone(*place, model) || shown(event) == kv;
+        let Some((place, expected)) = self.ahead(model).find(is_it) else {
+            panic!("{kv:?} never happened");
+        };
+        assert_eq!(
+            kv,
+            shown(expected),
+            "in order, once, without gaps: {self:?}"
+        );
         self.previous(&event.prev_kv, expected, model);
         (self.position, self.seen) = (place + 1, expected.revision);
     }
@@ -186,7 +193,24 @@ impl Watch {
         if !self.created {
             return Some(format!("{self:?} was never created"));
         }
-        let missed = self.next(model, self.position);
+        let missed = self.next(model);
         missed.map(|(_, missed)| format!("{self:?} never saw {missed:?}"))
     }
+}
+
+fn shown(event: &Event) -> mvccpb::KeyValue {
+    event.kv.clone().unwrap_or(mvccpb::KeyValue {
+        key: event.key.clone(),
+        mod_revision: event.revision,
+        ..Default::default()
+    })
+}
+
+/// Of a key that one transaction puts and deletes, a compaction at that revision keeps the last change alone (KV-C02).
+fn may_be_gone(place: usize, model: &Model) -> bool {
+    let (event, later) = model.events()[place..].split_first().unwrap();
+    let mut together = later
+        .iter()
+        .take_while(|later| later.revision == event.revision);
+    event.revision <= model.compacted && together.any(|later| later.key == event.key)
 }

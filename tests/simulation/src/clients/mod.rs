@@ -1,0 +1,82 @@
+//! The clients: what they ask, whom, and when.
+
+pub mod registers;
+mod requests;
+mod streams;
+mod watching;
+
+use crate::clock::{Micros, ms};
+use crate::host::Host;
+use crate::member::Process;
+use crate::member::api::{Ask, Read};
+use crate::network::number;
+use requests::Requests;
+use streams::Streams;
+
+/// The time between two actions, on average.
+const PAUSE_MS: u64 = 70;
+
+/// See the module.
+#[derive(Default)]
+pub struct Clients {
+    requests: Requests,
+    pub streams: Streams,
+}
+
+impl Clients {
+    /// How long it is until they do the next thing: they come in bursts.
+    pub fn pause_us(host: &mut Host) -> Micros {
+        let burst = host.settings.burst_actions;
+        let is_over = host.random.within(0..burst) == 0;
+        host.random
+            .within(0..ms(if is_over { 2 * PAUSE_MS * burst } else { 5 }))
+    }
+
+    /// They do something at the member whose turn it is.
+    pub fn act(&mut self, process: &Process, host: &mut Host) {
+        let ask = match host.random.within(0..100) {
+            0..42 => {
+                let request = self.requests.write(host);
+                let is_on_keys = request.put.is_some()
+                    || request.delete_range.is_some()
+                    || request.txn.is_some();
+                if is_on_keys && host.settings.only_registers {
+                    return use_register(host);
+                }
+                Ask::Write(Box::new(request))
+            }
+            42..56 => return use_register(host),
+            56..70 => Ask::Read(Read::Range(Requests::range(host))),
+            70..86 => {
+                return ask_leader(
+                    process,
+                    Read::KeepAlive(self.requests.held_lease(host)),
+                    host,
+                );
+            }
+            86..88 => {
+                return ask_leader(process, Read::TimeToLive(self.requests.lease(host)), host);
+            }
+            88 => Ask::Hash,
+            89 => Ask::Defragment,
+            _ => return self.streams.act(process, host),
+        };
+        host.ask(ask, None);
+    }
+}
+
+fn use_register(host: &mut Host) {
+    if let Some((ask, place)) = host.registers.begin(host.now_us(), &mut host.random) {
+        host.ask(ask, Some(place));
+    }
+}
+
+/// A member passes a question on to whom it takes for the leader. Some come to a member that does not lead by then.
+fn ask_leader(process: &Process, question: Read, host: &mut Host) {
+    if let Some(leader) = process.status.leader()
+        && host.random.percent(60)
+    {
+        host.member = number(leader);
+    }
+    host.ask(Ask::Read(question), None);
+}

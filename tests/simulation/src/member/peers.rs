@@ -1,0 +1,157 @@
+//! What `src/peer` does: whom a member listens to, and how Raft's messages leave and arrive.
+
+use super::Process;
+use super::message::Message;
+use crate::clock::{Micros, ms};
+use crate::host::{Event, Host};
+use crate::network::{Party, number};
+use crate::planted::Planted;
+use crate::world::snapshots::{CatchUp, Receiving};
+use raft::eraftpb::{Entry, MessageType};
+use rusd_messages::{Index, MemberId, Published};
+use rusd_proto::Incarnation;
+use rusd_raft::PeerMessage;
+use rusd_state::snapshot::Pin;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Weak;
+use std::sync::Arc;
+
+/// How long a member that was removed is still listened to.
+const LAST_WORDS_MS: u64 = 1_000;
+
+/// What a process shows to the others.
+#[derive(Clone, Copy)]
+pub struct Identity {
+    pub member: MemberId,
+    pub incarnation: Incarnation,
+}
+
+/// The other members, as one knows them.
+#[derive(Default)]
+pub struct Peers {
+    published: Arc<Published>,
+    /// Since when each removal is known.
+    removed_us: BTreeMap<MemberId, Micros>,
+    pub connected: BTreeSet<MemberId>,
+    /// The state that some of them are reading.
+    pub pin: Weak<Pin>,
+    pub receiving: Receiving,
+    /// The name of the newest read round, for a planted bug.
+    newest_round: Vec<Entry>,
+}
+
+impl Peers {
+    /// Goes by the applied state.
+    pub fn follow(&mut self, published: Arc<Published>, now_us: Micros) {
+        for id in &published.removed {
+            self.removed_us.entry(*id).or_insert(now_us);
+        }
+        self.published = published;
+    }
+
+    /// Whether a member was removed, and has had its last words.
+    pub fn is_gone(&self, member: MemberId, now_us: Micros) -> bool {
+        let removed_us = self.removed_us.get(&member);
+        removed_us.is_some_and(|removed_us| now_us > removed_us + ms(LAST_WORDS_MS))
+    }
+
+    /// Whether a process has less data than its member is known to have had.
+    pub fn has_lost_data(&self, other: Identity) -> bool {
+        let known = self.published.incarnations.get(&other.member);
+        known.is_some_and(|known| other.incarnation.has_lost(*known))
+    }
+
+    /// Whether some start of a member is known.
+    pub fn remembers(&self, member: MemberId) -> bool {
+        self.published.incarnations.contains_key(&member)
+    }
+
+    /// Whether a process is neither listened nor talked to.
+    pub fn refuses(&self, other: Identity, now_us: Micros) -> bool {
+        self.is_gone(other.member, now_us) || self.has_lost_data(other)
+    }
+}
+
+impl Process {
+    /// Tells Raft of a connection that has begun or ended.
+    pub fn connection(&mut self, member: MemberId, stands: bool, host: &mut Host) {
+        let is_news = match stands {
+            true => self.peers.connected.insert(member),
+            false => self.peers.connected.remove(&member),
+        };
+        if is_news {
+            host.send(
+                Party::Peers,
+                Party::Raft,
+                Message::Connection(member, stands),
+            );
+        }
+    }
+
+    /// Puts a message of Raft on its way.
+    pub(super) fn post(&mut self, message: PeerMessage, host: &mut Host) {
+        self.tamper_with_sent(&message, host);
+        let (from, to, kind) = (self.identity, MemberId(message.to), message.get_msg_type());
+        if kind == MessageType::MsgSnapshot {
+            let least = Index(message.get_snapshot().get_metadata().index);
+            let call = CatchUp {
+                leader: from,
+                member: number(to),
+                least,
+                heard_us: host.now_us(),
+            };
+            return host.clock.after(
+                host.random.delay_us(host.weather.usual_us),
+                Event::CatchUp(call),
+            );
+        }
+        let message = Box::new(message);
+        // A forwarded proposal is delivered at most once.
+        let may_repeat = kind != MessageType::MsgPropose || host.has(Planted::RepeatedProposal);
+        if may_repeat && let Some(after_us) = host.weather.echo_us(&mut host.random) {
+            host.clock
+                .after(after_us, Event::Peer(from, message.clone()));
+        }
+        let (way, now_us) = ((host.member, number(to)), host.now_us());
+        match host.weather.arrival_us(way, kind, now_us, &mut host.random) {
+            Some(at_us) => host.clock.at(at_us, Event::Peer(from, message)),
+            None if host.random.percent(30) => {
+                host.send(Party::Peers, Party::Raft, Message::Unreachable(to))
+            }
+            None => {}
+        }
+    }
+
+    fn tamper_with_sent(&mut self, message: &PeerMessage, host: &mut Host) {
+        match (host.planted, message.get_msg_type()) {
+            (Some(Planted::RepeatedReadContext), MessageType::MsgReadIndex) => {
+                self.peers.newest_round = message.entries.to_vec();
+            }
+            (Some(Planted::AcknowledgedBeforeCommit), MessageType::MsgAppend) => {
+                let answer = PeerMessage {
+                    msg_type: MessageType::MsgAppendResponse,
+                    from: message.to,
+                    to: message.from,
+                    term: message.term,
+                    index: message.index + message.entries.len() as u64,
+                    ..PeerMessage::default()
+                };
+                host.send(Party::Peers, Party::Raft, Message::Step(Box::new(answer)));
+            }
+            _ => {}
+        }
+    }
+
+    /// What planted bugs make of a message that has arrived.
+    pub(super) fn tamper_with_received(&self, message: &mut PeerMessage, host: &Host) {
+        match (host.planted, message.get_msg_type()) {
+            (Some(Planted::RepeatedReadContext), MessageType::MsgReadIndexResp) => {
+                message.set_entries(self.peers.newest_round.clone().into());
+            }
+            (Some(Planted::StaleMessageWithNewTerm), _) if message.term > 0 => {
+                message.term = message.term.max(self.status.term().0);
+            }
+            _ => {}
+        }
+    }
+}

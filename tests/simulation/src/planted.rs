@@ -1,0 +1,56 @@
+//! Bugs planted in the simulated host, to see that the checks find them. None of them touches the product.
+
+/// A bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Planted {
+    /// The log's writer says that a batch is durable without having synced it.
+    SkippedSync,
+    /// Callers are answered while readers still see the view of before.
+    ReplyBeforeView,
+    /// The applied index is not in the same batch as what it stands for, so that entries are applied again.
+    AppliedTwice,
+    /// Raft is told that the engine is durable as soon as it is written.
+    TruncatedAboveDurable,
+    /// The record of a key keeps its old lease when it is put again without one.
+    LostDetachment,
+    /// What the hub's queue refused is forgotten.
+    SkippedEvent,
+    /// Raft is told that a batch is durable before it is written.
+    AcknowledgedBeforeWritten,
+    /// The compacted revision is lost in a crash.
+    ForgottenCompaction,
+    /// The lease timer's clock runs fast.
+    EarlyExpiry,
+    /// Only the thread of Raft looks whether a request has waited too long.
+    DeadlineKeptByRaft,
+    /// A defragmentation that is under way misses the batches that come meanwhile.
+    CopyWithoutBatches,
+    /// A leader takes entries for replicated as soon as it has sent them, and so answers before they are committed.
+    AcknowledgedBeforeCommit,
+    /// Raft is told that a vote is durable before it is written.
+    VoteBeforeWritten,
+    /// A leader reads without asking whether it still leads.
+    ReadWithoutReadIndex,
+    /// The read rounds of a member all have the same name: the answer to one passes for that to the newest.
+    RepeatedReadContext,
+    /// A forwarded proposal is delivered twice.
+    RepeatedProposal,
+    /// A message of an earlier term is given the term of its receiver.
+    StaleMessageWithNewTerm,
+    /// Raft starts with the founders, whoever the members are by now.
+    ForgottenConfiguration,
+    /// Raft starts with every member whose addition was applied, even if it was turned down.
+    RefusedChangeComesBack,
+    /// Revocations do not say in which term their timer led, and so reach the next leader.
+    RevocationByDeposedLeader,
+    /// A read round is taken for proof of leadership, though those of followers are confirmed too.
+    RenewalByDeposedLeader,
+    /// The log is cut as far as this member's engine allows, whatever Raft keeps for followers.
+    TruncatedWhatFollowersNeed,
+    /// An engine that came from another member does not say so.
+    InstallWithoutMarker,
+    /// Hub, lease timer, members and compactor are not told of an install.
+    ForgottenReset,
+    /// A watch whose stream broke goes on one revision late.
+    ResumedOneOff,
+}

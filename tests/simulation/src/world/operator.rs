@@ -1,0 +1,162 @@
+//! The operator, who adds, promotes, removes, wipes and replaces members. Changes are asked of any member, several at
+//! once, some that cannot stand, and without `--strict-reconfig-check`.
+
+use super::World;
+use crate::clock::ms;
+use crate::disk::LogDisk;
+use crate::host::Event;
+use crate::member::Member;
+use crate::member::api::Ask;
+use crate::member::disks::Disks;
+use crate::network::{MEMBERS_MAX, MemberNumber, id, number, row};
+use rusd_messages::MemberId;
+use rusd_proto::conf_change::{Change, ConfChange};
+use std::collections::BTreeSet;
+
+/// The time between two turns, at most.
+const TURN_MS: u64 = 1_500;
+/// Nobody is added to so many.
+const SIZE_MAX: usize = 6;
+
+/// See the module.
+#[derive(Default)]
+pub struct Operator {
+    /// Those to start once they are added.
+    joining: Vec<MemberNumber>,
+    /// Those whose removal was ever asked for: it may happen at any time.
+    leaving: BTreeSet<u64>,
+    /// Who has lost its disks, and is to be replaced before anything else is done.
+    wiped: Option<MemberNumber>,
+}
+
+impl World {
+    pub(super) fn operate(&mut self) {
+        let after_us = self.host.random.within(0..ms(TURN_MS));
+        self.host.clock.after(after_us, Event::Operator);
+        let roster = self.host.checks.roster().clone();
+        let was_added =
+            |member: &mut MemberNumber| roster.has(id(*member)) || roster.has_removed(id(*member));
+        for member in self.operator.joining.extract_if(.., was_added) {
+            self.host.tally.count("members joined");
+            self.host.clock.after(0, Event::Start(member));
+        }
+        match self.operator.wiped {
+            Some(wiped) if roster.has(id(wiped)) => self.ask_for(wiped, Change::Remove),
+            Some(wiped) => {
+                self.operator.wiped = None;
+                self.add(wiped);
+            }
+            None => {
+                while self.host.fails(self.host.settings.changes_percent) && self.is_whole() {
+                    self.change_something();
+                }
+            }
+        }
+    }
+
+    fn change_something(&mut self) {
+        let roster = self.host.checks.roster();
+        let (voters, learners) = (roster.voters(), roster.learners());
+        let has_room = voters.len() + learners.len() < SIZE_MAX;
+        let Some(any) = self.turn_to_any(|_| true) else {
+            return;
+        };
+        match self.host.random.within(0..12) {
+            0..3 if has_room => self.add(self.members.len()),
+            3 => self.add(any),
+            4..7 => {
+                let learner = learners.first().map(|id| number(MemberId(*id)));
+                self.ask_for(learner.unwrap_or(any), Change::Promote);
+            }
+            7 => self.ask_for(any, Change::Update(row(any))),
+            8 | 9 => self.wipe(any),
+            _ => {
+                self.operator.leaving.insert(id(any).0);
+                self.ask_for(any, Change::Remove);
+            }
+        }
+    }
+
+    fn ask_for(&mut self, member: MemberNumber, change: Change) {
+        if self.turn_to_any(|process| process.serves).is_some() {
+            self.host.ask(
+                Ask::Change(ConfChange {
+                    id: id(member),
+                    change,
+                }),
+                None,
+            );
+        }
+    }
+
+    /// Asks for a new member at an address, which may be taken.
+    fn add(&mut self, address_of: MemberNumber) {
+        let new = self.members.len();
+        if new < MEMBERS_MAX {
+            self.members
+                .push(Member::new(Disks::new(id(new), LogDisk::empty())));
+            self.operator.joining.push(new);
+            let mut member = row(address_of);
+            (member.id, member.is_learner) = (id(new).0, self.host.random.percent(50));
+            self.ask_for(new, Change::add(member));
+        }
+    }
+
+    /// Whether no member is without its data.
+    fn is_whole(&self) -> bool {
+        let roster = self.host.checks.roster();
+        let mut disks = self.members.iter().map(|member| &member.disks);
+        !disks.any(|disks| (disks.is_wiped || disks.is_damaged) && roster.has(disks.id))
+    }
+
+    /// The voters beside a member.
+    fn other_voters(&self, member: MemberNumber) -> impl Iterator<Item = &Member> {
+        let voters = self
+            .host
+            .checks
+            .roster()
+            .voters()
+            .into_iter()
+            .map(MemberId)
+            .map(number);
+        voters
+            .filter(move |other| *other != member)
+            .map(|other| &self.members[other])
+    }
+
+    /// Whether the others are a quorum without a member, know so for good, and stay one.
+    pub(super) fn can_be_spared(&self, member: MemberNumber) -> bool {
+        let since = self.host.checks.roster().index;
+        let stays = |other: &&Member| !self.operator.leaving.contains(&other.disks.id.0);
+        self.is_whole()
+            && self.other_voters(member).filter(stays).count() >= 2
+            && self
+                .other_voters(member)
+                .all(|other| other.disks.knows_of(since))
+    }
+
+    /// Starts a member again on empty disks, if the others can do without it and can tell.
+    fn wipe(&mut self, victim: MemberNumber) {
+        let can_tell = |other: &Member| {
+            other
+                .process
+                .as_ref()
+                .is_some_and(|process| process.peers.remembers(id(victim)))
+        };
+        if !self.can_be_spared(victim) || !self.other_voters(victim).all(can_tell) {
+            return;
+        }
+        self.crash(victim);
+        self.host.mark("members wiped");
+        let founders = self.host.settings.founders;
+        // A sole founder would found another cluster, and nobody could stop it: it comes back as one that joins.
+        let log = if victim < founders && founders > 1 {
+            LogDisk::founded(founders)
+        } else {
+            LogDisk::empty()
+        };
+        self.members[victim].disks = Disks::new(id(victim), log);
+        self.members[victim].disks.is_wiped = true;
+        self.operator.wiped = Some(victim);
+    }
+}

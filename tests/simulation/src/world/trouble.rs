@@ -1,0 +1,116 @@
+//! What goes wrong: with processes, disks and the ways between members. The leader gets more than its share.
+
+use super::World;
+use crate::clock::{Micros, ms};
+use crate::host::Event;
+use crate::member::api::Ask;
+use crate::member::disks::Fault;
+use crate::member::stalls::{STALLS, Stall};
+use crate::network::{MEMBERS_MAX, MemberNumber, id, number};
+
+/// How long a cut or a fault of a disk lasts at most.
+const LASTS_MS_MAX: u64 = 6_000;
+
+impl World {
+    pub(super) fn make_trouble(&mut self) {
+        if !self.host.in_trouble {
+            return;
+        }
+        // Troubles often come together.
+        let most_ms = if self.host.random.percent(25) {
+            300
+        } else {
+            self.host.settings.trouble_ms
+        };
+        let after_us = self.host.random.within(0..ms(most_ms));
+        self.host.clock.after(after_us, Event::Trouble);
+
+        let Some(any) = self.turn_to_any(|_| true) else {
+            return;
+        };
+        let leader = self.host.checks.consensus.newest_leader().map(number);
+        let leader = leader
+            .filter(|leader| self.process(*leader).is_some())
+            .unwrap_or(any);
+        let victim = self.host.random.pick(&[any, leader]);
+        let until_us = self.host.now_us() + self.host.random.within(0..ms(LASTS_MS_MAX));
+        self.host.member = victim;
+        match self.host.random.within(0..20) {
+            0..3 => self.crash(victim),
+            3 => {
+                for member in 0..self.members.len() {
+                    if self.host.random.percent(60) {
+                        self.crash(member);
+                    }
+                }
+            }
+            4..8 => self.stall(STALLS),
+            8..10 => {
+                let fault = self
+                    .host
+                    .random
+                    .pick(&[Fault::Slow, Fault::Full, Fault::Unreadable]);
+                self.host.note(format_args!("** the disk is {fault:?}"));
+                self.members[victim].disks.set_fault(Some(fault));
+                self.host.clock.at(until_us, Event::Repair(victim));
+            }
+            10..13 => {
+                self.host.member = leader;
+                self.host.mark("transfers asked for");
+                self.host.ask(Ask::MoveLeader(id(any)), None);
+                if self.host.random.percent(30) {
+                    // They go on as those of a leader.
+                    self.stall(&[Stall::Timers]);
+                }
+            }
+            13..15 => {
+                self.host.mark("answers held back");
+                for ways in &mut self.host.weather.ways {
+                    if self.host.random.percent(70) {
+                        ways[victim].held_until_us = until_us;
+                    }
+                }
+            }
+            _ => self.cut(victim, any, until_us),
+        }
+    }
+
+    /// Lets one of these stand still at the member whose turn it is.
+    fn stall(&mut self, one_of: &[Stall]) {
+        let process = self.members[self.host.member].process.as_mut().unwrap();
+        process
+            .stalls
+            .begin(self.host.random.pick(one_of), &mut self.host);
+    }
+
+    /// Cuts one or two members off from all others or from some, both ways or one.
+    fn cut(&mut self, victim: MemberNumber, companion: MemberNumber, until_us: Micros) {
+        let host = &mut self.host;
+        let side = [victim, host.random.pick(&[victim, companion])];
+        let (is_mute, is_deaf) =
+            host.random
+                .pick(&[(true, true), (true, true), (true, false), (false, true)]);
+        let percent = host.random.pick(&[100, 100, 50]);
+        let others = (0..MEMBERS_MAX).filter(|other| !side.contains(other));
+        let others: Vec<_> = others.filter(|_| host.random.percent(percent)).collect();
+        host.mark(if is_mute == is_deaf {
+            "cuts"
+        } else {
+            "cuts of one way"
+        });
+        host.note(format_args!(
+            "** {side:?} from {others:?} until {until_us} us, mute: {is_mute}, deaf: {is_deaf}"
+        ));
+        for (one, other) in others
+            .into_iter()
+            .flat_map(|other| side.map(|one| (one, other)))
+        {
+            if is_mute {
+                host.weather.ways[one][other].cut_until_us = until_us;
+            }
+            if is_deaf {
+                host.weather.ways[other][one].cut_until_us = until_us;
+            }
+        }
+    }
+}
