@@ -18,7 +18,7 @@ pub const TARGET: Target = Target {
 };
 
 fn corpus() -> Vec<Case> {
-    let engine = Arc::new(Memory::new());
+    let engine: Arc<dyn Engine> = Arc::new(Memory::new());
     let mut store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
     for n in 0..9 {
         let mut txn = store.begin();
@@ -29,7 +29,7 @@ fn corpus() -> Vec<Case> {
     store.seal(LogPosition { index: 12, term: 2 });
     engine.write(&store.take_sealed().unwrap().batch).unwrap();
     let pinning = StateMachine::open(store).unwrap().pin().unwrap();
-    let pin = pinning.complete(&*engine).unwrap();
+    let pin = pinning.complete(&engine).unwrap();
     let pages = |bytes| {
         let first = pin.page(&Cursor::default(), bytes).ok();
         let pages = std::iter::successors(first, |page| pin.page(page.next.as_ref()?, bytes).ok());

@@ -69,7 +69,7 @@ pub struct Pinning {
 
 impl Pinning {
     /// `engine` has that now, and nothing later.
-    pub fn complete(self, engine: &dyn Engine) -> StorageResult<Pin> {
+    pub fn complete(self, engine: &Arc<dyn Engine>) -> StorageResult<Pin> {
         Ok(Pin {
             snapshot: Snapshot::new(self.view, engine)?,
             digest: self.digest,

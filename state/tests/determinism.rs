@@ -8,6 +8,7 @@ use common::Node;
 use proptest::prelude::*;
 use prost::Message;
 use rusd_model::{generate, request};
+use rusd_proto::etcdserverpb::PutRequest;
 use rusd_proto::ids::{Index, LeaseId, Term};
 use rusd_proto::{ApplyResult, etcdserverpb::InternalRaftRequest};
 use rusd_state::snapshot::{Cursor, Staging};
@@ -144,7 +145,7 @@ proptest! {
         let (mut sender, _) = run(before, &schedule)?;
         sender.flush();
         let pinned = state(&mut sender);
-        let pin = sender.machine.pin().unwrap().complete(&*sender.engine).unwrap();
+        let pin = sender.machine.pin().unwrap().complete(&sender.engine).unwrap();
         let engine = std::sync::Arc::new(Memory::new());
         let mut staging = Staging::new(engine.clone());
         let (mut next, mut meanwhile) = (Some(Cursor::default()), after.iter());
@@ -289,4 +290,37 @@ fn l_11_leases_and_their_keys_survive_on_every_engine() {
         assert_eq!(keys, ["b", "c"], "{kind}");
         assert_eq!(state(&mut node), before, "{kind}");
     }
+}
+
+#[test]
+fn a_pin_is_whole_before_the_store_has_heard_of_a_defragmentation_and_after_the_next() {
+    let put = request::put(PutRequest {
+        key: "a".into(),
+        ..Default::default()
+    });
+    let [mut sender, mut first, mut second] = [(); 3].map(|()| Node::new());
+    for node in [&mut sender, &mut first, &mut second] {
+        node.apply(put.clone()).unwrap();
+    }
+    // The put is written to the engines that take the place of the sender's.
+    sender.machine.seal();
+    first.flush();
+    second.flush();
+    let pin = sender
+        .machine
+        .pin()
+        .unwrap()
+        .complete(&first.engine)
+        .unwrap();
+    let keys_received = || {
+        let mut staging = Staging::new(std::sync::Arc::new(Memory::new()));
+        staging
+            .take(pin.page(&Cursor::default(), usize::MAX).unwrap())
+            .unwrap();
+        staging.finish(Default::default()).unwrap().sizes().keys
+    };
+    assert_eq!(keys_received(), 1);
+    sender.machine.store_mut().replace_engine(second.engine);
+    first.engine.close().unwrap();
+    assert_eq!(keys_received(), 1);
 }

@@ -7,7 +7,7 @@
 //! the key back to life.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use rusd_proto::ids::Revision;
@@ -15,7 +15,7 @@ use rusd_proto::ids::Revision;
 use super::hash::PartialHash;
 use super::shared::damaged_key;
 use super::{LogPosition, MvccStore, PinnedView, Sizes, meta};
-use crate::engine::{Direction, Engine, Tree, WriteBatch};
+use crate::engine::{Direction, Engine, EngineError, Tree, WriteBatch};
 use crate::error::{StorageError, StorageResult};
 use crate::record::Fields;
 use crate::revision::RecordRevision;
@@ -48,18 +48,25 @@ pub struct Snapshot {
     view: PinnedView,
     /// All records below `kv_rev`, which is the last tree.
     small_trees: Vec<(Bytes, Bytes)>,
+    /// The one that has all the others. Just after a defragmentation the store's may still be the one before, which
+    /// lacks the newest; once this one is closed, the store has a later one.
+    engine: Weak<dyn Engine>,
 }
 
 impl Snapshot {
     /// Of a view with [all its history](MvccStore::pin_history). `engine` has to hold exactly what was sealed then.
-    pub fn new(view: PinnedView, engine: &dyn Engine) -> StorageResult<Self> {
+    pub fn new(view: PinnedView, engine: &Arc<dyn Engine>) -> StorageResult<Self> {
         let mut small_trees = Vec::new();
         let (end, _) = Tree::KvRev.range();
         engine.scan(b"", &end, Direction::Forward, &mut |key, value| {
             small_trees.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             ControlFlow::Continue(())
         })?;
-        Ok(Self { view, small_trees })
+        Ok(Self {
+            view,
+            small_trees,
+            engine: Arc::downgrade(engine),
+        })
     }
 
     /// The last entry of the log that is part of it.
@@ -109,7 +116,7 @@ impl Snapshot {
         let (start, _) = Tree::KvRev.range();
         let end = RecordRevision::engine_floor(self.view.revision.next());
         let start = from.clamp(&start[..], &end[..]);
-        self.view.shared.with_engine(|engine| {
+        let read = |engine: &dyn Engine| {
             let (mut records, mut bytes) = (Vec::new(), 0);
             let mut take = |key: &[u8], value: &[u8]| {
                 bytes += key.len() + value.len();
@@ -127,7 +134,11 @@ impl Snapshot {
                 engine.scan(start, &end, Direction::Forward, &mut take)?;
             }
             Ok((records, bytes < bytes_max))
-        })
+        };
+        match self.engine.upgrade().map(|engine| read(&*engine)) {
+            None | Some(Err(EngineError::Closed { .. })) => self.view.shared.with_engine(read),
+            Some(found) => Ok(found?),
+        }
     }
 }
 

@@ -74,7 +74,7 @@ impl Writer {
         match work {
             Work::Write(write) => self.core.write(write),
             Work::Defragment { reply } => self.core.defragment(reply),
-            Work::Pin { pinning, reply } => match pinning.complete(&*self.engine) {
+            Work::Pin { pinning, reply } => match pinning.complete(&self.engine) {
                 Ok(pin) => reply.send(pin),
                 Err(error) => fatal("reading the engine for another member", &error),
             },

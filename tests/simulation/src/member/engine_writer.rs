@@ -60,7 +60,8 @@ impl EngineWriter {
             Message::Write(write) => self.core.write(write),
             Message::Defragment(reply) => self.core.defragment(reply),
             Message::CompletePin(pinning, reply) => {
-                reply.send(pinning.complete(&*disks.engine).unwrap())
+                let engine: Arc<dyn Engine> = disks.engine.clone();
+                reply.send(pinning.complete(&engine).unwrap());
             }
             Message::Install(install) => {
                 disks.replace_engine(install.engine.clone());
