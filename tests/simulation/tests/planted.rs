@@ -95,7 +95,7 @@ fn a_revocation_by_a_deposed_leader() {
 
 #[test]
 fn a_renewal_by_a_deposed_leader() {
-    is_found(RenewalByDeposedLeader, &["us early"]);
+    is_found(RenewalByDeposedLeader, &["was deposed before", "us early"]);
 }
 
 #[test]
@@ -158,7 +158,12 @@ fn a_lease_that_ends_early() {
 fn a_defragmentation_that_misses_batches() {
     is_found(
         CopyWithoutBatches,
-        &["the log begins after", "at entry", "the hash at"],
+        &[
+            "the log begins after",
+            "at entry",
+            "the hash at",
+            "a generation is broken",
+        ],
     );
 }
 

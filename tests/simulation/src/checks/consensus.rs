@@ -38,6 +38,13 @@ impl Consensus {
         self.leaders.values().next_back().copied()
     }
 
+    /// Whether a member was elected in this term, or a later one.
+    pub fn has_led_since(&self, term: Term, member: MemberId) -> bool {
+        self.leaders
+            .range(term..)
+            .any(|(_, leader)| *leader == member)
+    }
+
     /// How many were elected.
     pub fn elections(&self) -> u64 {
         self.leaders.len() as u64

@@ -11,7 +11,7 @@ use leases::Promises;
 use prost::Message;
 use roster::Roster;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
-use rusd_messages::{Index, LeaseId, RequestId, Term};
+use rusd_messages::{Index, LeaseId, MemberId, RequestId, Term};
 use rusd_model::Model;
 use rusd_proto::conf_change::{ConfChange, RaftConfChange};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -276,6 +276,15 @@ impl Checks {
             "the answer to {id} is {answer:?}, not {expected:?}"
         );
         self.known = self.known.max(place);
+    }
+
+    /// A member renews a lease for an owner who asked when `known` was known.
+    pub fn renews(&self, member: MemberId, known: u64) {
+        let term = self.log[..known as usize].last().map(|entry| entry.term);
+        let leads = self
+            .consensus
+            .has_led_since(term.unwrap_or_default(), member);
+        assert!(leads, "{member} renews a lease, and was deposed before");
     }
 
     /// A read, asked for when `known` was known, is answered from the view of an entry.

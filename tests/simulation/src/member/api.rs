@@ -4,7 +4,7 @@ use super::message::Message;
 use super::{Process, REQUEST_TIMEOUT_MS};
 use crate::clock::{Micros, ms};
 use crate::host::Host;
-use crate::network::Party;
+use crate::network::{self, Party};
 use crate::planted::Planted;
 use rusd_messages::lease::{KeepAlive, Remaining, TimeToLive};
 use rusd_messages::live_leases::InPlace;
@@ -259,6 +259,8 @@ impl Process {
 fn renewed(lease: LeaseId, ttl_s: i64, call: Call, host: &mut Host) {
     host.note(format_args!("lease {} is renewed", lease.0));
     host.tally.count("renewals");
+    host.checks
+        .renews(network::id(host.member), call.caller.known);
     host.checks
         .leases
         .lasts(lease.0, ttl_s, call.asked_us, call.caller.known);
