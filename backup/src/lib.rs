@@ -36,5 +36,5 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// The state of a machine that is at rest: its engine has all that was applied.
 pub fn snapshot_of(machine: &StateMachine) -> Result<Snapshot, BackupError> {
-    Ok(machine.pin()?.complete(&*machine.engine())?.into_snapshot())
+    Ok(machine.pin()?.complete(&machine.engine())?.into_snapshot())
 }

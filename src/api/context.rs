@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
+use rusd_messages::mvcc::PinState;
 use rusd_messages::mvcc::{Defragment, DigestAt, LeaseKeys};
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::{IsInSync, ProposeChange, ReadIndex, TransferLeader};
@@ -17,11 +18,11 @@ use rusd_messages::{
     Clock, ClusterId, Index, MemberId, Pending, Port, Proposer, Published, RaftStatus, Refused,
     Renewer, Reply, fatal,
 };
-use rusd_mvcc::snapshot::PinState;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::RequestIds;
 use rusd_state::KvError;
+use rusd_state::snapshot::Pin;
 use rusd_storage::{ReadAt, Views};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub struct Ports {
     /// State machine: what the state beside the keys adds up to.
     pub digest_at: Port<DigestAt>,
     /// State machine: its state, for a snapshot.
-    pub pin: Port<PinState>,
+    pub pin: Port<PinState<Pin>>,
     /// State machine: defragmentation.
     pub defragment: Port<Defragment>,
     /// Lease timer: what is left of a lease.

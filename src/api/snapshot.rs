@@ -9,7 +9,7 @@ use super::{Answers, Api, Caller, Context, Rpc, durations};
 use bytes::Bytes;
 use rusd_backup::{BackupError, Checksum, Export};
 use rusd_messages::Reply;
-use rusd_mvcc::snapshot::PinState;
+use rusd_messages::mvcc::PinState;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use std::sync::Arc;

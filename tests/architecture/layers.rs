@@ -268,6 +268,7 @@ const ROOMS: &[Room] = &[
         name: "rusd-simulation",
         ours: &[
             "rusd-compactor",
+            "rusd-history",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",

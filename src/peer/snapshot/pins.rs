@@ -1,14 +1,14 @@
 //! The states that are pinned for other members, and their pages.
 
-use super::{PATIENCE, Wanted};
+use super::{PAGE_TIMEOUT, PATIENCE, Wanted};
 use crate::peer::handshake::{Refusal, refusal};
 use crate::peer::server::{Answer, answer};
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
+use rusd_messages::mvcc::PinState;
 use rusd_messages::reader::{Read, ReaderId, Slice};
 use rusd_messages::{MemberId, Port, Reply, fatal};
-use rusd_mvcc::snapshot::PinState;
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::{Cursor, Pin};
 use rusd_storage::StorageError;
@@ -22,8 +22,10 @@ use tokio::time::Instant;
 const PAGE_BYTES: usize = 1 << 20;
 /// Between two pages, whoever gets them: 200 MB a second at most.
 const PAGE_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a pin stays after its last page, should that be lost; and how often pins are looked at.
-const LINGER: Duration = Duration::from_secs(2);
+/// How often pins are looked at.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a pin stays after its last page: until whoever has lost that asks again.
+const LINGER: Duration = PAGE_TIMEOUT.saturating_add(SWEEP_INTERVAL);
 
 const UNREADABLE: Refusal = refusal(
     StatusCode::BAD_REQUEST,
@@ -37,7 +39,7 @@ const BUSY: Refusal = refusal(
 
 /// See the module. There is one at most for each member that is known, and they share where they can.
 pub struct Pins {
-    pin: Port<PinState>,
+    pin: Port<PinState<Pin>>,
     read: Port<Read>,
     /// What each member reads, and until when it is kept for it.
     held: Mutex<BTreeMap<MemberId, (Arc<Pin>, Instant)>>,
@@ -48,7 +50,7 @@ pub struct Pins {
 impl Pins {
     /// None yet. A task of the runtime that this is called in lets go of those that nobody reads: compaction waits for
     /// them.
-    pub fn start(pin: Port<PinState>, read: Port<Read>) -> Arc<Self> {
+    pub fn start(pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
         let pins = Arc::new(Self {
             pin,
             read,
@@ -58,7 +60,7 @@ impl Pins {
         let watched = pins.clone();
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(LINGER).await;
+                tokio::time::sleep(SWEEP_INTERVAL).await;
                 watched
                     .held()
                     .retain(|_, (_, until)| *until > Instant::now());
