@@ -16,7 +16,8 @@ use std::time::Duration;
 /// Passwords get half of the processors, and no more threads than this.
 const PASSWORD_THREADS_MAX: usize = 8;
 
-/// Who calls, as of an auth revision. The default is nobody, as everybody is while auth is off.
+/// Who calls, as of an auth revision. There is no user while auth is off; without credentials the name is empty and
+/// the revision 0.
 #[derive(Clone, Debug, Default)]
 pub(in crate::api) struct Principal {
     pub(in crate::api) user: Option<Arc<str>>,
@@ -79,7 +80,7 @@ impl Credentials {
         let Some(token) = &caller.token else {
             return Ok(match &caller.peer.certificate {
                 Some(verified) => principal(verified.common_name.as_str().into(), revision),
-                None => Principal::default(),
+                None => principal(Arc::default(), 0),
             });
         };
         let token = token.strip_prefix(b"Bearer ").unwrap_or(token);

@@ -66,7 +66,9 @@ impl Context {
 
     /// The user that a caller's credentials name; None if they name none, or auth is off.
     pub fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
-        self.authorize_here(caller, |_| Ok(())).ok()?.user
+        self.authorize_here(caller, |may| may.authenticated())
+            .ok()?
+            .user
     }
 
     /// Checks what a call needs whatever its request says.
@@ -125,9 +127,11 @@ impl Context {
     pub(in crate::api) fn confirm(&self, who: &Principal) -> Result<(), EtcdError> {
         let auth = self.guard.views.load();
         match who.user {
-            Some(_) if who.revision != auth.revision() => Err(EtcdError::AuthOldRevision),
-            Some(_) => Ok(()),
-            None => auth.rights(who.identity()).authenticated(),
+            None if auth.is_enabled() => Err(EtcdError::UserEmpty),
+            Some(_) if ![0, auth.revision()].contains(&who.revision) => {
+                Err(EtcdError::AuthOldRevision)
+            }
+            _ => Ok(()),
         }
     }
 
