@@ -73,7 +73,7 @@ Defragment
 MoveLeader targetID:1
 Downgrade action:9
 Check
-List
+~List
 MemberList
 MemberRemove ID:1
 MemberUpdate ID:1 peerURLs:"http://127.0.0.1:1"

@@ -157,9 +157,9 @@ func TestTheClientLogsInAgain_E06(t *testing.T) {
 
 func TestAUserIsAddedByItsHash_A08(t *testing.T) {
 	root := rusdWithAuth(t).logIn("root")
-	// A published test vector of bcrypt.
-	hash := base64.StdEncoding.EncodeToString([]byte("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyoeW"))
-	root.must(`UserAdd name:"u" hashedPassword:"`+hash+`"`, `Authenticate name:"u" password:"U*U"`)
+	// Made by crypt(3).
+	hash := base64.StdEncoding.EncodeToString([]byte("$2a$04$abcdefghijklmnopqrstuuges0.lCvw6dVHoVkOV0ih0Cvqc9/S82"))
+	root.must(`UserAdd name:"u" hashedPassword:"`+hash+`"`, `Authenticate name:"u" password:"known"`)
 	root.expect(`Authenticate name:"u"`, "authentication failed")
 }
 

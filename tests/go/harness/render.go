@@ -46,6 +46,10 @@ func (r *Renderer) message(b *strings.Builder, m protoreflect.Message) {
 			continue
 		}
 		v := m.Get(f)
+		if f.IsMap() {
+			fmt.Fprintf(b, " %s:(%d entries)", f.Name(), v.Map().Len())
+			continue
+		}
 		if !f.IsList() {
 			r.field(b, m, f, v)
 			continue
