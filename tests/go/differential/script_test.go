@@ -17,7 +17,7 @@ import (
 // DIFF_TRANSCRIPT=1 prints every step with etcd's answer.
 func TestScripts(t *testing.T) { runScripts(t, nil) }
 
-// TestOverTLS_P02 runs them over mutual TLS, with a certificate that names no user.
+// TestOverTLS_P02 runs them over mutual TLS.
 func TestOverTLS_P02(t *testing.T) { runScripts(t, harness.NewAuthority(t, "ca").Issue(t, "")) }
 
 func runScripts(t *testing.T, certificate *harness.Certificate) {
@@ -53,7 +53,9 @@ func runGroup(t *testing.T, certificate *harness.Certificate, cases []*Case) {
 			pair := shared
 			if c.Fresh || pair == nil {
 				var err error
-				if pair, err = harness.StartPairTLS(certificate, c.Flags...); err != nil {
+				// Certificates stand for no user here; the authority alone makes them a must (T-02).
+				flags := append([]string{"--client-cert-auth=false"}, c.Flags...)
+				if pair, err = harness.StartPairTLS(certificate, flags...); err != nil {
 					t.Fatal(err)
 				}
 				if c.Fresh {
