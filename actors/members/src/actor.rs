@@ -97,7 +97,9 @@ impl Members {
             let request = proposal.request(&self.config);
             let proposed = match proposal {
                 // The leader's business.
-                Proposal::Version(_) => proposer.propose_in(self.term, request),
+                Proposal::Version(_) | Proposal::EndDowngrade => {
+                    proposer.propose_in(self.term, request)
+                }
                 Proposal::Publish | Proposal::Alarm(_) => proposer.propose(request),
             };
             match proposed {

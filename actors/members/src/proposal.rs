@@ -4,7 +4,9 @@ use crate::reconciler::MembersConfig;
 use crate::version::ClusterVersion;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
-use rusd_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
+use rusd_proto::membershippb::{
+    Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest,
+};
 
 /// A change of the replicated state that this member asks for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,6 +15,8 @@ pub enum Proposal {
     Publish,
     /// Set the cluster version.
     Version(ClusterVersion),
+    /// Note that the downgrade is over.
+    EndDowngrade,
     /// Raise an alarm of this member.
     Alarm(AlarmType),
 }
@@ -29,7 +33,7 @@ impl Proposal {
     pub(crate) fn subject(&self) -> Subject {
         match self {
             Self::Publish => Subject::Publish,
-            Self::Version(_) => Subject::Version,
+            Self::Version(_) | Self::EndDowngrade => Subject::Version,
             Self::Alarm(kind) => Subject::Alarm(*kind),
         }
     }
@@ -52,6 +56,9 @@ impl Proposal {
                 request.cluster_version_set = Some(ClusterVersionSetRequest {
                     ver: version.to_string(),
                 });
+            }
+            Self::EndDowngrade => {
+                request.downgrade_info_set = Some(DowngradeInfoSetRequest::default())
             }
             Self::Alarm(kind) => {
                 request.alarm = Some(AlarmRequest {

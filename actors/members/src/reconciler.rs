@@ -150,10 +150,7 @@ impl Reconciler {
     /// What would have to be proposed for the state to say what it should.
     fn missing(&self) -> impl Iterator<Item = Proposal> {
         let publish = (!self.joined).then_some(Proposal::Publish);
-        let version = self
-            .decide_version()
-            .filter(|_| self.leads)
-            .map(Proposal::Version);
+        let version = self.decide_version().filter(|_| self.leads);
         let alarms = self.alarms.iter().map(|kind| Proposal::Alarm(*kind));
         publish
             .into_iter()
@@ -216,18 +213,29 @@ impl Reconciler {
 
     /// O-14: the lowest version among the members. While one of them is away the cluster stays where it is, and a new
     /// one starts at the lowest there is.
-    fn decide_version(&self) -> Option<ClusterVersion> {
+    ///
+    /// M-07: a downgrade takes the cluster to its target, and holds it there until every member has followed.
+    fn decide_version(&self) -> Option<Proposal> {
         let version = |member: &Member| match member.id == self.config.member.0 {
             true => Some(self.config.cluster_version),
             false => self.versions.get(&MemberId(member.id)).copied(),
         };
         let versions: Option<Vec<ClusterVersion>> =
             self.published.members.iter().map(version).collect();
-        let lowest = versions.and_then(|versions| versions.into_iter().min());
-        match self.cluster_version() {
-            None if self.published.members.is_empty() => None,
-            None => Some(lowest.unwrap_or(ClusterVersion::MIN)),
-            Some(current) => lowest.filter(|lowest| *lowest > current),
+        let lowest = versions.iter().flatten().min().copied();
+        let Some(current) = self.cluster_version() else {
+            let first = Proposal::Version(lowest.unwrap_or(ClusterVersion::MIN));
+            return (!self.published.members.is_empty()).then_some(first);
+        };
+        let (versions, lowest) = (versions?, lowest?);
+        let target = self.published.downgrade_target.as_ref();
+        match target.and_then(|target| target.parse::<ClusterVersion>().ok()) {
+            None => (lowest > current).then_some(Proposal::Version(lowest)),
+            Some(target) if target < current => Some(Proposal::Version(target)),
+            Some(target) => {
+                let have_followed = versions.iter().all(|version| *version == target);
+                have_followed.then_some(Proposal::EndDowngrade)
+            }
         }
     }
 }

@@ -11,6 +11,13 @@ pub(crate) fn changes(before: &Published, now: &Published) {
         let from = before.cluster_version.as_deref().unwrap_or("unknown");
         let to = now.cluster_version.as_deref().unwrap_or("unknown");
         tracing::info!(from, "cluster-version" = to, "updated cluster version");
+        if now.downgrade_target == now.cluster_version {
+            // etcd's guide has operators wait for these words.
+            tracing::info!("target-version" = to, "The server is ready to downgrade");
+        }
+    }
+    if before.downgrade_target.is_some() && now.downgrade_target.is_none() {
+        tracing::info!("the downgrade has ended");
     }
 }
 

@@ -1,8 +1,8 @@
 //! Golden scripts of the members actor's core: `scripts/` holds them.
 //!
 //! The member is 1, named `n1`. Commands: `new [version=3.N]`, `changed [members=1/2] [published=true] [version=V]
-//! [NOSPACE=ID] [CORRUPT=ID]` (what the replicated state says now), `lead`, `follow`, `lost` (no leader is known), each
-//! in the term before or `term=N`,
+//! [downgrade=V] [NOSPACE=ID] [CORRUPT=ID]` (what the replicated state says now), `connected V` (the version of member
+//! 2), `lead`, `follow`, `lost` (no leader is known), each in the term before or `term=N`,
 //! `raise KIND`, `tick MS`, and `ok PROPOSAL` or `fail PROPOSAL` for the outcome of a proposal: `publish`, `version`
 //! or an alarm. What is proposed then is shown after each.
 
@@ -65,6 +65,7 @@ impl Runner {
                 }
                 "published" => attributes = true,
                 "version" => published.cluster_version = Some((*value).to_owned()),
+                "downgrade" => published.downgrade_target = Some((*value).to_owned()),
                 kind => published.alarms.push(AlarmMember {
                     member_id: value.parse().unwrap(),
                     alarm: AlarmType::from_str_name(kind).unwrap() as i32,
@@ -87,7 +88,7 @@ impl Runner {
     fn finished(&mut self, what: &str, succeeded: bool) {
         let found = self.in_flight.iter().position(|proposal| match proposal {
             Proposal::Publish => what == "publish",
-            Proposal::Version(_) => what == "version",
+            Proposal::Version(_) | Proposal::EndDowngrade => what == "version",
             Proposal::Alarm(kind) => what == kind.as_str_name(),
         });
         let proposal = self.in_flight.remove(found.expect("it was proposed"));
@@ -114,6 +115,10 @@ impl goldenscript::Runner for Runner {
             "raise" => self
                 .reconciler
                 .raise(AlarmType::from_str_name(word).unwrap()),
+            "connected" => {
+                let other = (MemberId(2), word.parse().unwrap());
+                self.reconciler.connected([other].into());
+            }
             "tick" => self.reconciler.tick(word.parse()?),
             "ok" => self.finished(word, true),
             "fail" => self.finished(word, false),
@@ -126,6 +131,7 @@ impl goldenscript::Runner for Runner {
             match &proposal {
                 Proposal::Publish => writeln!(output, "-> publish")?,
                 Proposal::Version(version) => writeln!(output, "-> version {version}")?,
+                Proposal::EndDowngrade => writeln!(output, "-> end of the downgrade")?,
                 Proposal::Alarm(kind) => writeln!(output, "-> alarm {}", kind.as_str_name())?,
             }
             self.in_flight.push(proposal);
@@ -136,6 +142,7 @@ impl goldenscript::Runner for Runner {
 
 rusd_kit::run_dir!("tests/scripts", Runner::new(7), [
     m_01_alarms_are_raised_once
+    m_07_downgrade
     o_14_cluster_version
     o_24_publishing
 ]);

@@ -19,6 +19,8 @@ pub struct Published {
     pub alarms: Vec<pb::AlarmMember>,
     /// `major.minor.0`; None until a leader has decided it.
     pub cluster_version: Option<String>,
+    /// The version that a downgrade under way aims at.
+    pub downgrade_target: Option<String>,
 }
 
 impl Published {

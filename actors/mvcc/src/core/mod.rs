@@ -478,5 +478,6 @@ pub(crate) fn published(machine: &StateMachine) -> Published {
         incarnations: machine.members().incarnations().clone(),
         alarms: machine.alarms().list(AlarmType::None as i32),
         cluster_version: machine.members().cluster_version().map(str::to_owned),
+        downgrade_target: machine.members().downgrade_target().map(str::to_owned),
     }
 }
