@@ -5,6 +5,7 @@ use crate::metrics;
 use crate::pacing::{Pace, Pacing};
 use crate::policy::{AutoCompaction, AutoMode};
 use crate::report;
+use crate::start::CompactorConfig;
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::mvcc::CompactStep;
@@ -171,6 +172,11 @@ receive! { Compactor:
     RevisionAdvanced => |actor, advanced, _context| actor.policy.revision(advanced.revision);
     CompactionPending => |actor, pending, _context| actor.pending(pending.revision);
     CompactStepped => |actor, stepped, _context| actor.stepped(stepped);
+    CompactorConfig => |actor, config, _context| {
+        actor.auto = config.auto;
+        actor.policy.set_mode(config.auto);
+        actor.pacing.set_pace(config.pace());
+    };
     RoleChanged => |actor, changed, _context| {
         actor.term = changed.term;
         actor.policy.lead(changed.role == Role::Leader);

@@ -83,6 +83,11 @@ pub struct Pacing {
 }
 
 impl Pacing {
+    /// Another pace, from the next step on.
+    pub fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
+    }
+
     /// Nothing to remove yet.
     pub fn new(pace: Pace) -> Self {
         Self {

@@ -19,6 +19,9 @@ const PENDING_QUEUE: usize = 4_096;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
 
+/// New settings come from an operator.
+const CONFIGS_QUEUE: usize = 16;
+
 /// Settings of the compactor.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactorConfig {
@@ -28,6 +31,15 @@ pub struct CompactorConfig {
     pub batch_records: usize,
     /// `--compaction-sleep-interval`: the pause after each batch.
     pub pause_ms: u64,
+}
+
+impl CompactorConfig {
+    pub(crate) fn pace(&self) -> Pace {
+        Pace {
+            step_records: self.batch_records.max(1),
+            pause_ms: self.pause_ms,
+        }
+    }
 }
 
 /// Who the compactor tells.
@@ -48,6 +60,8 @@ pub struct Ports {
     pub pending: Port<CompactionPending>,
     /// From the state machine: a step is done. There is never more than one.
     pub stepped: Port<CompactStepped>,
+    /// Settings in the place of those that it has.
+    pub configure: Port<CompactorConfig>,
     /// From Raft.
     pub role: Port<RoleChanged>,
     /// The time: compactions and their steps are due by it.
@@ -68,16 +82,14 @@ pub struct Started {
 /// Starts the actor on an arbiter, which it may share. Its proposals get their ids from `ids`.
 pub fn start(arbiter: &ArbiterHandle, config: CompactorConfig, ids: Arc<RequestIds>) -> Started {
     metrics::init();
-    let pace = Pace {
-        step_records: config.batch_records.max(1),
-        pause_ms: config.pause_ms,
-    };
+    let pace = config.pace();
     let address = Compactor::start_in_arbiter(arbiter, move |_| Compactor::new(config.auto, pace));
     Started {
         ports: Ports {
             revision: Port::new("compactor_revision", REVISIONS_QUEUE, &address),
             pending: Port::new("compactor_pending", PENDING_QUEUE, &address),
             stepped: Port::new("compactor_stepped", 1, &address),
+            configure: Port::new("compactor_configure", CONFIGS_QUEUE, &address),
             role: Port::new("compactor_role", ROLES_QUEUE, &address),
             tick: Port::new("compactor_tick", 1, &address),
             stop: Port::new("compactor_stop", 1, &address),
