@@ -165,6 +165,16 @@ etcd_errors! {
     TooManyAlarms = ResourceExhausted, "etcdserver: too many alarms are raised; disarm some";
     /// Lease calls on a member that cannot confirm its leadership.
     NotPrimary = Unknown, "not a primary lessor";
+    /// The target of a downgrade is no version.
+    WrongDowngradeVersionFormat = InvalidArgument, "etcdserver: wrong downgrade target version format";
+    /// It is not the minor version below that of the cluster.
+    InvalidDowngradeTarget = InvalidArgument, "etcdserver: invalid downgrade target version";
+    /// The cluster has no version to go down from.
+    ClusterVersionUnavailable = FailedPrecondition, "etcdserver: cluster version not found during downgrade";
+    /// One downgrade at a time.
+    DowngradeInProgress = FailedPrecondition, "etcdserver: cluster has a downgrade job in progress";
+    /// A call that has to be audited and cannot be. Another member may serve it. etcd has no audit log.
+    AuditUnavailable = Unavailable, "etcdserver: the audit log cannot be written";
     /// `Downgrade` with an action outside the enumeration.
     UnknownMethod = Unknown, "etcdserver: unknown method";
     /// The health of a service that there is not (text of gRPC in Go).

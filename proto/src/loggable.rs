@@ -4,6 +4,8 @@
 //!   header:<ID:7> put:<key:"a" value_size:5 lease:3>
 //! ```
 
+mod admin;
+
 use crate::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::etcdserverpb::request_op::Request;
@@ -276,6 +278,14 @@ impl Loggable for pb::AlarmRequest {
         text.word("action", action.map_or("unknown", |a| a.as_str_name()));
         let alarm = pb::AlarmType::try_from(self.alarm);
         text.word("alarm", alarm.map_or("unknown", |a| a.as_str_name()));
+    }
+}
+
+impl Loggable for pb::WatchCreateRequest {
+    fn fields(&self, text: &mut Text) {
+        text.key("key", &self.key);
+        text.key("range_end", &self.range_end);
+        text.number("start_revision", self.start_revision);
     }
 }
 
