@@ -8,6 +8,7 @@
 #![deny(unsafe_code)]
 
 pub mod api;
+pub mod audit;
 pub mod config;
 pub mod discovery;
 pub mod disk;
@@ -15,6 +16,7 @@ pub mod http;
 pub mod listen;
 pub mod logging;
 mod node;
+pub mod operations;
 pub mod peer;
 pub mod process;
 pub mod process_metrics;
@@ -22,5 +24,6 @@ pub mod reload;
 pub mod rpc;
 pub mod server;
 pub mod tls;
+pub mod traces;
 
 pub use rusd_storage as storage;

@@ -72,7 +72,9 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
         warn!("{warning}");
     }
     process::raise_open_files_limit();
-    match server::run(config) {
+    let ended = server::run(config);
+    rusd::audit::flush();
+    match ended {
         Ok(Ended::Signal(signal)) => {
             info!(signal = signal.name(), "closed the server");
             logging::flush();

@@ -16,10 +16,11 @@ mod graph;
 mod parts;
 mod peering;
 mod threads;
+mod tuner;
 
 use crate::api::auth::{Credentials, Guard};
 use crate::api::stalls::Stalls;
-use crate::api::{Api, Context, context};
+use crate::api::{Api, Context, context, nospace};
 use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError};
 use crate::peer::{self, PeerServer};
@@ -41,6 +42,7 @@ use thiserror::Error;
 use threads::Threads;
 use tokio::sync::watch;
 use tracing::warn;
+pub(crate) use tuner::Tuner;
 
 /// How long an actor may take to let go of its files.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,6 +81,7 @@ pub struct Node {
     peers: PeerServer,
     removed: Arc<watch::Sender<bool>>,
     threads: Threads,
+    tuner: Tuner,
     stops: Vec<Port<Stop>>,
     /// Dropping it ends the clock.
     _clock: flume::Sender<()>,
@@ -120,6 +123,7 @@ impl Node {
         }
         let ticking = clock::start(clock, graph.ticks(heartbeat_interval))?;
         let stops = graph.stops();
+        let compactor = graph.compactor.configure.clone();
         let peering = Peering::start(
             peers,
             &requests,
@@ -132,7 +136,12 @@ impl Node {
         let ask_leader = peering.ask_leader.clone();
         let (context, joined) = context(requests, credentials, identity, graph, clock, ask_leader)?;
         let api = Arc::new(Api::new(context));
+        tokio::spawn(nospace::clear_when_space_is_back(Arc::downgrade(&api)));
         Ok(Self {
+            tuner: Tuner {
+                api: api.clone(),
+                compactor,
+            },
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,
@@ -164,6 +173,11 @@ impl Node {
     /// Turns true when this member is known to have been removed from its cluster.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
+    }
+
+    /// What gives it new settings.
+    pub(crate) fn tuner(&self) -> Tuner {
+        self.tuner.clone()
     }
 
     /// What other members ask of it.

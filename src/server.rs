@@ -13,6 +13,7 @@ use crate::listen::{
     self, Address, ConnectionService, ListenError, Listener, Sequel, ServeOptions, SocketOptions,
 };
 use crate::node::{Node, NodeError, Parts};
+use crate::operations::{Operations, OperationsError};
 use crate::peer::{PeerBody, PeerServer};
 use crate::process::{self, ServiceState, StopSignal};
 use crate::rpc::{self, Grpc};
@@ -67,6 +68,9 @@ pub enum ServeError {
     /// Certificates and keys.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The audit log, traces or locked memory.
+    #[error(transparent)]
+    Operations(#[from] OperationsError),
     /// The node.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -172,6 +176,8 @@ async fn serve(
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (listeners, options, origins) = bind_all(parts.listen, &tls)?;
     let mut server = Server::new(options);
+    let operations = Operations::start(parts.operations)?;
+    let pprof = operations.serves_pprof;
     let joined = Arc::new(OnceLock::new());
     // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
     let probes = Http::new(joined.clone(), Surface::Metrics, origins.clone());
@@ -185,6 +191,7 @@ async fn serve(
         signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
     };
     process::storage_is_open();
+    tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
     for listener in listeners.peer {
         info!(address = %listener.urls, "serving peer traffic");
@@ -205,7 +212,9 @@ async fn serve(
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
-            let http = Http::new(joined, Surface::Client, origins).with_gateway(has_gateway);
+            let http = Http::new(joined, Surface::Client, origins)
+                .with_gateway(has_gateway)
+                .with_pprof(pprof);
             server.accept_clients(
                 listeners.client,
                 listeners.client_http,

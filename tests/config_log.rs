@@ -25,6 +25,7 @@ fn o17_the_log_reaches_its_file_and_its_level_can_be_changed() {
 
     // With rotation the log makes its directory, as etcd's does.
     config.rotation = Some(LogRotation {
+        compress: false,
         max_size_bytes: 1024 * 1024,
         max_age_days: None,
         max_backups: None,

@@ -508,6 +508,7 @@ async fn o_11_signals_that_do_not_ask_to_stop_change_nothing() {
         libc::SIGIO,
         libc::SIGXCPU,
         libc::SIGXFSZ,
+        libc::SIGHUP,
         libc::SIGPIPE,
         libc::SIGCHLD,
         libc::SIGURG,
@@ -526,14 +527,6 @@ async fn o_11_signals_that_do_not_ask_to_stop_change_nothing() {
         .await;
     assert_eq!(kept.unwrap().kvs().len(), stray.len());
     server.stop();
-}
-
-#[test]
-fn o_11_a_terminal_that_hangs_up_ends_the_process() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut server = Server::start(directory.path(), &Options::default());
-    send(libc::SIGHUP, &server);
-    assert_eq!(server.wait().signal(), Some(libc::SIGHUP));
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ impl Api {
     /// About how large the reply to a transaction will be: that of its larger branch. It looks at as many operations as
     /// a valid one can have.
     pub fn txn_bytes(&self, request: &pb::TxnRequest) -> usize {
-        let mut ops_left = 2 * self.context.limits.max_txn_ops;
+        let mut ops_left = 2 * self.context.limits.tunable.load().max_txn_ops;
         self.branches_bytes(request, &mut ops_left)
     }
 
@@ -59,7 +59,7 @@ impl Api {
 impl Context {
     /// Whether `cost_bytes` more fit the quota; if not, the alarm is raised before the caller is told (KV-P07).
     pub(super) async fn admit(&self, cost_bytes: u64) -> Result<(), EtcdError> {
-        let Some(quota) = self.limits.quota_bytes else {
+        let Some(quota) = self.limits.tunable.load().quota_bytes else {
             return Ok(());
         };
         if quota::fits(cost_bytes, self.views.peek().sizes().used_bytes(), quota) {

@@ -3,6 +3,7 @@
 
 use super::caller::{ApiVersion, Caller};
 use super::metrics::RpcCounters;
+use super::observed::Observed;
 use super::rpcs::Rpc;
 use super::slow::{Asked, Call};
 use super::{Api, Context};
@@ -30,10 +31,15 @@ impl Api {
             caller,
             asked,
             started: Instant::now(),
-            slow_after: self.context().limits.warning_unary_request,
+            slow_after: self.context().limits.tunable.load().warning_unary_request,
             ended: false,
         };
-        let answer = match (self.context().lets_in(rpc, caller).await, caller.deadline) {
+        let mut observed = Observed::new(self.context(), caller);
+        let admitted = match observed.begin(rpc, &call.asked) {
+            Ok(()) => self.context().lets_in(rpc, caller).await,
+            refused => refused,
+        };
+        let answer = match (admitted, caller.deadline) {
             (Err(error), _) => Err(error),
             (Ok(()), None) => answer.await,
             (Ok(()), Some(deadline)) => tokio::time::timeout_at(deadline.into(), answer)
@@ -41,6 +47,7 @@ impl Api {
                 .unwrap_or(Err(EtcdError::DeadlineExceeded)),
         };
         call.end(&answer);
+        observed.end(answer.as_ref());
         answer
     }
 
@@ -51,13 +58,30 @@ impl Api {
         caller: &Caller,
         open: impl Future<Output = Result<S, EtcdError>>,
     ) -> Result<Answers<S>, EtcdError> {
+        self.streaming_for(rpc, caller, (), open).await
+    }
+
+    /// The same, with what the audit log and traces show of the request.
+    pub(super) async fn streaming_for<S>(
+        &self,
+        rpc: Rpc,
+        caller: &Caller,
+        asked: impl Asked,
+        open: impl Future<Output = Result<S, EtcdError>>,
+    ) -> Result<Answers<S>, EtcdError> {
         let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         let started = Instant::now();
-        let opened = match self.context().lets_in(rpc, caller).await {
+        let mut observed = Observed::new(self.context(), caller);
+        let admitted = match observed.begin(rpc, &asked) {
+            Ok(()) => self.context().lets_in(rpc, caller).await,
+            refused => refused,
+        };
+        let opened = match admitted {
             Ok(()) => open.await,
             Err(error) => Err(error),
         };
+        observed.end(opened.as_ref().map(|_| &()));
         match opened {
             Ok(stream) => Ok(Answers {
                 stream,

@@ -59,6 +59,8 @@ pub struct Caller {
     pub requires_leader: bool,
     /// The API version it says it speaks (G-05).
     pub api_version: ApiVersion,
+    /// The span of the client that it belongs to, if tracing is on (O-19).
+    pub trace: Option<crate::traces::Parent>,
 }
 
 impl fmt::Debug for Caller {
@@ -88,6 +90,7 @@ impl Caller {
             deadline: None,
             requires_leader: false,
             api_version: ApiVersion::Unknown,
+            trace: None,
         }
     }
 }

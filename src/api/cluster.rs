@@ -41,7 +41,7 @@ impl Api {
         caller: &Caller,
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, EtcdError> {
-        self.unary(Rpc::MemberAdd, caller, (), async {
+        self.unary(Rpc::MemberAdd, caller, request.clone(), async {
             let peer_ur_ls = peer_urls(&request.peer_ur_ls)?;
             // The time goes into the id: that of a member that was removed never comes back.
             let now_s = jiff::Timestamp::now().as_second();
@@ -74,7 +74,7 @@ impl Api {
         caller: &Caller,
         request: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, EtcdError> {
-        self.unary(Rpc::MemberRemove, caller, (), async {
+        self.unary(Rpc::MemberRemove, caller, request, async {
             let id = MemberId(request.id);
             self.context.may_remove(id)?;
             self.context.change(id, Change::Remove).await?;
@@ -92,7 +92,7 @@ impl Api {
         caller: &Caller,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, EtcdError> {
-        self.unary(Rpc::MemberUpdate, caller, (), async {
+        self.unary(Rpc::MemberUpdate, caller, request.clone(), async {
             let member = pb::Member {
                 id: request.id,
                 peer_ur_ls: peer_urls(&request.peer_ur_ls)?,
@@ -114,7 +114,7 @@ impl Api {
         caller: &Caller,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, EtcdError> {
-        self.unary(Rpc::MemberPromote, caller, (), async {
+        self.unary(Rpc::MemberPromote, caller, request, async {
             let (context, member) = (self.context(), MemberId(request.id));
             let question = |reply| LeaderQuestion::Promote {
                 member,

@@ -38,18 +38,27 @@ pub struct Limits {
     pub min_lease_ttl_s: i64,
     /// `--max-request-bytes`.
     pub max_request_bytes: usize,
-    /// `--max-txn-ops`.
-    pub max_txn_ops: usize,
-    /// `--quota-backend-bytes`, its default filled in; None when switched off.
-    pub quota_bytes: Option<u64>,
+    /// Those that can change while the member runs.
+    pub tunable: Arc<ArcSwap<Tunable>>,
     /// How long a call may wait for consensus: 5 s and two election timeouts.
     pub request_timeout: Duration,
-    /// `--warning-unary-request-duration`.
-    pub warning_unary_request: Duration,
     /// `--warning-apply-duration`.
     pub warning_apply: Duration,
     /// How often a stream that requires a leader looks for one.
     pub election_timeout: Duration,
+}
+
+/// Limits of requests that SIGHUP may replace.
+#[derive(Clone, Copy, Debug)]
+pub struct Tunable {
+    /// `--max-txn-ops`.
+    pub max_txn_ops: usize,
+    /// `--quota-backend-bytes`, its default filled in; None when switched off.
+    pub quota_bytes: Option<u64>,
+    /// `--nospace-clear-percent`; None when switched off.
+    pub nospace_clear_percent: Option<u32>,
+    /// `--warning-unary-request-duration`.
+    pub warning_unary_request: Duration,
 }
 
 /// The ports that requests tell.

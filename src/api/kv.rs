@@ -43,7 +43,7 @@ impl Api {
         request: pb::RangeRequest,
     ) -> Result<Answers<Chunks>, EtcdError> {
         let context = self.context.clone();
-        self.streaming(Rpc::RangeStream, caller, async {
+        self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
             if !request.serializable {
                 context.linearize().await?;
@@ -107,7 +107,7 @@ impl Api {
         let asked = Described::new(&request, request.success.len());
         self.unary(Rpc::Txn, caller, asked, async {
             self.context.admit(quota::txn_cost(&request)).await?;
-            validate::txn(&request, self.context.limits.max_txn_ops)?;
+            validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
                 return self.context.read_only_txn(caller, &request).await;
             }

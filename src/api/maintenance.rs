@@ -99,29 +99,12 @@ impl Api {
         request: pb::MoveLeaderRequest,
     ) -> Result<pb::MoveLeaderResponse, EtcdError> {
         let context = self.context();
-        self.unary(Rpc::MoveLeader, caller, (), async {
+        self.unary(Rpc::MoveLeader, caller, request, async {
             if context.raft.leader() != Some(context.member) {
                 return Err(EtcdError::NotLeader);
             }
             context.transfer_leader(MemberId(request.target_id)).await?;
             Ok(pb::MoveLeaderResponse::default())
-        })
-        .await
-    }
-
-    /// Refused, though what is no action at all gets etcd's error for that.
-    pub async fn downgrade(
-        &self,
-        caller: &Caller,
-        request: pb::DowngradeRequest,
-    ) -> Result<pb::DowngradeResponse, EtcdError> {
-        self.unary(Rpc::Downgrade, caller, (), async {
-            if pb::downgrade_request::DowngradeAction::try_from(request.action).is_err() {
-                return Err(EtcdError::UnknownMethod);
-            }
-            Err(EtcdError::Unimplemented(
-                "Downgrade is not available in this version of rusd".to_owned(),
-            ))
         })
         .await
     }
@@ -149,6 +132,7 @@ impl Context {
     fn status(&self) -> pb::StatusResponse {
         let sizes = self.views.peek().sizes();
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let published = self.published.load();
         pb::StatusResponse {
             header: Some(self.header()),
             version: self.versions.server.clone(),
@@ -160,10 +144,13 @@ impl Context {
             raft_term: self.raft.term().0,
             errors: self.errors(),
             is_learner: self.raft.is_learner(),
-            storage_version: self.versions.storage.clone(),
+            storage_version: self.storage_version(),
             // A quota that is switched off is shown as it is configured: negative.
-            db_size_quota: self.limits.quota_bytes.map_or(-1, bytes),
-            downgrade_info: Some(pb::DowngradeInfo::default()),
+            db_size_quota: self.limits.tunable.load().quota_bytes.map_or(-1, bytes),
+            downgrade_info: Some(pb::DowngradeInfo {
+                enabled: published.downgrade_target.is_some(),
+                target_version: published.downgrade_target.clone().unwrap_or_default(),
+            }),
         }
     }
 

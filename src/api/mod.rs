@@ -5,6 +5,7 @@
 //!                          |
 //!                          +- call       leader requirement, deadline, counters, log of slow calls
 //!                          +- auth       who calls, and whether they may
+//!                          +- observed   audit log, traces
 //!                          +- admission  quota
 //!                          +- reading    large reads, in turns      \
 //!                          +- costly     costly writes, in turns     |
@@ -23,6 +24,7 @@ pub mod caller;
 pub mod cluster;
 pub mod context;
 mod costly;
+mod downgrade;
 pub mod durations;
 pub mod health;
 pub mod kv;
@@ -30,6 +32,8 @@ mod leader;
 pub mod lease;
 pub mod maintenance;
 pub mod metrics;
+pub(crate) mod nospace;
+mod observed;
 pub mod proposal;
 pub mod range_stream;
 mod readiness;

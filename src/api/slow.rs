@@ -3,6 +3,7 @@
 
 use super::metrics::{self, RpcCounters};
 use super::{Caller, Rpc};
+use crate::audit::{self, KeyUse};
 use prost::Message;
 use rusd_messages::operations;
 use rusd_proto::etcdserverpb as pb;
@@ -18,13 +19,19 @@ pub trait Asked {
     fn content(&self) -> String;
     /// The size of the request.
     fn size_bytes(&self) -> usize;
+    /// The keys that it names, for the audit log.
+    fn keys(&self) -> Vec<KeyUse>;
     /// How many keys it brings.
     fn count(&self) -> u64 {
         0
     }
 }
 
-impl<M: Loggable + Message> Asked for M {
+impl<M: Loggable + Message + 'static> Asked for M {
+    fn keys(&self) -> Vec<KeyUse> {
+        audit::keys_of(self)
+    }
+
     fn content(&self) -> String {
         self.loggable()
     }
@@ -40,20 +47,34 @@ pub struct Described {
     content: String,
     size_bytes: usize,
     count: u64,
+    keys: Vec<KeyUse>,
 }
 
 impl Described {
+    /// A request that may hold a password, of which even the length is not told.
+    pub fn without_size(request: &(impl Loggable + Message + 'static)) -> Self {
+        Self {
+            size_bytes: 0,
+            ..Self::new(request, 0)
+        }
+    }
+
     /// A request with so many keys and values.
-    pub fn new(request: &(impl Loggable + Message), count: usize) -> Self {
+    pub fn new(request: &(impl Loggable + Message + 'static), count: usize) -> Self {
         Self {
             content: request.loggable(),
             size_bytes: request.encoded_len(),
             count: count as u64,
+            keys: audit::log().map_or_else(Vec::new, |_| audit::keys_of(request)),
         }
     }
 }
 
 impl Asked for Described {
+    fn keys(&self) -> Vec<KeyUse> {
+        self.keys.clone()
+    }
+
     fn content(&self) -> String {
         self.content.clone()
     }

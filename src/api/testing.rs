@@ -104,6 +104,12 @@ impl World {
         let mut machine = StateMachine::open(store).unwrap();
         machine.publish();
         let proposer = Proposer::new(propose_port, Arc::new(RequestIds::new(member, 1)));
+        let tunable = super::context::Tunable {
+            max_txn_ops: 4,
+            quota_bytes,
+            nospace_clear_percent: None,
+            warning_unary_request: Duration::MAX,
+        };
         let context = Context {
             cluster: ClusterId(5),
             member,
@@ -114,10 +120,8 @@ impl World {
             limits: Limits {
                 min_lease_ttl_s: 2,
                 max_request_bytes: MAX_REQUEST_BYTES,
-                max_txn_ops: 4,
-                quota_bytes,
+                tunable: Arc::new(Arc::new(tunable).into()),
                 request_timeout: Duration::from_secs(7),
-                warning_unary_request: Duration::MAX,
                 warning_apply: Duration::MAX,
                 election_timeout: Duration::from_secs(1),
             },

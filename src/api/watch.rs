@@ -8,6 +8,7 @@
 use super::context::{TRANSPORT_OVERHEAD_BYTES, refused};
 use super::durations::SendLoop;
 use super::metrics::Received;
+use super::observed::Observed;
 use super::{Answers, Api, Caller, Context, Rpc, watch_pieces};
 use futures_core::Stream;
 use rusd_messages::watch::{
@@ -202,7 +203,10 @@ where
             }
             let refusal = match &union {
                 RequestUnion::CreateRequest(create) => {
-                    refusal(&self.context, &self.caller, create).await
+                    match refusal(&self.context, &self.caller, create).await {
+                        Ok(refusal) => refusal,
+                        Err(error) => return error,
+                    }
                 }
                 _ => None,
             };
@@ -240,7 +244,9 @@ async fn refusal(
     context: &Context,
     caller: &Caller,
     create: &WatchCreateRequest,
-) -> Option<WatchRefusal> {
+) -> Result<Option<WatchRefusal>, EtcdError> {
+    let mut observed = Observed::new(context, caller);
+    observed.begin(Rpc::Watch, create)?;
     let key: &[u8] = if create.key.is_empty() {
         b"\0"
     } else {
@@ -249,13 +255,15 @@ async fn refusal(
     let verdict = context.authorize(caller, |may| {
         may.range(Access::Read, key, &create.range_end)
     });
-    Some(match verdict.await.err()? {
+    let verdict = verdict.await;
+    observed.end(verdict.as_ref());
+    Ok(verdict.err().map(|error| match error {
         _ if create.start_revision < 0 => WatchRefusal::NegativeRevision,
         EtcdError::InvalidAuthToken => WatchRefusal::InvalidAuthToken,
         EtcdError::AuthOldRevision => WatchRefusal::AuthOldRevision,
         EtcdError::UserEmpty => WatchRefusal::UserEmpty,
         _ => WatchRefusal::PermissionDenied,
-    })
+    }))
 }
 
 /// The server's side of a stream.

@@ -22,6 +22,10 @@ pub enum Request {
     Help,
     /// `--version`, with the flags beside it.
     Version(Vec<GivenFlag>),
+    /// `man`.
+    Manual,
+    /// `completion`, for this shell.
+    Completion(String),
     /// Run with these flags.
     Run(Vec<GivenFlag>),
 }
@@ -56,10 +60,8 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
             .map_err(|arg| ConfigError::Usage(format!("the argument {arg:?} is not UTF-8")))?;
         words.push(word);
     }
-    if let Some(first @ ("gateway" | "grpc-proxy")) = words.first().map(String::as_str) {
-        return Err(ConfigError::Rule(format!(
-            "the sub-command {first} is not part of this build"
-        )));
+    if let Some(request) = subcommand(&words)? {
+        return Ok(request);
     }
     let mut command = server_command();
     let mut normal = vec!["rusd".to_owned()];
@@ -115,6 +117,20 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
         Some(flag) if parse_bool(&flag.value) == Ok(true) => Request::Version(given),
         _ => Request::Run(given),
     })
+}
+
+/// What the first word asks for, if it is a sub-command of rusd or of etcd.
+fn subcommand(words: &[String]) -> Result<Option<Request>, ConfigError> {
+    let (name, instead) = match words.first().map(String::as_str) {
+        Some("man") => return Ok(Some(Request::Manual)),
+        Some("completion") => return Ok(Some(Request::Completion(words[1..].join(" ")))),
+        Some(name @ "gateway") => (name, "any TCP proxy, such as HAProxy,"),
+        Some(name @ "grpc-proxy") => (name, "etcd's own grpc-proxy"),
+        _ => return Ok(None),
+    };
+    Err(ConfigError::Rule(format!(
+        "rusd has no sub-command {name}: give clients the URLs of all members, or put {instead} in front of them"
+    )))
 }
 
 /// Adds a flag in normal form. Of those given more than once the last counts; only feature gates add up.
@@ -191,13 +207,13 @@ fn arg(name: &'static str, kind: Kind) -> Arg {
 }
 
 /// The server's command, built from the table.
-fn server_command() -> Command {
+pub(super) fn documented_command() -> Command {
     let mut command = Command::new("rusd")
         .about("rusd serves etcd's v3 API.")
         .disable_help_flag(true)
         .disable_version_flag(true)
         .args_override_self(true)
-        .override_usage("rusd [flags]")
+        .override_usage("rusd [flags]\n       rusd completion bash|zsh|fish\n       rusd man")
         .next_help_heading("General")
         .arg(arg("version", Kind::Bool).help("Print the version and exit."))
         .arg(arg(CONFIG_FLAG, Kind::Text).help(
@@ -213,6 +229,12 @@ fn server_command() -> Command {
             command = command.arg(arg(flag.name, flag.kind).help(help_text(flag)));
         }
     }
+    command
+}
+
+/// The same with the older spellings, which are accepted and not shown.
+fn server_command() -> Command {
+    let mut command = documented_command();
     for (name, alias) in flags::experimental() {
         let kind = match alias {
             Alias::Gate(_) => Kind::Bool,

@@ -19,6 +19,7 @@
 
 mod auth;
 mod build;
+mod changes;
 mod choice;
 mod cli;
 mod cluster;
@@ -32,7 +33,9 @@ mod gates;
 mod given;
 mod layers;
 mod literal;
+mod manual;
 mod model;
+mod operations;
 pub mod render;
 mod rusd_toml;
 mod settings;
@@ -50,11 +53,13 @@ use std::path::Path;
 
 use cli::{GivenFlag, Request};
 
+pub use changes::{Change, Values};
 pub use cluster::{default_route_host, same_addresses, system_resolver};
 pub use duration::parse as parse_duration;
 pub use error::ConfigError;
 pub use layers::ReadFile;
 pub use model::*;
+pub use operations::*;
 pub use settings::Warning;
 pub use summary::Summary;
 pub use tls::{AllowedNames, KeyPair, Protocol, Security, SelfSigned, Tls, TlsVersion};
@@ -82,6 +87,19 @@ pub fn load(
     load_with(args, env, &read_file)
 }
 
+/// Reads the configuration of this process once more.
+pub fn load_again() -> Result<Config, ConfigError> {
+    // A pipe is empty the second time, which would pass for the wish to have every default.
+    let read = |path: &Path| match path.metadata()?.is_file() {
+        true => read_file(path),
+        false => Err(io::Error::other("only a regular file can be read twice")),
+    };
+    match load_with(std::env::args_os().skip(1), process_env(), &read)? {
+        Action::Serve(config, _) => Ok(*config),
+        _ => Err(ConfigError::Rule("this process is no server".to_owned())),
+    }
+}
+
 /// [`load`] with another way to read a file.
 pub fn load_with(
     args: impl Iterator<Item = OsString>,
@@ -91,6 +109,8 @@ pub fn load_with(
     let env: HashMap<String, String> = env.collect();
     match cli::parse(args)? {
         Request::Help => Ok(Action::PrintHelp(cli::help())),
+        Request::Manual => Ok(Action::PrintHelp(manual::page())),
+        Request::Completion(shell) => manual::completion(&shell).map(Action::PrintHelp),
         Request::Version(given) => Ok(Action::PrintVersion(version::version_text(reported(
             &given, &env,
         )?))),

@@ -43,6 +43,8 @@ pub struct Config {
     pub watch: Watch,
     /// The log that operators read.
     pub logging: Logging,
+    /// Audit log, traces, profiles.
+    pub operations: super::Operations,
     /// Detail of the metrics.
     pub metrics: MetricsDetail,
     /// Which features that are not settled are on.
@@ -51,6 +53,8 @@ pub struct Config {
     pub reported_version: ReportedVersion,
     /// Settings that the startup line tells as they were given.
     pub as_given: BTreeMap<&'static str, serde_json::Value>,
+    /// What a configuration that is read later is compared with.
+    pub values: super::Values,
 }
 
 impl Config {
@@ -202,6 +206,8 @@ pub enum AutoCompaction {
 pub struct Limits {
     /// Size of the data above which writes are refused; none: no limit.
     pub quota_bytes: Option<u64>,
+    /// Share of the quota at which NOSPACE is cleared; none: by an operator alone.
+    pub nospace_clear_percent: Option<u32>,
     /// Threads for large reads.
     pub reader_threads: u32,
     /// Most operations in a transaction.
@@ -292,6 +298,8 @@ pub enum LogOutput {
     Stderr,
     /// Standard output.
     Stdout,
+    /// The journal of systemd.
+    Journal,
     /// The end of this file.
     File(PathBuf),
 }
@@ -305,4 +313,6 @@ pub struct LogRotation {
     pub max_age_days: Option<u32>,
     /// Number of old files that are kept; none: all.
     pub max_backups: Option<u32>,
+    /// Whether old files are compressed with gzip.
+    pub compress: bool,
 }

@@ -80,9 +80,10 @@ pub fn markdown() -> String {
         text.push_str("| name | default | here | meaning |\n|---|---|---|---|\n");
         for flag in flags::all().filter(|flag| flag.section == section) {
             let here = match flag.status {
+                Status::Works if flag.is_reloadable() => "works; read again at SIGHUP".to_owned(),
                 Status::Works => "works".to_owned(),
                 Status::NoEffect(reason) => format!("no effect: {reason}"),
-                Status::NotBuilt(_) => "not built".to_owned(),
+                Status::NotBuilt(feature) => format!("{feature} not built"),
             };
             let default = if flag.default.is_empty() {
                 String::new()

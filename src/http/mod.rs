@@ -4,6 +4,7 @@ pub mod gateway;
 pub mod health;
 pub mod metrics;
 mod origins;
+mod pprof;
 
 pub use origins::Origins;
 
@@ -51,6 +52,7 @@ pub struct Http {
     /// Set once the member has joined.
     api: Arc<OnceLock<Arc<Api>>>,
     surface: Surface,
+    has_pprof: bool,
     origins: Arc<Origins>,
     has_gateway: bool,
 }
@@ -61,6 +63,7 @@ impl Http {
         Self {
             api,
             surface,
+            has_pprof: false,
             origins,
             has_gateway: false,
         }
@@ -103,6 +106,12 @@ impl Http {
         response
     }
 
+    /// `--enable-pprof`.
+    pub fn with_pprof(mut self, enabled: bool) -> Self {
+        self.has_pprof = enabled;
+        self
+    }
+
     async fn route<B>(&self, request: &Request<B>) -> Response<Body> {
         // Some clients escape what needs none.
         let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
@@ -120,6 +129,9 @@ impl Http {
         match path {
             "/health" => health::health(context, &query).await,
             "/metrics" => metrics::scrape(request.headers()),
+            _ if self.has_pprof && path.starts_with(pprof::PREFIX) => {
+                pprof::serve(path, request.uri().query().unwrap_or_default()).await
+            }
             "/version" if self.surface == Surface::Client => json(StatusCode::OK, version(context)),
             "/debug/vars" if self.surface == Surface::Client => metrics::vars(),
             _ => match Probe::at(path) {

@@ -17,6 +17,7 @@
 //! which is how the startup line shows a whole configuration. A list logged with `?` becomes a JSON list.
 
 mod format;
+mod journal;
 mod line;
 mod queue;
 mod rotate;
@@ -38,6 +39,8 @@ use crate::config::{LogFormat, LogLevel, Logging};
 use format::{Formatter, Threshold};
 use line::Line;
 use queue::Queue;
+pub(crate) use rotate::RotatingFile;
+pub(crate) use timestamp::push_rfc3339_micros;
 
 /// How long [`flush`] waits. Longer would turn a stuck disk into a stuck shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -116,6 +119,13 @@ pub fn set_level(level: LogLevel) {
         installed.threshold.set(level);
         // It only fails when the subscriber is gone, and this one lives as long as the process.
         let _ = installed.filter.reload(targets(level));
+    }
+}
+
+/// Opens the log files again, for whoever has moved them away.
+pub fn reopen() {
+    if let Some(installed) = INSTALLED.get() {
+        installed.queue.reopen();
     }
 }
 

@@ -2,17 +2,19 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use flume::{Receiver, Sender};
 use prometheus::IntCounter;
 use rusd_messages::metrics::counter;
+use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::LogError;
+use super::journal::{self, Journal};
 use super::line::{Line, caller};
 use super::rotate::RotatingFile;
 use crate::config::{LogFormat, LogLevel, LogOutput, LogRotation};
@@ -39,7 +41,7 @@ static WRITE_FAILURES: LazyLock<IntCounter> = LazyLock::new(|| {
 
 /// What travels through the queue.
 enum Item {
-    Line(Vec<u8>),
+    Line(Level, Vec<u8>),
     Flush(Sender<()>),
 }
 
@@ -55,19 +57,46 @@ pub(super) struct Queue {
 struct State {
     queued_bytes: AtomicUsize,
     dropped: AtomicU64,
+    /// The files are to be opened again before the next write.
+    reopen: AtomicBool,
 }
 
 /// One output.
 enum Sink {
     Stderr,
     Stdout,
-    File(File),
+    File(File, PathBuf),
+    Journal(Journal),
     Rotating(RotatingFile),
     #[cfg(test)]
     Test(Box<dyn Write + Send>),
 }
 
 impl Sink {
+    fn journal() -> Self {
+        Journal::open(Path::new(journal::SOCKET)).map_or_else(
+            |error| {
+                let fields = [("socket", journal::SOCKET), ("error", &error.to_string())];
+                super::early(
+                    LogLevel::Warn,
+                    "there is no journal; lines go to standard error",
+                    &fields,
+                );
+                Sink::Stderr
+            },
+            Sink::Journal,
+        )
+    }
+
+    fn reopen(&mut self) -> io::Result<()> {
+        match self {
+            Sink::File(file, path) => *file = open(path)?,
+            Sink::Rotating(file) => file.reopen()?,
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Sink::Stderr => io::stderr().write_all(bytes),
@@ -76,7 +105,9 @@ impl Sink {
                 stdout.write_all(bytes)?;
                 stdout.flush()
             }
-            Sink::File(file) => file.write_all(bytes),
+            // It has had them one by one.
+            Sink::Journal(_) => Ok(()),
+            Sink::File(file, _) => file.write_all(bytes),
             Sink::Rotating(file) => file.write_all(bytes),
             #[cfg(test)]
             Sink::Test(sink) => sink.write_all(bytes),
@@ -100,10 +131,11 @@ impl Queue {
             sinks.push(match output {
                 LogOutput::Stderr => Sink::Stderr,
                 LogOutput::Stdout => Sink::Stdout,
+                LogOutput::Journal => Sink::journal(),
                 LogOutput::File(path) => {
                     let opened = match rotation {
                         Some(rotation) => RotatingFile::open(path, rotation).map(Sink::Rotating),
-                        None => open(path).map(Sink::File),
+                        None => open(path).map(|file| Sink::File(file, path.clone())),
                     };
                     opened.map_err(|source| LogError::Open {
                         path: path.clone(),
@@ -143,11 +175,17 @@ impl Queue {
         Self::spawn(vec![Sink::Test(sink)], format, lines_max).unwrap()
     }
 
+    pub(super) fn reopen(&self) {
+        self.state.reopen.store(true, Ordering::Relaxed);
+    }
+
     /// Queues a line, or drops and counts it.
-    fn push(&self, line: Vec<u8>) {
+    fn push(&self, level: Level, line: Vec<u8>) {
         let bytes = line.len();
         let waiting = self.state.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if waiting + bytes > QUEUED_BYTES_MAX || self.sender.try_send(Item::Line(line)).is_err() {
+        if waiting + bytes > QUEUED_BYTES_MAX
+            || self.sender.try_send(Item::Line(level, line)).is_err()
+        {
             self.state.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.state.dropped.fetch_add(1, Ordering::Relaxed);
             DROPPED.inc();
@@ -169,12 +207,12 @@ impl Queue {
 }
 
 /// One event's way into the queue: the formatter writes a whole line at once.
-pub(super) struct LineWriter<'a>(&'a Queue);
+pub(super) struct LineWriter<'a>(&'a Queue, Level);
 
 impl Write for LineWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !bytes.is_empty() {
-            self.0.push(bytes.to_vec());
+            self.0.push(self.1, bytes.to_vec());
         }
         Ok(bytes.len())
     }
@@ -188,7 +226,11 @@ impl<'a> MakeWriter<'a> for Queue {
     type Writer = LineWriter<'a>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        LineWriter(self)
+        LineWriter(self, Level::INFO)
+    }
+
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Self::Writer {
+        LineWriter(self, *metadata.level())
     }
 }
 
@@ -209,7 +251,10 @@ impl Writer {
             let mut flush = None;
             while let Some(item) = next.take() {
                 match item {
-                    Item::Line(line) => burst.extend_from_slice(&line),
+                    Item::Line(level, line) => {
+                        self.journal(level, &line);
+                        burst.extend_from_slice(&line);
+                    }
                     Item::Flush(done) => flush = Some(done),
                 }
                 if flush.is_none() && burst.len() < WRITE_BYTES {
@@ -225,11 +270,23 @@ impl Writer {
         }
     }
 
+    fn journal(&self, level: Level, line: &[u8]) {
+        for sink in &self.sinks {
+            if matches!(sink, Sink::Journal(journal) if journal.send(level, line).is_err()) {
+                WRITE_FAILURES.inc();
+            }
+        }
+    }
+
     fn write(&mut self, burst: &mut Vec<u8>) {
         if burst.is_empty() {
             return;
         }
+        let reopens = self.state.reopen.swap(false, Ordering::Relaxed);
         for sink in &mut self.sinks {
+            if reopens && sink.reopen().is_err() {
+                WRITE_FAILURES.inc();
+            }
             if sink.write_all(burst).is_err() {
                 WRITE_FAILURES.inc();
             }
@@ -257,6 +314,7 @@ impl Writer {
         line.json_field("count", missing.to_string());
         let mut rendered = String::new();
         line.render(self.format, &mut rendered);
+        self.journal(Level::WARN, rendered.as_bytes());
         for sink in &mut self.sinks {
             if sink.write_all(rendered.as_bytes()).is_err() {
                 WRITE_FAILURES.inc();

@@ -14,12 +14,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
 use super::timestamp::{FILE_NAME_LEN, for_file_name};
 use crate::config::LogRotation;
 
 /// A log file with its rotation.
 #[derive(Debug)]
-pub(super) struct RotatingFile {
+pub(crate) struct RotatingFile {
     path: PathBuf,
     rotation: LogRotation,
     file: File,
@@ -32,9 +35,20 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
     Ok((file, size_bytes))
 }
 
+/// Replaces a file by its gzip; at the fastest level, as lines queue up meanwhile.
+fn compress(path: &Path) -> io::Result<()> {
+    let packed = path.with_added_extension("gz");
+    let mut encoder = GzEncoder::new(File::create(&packed)?, Compression::fast());
+    let written = File::open(path)
+        .and_then(|mut file| io::copy(&mut file, &mut encoder))
+        .and_then(|_| encoder.finish()?.sync_all());
+    fs::remove_file(if written.is_ok() { path } else { &packed })?;
+    written
+}
+
 impl RotatingFile {
     /// Opens the file, making it and its directory if they are not there.
-    pub(super) fn open(path: &Path, rotation: LogRotation) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, rotation: LogRotation) -> io::Result<Self> {
         if let Some(directory) = path
             .parent()
             .filter(|directory| !directory.as_os_str().is_empty())
@@ -52,29 +66,50 @@ impl RotatingFile {
 
     /// Appends whole lines, to a new file if the old one would grow too large.
     pub(super) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let added = bytes.len() as u64;
-        let mut rotated = Ok(());
-        if self.size_bytes > 0 && self.size_bytes + added > self.rotation.max_size_bytes {
-            rotated = self.rotate(SystemTime::now());
+        let rotated = self.make_room(bytes.len());
+        self.append(bytes).and(rotated)
+    }
+
+    /// Rotates if so many bytes more would make the file too large.
+    pub(crate) fn make_room(&mut self, bytes: usize) -> io::Result<()> {
+        if self.size_bytes > 0 && self.size_bytes + bytes as u64 > self.rotation.max_size_bytes {
+            return self.rotate(SystemTime::now());
         }
-        self.file.write_all(bytes)?;
-        self.size_bytes += added;
-        rotated
+        Ok(())
+    }
+
+    /// Appends all or nothing, so that a full disk leaves no half line behind.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.size_bytes = self.file.metadata()?.len();
+        if let Err(error) = self.file.write_all(bytes) {
+            let _the_first_error_counts = self.file.set_len(self.size_bytes);
+            return Err(error);
+        }
+        self.size_bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Goes on with whatever file has the name now.
+    pub(crate) fn reopen(&mut self) -> io::Result<()> {
+        (self.file, self.size_bytes) = open(&self.path)?;
+        Ok(())
     }
 
     fn rotate(&mut self, now: SystemTime) -> io::Result<()> {
         let mut old = self.old_path(now);
         // Two rotations within a millisecond must not overwrite each other.
         let mut later = now;
-        while old.exists() {
+        while old.exists() || old.with_added_extension("gz").exists() {
             later += Duration::from_millis(1);
             old = self.old_path(later);
         }
         fs::rename(&self.path, &old)?;
-        let (file, size_bytes) = open(&self.path)?;
-        self.file = file;
-        self.size_bytes = size_bytes;
-        self.remove_old(now)
+        self.reopen()?;
+        self.remove_old(now)?;
+        if self.rotation.compress {
+            compress(&old)?;
+        }
+        Ok(())
     }
 
     /// The name's part before the time, and the extension with its dot.
@@ -106,6 +141,7 @@ impl RotatingFile {
             let name = entry.file_name();
             let Some(name) = name.to_str() else { continue };
             let stamp = name
+                .trim_end_matches(".gz")
                 .strip_prefix(prefix.as_str())
                 .and_then(|rest| rest.strip_suffix(extension.as_str()));
             let is_stamp = |stamp: &&str| {
@@ -151,6 +187,7 @@ mod tests {
             max_size_bytes,
             max_age_days: None,
             max_backups: None,
+            compress: false,
         }
     }
 
@@ -212,6 +249,7 @@ mod tests {
             max_size_bytes: 1,
             max_age_days: Some(1),
             max_backups: Some(2),
+            compress: true,
         };
         let mut file = RotatingFile::open(&path, aged).unwrap();
         for _ in 0..5 {

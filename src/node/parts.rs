@@ -7,18 +7,20 @@
 
 use super::bootstrap::BootstrapParts;
 use super::millis;
-use crate::api::context::Limits;
+use crate::api::context::{Limits, Tunable};
 use crate::config::{
     self, AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion,
 };
 use crate::disk;
 use crate::process_metrics::Facts;
+use arc_swap::ArcSwap;
 use rusd_compactor::{AutoMode, CompactorConfig};
 use rusd_lease::LeaseConfig;
 use rusd_members::version::ClusterVersion;
 use rusd_mvcc::MvccConfig;
 use rusd_watch::WatchConfig;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the remaining time of leases is written down, with the gate LeaseCheckpoint (L-10).
@@ -32,6 +34,7 @@ pub(crate) struct Parts {
     pub(crate) listen: Listen,
     pub(crate) tls: config::Tls,
     pub(crate) metrics: MetricsDetail,
+    pub(crate) operations: (config::Operations, config::Values),
     pub(crate) node: NodeParts,
 }
 
@@ -117,6 +120,8 @@ impl Parts {
             auth,
             watch,
             logging: _,
+            operations,
+            values,
             metrics,
             gates,
             reported_version,
@@ -127,15 +132,10 @@ impl Parts {
             data_dir,
             wal_dir,
         } = member;
-        let (heartbeat_interval, election_timeout) =
-            (raft.heartbeat_interval, raft.election_timeout);
-        let election_ms = millis(election_timeout);
+        let heartbeat_interval = raft.heartbeat_interval;
+        let election_ms = millis(raft.election_timeout);
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
-        let facts = Facts {
-            version: reported_version,
-            quota_bytes: limits.quota_bytes,
-            gates: gates.clone(),
-        };
+        let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
             raft: raft_parts(raft, &gates),
             mvcc,
@@ -151,14 +151,9 @@ impl Parts {
             storage,
             cluster: cluster.clone(),
         };
-        let bootstrap = BootstrapParts {
-            name,
-            cluster,
-            takes_etcd: peers.takes_etcd,
-        };
         let node = NodeParts {
             log,
-            bootstrap,
+            bootstrap: bootstrap_parts(name, cluster, &peers),
             disk,
             actors,
             requests,
@@ -173,8 +168,25 @@ impl Parts {
             listen,
             tls,
             metrics,
+            operations: (operations, values),
             node,
         }
+    }
+}
+
+fn bootstrap_parts(name: String, cluster: config::Cluster, peers: &PeerParts) -> BootstrapParts {
+    BootstrapParts {
+        name,
+        cluster,
+        takes_etcd: peers.takes_etcd,
+    }
+}
+
+fn facts(version: ReportedVersion, limits: &Limits, gates: &FeatureGates) -> Facts {
+    Facts {
+        version,
+        quota_bytes: limits.tunable.load().quota_bytes,
+        gates: gates.clone(),
     }
 }
 
@@ -231,21 +243,21 @@ fn limit_parts(
     election_ms: u64,
     request_timeout: Duration,
 ) -> (Limits, usize, MvccConfig) {
+    let tunable = Arc::new(ArcSwap::from_pointee(tunable(&limits)));
     let config::Limits {
-        quota_bytes,
+        quota_bytes: _,
+        nospace_clear_percent: _,
         reader_threads,
-        max_txn_ops,
+        max_txn_ops: _,
         max_request_bytes,
-        warning_unary_request_duration,
+        warning_unary_request_duration: _,
         warning_apply_duration,
     } = limits;
     let limits = Limits {
         min_lease_ttl_s: min_lease_ttl_s(election_ms),
         max_request_bytes: max_request_bytes as usize,
-        max_txn_ops: max_txn_ops as usize,
-        quota_bytes,
+        tunable,
         request_timeout,
-        warning_unary_request: warning_unary_request_duration,
         warning_apply: warning_apply_duration,
         election_timeout: Duration::from_millis(election_ms),
     };
@@ -253,6 +265,15 @@ fn limit_parts(
         warning_apply: warning_apply_duration,
     };
     (limits, reader_threads as usize, mvcc)
+}
+
+pub(super) fn tunable(limits: &config::Limits) -> Tunable {
+    Tunable {
+        max_txn_ops: limits.max_txn_ops as usize,
+        quota_bytes: limits.quota_bytes,
+        nospace_clear_percent: limits.nospace_clear_percent,
+        warning_unary_request: limits.warning_unary_request_duration,
+    }
 }
 
 /// One and a half election timeouts, rounded up to seconds (L-01).
@@ -280,7 +301,7 @@ fn lease_config(election_ms: u64, request_timeout: Duration, gates: &FeatureGate
     }
 }
 
-fn compactor_config(compaction: config::Compaction) -> CompactorConfig {
+pub(super) fn compactor_config(compaction: config::Compaction) -> CompactorConfig {
     let config::Compaction {
         auto,
         batch_limit,

@@ -27,8 +27,7 @@ impl Threads {
             .spawn(move || {
                 let runner = System::new();
                 runner.block_on(async {
-                    let arbiter = || Arbiter::new().handle();
-                    let handles = [arbiter(), arbiter(), arbiter(), arbiter()];
+                    let handles = ["raft", "mvcc", "watch", "timers"].map(arbiter);
                     // Only a starter that has given up does not receive.
                     let _gone = sender.send((System::current(), handles));
                 });
@@ -52,4 +51,11 @@ impl Threads {
         self.system.stop();
         let _ended = tokio::task::spawn_blocking(move || self.system_thread.join()).await;
     }
+}
+
+/// The names that actix gives are all the same in the 15 bytes that Linux shows to `top` and in profiles.
+fn arbiter(name: &'static str) -> ArbiterHandle {
+    let arbiter = Arbiter::new().handle();
+    arbiter.spawn_fn(move || drop(std::fs::write("/proc/thread-self/comm", name)));
+    arbiter
 }

@@ -118,7 +118,7 @@ impl PeerServer {
             "/raft/probing" => Ok(probing()),
             "/members" => Ok(self.members()),
             "/version" => Ok(self.version()),
-            "/downgrade/enabled" => Ok(text(StatusCode::OK, "false".to_owned())),
+            "/downgrade/enabled" => Ok(self.downgrade().await),
             comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
             snapshot::PAGE_PATH => {
                 let from = self.rusd_sender(request.headers())?;
@@ -261,6 +261,14 @@ impl PeerServer {
     /// The members of the applied state.
     fn members(&self) -> Response<PeerBody> {
         json(members(&self.api.context().members()))
+    }
+
+    /// Whether a downgrade is under way (PP-40).
+    async fn downgrade(&self) -> Response<PeerBody> {
+        match self.api.context().is_downgrading().await {
+            Ok(enabled) => text(StatusCode::OK, enabled.to_string()),
+            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        }
     }
 
     /// PP-34.

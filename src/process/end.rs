@@ -35,6 +35,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
     if let Some(Fatal { doing, error }) = info.payload().downcast_ref() {
         only_the_first_passes();
         tracing::error!(fatal = true, doing, error, "{LAST_WORDS}");
+        crate::audit::flush();
         crate::logging::flush();
         std::process::exit(1);
     }
@@ -47,6 +48,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
     let reason = text(info.payload());
     let backtrace = Backtrace::force_capture();
     tracing::error!(fatal = true, location, reason, %backtrace, "{LAST_WORDS}");
+    crate::audit::flush();
     crate::logging::flush();
     std::process::abort();
 }

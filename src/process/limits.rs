@@ -60,3 +60,24 @@ pub fn raise_open_files_limit() {
         }
     }
 }
+
+/// Keeps every page in memory that the process has touched or will touch.
+pub fn lock_memory() -> std::io::Result<()> {
+    let mut limit = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
+    // SAFETY: the first two calls get a pointer to one valid rlimit struct; mlockall changes no memory.
+    let failed = unsafe {
+        libc::getrlimit(libc::RLIMIT_MEMLOCK, &mut limit);
+        // Under a finite limit allocations would fail some day. Under 0 locking fails now, unless no limit applies.
+        let is_unlimited = limit.rlim_max == libc::RLIM_INFINITY;
+        limit.rlim_cur = if is_unlimited { limit.rlim_max } else { 0 };
+        libc::setrlimit(libc::RLIMIT_MEMLOCK, &limit) != 0
+            || libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) != 0
+    };
+    match failed {
+        true => Err(std::io::Error::last_os_error()),
+        false => Ok(()),
+    }
+}

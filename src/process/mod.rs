@@ -14,8 +14,8 @@ mod signals;
 pub use end::{install_panic_hook, storage_is_open};
 pub use files::{make_files_private, socket_mode};
 pub use limits::{
-    open_files, open_files_limit, page_bytes, raise_open_files_limit, ticks_per_second,
-    virtual_memory_limit,
+    lock_memory, open_files, open_files_limit, page_bytes, raise_open_files_limit,
+    ticks_per_second, virtual_memory_limit,
 };
 pub use notify::{ServiceState, notify_service_manager};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

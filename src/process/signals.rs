@@ -54,6 +54,8 @@ pub fn ignore_stray_signals() {
 
 fn stray_signals() -> impl Iterator<Item = libc::c_int> {
     let everywhere = [
+        // Until the server listens for it.
+        libc::SIGHUP,
         libc::SIGUSR1,
         libc::SIGUSR2,
         libc::SIGALRM,

@@ -62,12 +62,7 @@ fn show_once(facts: Facts, member: MemberId) {
         &[&version],
     );
     labelled("etcd_server_id", "This member.", &["server_id"], &[&member]);
-    let quota = quota_bytes.unwrap_or(0);
-    plain(
-        "etcd_server_quota_backend_bytes",
-        "The quota of the database.",
-        i64::try_from(quota).unwrap_or(i64::MAX),
-    );
+    show_quota(quota_bytes);
     show_gates(&gates);
     // A float, because no limit is shown as the largest number of 64 bits.
     float_gauge(
@@ -91,13 +86,21 @@ fn show_gates(gates: &FeatureGates) {
     }
 }
 
+/// Shows the quota in force.
+pub(crate) fn show_quota(quota_bytes: Option<u64>) {
+    static QUOTA: OnceLock<IntGauge> = OnceLock::new();
+    let quota = QUOTA.get_or_init(|| {
+        gauge(
+            "etcd_server_quota_backend_bytes",
+            "The quota of the database.",
+        )
+    });
+    quota.set(i64::try_from(quota_bytes.unwrap_or(0)).unwrap_or(i64::MAX));
+}
+
 /// A gauge of 1 that says something by its labels.
 fn labelled(name: &str, help: &str, labels: &[&str], values: &[&str]) {
     gauges(name, help, labels).with_label_values(values).set(1);
-}
-
-fn plain(name: &str, help: &str, value: i64) {
-    gauge(name, help).set(value);
 }
 
 /// Open files and their limit, counted when asked.

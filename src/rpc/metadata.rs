@@ -3,6 +3,7 @@
 use super::status::status;
 use crate::api::{ApiVersion, Caller, Peer};
 use crate::listen::memory::SMALL_BYTES;
+use crate::traces::{self, Parent};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rusd_proto::EtcdError;
@@ -24,12 +25,13 @@ impl Deadline {
 }
 
 /// What is read of the headers of a call.
-const READ: [HeaderName; 8] = [
+const READ: [HeaderName; 9] = [
     http::header::CONTENT_TYPE,
     http::header::AUTHORIZATION,
     HeaderName::from_static("token"),
     HeaderName::from_static("hasleader"),
     HeaderName::from_static("client-api-version"),
+    HeaderName::from_static("traceparent"),
     HeaderName::from_static("grpc-timeout"),
     HeaderName::from_static("grpc-encoding"),
     HeaderName::from_static("grpc-accept-encoding"),
@@ -60,7 +62,11 @@ pub(super) fn caller(headers: &HeaderMap, deadline: Option<Deadline>, peer: &Arc
     let token = headers
         .get("token")
         .or_else(|| headers.get(http::header::AUTHORIZATION));
+    let parent = traces::is_on()
+        .then(|| headers.get("traceparent"))
+        .flatten();
     Caller {
+        trace: parent.and_then(|parent| Parent::parse(parent.as_bytes())),
         peer: peer.clone(),
         token: token.map(|token| Bytes::copy_from_slice(token.as_bytes())),
         deadline: deadline.map(|Deadline(deadline)| deadline),

@@ -5,6 +5,8 @@ mod go_compat;
 mod health;
 mod large_reply;
 mod metadata;
+#[cfg(feature = "otlp")]
+pub mod otlp;
 mod services;
 mod status;
 

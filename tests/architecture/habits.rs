@@ -17,7 +17,7 @@ const PANICS: &[(&str, &str, &str)] = &[
 const UNSAFE: &[(&str, &str, &str)] = &[
     ("actors/mvcc/src/readers/priority.rs", "unsafe", "setpriority of the thread has no safe form"),
     ("src/process/files.rs", "unsafe", "umask has no safe form"),
-    ("src/process/limits.rs", "unsafe", "getrlimit and setrlimit have no safe form"),
+    ("src/process/limits.rs", "unsafe", "getrlimit, setrlimit and mlockall have no safe form"),
     ("src/process/signals.rs", "unsafe", "restoring a signal's default has no safe form"),
     ("src/sled_sync.rs", "unsafe", "sled syncs through a symbol, which the binary defines"),
     ("storage/src/engine/sled/sync.rs", "unsafe", "dup3 has no safe form for the descriptor of another"),

@@ -238,6 +238,7 @@ const ROOMS: &[Room] = &[
             "tokio-stream",
             "tokio-tungstenite",
             "tonic",
+            "tonic-prost",
             "tonic-reflection",
             "tower",
             "tower-service",

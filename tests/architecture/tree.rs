@@ -71,7 +71,7 @@ pub fn sources(root: &Path) -> Vec<Source> {
         for path in entries {
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
             if path.is_dir() {
-                if name != "target" && !name.starts_with('.') {
+                if name != "target" && name != "vendor" && !name.starts_with('.') {
                     visit(root, &path, found);
                 }
             } else if name.ends_with(".rs") {

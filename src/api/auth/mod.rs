@@ -13,6 +13,7 @@ pub use credentials::Credentials;
 pub(super) use credentials::Principal;
 pub use guard::Guard;
 
+use super::slow::Described;
 use super::{Api, Caller, Context, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
@@ -25,7 +26,7 @@ macro_rules! changes {
         impl Api {
             $($(#[$doc])*
             pub async fn $method(&self, caller: &Caller, request: pb::$request) -> Result<pb::$response, EtcdError> {
-                self.unary(Rpc::$rpc, caller, (), async {
+                self.unary(Rpc::$rpc, caller, Described::without_size(&request), async {
                     let who = self.context.authorize(caller, |may| may.root()).await?;
                     $(let request = self.context.$prepare(caller, request).await?;)?
                     let response = self.context.propose_for(&who, request, None).await?;
@@ -71,7 +72,8 @@ impl Api {
         caller: &Caller,
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, EtcdError> {
-        self.unary(Rpc::Authenticate, caller, (), async {
+        let asked = Described::without_size(&request);
+        self.unary(Rpc::Authenticate, caller, asked, async {
             let login = self
                 .context
                 .log_in(caller, &request.name, &request.password);
@@ -106,7 +108,7 @@ impl Api {
         caller: &Caller,
         request: pb::AuthUserGetRequest,
     ) -> Result<pb::AuthUserGetResponse, EtcdError> {
-        self.unary(Rpc::UserGet, caller, (), async {
+        self.unary(Rpc::UserGet, caller, request.clone(), async {
             let auth = self
                 .context
                 .read_auth(caller, |may| may.see_user(&request.name))
@@ -141,7 +143,7 @@ impl Api {
         caller: &Caller,
         request: pb::AuthRoleGetRequest,
     ) -> Result<pb::AuthRoleGetResponse, EtcdError> {
-        self.unary(Rpc::RoleGet, caller, (), async {
+        self.unary(Rpc::RoleGet, caller, request.clone(), async {
             let auth = self
                 .context
                 .read_auth(caller, |may| may.see_role(&request.role))

@@ -11,6 +11,8 @@ const MAX_REQUEST_BYTES_RECOMMENDED: u32 = 10 * 1024 * 1024;
 const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
 /// The quota above which recovery becomes slow.
 const QUOTA_BYTES_RECOMMENDED: u64 = 8 * 1024 * 1024 * 1024;
+/// Closer to the quota the alarm would come and go with every few writes.
+const CLEAR_PERCENT_MAX: u32 = 95;
 /// More reader threads than this would be a typing error.
 const READER_THREADS_MAX: u32 = 256;
 
@@ -39,8 +41,14 @@ pub(super) fn limits(settings: &mut Settings) -> Result<Limits, ConfigError> {
             format!("it must be between 1 and {READER_THREADS_MAX}"),
         ));
     }
+    let clear_percent: u32 = settings.get("nospace-clear-percent")?;
+    if clear_percent > CLEAR_PERCENT_MAX {
+        let reason = format!("it must be between 0 and {CLEAR_PERCENT_MAX}");
+        return Err(settings.bad("nospace-clear-percent", reason));
+    }
     Ok(Limits {
         quota_bytes,
+        nospace_clear_percent: (clear_percent > 0).then_some(clear_percent),
         reader_threads,
         max_txn_ops: settings.get("max-txn-ops")?,
         max_request_bytes,

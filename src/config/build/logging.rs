@@ -19,7 +19,7 @@ pub(super) fn logging(settings: &mut Settings) -> Result<Logging, ConfigError> {
                 "--enable-log-rotation needs exactly one file in --log-outputs; there are {files}"
             )));
         }
-        Some(rotation(settings)?)
+        Some(rotation(settings, "log-rotation-config-json")?)
     } else {
         None
     };
@@ -32,7 +32,7 @@ pub(super) fn logging(settings: &mut Settings) -> Result<Logging, ConfigError> {
     })
 }
 
-fn outputs(settings: &mut Settings) -> Result<Vec<LogOutput>, ConfigError> {
+fn outputs(settings: &Settings) -> Result<Vec<LogOutput>, ConfigError> {
     let names: Vec<String> = settings.get("log-outputs")?;
     let mut outputs: Vec<LogOutput> = Vec::new();
     for name in &names {
@@ -44,13 +44,7 @@ fn outputs(settings: &mut Settings) -> Result<Vec<LogOutput>, ConfigError> {
             }
             "default" | "stderr" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
-            "systemd/journal" => {
-                let place = settings.place("log-outputs");
-                settings.warnings.push(Warning::new(format!(
-                    "{place} is {name:?}: lines go to standard error, which systemd puts into the journal"
-                )));
-                LogOutput::Stderr
-            }
+            "systemd/journal" => LogOutput::Journal,
             "" => return Err(settings.bad("log-outputs", "one of the outputs is empty")),
             path => LogOutput::File(PathBuf::from(path)),
         };
@@ -76,33 +70,26 @@ struct RotationJson {
 }
 
 /// Keys are known in any case, and others are skipped: so does Go's reader of JSON.
-fn rotation(settings: &mut Settings) -> Result<LogRotation, ConfigError> {
-    const NAME: &str = "log-rotation-config-json";
-    let text: String = settings.get(NAME)?;
+pub(super) fn rotation(settings: &mut Settings, name: &str) -> Result<LogRotation, ConfigError> {
+    let text: String = settings.get(name)?;
     let json: serde_json::Result<RotationJson> =
         serde_json::from_str(&text).and_then(|keys: serde_json::Map<String, serde_json::Value>| {
             let keys = keys.into_iter();
             let keys = keys.map(|(key, value)| (key.to_ascii_lowercase(), value));
             serde_json::from_value(keys.collect())
         });
-    let json = json.map_err(|error| settings.bad(NAME, error.to_string()))?;
-    for (is_asked, what) in [
-        (
-            json.localtime,
-            "times in the names of old log files are UTC",
-        ),
-        (json.compress, "old log files are not compressed"),
-    ] {
-        if is_asked {
-            let place = settings.place(NAME);
-            let warning = format!("{place} asks for something else, but {what}");
-            settings.warnings.push(Warning::new(warning));
-        }
+    let json = json.map_err(|error| settings.bad(name, error.to_string()))?;
+    if json.localtime {
+        let place = settings.place(name);
+        settings.warnings.push(Warning::new(format!(
+            "{place} asks for something else, but times in the names of old log files are UTC"
+        )));
     }
     let megabytes = if json.maxsize == 0 { 100 } else { json.maxsize };
     Ok(LogRotation {
         max_size_bytes: u64::from(megabytes) * 1024 * 1024,
         max_age_days: Some(json.maxage).filter(|&days| days > 0),
         max_backups: Some(json.maxbackups).filter(|&count| count > 0),
+        compress: json.compress,
     })
 }

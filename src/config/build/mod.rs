@@ -5,6 +5,7 @@ mod discovery;
 mod limits;
 mod logging;
 mod member;
+mod operations;
 mod storage;
 mod tls;
 
@@ -53,10 +54,12 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         auth,
         watch,
         logging,
+        operations: operations::operations(settings)?,
         metrics,
         gates,
         reported_version,
         as_given: summary::as_given(settings),
+        values: super::Values::of(settings),
     })
 }
 

@@ -93,6 +93,11 @@ impl Flag {
         self.section != Section::Rusd
     }
 
+    /// Whether a running member takes over a new value.
+    pub fn is_reloadable(&self) -> bool {
+        super::changes::RELOADABLE.contains(&self.name)
+    }
+
     /// Whether its value must not be shown.
     pub fn is_secret(&self) -> bool {
         self.name.ends_with("-password") || self.name == "discovery-user"

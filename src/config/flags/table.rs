@@ -6,7 +6,8 @@ use crate::config::value::Kind::{
     Bool, Choice, Duration, Gates, Int, List, Origins, Text, Uint, Urls, Word,
 };
 use crate::config::{
-    InitialClusterState, LogFormat, LogLevel, MetricsDetail, RetentionMode, StorageEngine,
+    AuditFailure, InitialClusterState, LogFormat, LogLevel, MetricsDetail, RetentionMode,
+    StorageEngine,
 };
 
 const CHECKPOINTS: &str =
@@ -15,11 +16,13 @@ const PEER_SILENCE: &str = "a connection between members ends after 5s of silenc
 const BATCHES: &str =
     "the engine is written in runs of committed entries, after the log made them durable";
 const V2_DISCOVERY: &str = "v2 discovery, which etcd 3.7 has removed, is";
-const TRACING: &str = "distributed tracing is";
 const OWN_CLIENT: &str = "the server never connects to its own client port";
 const NO_V2_DISCOVERY: &str = "there is no v2 discovery";
-const NO_TRACES: &str = "this build sends no traces";
-const NO_PROFILES: &str = "there are no profiles to serve: use perf on the process";
+const TRACING: super::Status = if cfg!(feature = "otlp") {
+    Works
+} else {
+    NotBuilt("distributed tracing (the cargo feature otlp) is")
+};
 const V2_DEPRECATION: &[&str] = &[
     "",
     "write-only",
@@ -76,8 +79,8 @@ pub(super) const TABLE: &[Flag] = sections! {
         "max-snapshots", Uint(64), "5", NoEffect("there are no snapshot files to retain"),
             "Number of snapshot files to keep.";
         "max-wals", Uint(64), "5", NoEffect("the log recycles its own files"), "Number of log files to keep.";
-        "memory-mlock", Bool, "false", NotBuilt("locking memory is"),
-            "Keep the memory of the member from being swapped out.";
+        "memory-mlock", Bool, "false", Works,
+            "Keep the memory of the member from being swapped out. Needs CAP_IPC_LOCK, or no limit of locked memory.";
         "quota-backend-bytes", Int, "0", Works,
             "Size of the data above which writes are refused with NOSPACE. 0: 2 GiB. Negative: no limit.";
         "backend-bbolt-freelist-type", Text, "map", NoEffect("there is no bbolt file"),
@@ -182,29 +185,28 @@ pub(super) const TABLE: &[Flag] = sections! {
         "auth-token-ttl", Uint(32), "300", Works, "Seconds for which a simple token may lie unused.";
     }
     Monitoring {
-        "enable-pprof", Bool, "false", NoEffect(NO_PROFILES), "Serve profiles of the process over HTTP.";
+        "enable-pprof", Bool, "false", Works, "Serve processor time by thread and memory by kind at /debug/pprof/.";
         "metrics", Text, MetricsDetail::Basic.as_str(), Works,
             "Detail of the metrics: extensive adds histograms of how long gRPC calls take.";
         "listen-metrics-urls", Urls, "", Works, "URLs to listen on for metrics and health checks only.";
         "logger", Word(&["zap"]), "zap", Works, "Kind of structured log; zap is the only one.";
         "log-outputs", List, "default", Works,
-            "Where log lines go: stderr, stdout or file paths. default is stderr and stands alone.";
+            "Where log lines go: stderr, stdout, systemd/journal or file paths. default is stderr and stands alone.";
         "log-level", Choice(LogLevel::WORDS), LogLevel::Info.as_str(), Works,
             "Lowest level of lines that are logged.";
         "log-format", Word(LOG_FORMATS), LogFormat::Json.as_str(), Works,
             "Form of a log line: json, console (tab-separated, as etcd prints it) or text (key=value).";
         "enable-log-rotation", Bool, "false", Works, "Rotate the log file; needs exactly one file in log-outputs.";
         "log-rotation-config-json", Text, ROTATION, Works,
-            "When to rotate: size in MB, age in days and number of old files (0: no limit). Times are UTC and old \
-             files are not compressed.";
+            "When to rotate: size in MB, age in days and number of old files (0: no limit). Times are UTC.";
         "warning-unary-request-duration", Duration, "300ms", Works,
             "Time above which a unary request is logged as slow.";
         "warning-apply-duration", Duration, "100ms", Works, "Time above which applying an entry is logged as slow.";
-        "enable-distributed-tracing", Bool, "false", NotBuilt(TRACING), "Send OpenTelemetry traces.";
-        "distributed-tracing-address", Text, "localhost:4317", NoEffect(NO_TRACES), "Address of the trace collector.";
-        "distributed-tracing-service-name", Text, "etcd", NoEffect(NO_TRACES), "Service name in traces.";
-        "distributed-tracing-instance-id", Text, "", NoEffect(NO_TRACES), "Instance id in traces.";
-        "distributed-tracing-sampling-rate", Int, "0", NoEffect(NO_TRACES), "Traces to sample per million.";
+        "enable-distributed-tracing", Bool, "false", TRACING, "Send a span for each sampled call by OTLP over gRPC.";
+        "distributed-tracing-address", Text, "localhost:4317", Works, "Address of the trace collector.";
+        "distributed-tracing-service-name", Text, "etcd", Works, "Service name in traces.";
+        "distributed-tracing-instance-id", Text, "", Works, "Instance id in traces.";
+        "distributed-tracing-sampling-rate", Int, "0", Works, "Traces to sample per million.";
     }
     Features {
         "corrupt-check-time", Duration, "0s", Works,
@@ -219,7 +221,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Rewrite the storage at start if that frees at least so many megabytes. 0: never.";
         "max-learners", Int, "1", Works,
             "Most learners in the cluster. The same on all members.";
-        "downgrade-check-time", Duration, "5s", NoEffect("this build does not downgrade clusters"),
+        "downgrade-check-time", Duration, "5s", NoEffect("the leader sees the end of a downgrade at once"),
             "Interval at which a running downgrade is checked.";
         "force-new-cluster", Bool, "false", Works,
             "Make a cluster of this member alone out of its data.";
@@ -250,6 +252,17 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Threads that serve large ranges, history and hashes beside the writer.";
         "watch-ring-bytes", Uint(64), "8388608", Works,
             "Memory for the most recent events, from which watchers catch up without reading the engine.";
+        "nospace-clear-percent", Uint(32), "0", Works,
+            "A member disarms its NOSPACE alarm when the data has shrunk to this share of the quota, at most 95. 0: \
+             only an operator does.";
+        "audit-log", Text, "", Works, "File that records who did what to which keys, without values. Empty: none.";
+        "audit-users", List, "", Works, "Users whose calls are audited, beside calls of no known user. Empty: all.";
+        "audit-prefixes", List, "", Works,
+            "Prefixes of the keys whose use is audited, beside calls that name no key. Empty: all.";
+        "audit-on-failure", Choice(AuditFailure::WORDS), AuditFailure::Drop.as_str(), Works,
+            "While the audit log cannot be written: drop records and count them, or refuse the calls that it is for.";
+        "audit-rotation-config-json", Text, r#"{"maxsize":100,"maxbackups":10}"#, Works,
+            "When to rotate the audit log, as in log-rotation-config-json.";
         "report-version", Text, "3.7.1", Works, "Version of etcd to report to clients and tools: 3.6.x or 3.7.x.";
     }
 };

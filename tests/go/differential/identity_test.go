@@ -198,43 +198,6 @@ func TestVersion_P10_PR12(t *testing.T) {
 	})
 }
 
-// unbuilt are the calls of etcd that rusd answers with Unimplemented until
-// what is behind them is built. They and the calls of the Cluster service,
-// which ../cluster compares, are the only ones left out here.
-var unbuilt = []string{
-	"Downgrade",
-}
-
-// TestUnbuiltCalls checks that rusd says clearly what it does not have.
-func TestUnbuiltCalls(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has these calls")
-	}
-	t.Parallel()
-	srv, err := harness.Start(harness.Options{Bin: harness.SubjectBin()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer srv.Close()
-	conn, err := harness.Dial(srv.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	r := newRunner(&harness.Side{Label: "rusd", Server: srv, Conn: conn})
-	for _, name := range unbuilt {
-		out, _, err := r.call(ctx, name, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.HasPrefix(out, "ERROR Unimplemented: ") || len(out) < len("ERROR Unimplemented: ")+10 {
-			t.Errorf("%s: %s", name, out)
-		}
-	}
-}
-
 // TestUnknownMethods_G08 calls methods and services that do not exist.
 func TestUnknownMethods(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,102 @@
+//! Downgrades (M-07). A request only notes the target in the replicated state. The leader's members actor then lowers
+//! the version of the cluster, and ends the downgrade when all members have followed.
+
+use super::context::answered;
+use super::{Api, Caller, Context, Rpc};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::downgrade_request::DowngradeAction;
+use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_proto::membershippb::DowngradeInfoSetRequest;
+
+/// What a new cluster has until the versions of all its members are known.
+const UNSETTLED: &str = "3.0.0";
+
+impl Api {
+    /// Checks, begins or cancels a downgrade to the minor version below that of the cluster.
+    pub async fn downgrade(
+        &self,
+        caller: &Caller,
+        request: pb::DowngradeRequest,
+    ) -> Result<pb::DowngradeResponse, EtcdError> {
+        let context = self.context();
+        self.unary(Rpc::Downgrade, caller, request.clone(), async {
+            let action = DowngradeAction::try_from(request.action);
+            // Read first: the leader may have changed it by the time that the request is answered.
+            let (major, minor) = context.cluster_version()?;
+            match action.map_err(|_| EtcdError::UnknownMethod)? {
+                DowngradeAction::Validate => drop(context.valid_target(&request.version).await?),
+                DowngradeAction::Enable => {
+                    let target = context.valid_target(&request.version).await?;
+                    context.set_downgrade(Some(target)).await?;
+                }
+                DowngradeAction::Cancel => {
+                    if context.is_downgrading().await? {
+                        context.set_downgrade(None).await?;
+                    }
+                }
+            }
+            Ok(pb::DowngradeResponse {
+                header: Some(context.header()),
+                version: format!("{major}.{minor}"),
+            })
+        })
+        .await
+    }
+}
+
+impl Context {
+    /// Whether a downgrade is under way, read linearizably.
+    pub async fn is_downgrading(&self) -> Result<bool, EtcdError> {
+        self.linearize().await?;
+        Ok(self.published.load().downgrade_target.is_some())
+    }
+
+    /// What is stored is the same under every version, so this follows the cluster at once.
+    pub(super) fn storage_version(&self) -> String {
+        let version = self.published.load().cluster_version.clone();
+        let settled = version.filter(|version| version != UNSETTLED);
+        settled.unwrap_or_else(|| self.versions.storage.clone())
+    }
+
+    fn cluster_version(&self) -> Result<(u64, u64), EtcdError> {
+        let published = self.published.load();
+        let version = published.cluster_version.as_deref().and_then(major_minor);
+        version.ok_or(EtcdError::ClusterVersionUnavailable)
+    }
+
+    /// The target as it is replicated, if the cluster can go there now.
+    async fn valid_target(&self, asked: &str) -> Result<String, EtcdError> {
+        let (major, minor) = major_minor(asked).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
+        let is_downgrading = self.is_downgrading().await?;
+        if (major, minor.saturating_add(1)) != self.cluster_version()? {
+            return Err(EtcdError::InvalidDowngradeTarget);
+        }
+        if is_downgrading {
+            return Err(EtcdError::DowngradeInProgress);
+        }
+        Ok(format!("{major}.{minor}.0"))
+    }
+
+    async fn set_downgrade(&self, target: Option<String>) -> Result<(), EtcdError> {
+        let request = InternalRaftRequest {
+            downgrade_info_set: Some(DowngradeInfoSetRequest {
+                enabled: target.is_some(),
+                ver: target.unwrap_or_default(),
+            }),
+            ..InternalRaftRequest::default()
+        };
+        let applied = answered(self.proposer.propose(request)?);
+        self.in_time(applied).await.map(drop)
+    }
+}
+
+/// Reads `3.6`, `3.6.1` or `3.6.0-rc.1`.
+fn major_minor(version: &str) -> Option<(u64, u64)> {
+    let release = version.split(['-', '+']).next()?;
+    let mut numbers = release.splitn(3, '.').map(str::parse::<u64>);
+    let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    let is_whole = numbers
+        .next()
+        .map_or(release == version, |patch| patch.is_ok());
+    is_whole.then_some((major, minor))
+}
