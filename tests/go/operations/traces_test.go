@@ -1,0 +1,75 @@
+package operations
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	otlp "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+)
+
+// collector describes each span that it is sent.
+type collector struct {
+	otlp.UnimplementedTraceServiceServer
+	spans chan string
+}
+
+func (c *collector) Export(_ context.Context, request *otlp.ExportTraceServiceRequest) (*otlp.ExportTraceServiceResponse, error) {
+	for _, resource := range request.ResourceSpans {
+		for _, s := range resource.ScopeSpans[0].Spans {
+			text := fmt.Sprintf("%s %v trace=%x parent=%x id-bytes=%d timed=%v", s.Name, s.Kind, s.TraceId, s.ParentSpanId,
+				len(s.SpanId), s.StartTimeUnixNano > 0 && s.EndTimeUnixNano > s.StartTimeUnixNano)
+			for _, a := range append(s.Attributes, resource.Resource.Attributes...) {
+				text += fmt.Sprintf(" %s=%s", a.Key, a.Value.GetStringValue())
+			}
+			c.spans <- text
+		}
+	}
+	return &otlp.ExportTraceServiceResponse{}, nil
+}
+
+// traced starts a member and its collector; next waits for a span.
+func traced(t *testing.T, flag string) (m *member, server *grpc.Server, next func() string) {
+	c := &collector{spans: make(chan string, 1000)}
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	server = grpc.NewServer()
+	otlp.RegisterTraceServiceServer(server, c)
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	m = start(t, "", flag, "--enable-distributed-tracing", "--distributed-tracing-address="+listener.Addr().String())
+	return m, server, func() string {
+		select {
+		case span := <-c.spans:
+			return span
+		case <-time.After(patience):
+			return "no span"
+		}
+	}
+}
+
+func TestACallJoinsTheTraceOfItsClient_O19(t *testing.T) {
+	t.Parallel()
+	m, _, next := traced(t, "--distributed-tracing-instance-id=one")
+	trace, parent := strings.Repeat("0a1b", 8), "0123456789abcdef"
+	for _, flags := range []string{"00", "01"} {
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "traceparent", "00-"+trace+"-"+parent+"-"+flags)
+		must(m.client.Put(ctx, flags, "secret"))(t)
+	}
+	contains(t, next(), "etcdserverpb.KV/Put SPAN_KIND_SERVER trace="+trace+" parent="+parent+" id-bytes=8 timed=true",
+		`etcd.request=key:"01" value_size:6 service.name=etcd service.instance.id=one`)
+}
+
+func TestTracesBeginByTheRateAndNeedNoCollector_O19(t *testing.T) {
+	t.Parallel()
+	m, collector, next := traced(t, "--distributed-tracing-sampling-rate=1000000")
+	contains(t, next(), "etcdserverpb.KV/Range", "parent= ")
+	collector.Stop()
+	check(t, m.put("k", "v"))
+	await(t, "cannot send spans", func() string { return read(m.LogPath()) })
+	check(t, m.put("k", "v"))
+}
