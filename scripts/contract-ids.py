@@ -14,7 +14,7 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 ROWS = ROOT / "tests/contract-ids.tsv"
 PAGE = ROOT / "docs/contract.md"
-SKIP = {"target", ".git"}
+SKIP = {"target", "vendor", ".git"}
 
 SECTIONS = {
     "G": "Every call",
