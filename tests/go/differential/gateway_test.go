@@ -262,3 +262,37 @@ func TestTheGatewayOnASocketOfItsOwn_P04_P05(t *testing.T) {
 		}
 	}
 }
+
+// over sends one message on a new WebSocket, and gives the first answer.
+func over(t *testing.T, srv *harness.Server, path, message string, header http.Header) string {
+	dialer := websocket.Dialer{TLSClientConfig: srv.TLS()}
+	socket, _, err := dialer.DialContext(t.Context(), strings.Replace(srv.ClientURL, "http", "ws", 1)+path, header)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	socket.SetReadDeadline(time.Now().Add(time.Minute))
+	// A message that is refused may not be read to its end.
+	socket.WriteMessage(websocket.TextMessage, []byte(expandRepeats(message)))
+	_, answer, err := socket.ReadMessage()
+	return fmt.Sprint(plainJSON(string(answer)), err)
+}
+
+// Not compared: most of these etcd leaves without an answer.
+func TestAWebSocketIsNotLeftWaiting_P09(t *testing.T) {
+	t.Parallel()
+	srv := harness.Must(harness.Start(harness.Options{Bin: harness.SubjectBin()}))
+	defer srv.Close()
+	for _, c := range []struct{ path, message, want string }{
+		{"/v3/election/campaign", `{"value":"{A*100000}"}`, `"rev":"2"`},
+		{"/v3/election/leader", `{}`, `AAAA","version":"1"}}`},
+		{"/v3/election/observe", `{}`, `{"result":{"header"`},
+		{"/v3/nothing", `{}`, `{"code":5`},
+		{"/v3/watch", `{"create_request":1}`, `{"error":{"code":3`},
+		{"/v3/watch", `{"a":"{A*262144}"}`, "close 1009"},
+	} {
+		if got := over(t, srv, c.path, c.message, nil); !strings.Contains(got, c.want) {
+			t.Errorf("%s %s: got %.200s, want %s", c.path, c.message, got, c.want)
+		}
+	}
+}
