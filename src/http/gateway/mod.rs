@@ -16,13 +16,13 @@ mod websocket;
 
 pub use values::Values;
 
-use super::{AnyBody, Client, Sent, sent};
+use super::{AnyBody, Client, Sent, sent, text};
 use crate::api::{Api, CallType, Caller, context::TRANSPORT_OVERHEAD_BYTES};
 use crate::listen::memory::{Call, Sending, Share};
 use bytes::Bytes;
 use errors::{internal, invalid, refusal};
 use futures_util::{StreamExt, TryStreamExt};
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -35,6 +35,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
 
+/// etcd's answer to a client that may believe that its certificate names its user.
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 /// What is translated on the thread of the request: too little for other requests to wait for.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Turns for what is larger. They bound the threads, and the memory that reflection takes meanwhile.
@@ -54,6 +56,10 @@ pub(super) async fn answer(
     client: &Client,
     call: Arc<Call>,
 ) -> Sent {
+    let certificate = client.peer.certificate.as_ref();
+    if certificate.is_some_and(|it| !it.common_name.is_empty()) && api.context().auth_enabled() {
+        return sent(text(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED), call);
+    }
     let exchange = Exchange::new(api, &request, client);
     if websocket::is_asked_for(request.headers()) {
         return sent(
