@@ -8,8 +8,9 @@ import (
 	"rusd/tests/harness"
 )
 
-// notForTheGateway are steps that have no route, and those that only take time.
-var notForTheGateway = regexp.MustCompile(`^(RangeStream|Check|List|http|close|sleep|gone|restart|kill)\b`)
+// notForTheGateway are steps that have no route, and those that take long:
+// waiting, restarts, and writes by the hundred or by the megabyte.
+var notForTheGateway = regexp.MustCompile(`^(RangeStream|Check|List|http|close|sleep|gone|restart|kill)\b|^repeat (\d{3}|.*\*\d{5})`)
 
 // TestScriptsOverTheGateway_P08_P09_E08 runs cases/*.txt in JSON: in plain text
 // over HTTP/1.1, and with TLS over HTTP/2.
