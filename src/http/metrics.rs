@@ -99,11 +99,21 @@ fn prefers_gzip(headers: &HeaderMap) -> bool {
     gzip > plain
 }
 
+fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
+    let is_secret = |flag: &str| flag.starts_with('-') && flag.ends_with("-password");
+    let mut follows = false;
+    let shown = |word: String| match word.split_once('=') {
+        _ if std::mem::replace(&mut follows, is_secret(&word)) => "***".to_owned(),
+        Some((flag, _)) if is_secret(flag) => format!("{flag}=***"),
+        _ => word,
+    };
+    words.map(shown).collect()
+}
+
 /// The command line, as Go programs publish it.
 pub fn vars() -> Response<Body> {
-    let cmdline: Vec<String> = std::env::args_os()
-        .map(|arg| arg.to_string_lossy().into_owned())
-        .collect();
+    let words = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+    let cmdline = without_passwords(words);
     json(
         StatusCode::OK,
         serde_json::json!({ "cmdline": cmdline }).to_string(),
@@ -116,6 +126,16 @@ mod tests {
     use super::*;
     use http_body_util::BodyExt;
     use std::io::Read;
+
+    #[test]
+    fn the_command_line_is_published_without_passwords() {
+        let words = "rusd --discovery-password=a -discovery-password b=c --name n".split(' ');
+        let shown = without_passwords(words.map(str::to_owned)).join(" ");
+        assert_eq!(
+            shown,
+            "rusd --discovery-password=*** -discovery-password *** --name n"
+        );
+    }
 
     #[test]
     fn p_13_gzip_is_for_who_likes_it_better() {

@@ -10,7 +10,7 @@ pub use origins::Origins;
 
 use crate::api::{Api, Context, Peer};
 use crate::listen::Sequel;
-use crate::listen::memory::{Call, Sending};
+use crate::listen::memory::{Call, SMALL_BYTES, Sending};
 use bytes::Bytes;
 use health::{Probe, Query};
 use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
@@ -57,6 +57,15 @@ pub struct Http {
     has_gateway: bool,
 }
 
+/// As HTTP/2 counts them (RFC 9113, 6.5.2).
+fn head_bytes<B>(request: &Request<B>) -> usize {
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| name.as_str().len() + value.len() + 32);
+    let uri = request.uri();
+    let target = uri.path_and_query().map_or(0, |path| path.as_str().len());
+    target + uri.authority().map_or(0, |host| host.as_str().len()) + headers.sum::<usize>()
+}
+
 impl Http {
     /// Handlers for one kind of listener.
     pub fn new(api: Arc<OnceLock<Arc<Api>>>, surface: Surface, origins: Arc<Origins>) -> Self {
@@ -76,7 +85,17 @@ impl Http {
     }
 
     /// Answers a request.
-    pub async fn call(&self, request: Request<Incoming>, client: &Client, call: Arc<Call>) -> Sent {
+    pub async fn call(
+        &self,
+        mut request: Request<Incoming>,
+        client: &Client,
+        call: Arc<Call>,
+    ) -> Sent {
+        // A call may stay for long, and its head with it, which no bound on memory counts.
+        if head_bytes(&request) > SMALL_BYTES {
+            let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+            return sent(text(status, "the headers are too large\n"), call);
+        }
         // Against DNS rebinding, which TLS rules out by itself (P-07).
         if self.surface == Surface::Client
             && !client.peer.is_secure
@@ -96,7 +115,13 @@ impl Http {
             && gateway::below_prefix(request.uri().path()).is_some()
             && let Some(api) = self.api.get()
         {
-            gateway::answer(api, request, client, call).await
+            match self.origins.guard_upgrade(request.headers_mut()) {
+                true => gateway::answer(api, request, client, call).await,
+                false => sent(
+                    text(StatusCode::FORBIDDEN, "the origin is not in --cors\n"),
+                    call,
+                ),
+            }
         } else {
             sent(self.route(&request).await, call)
         };
