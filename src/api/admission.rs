@@ -1,12 +1,13 @@
 //! What requests cost before they are carried out: which writes the quota admits, the alarm that is raised when it does
 //! not, and how large a reply will be.
 
-use super::{Api, Context};
+use super::{Api, Caller, Context};
 use rusd_messages::Reply;
 use rusd_messages::members::RaiseAlarm;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::request_op::Request;
+use rusd_state::auth::Rights;
 use rusd_state::kv::{quota, range};
 
 impl Api {
@@ -57,15 +58,23 @@ impl Api {
 }
 
 impl Context {
-    /// Whether `cost_bytes` more fit the quota; if not, the alarm is raised before the caller is told (KV-P07).
-    pub(super) async fn admit(&self, cost_bytes: u64) -> Result<(), EtcdError> {
+    /// Whether `cost_bytes` more fit the quota; if not, the alarm is raised before the caller is told (KV-P07). That
+    /// stops everybody's writes, so it takes a caller whom `rule` allows this one.
+    pub(super) async fn admit(
+        &self,
+        cost_bytes: u64,
+        caller: &Caller,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<(), EtcdError> {
         let Some(quota) = self.limits.tunable.load().quota_bytes else {
             return Ok(());
         };
         if quota::fits(cost_bytes, self.views.peek().sizes().used_bytes(), quota) {
             return Ok(());
         }
-        self.raise(pb::AlarmType::Nospace).await;
+        if self.authorize(caller, rule).await.is_ok() {
+            self.raise(pb::AlarmType::Nospace).await;
+        }
         Err(EtcdError::NoSpace)
     }
 

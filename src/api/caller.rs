@@ -53,6 +53,8 @@ pub struct Caller {
     pub peer: Arc<Peer>,
     /// What says who it is: the metadata `token`, or else `authorization`.
     pub token: Option<Bytes>,
+    /// The user that an earlier step of the same call has proved it to be: a wait may outlast a token.
+    pub proven_user: Option<Arc<str>>,
     /// When it stops waiting, if it said so (G-13).
     pub deadline: Option<Instant>,
     /// Whether it wants no answer from a member that knows of no leader (G-04).
@@ -87,6 +89,7 @@ impl Caller {
         Self {
             peer,
             token: None,
+            proven_user: None,
             deadline: None,
             requires_leader: false,
             api_version: ApiVersion::Unknown,

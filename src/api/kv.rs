@@ -68,7 +68,9 @@ impl Api {
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
         self.unary(Rpc::Put, caller, asked, async {
-            self.context.admit(quota::put_cost(&request)).await?;
+            self.context
+                .admit(quota::put_cost(&request), caller, |may| may.put(&request))
+                .await?;
             validate::put(&request)?;
             let who = self
                 .context
@@ -106,7 +108,9 @@ impl Api {
         let compares = request.compare.len();
         let asked = Described::new(&request, request.success.len());
         self.unary(Rpc::Txn, caller, asked, async {
-            self.context.admit(quota::txn_cost(&request)).await?;
+            self.context
+                .admit(quota::txn_cost(&request), caller, |may| may.txn(&request))
+                .await?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
                 return self.context.read_only_txn(caller, &request).await;

@@ -33,7 +33,9 @@ impl Api {
         mut request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
         self.unary(Rpc::LeaseGrant, caller, request, async {
-            self.context.admit(quota::LEASE_COST_BYTES).await?;
+            self.context
+                .admit(quota::LEASE_COST_BYTES, caller, |may| may.authenticated())
+                .await?;
             let who = self
                 .context
                 .authorize(caller, |may| may.authenticated())

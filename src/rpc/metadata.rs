@@ -68,6 +68,7 @@ pub(super) fn caller(headers: &HeaderMap, deadline: Option<Deadline>, peer: &Arc
     Caller {
         trace: parent.and_then(|parent| Parent::parse(parent.as_bytes())),
         peer: peer.clone(),
+        proven_user: None,
         token: token.map(|token| Bytes::copy_from_slice(token.as_bytes())),
         deadline: deadline.map(|Deadline(deadline)| deadline),
         requires_leader: headers

@@ -77,6 +77,9 @@ impl Credentials {
             user: Some(user),
             revision,
         };
+        if let Some(user) = &caller.proven_user {
+            return Ok(principal(user.clone(), revision));
+        }
         let Some(token) = &caller.token else {
             return Ok(match &caller.peer.certificate {
                 Some(verified) => principal(verified.common_name.as_str().into(), revision),

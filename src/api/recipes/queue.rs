@@ -61,12 +61,19 @@ impl Queue {
         joined.await.unwrap_or(Err(EtcdError::Stopped))
     }
 
-    async fn take_place(self, agent: Agent, lease: i64, value: Bytes) -> Result<Place, EtcdError> {
+    async fn take_place(
+        self,
+        mut agent: Agent,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, EtcdError> {
         let key = self.key_of(lease);
         let front = Request::RequestRange(self.front());
         let create = vec![put(&key, value, lease), front.clone()];
         let find = vec![Request::RequestRange(only(&key)), front];
         let txn = agent.if_created_at(&key, 0, create, find).await?;
+        // Or a waiter whose token has run out could neither win nor leave. What the user may is checked at each step.
+        agent.caller.proven_user = agent.api.context().user_of(&agent.caller);
         let record = |at: usize| match txn.responses.get(at).and_then(|op| op.response.as_ref()) {
             Some(Response::ResponseRange(range)) => first_record(range),
             _ => Ok(None),
