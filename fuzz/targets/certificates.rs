@@ -71,7 +71,7 @@ fn run(case: &[Vec<u8>]) -> Outcome {
     };
     let vouches = |bundle: &[u8]| {
         Authorities::parse(bundle).is_ok_and(|all| {
-            all.verify(&shown[..].into(), &[], Role::Client, UnixTime::now())
+            all.verify(&shown[..].into(), &[], Role::Client, UnixTime::now(), None)
                 .is_ok()
         })
     };

@@ -8,6 +8,7 @@
 
 use super::certificate::{Certificate, Role};
 use super::credentials::ALGORITHMS;
+use super::revocations::Revocations;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName, OtherError};
@@ -72,13 +73,15 @@ impl Authorities {
         }
     }
 
-    /// Whether they vouch for a certificate in a role, by way of the intermediates that came with it.
+    /// Whether they vouch for a certificate in a role, by way of the intermediates that came with it. One of them
+    /// that is revoked vouches for nobody.
     pub fn verify(
         &self,
         der: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
+        revoked: Option<&Revocations>,
     ) -> Result<(), CertificateError> {
         let certificate = Certificate::parse(der)?;
         certificate.check(role, now)?;
@@ -94,6 +97,7 @@ impl Authorities {
                     .zip(webpki::anchor_from_trusted_cert(der).ok())
             })
             .filter(|(issuer, _)| issuer.may_issue() && issuer.check(role, now).is_ok())
+            .filter(|(issuer, _)| !revoked.is_some_and(|revoked| revoked.contains(issuer)))
             .unzip();
         let usage = match role {
             Role::Client => KeyUsage::client_auth(),

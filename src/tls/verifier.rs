@@ -30,7 +30,8 @@ impl Verifier {
         role: Role,
         now: UnixTime,
     ) -> Result<Certificate<'a>, CertificateError> {
-        self.authorities.verify(der, intermediates, role, now)?;
+        self.authorities
+            .verify(der, intermediates, role, now, self.revocations.as_deref())?;
         if let Some(revocations) = &self.revocations {
             for link in intermediates.iter().chain([der]) {
                 if revocations.contains(&Certificate::parse(link)?) {

@@ -156,3 +156,16 @@ func TestTheExample(t *testing.T) {
 		admits(t, s, who, config, true, who == "member")
 	}
 }
+
+// Not compared: etcd looks only at what a client shows.
+func TestARevokedAuthorityInTheBundleVouchesForNobody_T03(t *testing.T) {
+	ca := h.NewAuthority(t, "ca")
+	fallen := ca.Issue(t, "fallen", h.AsAuthority)
+	bundle, list := h.File(t, h.PEM("CERTIFICATE", ca.Raw, fallen.Raw)), h.File(t, ca.Revoke(fallen))
+	s := start(t, rusd(t), ca.Issue(t, "own"), "--trusted-ca-file="+bundle, "--peer-trusted-ca-file="+bundle, "--client-crl-file="+list)
+	config := showing(fallen.Issue(t, "c"))
+	chain, _ := config.GetClientCertificate(nil)
+	chain.Certificate = chain.Certificate[:1]
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return chain, nil }
+	admits(t, s, "without its intermediate", config, false, true)
+}
