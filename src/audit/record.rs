@@ -12,7 +12,7 @@ use std::time::SystemTime;
 pub(super) const OUTCOME_BYTES: usize = 256;
 /// What is shown of a key at most.
 const KEY_BYTES_MAX: usize = 1024;
-/// Keys of one call that are listed; the rest is counted.
+/// Keys of one call that are listed; the rest is counted. Writes are always listed: none hides behind reads.
 const KEYS_MAX: usize = 4096;
 
 /// Who asks for what.
@@ -76,7 +76,10 @@ impl Request {
     }
 
     pub(super) fn begin_line(&self) -> String {
-        let keys = self.keys.iter().take(KEYS_MAX).map(|key| ShownKey {
+        let listed = self.keys.iter().enumerate();
+        let listed =
+            listed.filter(|(at, key)| *at < KEYS_MAX || matches!(key.op, "put" | "delete"));
+        let keys = listed.map(|(_, key)| ShownKey {
             op: key.op,
             branch: key.branch,
             key: shown(&key.key),
