@@ -11,7 +11,6 @@ import (
 // None of these is compared: etcd does otherwise.
 
 func TestOnlyWhoMayWriteRaisesTheAlarm_KVP07(t *testing.T) {
-	t.Parallel()
 	nobody := rusdWithAuth(t, "--quota-backend-bytes=100000")
 	root := nobody.logIn("root")
 	put := `Put key:"a" value:"` + strings.Repeat("v", 200_000) + `"`
@@ -22,7 +21,6 @@ func TestOnlyWhoMayWriteRaisesTheAlarm_KVP07(t *testing.T) {
 }
 
 func TestAWaiterOutlastsItsToken_X01(t *testing.T) {
-	t.Parallel()
 	nobody := rusdWithAuth(t, "--auth-token=jwt,sign-method=HS256,priv-key="+harness.File(t, []byte(strings.Repeat("k", 32))))
 	root := nobody.logIn("root")
 	root.must("grant 1 600", "grant 2 600", `Lock name:"n" lease:1`)
@@ -36,7 +34,6 @@ func TestAWaiterOutlastsItsToken_X01(t *testing.T) {
 }
 
 func TestAHeadThatWouldStayInMemoryIsRefused_P08(t *testing.T) {
-	t.Parallel()
 	b := browser{ctx: t.Context(), url: rusdWithAuth(t).side.Server.ClientURL, client: http.DefaultClient}
 	if head, _ := b.answer(`POST /v3/watch {}`, "Authorization: "+strings.Repeat("t", 20_000)); !strings.Contains(head, "431") {
 		t.Fatal(head)
