@@ -36,7 +36,8 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 
 /// etcd's answer to a client that may believe that its certificate names its user (A-06).
-const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and \
+    not used as expected\n";
 /// What is translated on the thread of the request: too little for other requests to wait for.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Turns for what is larger. They bound the threads, and the memory that reflection takes meanwhile.
