@@ -72,7 +72,16 @@ impl Api {
         caller: &Caller,
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, EtcdError> {
-        let asked = Described::without_size(&request);
+        // A name that is nobody's may be a password in the wrong field.
+        let is_user = self
+            .context
+            .guard
+            .views
+            .load()
+            .roles_of(&request.name)
+            .is_ok();
+        let nameless = pb::AuthenticateRequest::default();
+        let asked = Described::without_size(if is_user { &request } else { &nameless });
         self.unary(Rpc::Authenticate, caller, asked, async {
             let login = self
                 .context
