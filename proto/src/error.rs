@@ -34,9 +34,6 @@ macro_rules! etcd_errors {
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
         pub enum EtcdError {
             $($(#[$doc])* #[error($text)] $name,)*
-            /// Built in a later step: the text names what was asked for.
-            #[error("etcdserver: {0}")]
-            Unimplemented(String),
             /// Defragmentation was given up; the text says why.
             #[error("etcdserver: cannot defragment: {0}")]
             Defragment(String),
@@ -71,7 +68,7 @@ macro_rules! etcd_errors {
                     Self::Defragment(_) | Self::Recipe(_) | Self::Snapshot(_) => Code::Unknown,
                     Self::ReplyTooLarge(_) => Code::ResourceExhausted,
                     Self::Unreadable { code, .. } => *code,
-                    Self::Unimplemented(_) | Self::StreamUnsupported(_) => Code::Unimplemented,
+                    Self::StreamUnsupported(_) => Code::Unimplemented,
                 }
             }
         }
