@@ -5,6 +5,8 @@ import (
 	"crypto/rsa"
 	"crypto/x509"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"syscall"
@@ -78,6 +80,38 @@ func TestGrowingAsKubeadmDoes_K16_O10(t *testing.T) {
 		}
 	}
 	replicates(t, c)
+}
+
+func TestASnapshotTravelsOverTLS_O09_O10(t *testing.T) {
+	if harness.SelfCheck() {
+		t.Skip("etcd has other flags for this")
+	}
+	t.Parallel()
+	kind := harness.Options{Bin: harness.SubjectBin(), TLS: harness.NewAuthority(t, "ca").Issue(t, "m")}
+	c := harness.Must(harness.StartCluster([]harness.Options{kind}, "--checkpoint-interval=0", "--engine-persist-interval=100ms"))
+	defer c.Close()
+	replicates(t, c)
+	first, scraper := c.Members[0], http.Client{Transport: &http.Transport{TLSClientConfig: kind.TLS.Client()}}
+	err := harness.Until(harness.Patience, func() error {
+		metrics := harness.Must(scraper.Get(first.ClientURL + "/metrics"))
+		defer metrics.Body.Close()
+		if strings.Contains(string(harness.Must(io.ReadAll(metrics.Body))), "\nrusd_raft_log_begins_after_index 0\n") {
+			return fmt.Errorf("the log of %s is whole", first.Name)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := harness.Must(c.Reserve(kind))
+	harness.Must(pb.NewClusterClient(first.Conn).MemberAdd(t.Context(), &pb.MemberAddRequest{PeerURLs: []string{m.PeerURL}}))
+	if err := c.Join(m, first); err != nil {
+		t.Fatal(err)
+	}
+	replicates(t, c)
+	if log := m.LogTail(1000); !strings.Contains(log, "applied snapshot") || !strings.HasPrefix(m.PeerURL, "https") {
+		t.Errorf("no snapshot came to %s:\n%s", m.PeerURL, log)
+	}
 }
 
 func TestTLSBetweenBothKinds_O10_T07_T08(t *testing.T) {
