@@ -26,6 +26,23 @@ fn refused(data_dir: &Path, options: &Options) -> (Option<i32>, String) {
     (status.code(), log)
 }
 
+#[test]
+fn no_test_port_is_returned_twice() {
+    // Two owners share nothing but the kernel, like two processes.
+    let mut other = support::ports::Ports::default();
+    let threads: Vec<_> = (0..4)
+        .map(|_| std::thread::spawn(|| (0..150).map(|_| free_port()).collect::<Vec<_>>()))
+        .collect();
+    let mut ports: std::collections::BTreeSet<u16> = (0..150).map(|_| other.take()).collect();
+    ports.extend(
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap()),
+    );
+    assert_eq!(ports.len(), 750);
+    assert!(ports.iter().all(|port| *port < 32_768), "ephemeral");
+}
+
 #[tokio::test]
 async fn pr_04_pr_05_pr_06_a_clean_life() {
     let directory = tempfile::tempdir().unwrap();

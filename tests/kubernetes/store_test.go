@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -55,7 +54,9 @@ func loadKubeadm(file string) *kubeadm.InitConfiguration {
 // network that it has to itself.
 func startStore(t testing.TB, of product, size int) *store {
 	s := &store{t: t}
-	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(256))
+	// No other store gets the same port, so none gets the same network.
+	port := must(harness.FreePorts(1))[0]
+	network := fmt.Sprintf("127.%d.%d.", port/256, port%256)
 	for i := 1; i <= size; i++ {
 		node := loadKubeadm(shipped("kubeadm-stacked.yaml"))
 		node.NodeRegistration.Name = fmt.Sprint("m", i)

@@ -5,10 +5,8 @@ use super::{PATIENCE, READY, Server};
 use etcd_client::{Client, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 /// A member that is cut off answers nothing for longer than a test wants to wait.
@@ -17,16 +15,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Members of one cluster may have different ones.
 const ENGINES: [&str; 3] = ["sled", "redb", "store"];
 
-/// A port that a member finds free again after a restart: the system gives none of these to outgoing connections.
+/// A port that a member finds free again after a restart.
 pub fn lasting_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 12_000 + u16::try_from(std::process::id() % 1_000).unwrap() * 16;
-    loop {
-        let port = first + NEXT.fetch_add(1, Ordering::Relaxed) % 4_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    super::free_port()
 }
 
 /// See the module. Members are numbered from 0. Dropping it kills them all.

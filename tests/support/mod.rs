@@ -10,11 +10,14 @@
 
 pub mod cluster;
 pub mod impostor;
+pub mod ports;
 pub mod relay;
+
+pub use ports::free_port;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
@@ -38,15 +41,6 @@ pub fn preloaded(source: &str, directory: &Path) -> PathBuf {
         .expect("there is a C compiler, as Rust links with it");
     assert!(status.success());
     library
-}
-
-/// A port that was free a moment ago.
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port()
 }
 
 /// A server process. Dropping it kills it.

@@ -8,8 +8,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -292,37 +289,6 @@ func DialTLS(addr string, config *tls.Config) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(max), grpc.MaxCallSendMsgSize(max)),
 		grpc.WithConnectParams(quickConnect))
-}
-
-// Ports are handed out in turn from below the kernel's ephemeral range, so that
-// neither a parallel test nor an outgoing connection takes one between the
-// look and the server's bind.
-var nextPort atomic.Int32
-
-func init() { nextPort.Store(int32(10000 + rand.IntN(20000))) }
-
-// FreePorts finds loopback ports that nobody listens on.
-func FreePorts(n int) ([]int, error) {
-	ports := make([]int, 0, n)
-	for range 1000 {
-		if len(ports) == n {
-			return ports, nil
-		}
-		port := 10000 + int(nextPort.Add(1)-10000)%20000
-		// Tests in other processes count for themselves. An abstract socket keeps them off.
-		claim, err := net.Listen("unix", fmt.Sprint("@rusd-test-port-", port))
-		if err != nil {
-			continue
-		}
-		time.AfterFunc(Patience, func() { claim.Close() })
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			continue
-		}
-		l.Close()
-		ports = append(ports, port)
-	}
-	return nil, errors.New("no free loopback port found")
 }
 
 // CleanEnv is the environment without anything that would configure a server.
