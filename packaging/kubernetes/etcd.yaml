@@ -31,7 +31,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
     - --watch-progress-notify-interval=5s
-    image: registry.example.com/rusd/etcd:3.7.3-rusd.1
+    image: registry.example.com/rusd/etcd:3.7.1-rusd.1
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

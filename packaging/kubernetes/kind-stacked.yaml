@@ -7,4 +7,4 @@ kubeadmConfigPatches:
     etcd:
       local:
         imageRepository: registry.example.com/rusd
-        imageTag: 3.7.3-rusd.1
+        imageTag: 3.7.1-rusd.1

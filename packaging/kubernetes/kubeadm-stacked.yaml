@@ -13,4 +13,4 @@ controlPlaneEndpoint: kubernetes.example.com:6443
 etcd:
   local:
     imageRepository: registry.example.com/rusd
-    imageTag: 3.7.3-rusd.1
+    imageTag: 3.7.1-rusd.1

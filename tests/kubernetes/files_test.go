@@ -15,7 +15,7 @@ import (
 	"rusd/tests/namespace"
 )
 
-const image = "registry.example.com/rusd/etcd:3.7.3-rusd.1"
+const image = "registry.example.com/rusd/etcd:3.7.1-rusd.1"
 
 // throughKind has Kind validate a file of its own, and returns the file that it
 // makes of it for kubeadm.

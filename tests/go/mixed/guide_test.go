@@ -16,12 +16,18 @@ import (
 	"rusd/tests/namespace"
 )
 
-const guidePutsPerSecond = 25
+const (
+	guidePutsPerSecond = 25
+	// guideSetup is the chapter whose commands come before those of any other.
+	guideSetup = "Before you start"
+	// guideRetryTime is how long the guide's function retry repeats a command.
+	guideRetryTime = time.Minute
+)
 
 // TestGuide follows docs/migrate.md, from etcd to rusd and back.
 func TestGuide(t *testing.T) {
 	t.Parallel()
-	ways := map[string]func(*operator){"Member by member": (*operator).byMembers, "By a snapshot": (*operator).bySnapshot}
+	ways := map[string]func(*operator){"Rolling migration": (*operator).byMembers, "Snapshot migration": (*operator).bySnapshot}
 	for _, etcd := range etcds {
 		for chapter, move := range ways {
 			t.Run(chapter+" "+string(etcd), func(t *testing.T) {
@@ -41,13 +47,13 @@ func TestGuide(t *testing.T) {
 }
 
 func (o *operator) byMembers() {
-	for _, start := range []string{"Start rusd", "Start etcd, to go back"} {
+	for _, start := range []string{"Start rusd", "Roll back to etcd"} {
 		o.ledger.write(guidePutsPerSecond)
 		for _, old := range o.Running() {
 			n := len(o.Members) + 1
 			o.run(fmt.Sprintf("OLD=10.0.0.%d NEW=10.0.0.%d NAME=m%[2]d", n-3, n))
 			o.logIn(n)
-			o.follow("Look first", "Add a learner", start, "Give it a vote")
+			o.follow("Check the cluster", "Add a learner", start, "Promote the learner")
 			o.ledger.use(o.Members[n-3:])
 			o.follow("Remove the old member")
 			h.Need(old.AwaitEnd(h.Patience))(o.t)
@@ -57,10 +63,10 @@ func (o *operator) byMembers() {
 }
 
 func (o *operator) bySnapshot() {
-	for _, restore := range []string{"Restore as rusd", "Restore as etcd, to go back"} {
+	for _, restore := range []string{"Restore to rusd", "Roll back by snapshot"} {
 		o.ledger.write(guidePutsPerSecond)
 		before := o.settle()
-		o.follow("Save")
+		o.follow("Save a snapshot")
 		for _, m := range o.Running() {
 			m.Kill()
 		}
@@ -69,7 +75,7 @@ func (o *operator) bySnapshot() {
 			o.logIn(n)
 			o.follow(restore)
 		}
-		o.follow("Look again")
+		o.follow("Verify the cluster")
 		if after := o.settle(); after != before {
 			o.t.Fatalf("before:\n%s\nafter:\n%s", before, after)
 		}
@@ -105,6 +111,9 @@ func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 		h.Check(t, os.Symlink(program, filepath.Join(o.home, name)))
 	}
 	h.Check(t, os.WriteFile(filepath.Join(o.home, "variables"), []byte("PATH=$PWD:$PATH"), 0o600))
+	for _, command := range readGuide(t, guideSetup)[guideSetup] {
+		o.run(command)
+	}
 	for n := 1; n <= 3; n++ {
 		o.host = o.reserve(n, server)
 	}
@@ -168,19 +177,14 @@ func (o *operator) serve(command string) {
 	h.Check(o.t, o.host.Relaunch())
 }
 
-// run bears with those failures that the guide announces, and with no other.
+// run executes one command, which must succeed: the guide does its own retrying.
+// Variables and functions are kept for the next command.
 func (o *operator) run(command string) {
-	deadline := time.Now().Add(3 * h.Patience)
-	for again := time.Tick(500 * time.Millisecond); ; <-again {
-		cmd := exec.CommandContext(within(o.t, 2*h.Patience), "bash", "-euo", "pipefail", "-c", "set -a; . ./variables\n"+command+"\nexport -p >variables")
-		cmd.Dir, cmd.Env, cmd.WaitDelay = o.home, []string{"PATH=" + os.Getenv("PATH")}, time.Second
-		out, err := cmd.CombinedOutput()
-		if err == nil || strings.Contains(string(out), "no leader endpoint given") {
-			return
-		}
-		if early := h.TooEarly(string(out)) || strings.Contains(command, " endpoint "); !early || time.Now().After(deadline) {
-			o.t.Fatalf("%s: %v\n%s", command, err, out)
-		}
+	script := "set -a; . ./variables\n" + command + "\n{ export -p; declare -f; } >variables"
+	cmd := exec.CommandContext(within(o.t, guideRetryTime+2*h.Patience), "bash", "-euo", "pipefail", "-c", script)
+	cmd.Dir, cmd.Env, cmd.WaitDelay = o.home, []string{"PATH=" + os.Getenv("PATH")}, time.Second
+	if out, err := cmd.CombinedOutput(); err != nil {
+		o.t.Fatalf("%s: %v\n%s", command, err, out)
 	}
 }
 
