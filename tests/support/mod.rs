@@ -26,6 +26,9 @@ use std::time::{Duration, Instant};
 /// How long a server may take to become ready, or to end; generous, since machines are slow at times.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// A wait that spins would take the CPU from the server that it waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
 /// What a server logs once it serves.
 pub const READY: &str = "ready to serve client requests";
 
@@ -225,7 +228,7 @@ impl Server {
                 "the server does not end; its log:\n{}",
                 self.log.join("\n")
             );
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -270,7 +273,7 @@ impl Server {
         let deadline = Instant::now() + PATIENCE;
         while self.http_status(path) != status {
             assert!(Instant::now() < deadline, "{path} never says {status}");
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

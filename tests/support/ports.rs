@@ -1,8 +1,8 @@
 //! Loopback ports for servers that a test starts later, or starts again.
 //!
 //! The ports are below the kernel's ephemeral range (from 32768 on Linux, 49152 on macOS), so no outgoing connection
-//! and no listener on port 0 takes one. A process owns a block of ports while it holds a UDP socket on the block's first
-//! port, and it holds that until it exits. `tests/go/harness/ports.go` follows the same rule.
+//! and no listener on port 0 takes one. A process owns a block of ports while it holds a UDP socket on the block's
+//! first port, and it holds that until it exits. `tests/go/harness/ports.go` follows the same rule.
 
 use socket2::{Domain, Socket, Type};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
