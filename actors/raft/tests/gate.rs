@@ -471,3 +471,16 @@ fn election_timeouts_come_from_the_incarnation() {
         "{drawn:?}"
     );
 }
+
+#[test]
+fn an_unknown_sender_is_a_violation_only_once_the_member_has_joined() {
+    let refused = |voters: &[u64]| {
+        let mut node = Node::new(voters, 1);
+        let sent = node.step(message(MessageType::MsgHeartbeat, 0xbb, 2));
+        assert!(sent.is_empty(), "{sent:?}");
+        let refusals = node.core.counts().refusals;
+        (refusals.of(Refusal::Stranger), refusals.of(Refusal::Busy))
+    };
+    assert_eq!(refused(&[0xa2, 0xa3]), (0, 1));
+    assert_eq!(refused(&[ME, 0xa2, 0xa3]), (1, 0));
+}

@@ -53,9 +53,9 @@ refusals! {
     Entries = "entries";
     /// A proposal that members could not carry out.
     Unreadable = "unreadable";
-    /// It rejects what its sender has acknowledged since.
+    /// It rejects what its sender has acknowledged since, or it is a response from a member that was just removed.
     Stale = "stale";
-    /// Proposals or reads that the leader cannot take now.
+    /// Proposals or reads that the leader cannot take now, or a message that reaches a joining member too early.
     Busy = "busy";
 }
 
@@ -158,7 +158,12 @@ impl Gate {
         let is_known = raft.prs().get(message.from).is_some()
             || message.from == raft.leader_id
             || self.connected.contains(&MemberId(message.from));
-        check(is_peer && is_known, Refusal::Stranger)
+        check(is_peer, Refusal::Stranger)?;
+        // A joining member does not know the other members until it has applied its own addition. The leader's first
+        // messages arrive by POST /raft, before a stream is connected.
+        let is_joining = raft.prs().get(raft.id).is_none();
+        check(is_known || !is_joining, Refusal::Busy)?;
+        check(is_known, Refusal::Stranger)
     }
 
     /// A later term ends that of the leader, so only those begin one who may: members with a vote. One that has got its
@@ -193,7 +198,7 @@ impl Gate {
         check(message.request_snapshot == 0, Refusal::Type)?;
         check(message.index <= self.last().0, Refusal::Index)?;
         let Some(progress) = raft.prs().get(message.from) else {
-            return Err(Refusal::Stranger);
+            return Err(Refusal::Stale);
         };
         if !message.reject || progress.state == ProgressState::Replicate {
             return Ok(());

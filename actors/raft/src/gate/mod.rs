@@ -103,7 +103,7 @@ impl Gate {
             Ok(()) => {
                 self.before_step(&mut message);
                 // What is left of its errors: answers that come after their member was removed.
-                self.node.step(message).map_err(|_| Refusal::Stranger)
+                self.node.step(message).map_err(|_| Refusal::Stale)
             }
         };
         if let Err(refusal) = taken {
