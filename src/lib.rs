@@ -16,6 +16,7 @@ pub mod disk;
 pub mod http;
 pub mod listen;
 pub mod logging;
+pub mod net;
 mod node;
 pub mod operations;
 pub mod peer;

@@ -223,7 +223,7 @@ async fn open_disk(
     let mut log = disk::open_log(config.clone(), data_dir)?;
     let identity = match log.identity() {
         Some(identity) => {
-            bootstrap.pass_over();
+            bootstrap.pass_over(identity);
             identity
         }
         None => {

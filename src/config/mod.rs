@@ -54,7 +54,7 @@ use std::path::Path;
 use cli::{GivenFlag, Request};
 
 pub use changes::{Change, Values};
-pub use cluster::{default_route_host, same_addresses, system_resolver};
+pub use cluster::{Resolve, default_route_host, same_addresses, system_resolver};
 pub use duration::parse as parse_duration;
 pub use error::ConfigError;
 pub use layers::ReadFile;

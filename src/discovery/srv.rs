@@ -9,8 +9,9 @@
 
 use super::dns;
 use crate::config::{EtcdUrl, InitialCluster, Scheme, SrvRecords, Urls};
+use crate::net::{self, Retries};
 use futures_util::future::join_all;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -49,15 +50,8 @@ pub struct Located {
 
 impl Located {
     async fn locate(url: EtcdUrl) -> Self {
-        let place = (
-            url.host().unwrap_or_default(),
-            url.port().unwrap_or_default(),
-        );
-        let found = tokio::net::lookup_host(place).await;
-        let addresses = found.map_or_else(
-            |_| Vec::new(),
-            |found| found.map(|address| address.ip()).collect(),
-        );
+        let found = net::lookup(url.host().unwrap_or_default(), 0).await;
+        let addresses = found.iter().flatten().map(SocketAddr::ip).collect();
         Self { url, addresses }
     }
 
@@ -74,12 +68,37 @@ impl Located {
     }
 }
 
-/// Asks for the members of a cluster that this one is in.
+/// Asks for the members of a cluster that this one is in. Retries while there are no records, and while this member
+/// is not among them and a name does not resolve.
 pub(super) async fn find(
     name: &str,
     own: &Urls,
     records: &SrvRecords,
 ) -> Result<InitialCluster, SrvError> {
+    let retries = Retries::start();
+    loop {
+        let (outcome, may_appear) = match targets(records).await {
+            Ok(urls) => {
+                let own = join_all(own.iter().cloned().map(Located::locate)).await;
+                let found = join_all(urls.into_iter().map(Located::locate)).await;
+                let is_unresolved = own.iter().chain(&found).any(|one| one.addresses.is_empty());
+                (members(name, &own, &found), is_unresolved)
+            }
+            Err(error) => (Err(error), true),
+        };
+        match outcome {
+            Err(error @ (SrvError::NoRecords(_) | SrvError::Absent { .. })) if may_appear => {
+                if !retries.wait(&error).await {
+                    return Err(error);
+                }
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// The URLs that the records name: at least one.
+async fn targets(records: &SrvRecords) -> Result<Vec<EtcdUrl>, SrvError> {
     let suffix = match records.service_name.as_str() {
         "" => String::new(),
         name => format!("-{name}"),
@@ -114,9 +133,7 @@ pub(super) async fn find(
     for url in &urls {
         info!(node = %url, "got bootstrap from DNS for etcd-server");
     }
-    let own = join_all(own.iter().cloned().map(Located::locate)).await;
-    let found = join_all(urls.into_iter().map(Located::locate)).await;
-    members(name, &own, &found)
+    Ok(urls)
 }
 
 /// The cluster of the members that are found, of which this one advertises the URLs `own`. All speak as it does: a

@@ -1,14 +1,15 @@
 //! How a member without data begins: as a founder of a new cluster, or as one more member of a cluster that exists.
 
-use crate::config::{Cluster, ConfigError, Discovery, system_resolver};
+use crate::config::{Cluster, ConfigError, Discovery};
 use crate::discovery::{self, DiscoveryError};
+use crate::net;
 use crate::peer::{self, JoinError, Newcomer};
 use crate::tls::Connector;
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
 use rusd_raft::{Bootstrap, Identity};
 use thiserror::Error;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// Why a member without data cannot begin.
 #[derive(Debug, Error)]
@@ -33,7 +34,8 @@ pub struct BootstrapParts {
 
 impl BootstrapParts {
     /// There is a log, which has begun.
-    pub fn pass_over(self) {
+    pub fn pass_over(self, Identity { cluster, member }: Identity) {
+        info!("cluster-id" = %cluster, "local-member-id" = %member, "restarting local member");
         if let Some(Discovery::Service(_)) = self.cluster.discovery {
             // etcd's words.
             warn!(
@@ -45,13 +47,20 @@ impl BootstrapParts {
     /// How the log begins: with the first entries of a cluster, which every founder makes by itself, or with none, if
     /// the member gets them from others. This asks others, and may take long.
     pub async fn begin(self, connector: &Connector) -> Result<Bootstrap, BootstrapError> {
+        let bootstrap = self.find_cluster(connector).await?;
+        let Identity { cluster, member } = bootstrap.identity;
+        info!("local-member-id" = %member, "cluster-id" = %cluster, "starting local member");
+        Ok(bootstrap)
+    }
+
+    async fn find_cluster(self, connector: &Connector) -> Result<Bootstrap, BootstrapError> {
         let Self {
             name,
             cluster,
             newcomer,
         } = self;
         let cluster = discovery::find(&name, cluster).await?;
-        cluster.check_bootstrap(&name, &system_resolver)?;
+        net::check_with_names(|resolve| cluster.check_bootstrap(&name, resolve)).await?;
         let own = cluster.initial.member(&name);
         let own = own.unwrap_or(&cluster.advertise_peer_urls).to_strings();
         let own = derived_ids::member_id(&own, &cluster.token, None);

@@ -17,6 +17,9 @@ use thiserror::Error;
 /// The largest answer that is taken into memory, and how long it may take.
 const SMALL_BODY_BYTES_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Where the leader reports a lease with all its keys, and the largest such response. The limit is etcd's.
+pub const LEASE_PATH: &str = "/leases/internal";
+const LEASE_BYTES_MAX: usize = 100 << 20;
 
 /// Why a member did not answer.
 #[derive(Debug, Error)]
@@ -39,6 +42,13 @@ pub enum DialError {
     /// A path or an address that no request can have.
     #[error(transparent)]
     Request(#[from] http::Error),
+}
+
+impl DialError {
+    /// Whether the name of the member does not resolve.
+    pub fn is_unresolved(&self) -> bool {
+        matches!(self, Self::Connect(error) if crate::net::is_unresolved(error))
+    }
 }
 
 /// A connection on which one request after the other can be sent.
@@ -75,6 +85,14 @@ pub async fn get(
 pub async fn small_body(response: Response<Incoming>) -> Result<Bytes, DialError> {
     let body = tokio::time::timeout(BODY_TIMEOUT, body(response, SMALL_BODY_BYTES_MAX)).await;
     body.map_err(|_| DialError::Timeout(BODY_TIMEOUT))?
+}
+
+/// The largest response that is accepted for a path.
+pub fn response_bytes_max(path: &str) -> usize {
+    match path {
+        LEASE_PATH => LEASE_BYTES_MAX,
+        _ => SMALL_BODY_BYTES_MAX,
+    }
 }
 
 /// What an answer says, however long that takes.

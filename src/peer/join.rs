@@ -4,8 +4,9 @@
 use super::neighbours::{Misfit, Newcomer};
 use super::{dial, handshake};
 use crate::config::{
-    Cluster, ConfigError, EtcdUrl, InitialClusterState, Urls, same_addresses, system_resolver,
+    Cluster, ConfigError, EtcdUrl, InitialClusterState, Resolve, Urls, same_addresses,
 };
+use crate::net::{self, Retries};
 use crate::tls::Connector;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -16,10 +17,10 @@ use std::time::Duration;
 use thiserror::Error;
 use tracing::warn;
 
-/// How long a member may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a member may take to answer. Both timeouts are etcd's.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The same among founders, who may all be starting.
-const FOUNDERS_TIMEOUT: Duration = Duration::from_millis(500);
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a member cannot join, or found, its cluster.
 #[derive(Debug, Error)]
@@ -37,8 +38,8 @@ pub enum JoinError {
     },
     /// The list of members differs.
     #[error(
-        "--initial-cluster names {given} members, and the cluster has {found}: add this member first (etcdctl member \
-         add), and give what that prints"
+        "error validating peerURLs: member count is unequal: --initial-cluster names {given} members, and the cluster \
+         has {found}: add this member first (etcdctl member add), and give what that prints"
     )]
     Count {
         /// In `--initial-cluster`.
@@ -48,7 +49,8 @@ pub enum JoinError {
     },
     /// A member is not where it was said to be.
     #[error(
-        "the cluster has no member at {urls}, as --initial-cluster says of {name}; its members are at {found}"
+        "error validating peerURLs: the cluster has no member at {urls}, as --initial-cluster says of {name}; its \
+         members are at {found}"
     )]
     Unknown {
         /// Its name.
@@ -122,30 +124,51 @@ pub async fn join(
             Ok(None)
         }
         InitialClusterState::Existing => {
-            let mut last = "there is nobody else in it".to_owned();
-            for url in others() {
-                match ask(connector, url, TIMEOUT).await {
-                    Ok(found) => {
-                        let own = find(name, cluster, found)?;
-                        let met = newcomer.meet(connector, &members, TIMEOUT).await?;
-                        newcomer.may_join(connector, &met, TIMEOUT).await?;
-                        return Ok(Some(own));
-                    }
-                    Err(reason) => {
-                        warn!(address = %url, reason, "failed to get cluster response");
-                        last = reason;
-                    }
-                }
-            }
-            let urls: Vec<String> = others().map(ToString::to_string).collect();
-            let urls = urls.join(", ");
-            Err(JoinError::Nobody { urls, last })
+            let found = fetch(connector, &others().collect::<Vec<_>>()).await?;
+            let matched = net::check_with_names(|resolve| find(name, cluster, &found, resolve));
+            let own = check_own(cluster, &found, matched.await?)?;
+            let met = newcomer.meet(connector, &members, TIMEOUT).await?;
+            newcomer.may_join(connector, &met, TIMEOUT).await?;
+            Ok(Some((found.cluster, own)))
         }
     }
 }
 
-/// Finds every member of `--initial-cluster` among those of the cluster, by its URLs.
-fn find(name: &str, cluster: &Cluster, found: Found) -> Result<(ClusterId, MemberId), JoinError> {
+/// Gets the member list from the first URL that answers. Retries while none answers and a name does not resolve.
+async fn fetch(connector: &Connector, urls: &[&EtcdUrl]) -> Result<Found, JoinError> {
+    let retries = Retries::start();
+    loop {
+        let mut last = "there is nobody else in it".to_owned();
+        let mut unresolved = None;
+        for url in urls {
+            last = match dial::get(connector, url, "/members", Bytes::new(), TIMEOUT).await {
+                Ok(response) => match read(response) {
+                    Ok(found) => return Ok(found),
+                    Err(reason) => reason,
+                },
+                Err(error) if error.is_unresolved() => unresolved.insert(error.to_string()).clone(),
+                Err(error) => error.to_string(),
+            };
+            warn!(address = %url, error = last, "failed to get cluster response");
+        }
+        match unresolved {
+            Some(error) if retries.wait(&error).await => {}
+            _ => {
+                let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
+                let urls = urls.join(", ");
+                return Err(JoinError::Nobody { urls, last });
+            }
+        }
+    }
+}
+
+/// Finds every member of `--initial-cluster` among those of the cluster, by its URLs. Returns this member.
+fn find<'a>(
+    name: &str,
+    cluster: &Cluster,
+    found: &'a Found,
+    resolve: Resolve<'_>,
+) -> Result<&'a MemberJson, JoinError> {
     let given = cluster.initial.members().count();
     if given != found.members.len() {
         return Err(JoinError::Count {
@@ -153,17 +176,15 @@ fn find(name: &str, cluster: &Cluster, found: Found) -> Result<(ClusterId, Membe
             found: found.members.len(),
         });
     }
+    let urls_of =
+        |known: &MemberJson| -> Urls { known.peer_urls.join(",").parse().unwrap_or_default() };
     let mut own = None;
     for (member, urls) in cluster.initial.members() {
-        let is_at = |known: &&MemberJson| {
-            let known = known
-                .peer_urls
-                .join(",")
-                .parse::<Urls>()
-                .unwrap_or_default();
-            known == *urls || same_addresses(&known, urls, &system_resolver)
-        };
-        let Some(known) = found.members.iter().find(is_at) else {
+        // Names are resolved only for URLs that are spelled differently.
+        let is_equal = |known: &&MemberJson| urls_of(known) == *urls;
+        let is_at = |known: &&MemberJson| same_addresses(&urls_of(known), urls, resolve);
+        let equal = found.members.iter().find(is_equal);
+        let Some(known) = equal.or_else(|| found.members.iter().find(is_at)) else {
             let all = found.members.iter().flat_map(|member| &member.peer_urls);
             return Err(JoinError::Unknown {
                 name: member.to_owned(),
@@ -175,20 +196,22 @@ fn find(name: &str, cluster: &Cluster, found: Found) -> Result<(ClusterId, Membe
             own = Some(known);
         }
     }
-    match own {
-        // It has published itself, so it has had a log.
-        Some(own) if !own.client_urls.is_empty() => Err(JoinError::Bootstrapped(MemberId(own.id))),
-        Some(own) => {
-            let members = found.members.iter();
-            cluster.check_learners(members.filter(|member| member.is_learner).count())?;
-            Ok((found.cluster, MemberId(own.id)))
-        }
-        None => Err(JoinError::Unknown {
-            name: name.to_owned(),
-            urls: String::new(),
-            found: String::new(),
-        }),
+    own.ok_or_else(|| JoinError::Unknown {
+        name: name.to_owned(),
+        urls: String::new(),
+        found: String::new(),
+    })
+}
+
+/// Checks that this member may start without data. Returns its id.
+fn check_own(cluster: &Cluster, found: &Found, own: &MemberJson) -> Result<MemberId, JoinError> {
+    // It has published itself, so it has had a log.
+    if !own.client_urls.is_empty() {
+        return Err(JoinError::Bootstrapped(MemberId(own.id)));
     }
+    let members = found.members.iter();
+    cluster.check_learners(members.filter(|member| member.is_learner).count())?;
+    Ok(MemberId(own.id))
 }
 
 /// Asks one member who is in its cluster.
@@ -198,15 +221,14 @@ pub(super) async fn ask(
     timeout: Duration,
 ) -> Result<Found, String> {
     let answered = dial::get(connector, url, "/members", Bytes::new(), timeout);
-    let (status, headers, body) = answered.await.map_err(|error| error.to_string())?;
+    read(answered.await.map_err(|error| error.to_string())?)
+}
+
+fn read((status, headers, body): (StatusCode, HeaderMap, Bytes)) -> Result<Found, String> {
     if status != StatusCode::OK {
         return Err(format!("it answers {status}"));
     }
-    read(&headers, &body)
-}
-
-fn read(headers: &HeaderMap, body: &[u8]) -> Result<Found, String> {
-    let cluster = handshake::cluster(headers).ok_or("it does not say which cluster it is in")?;
-    let members = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let cluster = handshake::cluster(&headers).ok_or("it does not say which cluster it is in")?;
+    let members = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
     Ok(Found { cluster, members })
 }

@@ -7,13 +7,14 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
 /// Connects to URLs of any scheme. By default it shows no certificate, and trusts whom the system trusts.
 #[derive(Clone, Debug, Default)]
-pub struct Connector(Arc<Credentials>);
+pub struct Connector(Arc<Credentials>, Option<IpAddr>);
 
 impl Connector {
     /// Reads the files. `of` says in errors whose they are; `alpn` are the protocols to offer.
@@ -23,7 +24,12 @@ impl Connector {
             .as_ref()
             .or(security.key_pair.as_ref());
         let credentials = Credentials::load(security, own, alpn).map_err(TlsError::of(of))?;
-        Ok(Self(Arc::new(credentials)))
+        Ok(Self(Arc::new(credentials), None))
+    }
+
+    /// Makes TCP connections come from this address. With None the system chooses it.
+    pub fn with_local_address(self, address: Option<IpAddr>) -> Self {
+        Self(self.0, address)
     }
 
     /// Connects, with TLS if the URL asks for it. The caller bounds the time.
@@ -31,13 +37,8 @@ impl Connector {
         let stream: Box<dyn Stream> = match url.unix_path() {
             Some(path) => Box::new(UnixStream::connect(path).await?),
             None => {
-                let address = (
-                    url.host().unwrap_or_default(),
-                    url.port().unwrap_or_default(),
-                );
-                let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
-                Box::new(stream)
+                let host = url.host().unwrap_or_default();
+                Box::new(crate::net::connect(host, url.port().unwrap_or_default(), self.1).await?)
             }
         };
         if !url.scheme().is_tls() {

@@ -166,10 +166,24 @@ func TestDiscovery_O03(t *testing.T) {
 		}
 		for _, kind := range []harness.Options{etcd(), rusd()} {
 			refused(t, kind, "cannot find local etcd member", "--discovery-srv=c0.test", "--discovery-srv-name=mine")
-			for _, service := range []string{"_etcd-server-ssl", "_etcd-server"} {
-				refused(t, kind, "error querying DNS SRV records for "+service+" lookup "+service+"._tcp.c0.test", "--discovery-srv=c0.test")
-			}
 		}
+		// Records that do not exist yet are retried.
+		late := rusd()
+		late.Flags = append(late.Flags, "--initial-cluster=", "--discovery-srv=late.test")
+		s := harness.Need(harness.Launch(late))(t)
+		defer s.Close()
+		for _, service := range []string{"_etcd-server-ssl", "_etcd-server"} {
+			reason := "error querying DNS SRV records for " + service + " lookup " + service + "._tcp.late.test"
+			refused(t, etcd(), reason, "--discovery-srv=late.test")
+			harness.Check(t, harness.Until(harness.Patience, func() error {
+				if log := s.LogTail(100); !strings.Contains(log, reason) {
+					return fmt.Errorf("no %q in:\n%s", reason, log)
+				}
+				return nil
+			}))
+		}
+		names.add("_etcd-server._tcp.late.test.", "m.late.test.", s.PeerURL)
+		harness.Check(t, s.WaitReady(harness.Patience))
 	})
 }
 

@@ -1,0 +1,11 @@
+//! Host names and outgoing TCP connections.
+//!
+//! In Kubernetes a name appears in the DNS some seconds after its pod has started, and some of its addresses may be
+//! dead. So `names` retries a name that does not resolve, and `connect` races all addresses of a name.
+
+mod connect;
+mod names;
+
+pub(crate) use connect::connect;
+pub use names::check_with_names;
+pub(crate) use names::{Retries, is_unresolved, lookup};
