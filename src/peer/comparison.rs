@@ -109,6 +109,7 @@ fn told<T: Display>(said: &Said<T>) -> String {
 
 /// Compares the keys of this member with those of the others before it serves clients.
 pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
+    info!("local-member-id" = %context.member, "starting initial corruption check");
     let said = match (Comparison { peers, context }).newest_hashes().await {
         Ok(said) => said,
         Err(error) => {
@@ -122,7 +123,7 @@ pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
         .filter(|(_, hash)| hash.is_some() && *hash != own);
     let members: Vec<MemberId> = others.map(|(member, _)| member).collect();
     if members.is_empty() {
-        info!("the data is that of the other members");
+        info!("local-member-id" = %context.member, "initial corruption checking passed; no corruption");
         return Ok(());
     }
     Err(Differs { members })
@@ -142,7 +143,13 @@ pub async fn watch_compactions(peers: Arc<Peers>, api: Arc<Api>, interval: Durat
     let mut checked = 0;
     loop {
         let comparison = Comparison::when_due(&peers, &api, interval).await;
-        comparison.compactions(&mut checked).await;
+        // Scripts wait for these two lines of etcd's.
+        info!("local-member-id" = %comparison.context.member, "starting compact hash check");
+        let hashes = comparison.compactions(&mut checked).await;
+        info!(
+            "number-of-hashes-checked" = hashes,
+            "finished compaction hash check"
+        );
         comparison.digests().await;
     }
 }
@@ -171,6 +178,11 @@ impl<'a> Comparison<'a> {
             Ok(said) => {
                 let tie = Tie::AgainstLeader(self.context.member);
                 self.settle("the keys", &said, tie).await;
+                let peers = said.values().flatten().count().saturating_sub(1);
+                info!(
+                    "number-of-peers-checked" = peers,
+                    "finished peer corruption check"
+                );
             }
             Err(error) => warn!(%error, "cannot compare the data with that of other members"),
         }
@@ -183,27 +195,34 @@ impl<'a> Comparison<'a> {
     }
 
     /// Goes back from the newest compaction until one is found that all members have kept the hash of. Those through
-    /// `checked` are known to be the same everywhere.
-    async fn compactions(&self, checked: &mut i64) {
+    /// `checked` are known to be the same everywhere. Returns the number of hashes compared.
+    async fn compactions(&self, checked: &mut i64) -> usize {
+        let mut hashes = 0;
         for kept in self.context.views.compaction_hashes() {
             let revision = kept.revision.0;
             if revision <= *checked {
-                return;
+                break;
             }
+            hashes += 1;
             let said = self.hashes_beside(kept.into(), true).await;
             match self
                 .settle("the keys at a compaction", &said, Tie::All)
                 .await
             {
                 Verdict::Same => {
-                    info!(revision, "successfully checked hash on whole cluster");
+                    let peers = said.len() - 1;
+                    info!(
+                        "number-of-peers-checked" = peers,
+                        revision, "successfully checked hash on whole cluster"
+                    );
                     *checked = revision;
-                    return;
+                    break;
                 }
                 Verdict::SameSoFar => {}
-                Verdict::Blamed(_) => return,
+                Verdict::Blamed(_) => break,
             }
         }
+        hashes
     }
 
     /// The hashes of all members, as far as they cover what this member's own covers.

@@ -14,6 +14,7 @@
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what is believed |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
+//! | `events` | the log lines about peers and the membership that scripts wait for |
 //! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `blame` | whether members have the same data, and who is wrong if they do not |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
@@ -25,6 +26,7 @@ mod appends;
 pub mod blame;
 mod comparison;
 mod dial;
+mod events;
 mod frame;
 mod handshake;
 mod join;

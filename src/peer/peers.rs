@@ -1,9 +1,9 @@
 //! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
 //! yet.
 
-use super::metrics;
 use super::remote::{Remote, Shared};
 use super::stream::Kind;
+use super::{events, metrics};
 use crate::config::EtcdUrl;
 use crate::disk::note_others;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
@@ -64,7 +64,7 @@ impl Peers {
             false => published.removed.contains(id),
         };
         for (id, mut peer) in peers.extract_if(.., has_left) {
-            info!(peer = %id, "removed remote peer");
+            info!("local-member-id" = %own, "removed-remote-peer-id" = %id, "removed remote peer");
             self.outbox.close(id);
             if !published.removed.contains(&id) {
                 // It comes back when the entry that adds it is applied again, and its next connections are to count.
@@ -116,8 +116,11 @@ impl Peers {
         store: Arc<Path>,
     ) {
         tokio::spawn(async move {
+            let mut before = None;
             while let Ok(changed) = changes.recv_async().await {
                 let published = changed.open().published;
+                let before = before.replace(published.clone());
+                events::membership(&self.shared.identity, before.as_deref(), &published);
                 self.follow(&published);
                 if changes.is_empty() {
                     let (own, store) = (self.shared.identity.member, store.clone());
@@ -152,8 +155,10 @@ impl Peers {
     }
 
     fn connect(&self, id: MemberId, urls: Vec<EtcdUrl>, is_member: bool) -> Peer {
-        info!(peer = %id, ?urls, "added remote peer");
-        metrics::known(self.shared.identity.member, id);
+        let own = self.shared.identity.member;
+        let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
+        info!("local-member-id" = %own, "remote-peer-id" = %id, "remote-peer-urls" = ?texts, "added remote peer");
+        metrics::known(own, id);
         let queue = self.outbox.open(id);
         let remote = Arc::new(Remote::new(id, urls, self.shared.clone()));
         Peer {

@@ -1,7 +1,7 @@
 //! What clients ask of this member and only the leader can answer: asked of it, over its peer port (PP-37, PP-38).
 
 use super::answers::NO_LEARNER;
-use super::dial::DialError;
+use super::dial::{DialError, LEASE_PATH};
 use super::peers::Peers;
 use super::remote::Remote;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ pub(super) async fn time_to_live(
 ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
     let request = Some(pb::LeaseTimeToLiveRequest { id, keys });
     let body = LeaseInternalRequest { request }.encode_to_vec().into();
-    put(remote, "/leases/internal", body, remaining).await
+    put(remote, LEASE_PATH, body, remaining).await
 }
 
 /// Sends a question that may be sent again. `read` makes the answer of a status and a body; None if that says nothing.

@@ -4,8 +4,8 @@
 use super::dial::{self, DialError};
 use super::frame::{Frame, FrameError};
 use super::handshake::{self, Identity, LOST_DATA, REMOVED};
-use super::metrics;
 use super::stream::{Incoming, Kind};
+use super::{events, metrics};
 use crate::config::EtcdUrl;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tracing::{info, warn};
+use tracing::warn;
 
 /// How long a stream may be silent: the other side writes at least three times as often.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -98,6 +98,7 @@ impl<'a> Open<'a> {
             remote.shared.connections.set(remote.id, Some(connection));
             metrics::connected(remote.shared.identity.member, remote.id, true);
             remote.tell(PeerReport::Connected(remote.id));
+            events::active(remote.id);
         }
         Self(remote)
     }
@@ -121,7 +122,12 @@ enum StreamEnd {
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error("it answered {status}: {body}")]
-    Refused { status: StatusCode, body: String },
+    Refused {
+        status: StatusCode,
+        body: String,
+        /// The cluster id in the response.
+        cluster: String,
+    },
     #[error("it says that this member was removed from the cluster")]
     Removed,
     #[error("it says that this member has lost its data")]
@@ -145,6 +151,15 @@ enum StreamEnd {
     Silent,
     #[error("this member stops")]
     Stopping,
+}
+
+/// What has been logged about a stream, so that a failure that repeats ten times a second is logged once.
+#[derive(Default)]
+struct Logged {
+    /// Why the stream ended last.
+    failure: String,
+    /// Whether the current attempt has established the stream.
+    is_established: bool,
 }
 
 impl Remote {
@@ -220,13 +235,14 @@ impl Remote {
 
     /// Dials a stream, again and again.
     async fn receive(self: Arc<Self>, kind: Kind) {
-        let mut told = String::new();
+        let mut logged = Logged::default();
         loop {
-            let end = match self.stream(kind, &mut told).await {
+            let end = match self.stream(kind, &mut logged).await {
                 Ok(never) => match never {},
                 Err(StreamEnd::Stopping) => return,
                 Err(end) => end,
             };
+            self.log_end(kind, &end, &mut logged);
             match end {
                 StreamEnd::Removed => self.shared.is_told_of_removal(self.id).await,
                 StreamEnd::KnowsMore => self.shared.is_told_of_loss(self.id),
@@ -235,19 +251,39 @@ impl Remote {
             self.try_next_url();
             let from = self.id.to_string();
             metrics::RECEIVED_FAILURES.with_label_values(&[&from]).inc();
-            let reason = end.to_string();
-            if reason != told {
-                warn!(peer = %self.id, stream = kind.name(), %reason, "lost a stream from a member");
-                told = reason;
-            }
             tokio::time::sleep(REDIAL_PAUSE).await;
         }
+    }
+
+    fn log_end(&self, kind: Kind, end: &StreamEnd, logged: &mut Logged) {
+        let (own, error) = (&self.shared.identity, end.to_string());
+        let was_established = std::mem::take(&mut logged.is_established);
+        if error == logged.failure {
+            return;
+        }
+        if was_established {
+            events::reader_lost(own, self.id, kind, &error);
+            if *self.streams() == 0 {
+                events::inactive(self.id, &error);
+            }
+        } else {
+            events::reader_failed(own, self.id, kind, &error);
+        }
+        if let StreamEnd::Refused {
+            status,
+            body,
+            cluster,
+        } = end
+        {
+            events::reader_rejected(own, self.id, (*status, body), cluster);
+        }
+        logged.failure = error;
     }
 
     async fn stream(
         &self,
         kind: Kind,
-        told: &mut String,
+        logged: &mut Logged,
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let own = self.shared.identity.member;
         let path = format!("/raft/stream/{}/{own}", kind.name());
@@ -258,12 +294,16 @@ impl Remote {
             if status == REMOVED.status && cluster == Some(self.shared.identity.cluster) {
                 return Err(StreamEnd::Removed);
             }
-            let body = dial::small_body(response).await?;
-            let body = String::from_utf8_lossy(&body).trim_end().to_owned();
+            let cluster = events::cluster_text(response.headers());
+            let body = dial::reason(&dial::small_body(response).await?);
             if (status, body.as_str()) == (LOST_DATA.status, LOST_DATA.body) {
                 return Err(StreamEnd::KnowsMore);
             }
-            return Err(StreamEnd::Refused { status, body });
+            return Err(StreamEnd::Refused {
+                status,
+                body,
+                cluster,
+            });
         }
         if let Err(refusal) = self.shared.identity.takes(response.headers()) {
             let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
@@ -272,7 +312,8 @@ impl Remote {
         if self.shared.has_lost_data(self.id, response.headers()) {
             return Err(StreamEnd::LostData);
         }
-        info!(peer = %self.id, stream = kind.name(), "established a stream from a member");
+        events::reader_established(&self.shared.identity, self.id, kind);
+        logged.is_established = true;
         let opened = Instant::now();
         let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
         let _open = Open::new(self, response.headers());
@@ -286,7 +327,7 @@ impl Remote {
                 .ok_or(StreamEnd::Ended)??;
             if opened.elapsed() > SILENCE_MAX {
                 // It holds: the next end is news.
-                told.clear();
+                logged.failure.clear();
             }
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);
@@ -325,16 +366,20 @@ impl Remote {
 
     /// Measures now and then how long it takes to answer, and how far off its clock is (PP-35).
     async fn probe(self: Arc<Self>) {
-        let mut was_off = false;
+        let (mut was_off, mut was_healthy) = (false, true);
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let asked = Instant::now();
             let answer = self.ask(Method::GET, "/raft/probing", Bytes::new()).await;
+            if let (Err(error), true) = (&answer, was_healthy) {
+                events::unhealthy(self.id, error);
+            }
+            was_healthy = answer.is_ok();
             if let Ok((_, body)) = answer {
                 let drift = clock_drift(&body).filter(|drift| *drift > DRIFT_MAX + asked.elapsed());
                 if let Some(drift) = drift.filter(|_| !was_off) {
                     // etcd's words. Only signed tokens and readers of logs depend on clocks that agree.
-                    warn!(peer = %self.id, ?drift, "prober found high clock drift");
+                    warn!("remote-peer-id" = %self.id, "clock-drift" = ?drift, "prober found high clock drift");
                 }
                 was_off = drift.is_some();
                 let seconds = asked.elapsed().as_secs_f64();
@@ -426,7 +471,9 @@ impl Remote {
         let answer = tokio::time::timeout(timeout, connection.send_request(request)).await;
         let response = answer.map_err(|_| DialError::Timeout(timeout))??;
         let status = response.status();
-        let body = dial::small_body(response).await?;
+        let body = dial::body(response, dial::response_bytes_max(path));
+        let body = tokio::time::timeout(timeout, body).await;
+        let body = body.map_err(|_| DialError::Timeout(timeout))??;
         let mut idle = self.idle();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
@@ -447,13 +494,12 @@ impl Remote {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let headers = self.shared.identity.of_request(self.id);
         let request = dial::compose(headers, &url, method, path, body)?;
-        dial::request(
-            &self.shared.identity.connector,
-            &url,
-            request,
-            self.shared.dial_timeout,
-        )
-        .await
+        let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
+        let mut connection = dial::connect(connector, &url, timeout).await?;
+        // The peer may look up the names in this member's certificate before it responds.
+        let timeout = timeout.max(SILENCE_MAX);
+        let response = tokio::time::timeout(timeout, connection.send_request(request)).await;
+        Ok(response.map_err(|_| DialError::Timeout(timeout))??)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::handshake::{self, Identity, Refusal, refusal};
 use super::peers::Peers;
 use super::stream::{Kind, Outgoing};
-use super::{answers, comparison, metrics, mixed, snapshot};
+use super::{answers, comparison, events, metrics, mixed, snapshot};
 use crate::api::Api;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -23,7 +23,6 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tracing::info;
 
 /// The largest message that comes in a request of its own: a megabyte of entries and one large request.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -77,9 +76,9 @@ pub(super) type Answer = Result<Response<PeerBody>, Refusal>;
 impl PeerServer {
     /// Answers a request.
     pub async fn call(&self, request: Request<impl RequestBody>) -> Response<PeerBody> {
-        let from = handshake::sender(request.headers());
+        let headers = request.headers().clone();
         let answer = self.route(request).await;
-        let mut response = answer.unwrap_or_else(|refusal| self.refused(from, refusal));
+        let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
         response
     }
@@ -90,12 +89,11 @@ impl PeerServer {
         self.identity.accepts(headers).is_ok() && handshake::sender(headers).is_some_and(is_known)
     }
 
-    fn refused(&self, from: Option<MemberId>, refusal: Refusal) -> Response<PeerBody> {
+    fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {
         let reason = refusal.body;
         metrics::REFUSED.with_label_values(&[reason]).inc();
         if let Some(times) = self.told.due(reason, 1) {
-            let from = from.map(|from| from.to_string());
-            info!(from, reason, times, "refused a request on the peer port");
+            events::rejected(&self.identity, request, refusal, times);
         }
         text(refusal.status, format!("{reason}\n"))
     }
@@ -178,6 +176,7 @@ impl PeerServer {
         }
         // It takes the place of the one before.
         let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
+        events::writer_established(&self.identity, from, kind);
         let body = Outgoing::new(kind, from, reader);
         let mut response = Response::new(body.boxed_unsync());
         // With the stream the connection ends: nobody asks anything else on it.

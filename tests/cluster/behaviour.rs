@@ -438,3 +438,32 @@ async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
     });
     assert!(first.read_to_end(&mut Vec::new()).is_ok(), "it stays open");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn l_05_a_follower_reports_a_lease_with_more_than_4_mib_of_keys() {
+    const KEYS: u8 = 5;
+    let mut cluster = Cluster::start(2);
+    let leader = cluster.leader().await;
+    let mut client = cluster.patient_client(leader).await;
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    for key in 1..=KEYS {
+        let options = etcd_client::PutOptions::new().with_lease(lease);
+        client
+            .put(vec![key; 1 << 20], "", Some(options))
+            .await
+            .unwrap();
+    }
+    // The gateway has no limit on the size of a response, unlike this test's gRPC client.
+    let address = cluster.server(1 - leader).client_url.replace("http://", "");
+    let body = format!(r#"{{"ID":"{lease}","keys":true}}"#);
+    let length = body.len();
+    let head = format!("POST /v3/lease/timetolive HTTP/1.0\r\ncontent-length: {length}\r\n\r\n");
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all((head + &body).as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    let body: serde_json::Value = serde_json::from_str(body).unwrap();
+    let keys = body["keys"].as_array().map(Vec::len);
+    assert_eq!(keys, Some(KEYS.into()), "{}", body["message"]);
+}

@@ -13,6 +13,7 @@
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
 //! load       clients who remember what they asked and were told
+//! logs       the log lines that scripts wait for
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
 //! ```
@@ -25,6 +26,7 @@ mod disk;
 mod faults;
 mod hostile;
 mod load;
+mod logs;
 mod lost_data;
 mod membership;
 mod rolling;

@@ -8,9 +8,7 @@ use rusd_messages::{MemberId, Published, fatal};
 /// The replicated state says `now` what it did not say `before`.
 pub(crate) fn changes(before: &Published, now: &Published) {
     if before.cluster_version != now.cluster_version {
-        let from = before.cluster_version.as_deref().unwrap_or("unknown");
         let to = now.cluster_version.as_deref().unwrap_or("unknown");
-        tracing::info!(from, "cluster-version" = to, "updated cluster version");
         if now.downgrade_target == now.cluster_version {
             // etcd's guide has operators wait for these words.
             tracing::info!("target-version" = to, "The server is ready to downgrade");

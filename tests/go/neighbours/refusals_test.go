@@ -155,7 +155,7 @@ func TestAPeerWithGarbageAndAClockFarOffIsNamed(t *testing.T) {
 	}))
 	defer peer.Close()
 	s.addLearner(peer.URL)
-	s.logs(s.leader, "lost a stream from a member")
+	s.logs(s.leader, "lost TCP streaming connection with remote peer")
 	s.logs(s.leader, "prober found high clock drift")
 	s.put("the cluster", "goes on")
 }

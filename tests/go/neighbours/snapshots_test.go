@@ -178,7 +178,7 @@ func TestWhoJoinsByAnImageLearnsOfTheRusdBeforeIt(t *testing.T) {
 	s.restore(h.EtcdutlBin())
 	first, second := s.join(rusd("--max-learners=2")), s.join(rusd("--max-learners=2"))
 	s.agrees(first)
-	s.logs(second, fmt.Sprintf(`established a stream from a member","peer":"%x"`, first.ID))
+	s.logs(second, fmt.Sprintf(`"stream-reader-type":"stream Message","remote-peer-id":"%x"}`, first.ID))
 	s.logs(second, fmt.Sprintf(`published itself as rusd","member":"%x"`, first.ID))
 	first.Kill()
 	s.logs(second, "the connection broke")

@@ -238,6 +238,14 @@ impl Core {
             let leader = now.leader.unwrap_or_default();
             tracing::info!(term = now.term.0, role = ?now.role, %leader, "raft state");
         }
+        if let Some(leader) = now.leader.filter(|_| now.leader != self.standing.leader) {
+            // Scripts wait for these lines of etcd's.
+            let (own, term) = (self.config.member, now.term.0);
+            if leader == own {
+                tracing::info!("{own} became leader at term {term}");
+            }
+            tracing::info!("raft.node: {own} elected leader {leader} at term {term}");
+        }
         self.standing = now;
     }
 
