@@ -6,13 +6,16 @@ use http::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
 use rusd_messages::metrics::{counter, counters, gauges};
+use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// How long the linearizable probe may take: less than the second that probes usually allow.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
+/// How long the linearizable check waits for an election: less than the second that probes usually allow.
+const ELECTION_WAIT: Duration = Duration::from_millis(900);
+/// How often the check then polls for a stall and for the loss of the leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 static HEALTH_SUCCESS: LazyLock<IntCounter> =
     LazyLock::new(|| counter("etcd_server_health_success", "Successful health checks."));
@@ -158,13 +161,10 @@ impl Check {
                 Err("not supported for learner".to_owned())
             }
             Self::DataCorruption | Self::NonLearner => Ok(()),
-            Self::SerializableRead => {
-                let read = context.serializable_read();
-                read.map_err(|error| format!("range error: {error}"))
-            }
-            Self::LinearizableRead => linearizable_read(context)
-                .await
-                .map_err(|error| format!("range error: {error}")),
+            Self::SerializableRead => context
+                .serializable_read()
+                .map_err(|error| error.to_string()),
+            Self::LinearizableRead => linearizable_read(context).await,
         }
     }
 }
@@ -246,12 +246,25 @@ async fn linearizable_read(context: &Context) -> Result<(), String> {
     if let Some(stall) = context.stalls.stall() {
         return Err(stall.to_string());
     }
-    match tokio::time::timeout(PROBE_TIMEOUT, context.linearize()).await {
-        Ok(Ok(())) => context
-            .serializable_read()
-            .map_err(|error| error.to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("context deadline exceeded".to_owned()),
+    let read = tokio::select! {
+        read = context.linearize() => read.and_then(|()| context.serializable_read()),
+        reason = cannot_read(context) => return Err(reason),
+    };
+    read.map_err(|error| error.to_string())
+}
+
+/// Resolves with the reason when a waiting read has no prospect of an answer. A partitioned member finds out within
+/// two election timeouts that it has lost its leader or its leadership.
+async fn cannot_read(context: &Context) -> String {
+    tokio::time::sleep(ELECTION_WAIT).await;
+    loop {
+        if let Some(stall) = context.stalls.stall() {
+            return stall.to_string();
+        }
+        if context.raft.leader().is_none() {
+            return EtcdError::LeaderChanged.to_string();
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -279,12 +292,27 @@ mod tests {
         world.raft.writing.set(Some(0));
         let (status, report) = asked(context, "/readyz").await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-        let line = "[-]linearizable_read failed: range error: a write to the log has not ended for";
+        let line = "[-]linearizable_read failed: a write to the log has not ended for";
         assert!(report.contains(line), "{report}");
         assert!(report.contains("[+]serializable_read ok\n"), "{report}");
         assert_eq!(asked(context, "/livez").await, alive);
         world.raft.writing.set(None);
         assert_eq!(asked(context, "/readyz").await, alive);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p_12_a_partitioned_leader_reports_that_the_leader_changed() {
+        let world = World::new();
+        world.raft.set_reads_are_local(false);
+        let steps_down = async {
+            tokio::time::sleep(Duration::from_millis(1500)).await;
+            world.raft.set_leadership(world.raft.term(), None);
+        };
+        let ((status, report), ()) =
+            tokio::join!(asked(world.api.context(), "/readyz"), steps_down);
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+        let line = "[-]linearizable_read failed: etcdserver: leader changed\n";
+        assert!(report.contains(line), "{report}");
     }
 
     #[test]
