@@ -23,6 +23,7 @@ async fn connect(server: &Server) -> SendRequest<Bytes> {
         .initial_window_size(64 * 1024)
         .initial_connection_window_size(1 << 30)
         .initial_max_send_streams(10_000)
+        .max_send_buffer_size(2 * MIB)
         .handshake(stream)
         .await
         .unwrap();
@@ -85,6 +86,31 @@ async fn p6_unfinished_messages_hold_what_one_connection_may_and_others_go_on() 
     assert_eq!(status, "etcdserver:%20too%20many%20requests");
     let held = resident_bytes(&server);
     assert!(held < 600 * MIB, "{} MiB", held / MIB);
+}
+
+#[tokio::test]
+async fn a_large_put_gets_its_window_in_one_update() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = connect(&server).await;
+    let (response, mut body) = call(&mut client, "/etcdserverpb.KV/Put");
+    // The key "k", and a value of 1 MiB.
+    let put = [&[0x0a, 1, b'k', 0x12, 0x80, 0x80, 0x40][..], &vec![7; MIB]];
+    let mut rest = message(&put.concat());
+    body.reserve_capacity(rest.len());
+    let mut waits = 0;
+    while !rest.is_empty() {
+        let window = std::future::poll_fn(|context| body.poll_capacity(context)).await;
+        let piece = rest.split_to(rest.len().min(window.unwrap().unwrap()));
+        body.send_data(piece, rest.is_empty()).unwrap();
+        waits += 1;
+    }
+    let mut response = response.await.unwrap().into_body();
+    while response.data().await.is_some() {}
+    let trailers = response.trailers().await.unwrap().unwrap();
+    assert_eq!(trailers["grpc-status"], "0");
+    // The default window, the server's settings, the first frame, and the grant. Without it there are at least 17.
+    assert!(waits <= 4, "{waits}");
 }
 
 #[tokio::test]

@@ -5,6 +5,9 @@
 //! the policy that gRPC servers apply: a client that pings more often than `min_interval`, or at all
 //! without an open stream, is told GOAWAY `ENHANCE_YOUR_CALM` and disconnected after its third offence.
 
+use super::frames::{
+    ACK_FLAG, DATA, END_STREAM_FLAG, FrameHeader, FrameScanner, HEADERS, PING, RST_STREAM,
+};
 use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
@@ -15,14 +18,6 @@ use tokio::time::Sleep;
 
 /// What an HTTP/2 connection begins with.
 pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER_BYTES: usize = 9;
-
-const DATA: u8 = 0x0;
-const HEADERS: u8 = 0x1;
-const RST_STREAM: u8 = 0x3;
-const PING: u8 = 0x6;
-const END_STREAM_FLAG: u8 = 0x1;
-const ACK_FLAG: u8 = 0x1;
 
 /// Offences forgiven between two frames of the server's own (the number every gRPC server uses).
 const MAX_STRIKES: u32 = 2;
@@ -36,55 +31,6 @@ const IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 pub struct KeepAlivePolicy {
     /// `--grpc-keepalive-min-time`.
     pub min_interval: Duration,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct FrameHeader {
-    kind: u8,
-    flags: u8,
-    stream: u32,
-}
-
-/// Finds the frame headers in one direction of a connection.
-#[derive(Debug, Default)]
-struct FrameScanner {
-    header: [u8; FRAME_HEADER_BYTES],
-    header_len: usize,
-    payload_left: usize,
-}
-
-impl FrameScanner {
-    fn at_boundary(&self) -> bool {
-        self.header_len == 0 && self.payload_left == 0
-    }
-
-    fn scan(&mut self, mut bytes: &[u8], mut on_frame: impl FnMut(FrameHeader)) {
-        while !bytes.is_empty() {
-            if self.payload_left > 0 {
-                let skipped = self.payload_left.min(bytes.len());
-                self.payload_left -= skipped;
-                bytes = bytes.split_at(skipped).1;
-                continue;
-            }
-            let wanted = (FRAME_HEADER_BYTES - self.header_len).min(bytes.len());
-            let (head, rest) = bytes.split_at(wanted);
-            for byte in head {
-                self.header[self.header_len] = *byte;
-                self.header_len += 1;
-            }
-            bytes = rest;
-            if self.header_len == FRAME_HEADER_BYTES {
-                let [l0, l1, l2, kind, flags, s0, s1, s2, s3] = self.header;
-                self.header_len = 0;
-                self.payload_left = usize::from(l0) << 16 | usize::from(l1) << 8 | usize::from(l2);
-                on_frame(FrameHeader {
-                    kind,
-                    flags,
-                    stream: u32::from_be_bytes([s0, s1, s2, s3]) & 0x7fff_ffff,
-                });
-            }
-        }
-    }
 }
 
 /// The policy's state for one connection: frames in, verdict out. No clock and no I/O.

@@ -5,12 +5,14 @@
 //! the HTTP handlers.
 
 pub mod authority;
+mod frames;
 pub mod gather;
 pub mod guests;
 pub mod handshakes;
 pub mod keepalive;
 pub mod memory;
 mod sequel;
+mod window;
 
 pub use sequel::Sequel;
 
@@ -37,6 +39,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
 use tracing::{debug, warn};
+use window::WindowIo;
 
 /// How long a client may take to send the head of an HTTP/1 request (V-12).
 const HTTP1_HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -46,7 +49,7 @@ const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The head of an HTTP/1 request.
 const HTTP1_HEAD_BYTES_MAX: usize = 64 * 1024;
-/// What a client may send on one call before it is read.
+/// What a client may send on one call before it is read. `window` grants more for a large message that is admitted.
 const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// What a client may send on one connection before it is read. It has to hold the windows of all calls that wait for
 /// room ([`memory`]), and leave some for the others.
@@ -388,7 +391,7 @@ impl<S: ConnectionService> Serving<S> {
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let io = PolicedIo::new(AuthorityIo::new(io), self.policy);
-        let io = TokioIo::new(GatheringIo::new(io));
+        let io = TokioIo::new(WindowIo::new(GatheringIo::new(io)));
         let stalled = self.service.stalled();
         let sequel = self.service.sequel();
         let connection = self
