@@ -3,20 +3,28 @@
 //! The few messages of the protocol's stable version 1 are declared here, since the crate that has them brings
 //! OpenTelemetry's whole SDK along. `tests/go/operations` reads them with the protocol's own definitions.
 
+mod retry;
+
 use crate::config::Traces;
 use crate::traces::{self, DROPPED};
-use http::uri::PathAndQuery;
+use futures_util::TryFutureExt;
+use http::uri::{PathAndQuery, Uri};
+use hyper_util::rt::TokioIo;
 use prost::{Message, Oneof};
 use rusd_messages::Seldom;
 use rusd_proto::Code;
-use std::error::Error;
+use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
+use tracing::warn;
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The port of an address that names none.
+const HTTP_PORT: u16 = 80;
 const BATCH_SPANS_MAX: usize = 512;
 /// How long a span waits for others to be sent with.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -29,7 +37,7 @@ pub fn start(config: &Traces) -> Result<(), tonic::transport::Error> {
     let endpoint = endpoint
         .connect_timeout(EXPORT_TIMEOUT)
         .timeout(EXPORT_TIMEOUT);
-    let mut collector = Grpc::new(endpoint.connect_lazy());
+    let collector = Grpc::new(endpoint.connect_with_connector_lazy(tower::service_fn(connect)));
     let mut attributes = vec![text("service.name", &config.service_name)];
     if !config.instance_id.is_empty() {
         attributes.push(text("service.instance.id", &config.instance_id));
@@ -48,10 +56,18 @@ pub fn start(config: &Traces) -> Result<(), tonic::transport::Error> {
                 .map(|span| Span::from(*span))
                 .collect();
             let count = spans.len() as u64;
-            if let Err(error) = export(&mut collector, resource.clone(), spans).await {
+            let attempt = || {
+                let exported = export(collector.clone(), resource.clone(), spans.clone());
+                exported.inspect_err(|error| {
+                    if let Some(times) = seldom.due("attempt", 1) {
+                        warn!(address, times, %error, "cannot send spans to the collector");
+                    }
+                })
+            };
+            if let Err(error) = retry::with_retries(attempt).await {
                 DROPPED.inc_by(count);
-                if let Some(spans) = seldom.due("export", count) {
-                    tracing::warn!(address, spans, %error, "cannot send spans to the collector");
+                if let Some(spans) = seldom.due("dropped", count) {
+                    warn!(address, spans, %error, "dropped spans that the collector did not accept");
                 }
             }
         }
@@ -59,11 +75,17 @@ pub fn start(config: &Traces) -> Result<(), tonic::transport::Error> {
     Ok(())
 }
 
+async fn connect(uri: Uri) -> io::Result<TokioIo<TcpStream>> {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let stream = crate::net::connect(host, uri.port_u16().unwrap_or(HTTP_PORT), None).await?;
+    Ok(TokioIo::new(stream))
+}
+
 async fn export(
-    collector: &mut Grpc<Channel>,
+    mut collector: Grpc<Channel>,
     resource: Resource,
     spans: Vec<Span>,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+) -> Result<(), tonic::Status> {
     let scope_spans = ScopeSpans { spans };
     let resource_spans = ResourceSpans {
         resource,
@@ -71,7 +93,8 @@ async fn export(
     };
     let request = tonic::Request::new(ExportRequest { resource_spans });
     let codec = ProstCodec::<ExportRequest, ()>::default();
-    collector.ready().await?;
+    let ready = collector.ready().await;
+    ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
     collector
         .unary(request, PathAndQuery::from_static(EXPORT), codec)
         .await?;
