@@ -116,10 +116,9 @@ pub(super) fn apply(settings: &mut Settings, path: &Path, text: &str) -> Result<
     for oddity in document.oddities {
         warn(settings, format!("{}: {oddity}", path.display()));
     }
-    let mut keys = match document.root {
-        Yaml::Null => return Ok(()),
-        Yaml::Table(keys) => keys,
-        _ => return Err(unreadable("it is not a table of keys".to_owned())),
+    let Yaml::Table(mut keys) = document.root else {
+        // The file is empty.
+        return Ok(());
     };
     // A key as it should be wins over the same one in capitals, wherever they stand.
     keys.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));

@@ -30,7 +30,7 @@ pub(super) struct Document {
     pub(super) oddities: Vec<String>,
 }
 
-/// Reads the first document of a text.
+/// Reads the first document of a text, which must be a table or empty. An error names its line.
 pub(super) fn read(text: &str) -> Result<Document, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     // The parser takes a tab behind a colon for a mistake.
@@ -39,15 +39,13 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
         events: Parser::new_from_str(&text),
         anchors: HashMap::new(),
         nodes: 0,
+        line: 1,
         oddities: Vec::new(),
     };
-    let root = loop {
-        match reader.next()? {
-            Event::StreamEnd => break Yaml::Null,
-            Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => {}
-            event => break reader.value(event, 0)?,
-        }
-    };
+    let root = reader.root().map_err(|reason| {
+        let hint = odd_space(&text, reader.line).unwrap_or_default();
+        format!("line {}: {reason}{hint}", reader.line)
+    })?;
     if reader.has_another() {
         let oddity = "only the first of its documents is read";
         reader.oddities.push(oddity.to_owned());
@@ -58,19 +56,66 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
     })
 }
 
+/// A space that YAML takes for a letter. It comes with text that is copied from a web page.
+fn is_odd_space(c: char) -> bool {
+    c.is_whitespace() && !c.is_ascii()
+}
+
+/// Names the last such space up to a line, outside of comments. The parser notices the damage only later.
+fn odd_space(text: &str, last_line: usize) -> Option<String> {
+    let spaces = (1..=last_line)
+        .zip(text.lines())
+        .filter_map(|(number, line)| {
+            let mut content = line.chars().take_while(|c| *c != '#');
+            Some((number, u32::from(content.find(|c| is_odd_space(*c))?)))
+        });
+    let (line, space) = spaces.last()?;
+    Some(format!(
+        "; line {line} has a no-break or other special space (U+{space:04X}): replace it with a plain space"
+    ))
+}
+
 struct Reader<'a> {
     events: Parser<'a, saphyr_parser::StrInput<'a>>,
     anchors: HashMap<usize, Yaml>,
     nodes: usize,
+    /// The line of the last event or syntax error.
+    line: usize,
     oddities: Vec<String>,
 }
 
 impl<'a> Reader<'a> {
     fn next(&mut self) -> Result<Event<'a>, String> {
         match self.events.next() {
-            Some(Ok((event, _))) => Ok(event),
-            Some(Err(error)) => Err(error.to_string()),
+            Some(Ok((event, span))) => {
+                self.line = span.start.line();
+                Ok(event)
+            }
+            Some(Err(error)) => {
+                self.line = error.marker().line();
+                Err(error.info().to_owned())
+            }
             None => Ok(Event::StreamEnd),
+        }
+    }
+
+    fn root(&mut self) -> Result<Yaml, String> {
+        loop {
+            let event = match self.next()? {
+                Event::StreamEnd => return Ok(Yaml::Null),
+                Event::StreamStart | Event::DocumentStart(_) | Event::Nothing => continue,
+                event => event,
+            };
+            let first_line = self.line;
+            let root = self.value(event, 0)?;
+            if matches!(root, Yaml::Null | Yaml::Table(_)) {
+                return Ok(root);
+            }
+            self.line = first_line;
+            return Err(
+                "it is not a table of keys: write `key: value`, with a space after the colon"
+                    .to_owned(),
+            );
         }
     }
 
@@ -135,6 +180,12 @@ impl<'a> Reader<'a> {
                 event => self.value(event, depth + 1)?,
             };
             let key = key_text(key)?;
+            if key.contains(is_odd_space) {
+                let line = self.line;
+                self.oddities.push(format!(
+                    "line {line}: the key {key:?} has a no-break or other special space: replace it with a plain space"
+                ));
+            }
             let event = self.next()?;
             let value = self.value(event, depth + 1)?;
             if key == "<<" {
@@ -342,6 +393,26 @@ mod tests {
         }
         assert!(read(&bomb).is_err());
         assert!(read(&"[".repeat(5000)).is_err());
+    }
+
+    #[test]
+    fn f04_an_error_names_its_line_and_a_no_break_space() {
+        for (text, line, hint) in [
+            ("name:\u{a0}m1\ndata-dir: d\n", 1, Some(1)),
+            ("# a\u{a0}comment\n\nname:\u{a0}m1\n", 3, Some(3)),
+            ("data-dir: d\nname:\u{a0}m1\nlog-level: info\n", 3, Some(2)),
+            ("# a\u{a0}comment\nname:m1\ndata-dir: d\n", 2, None),
+            ("\n- name: m1\n- name: m2\n", 2, None),
+            ("a: 1\nb: *unknown\n", 2, None),
+            ("a: 1\n[b]: 2\n", 2, None),
+        ] {
+            let error = read(text).err().unwrap();
+            assert!(error.starts_with(&format!("line {line}: ")), "{error}");
+            let hinted = (1..5).find(|line| error.contains(&format!("line {line} has a no-break")));
+            assert_eq!(hinted, hint, "{error}");
+        }
+        let oddities = read("a: 1\nname\u{a0}: m1\n").unwrap().oddities;
+        assert!(oddities[0].starts_with(r#"line 2: the key "name\u{a0}""#));
     }
 
     proptest! {
