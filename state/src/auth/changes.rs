@@ -12,7 +12,7 @@ use rusd_proto::{EtcdError, authpb, request::ROOT};
 use rusd_storage::engine::WriteBatch;
 
 use super::record::{ENABLED, REVISION, ROLE, USER, key};
-use super::{Auth, Identity, TokenChange, has_password, has_role, order};
+use super::{Auth, Identity, TokenChange, finds_role, has_password, has_role, order};
 
 /// What an entry that is in order comes to.
 enum Change<'a> {
@@ -90,6 +90,9 @@ impl Auth {
     }
 
     fn enable<'a>(&self) -> Planned<'a> {
+        if self.enabled {
+            return Ok(Change::Nothing);
+        }
         let root = self.users.get(ROOT).ok_or(EtcdError::RootUserMissing)?;
         ensure(root.is_root, EtcdError::RootRoleMissing)?;
         Ok(Change::Enable)
@@ -125,7 +128,7 @@ impl Auth {
         if role != ROOT {
             self.role(role)?;
         }
-        if has_role(&user, role) {
+        if finds_role(&user, role) {
             return Ok(Change::Nothing);
         }
         user.roles.push(role.to_owned());
@@ -164,8 +167,9 @@ impl Auth {
         let mut role = self.role(&request.name)?.clone();
         let granted = &mut role.key_permission;
         // Like etcd, looks only at the first of those that begin at this key.
-        match granted.iter_mut().find(|old| old.key == key) {
-            Some(old) if old.range_end == end => old.perm_type = given.perm_type,
+        let first = order::search(granted, |old| *old.key < *key);
+        match granted.get_mut(first) {
+            Some(old) if old.key == key && old.range_end == end => old.perm_type = given.perm_type,
             // Copies: slices would keep a whole message of the log in memory.
             _ => order::insert(
                 granted,
@@ -270,6 +274,9 @@ fn with_hash(mut user: authpb::User, hash: &str) -> Result<authpb::User, EtcdErr
     if has_password(&user) {
         let hash = BASE64.decode(hash.replace(['\r', '\n'], ""));
         user.password = hash.map_err(|_| EtcdError::NoPasswordUser)?.into();
+    } else {
+        // etcd 3.4 stored a hash for such a user too.
+        user.password.clear();
     }
     Ok(user)
 }

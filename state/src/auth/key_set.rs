@@ -15,8 +15,11 @@ enum End {
 pub(super) struct KeySet(Vec<(Bytes, End)>);
 
 impl KeySet {
+    /// A permission with an empty key grants nothing: etcd orders that key after all others. Releases before 3.4.25
+    /// and 3.5.8 stored such permissions, and ranges that end before they begin.
     pub(super) fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
         let mut intervals: Vec<_> = permissions.map(interval).collect();
+        intervals.retain(|(start, end)| !start.is_empty() && End::Before(start.clone()) < *end);
         intervals.sort();
         intervals.dedup_by(|(start, end), (_, end_so_far)| {
             let touches = End::Before(start.clone()) <= *end_so_far;

@@ -11,6 +11,8 @@ mod key_set;
 mod order;
 mod record;
 mod rules;
+#[cfg(test)]
+mod tests;
 
 pub use rules::{Access, Identity, Rights};
 
@@ -150,7 +152,7 @@ impl Auth {
             KeySet::of(permissions.filter(|permission| kinds.contains(&permission.perm_type)))
         };
         Arc::new(User {
-            is_root: has_role(&record, ROOT),
+            is_root: finds_role(&record, ROOT),
             readable: keys(Type::Read),
             writable: keys(Type::Write),
             record,
@@ -174,4 +176,10 @@ fn has_password(user: &authpb::User) -> bool {
 
 fn has_role(user: &authpb::User, role: &str) -> bool {
     user.roles.iter().any(|held| held == role)
+}
+
+/// As [`has_role`], for the checks in which etcd relies on the roles being sorted.
+fn finds_role(user: &authpb::User, role: &str) -> bool {
+    let at = order::search(&user.roles, |held| held.as_str() < role);
+    user.roles.get(at).is_some_and(|held| held == role)
 }

@@ -1,6 +1,6 @@
-//! Where a new permission goes among those of a role.
+//! The order of a role's permissions and of a user's roles: how etcd searches them, and where a new permission goes.
 //!
-//! They are sorted by key alone, and a later grant looks only at the first of those with its key. So the order among
+//! Permissions are sorted by key alone, and a later grant looks only at the first one with its key. So the order among
 //! equal keys is part of the state, and has to be etcd's. It is what Go (1.19 and later) leaves of them, which sorts
 //! by pattern-defeating quicksort (Peters, 2021): that moves equal elements in lists of 13 to 49, and no others.
 
@@ -10,6 +10,21 @@ use rusd_proto::authpb::Permission;
 
 /// Shorter lists are sorted by insertion; in longer ones a single element that is out of place is shifted.
 const PARTITIONED: Range<usize> = 13..50;
+
+/// The position of the first element that is not before the wanted one. etcd bisects without checking that a list is
+/// sorted. This probes the same elements, so both miss the same ones in an unsorted list.
+pub(super) fn search<T>(list: &[T], is_before: impl Fn(&T) -> bool) -> usize {
+    let mut rest = 0..list.len();
+    while !rest.is_empty() {
+        let middle = rest.start.midpoint(rest.end);
+        if is_before(&list[middle]) {
+            rest.start = middle + 1;
+        } else {
+            rest.end = middle;
+        }
+    }
+    rest.start
+}
 
 /// Adds one to a sorted list.
 pub(super) fn insert(list: &mut Vec<Permission>, new: Permission) {

@@ -1,0 +1,132 @@
+//! Records that no request creates here, but that an import or a snapshot from etcd can contain.
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_storage::engine::WriteBatch;
+
+fn permission(perm_type: i32, key: &'static str, range_end: &'static str) -> authpb::Permission {
+    authpb::Permission {
+        perm_type,
+        key: key.into(),
+        range_end: range_end.into(),
+    }
+}
+
+fn user(roles: &[&str]) -> authpb::User {
+    authpb::User {
+        roles: roles.iter().map(ToString::to_string).collect(),
+        ..authpb::User::default()
+    }
+}
+
+/// Auth is on. There are the users `admin` and `ann`, and the role `app`.
+fn imported(ann: authpb::User, key_permission: Vec<authpb::Permission>) -> Arc<Auth> {
+    let mut auth = Auth {
+        enabled: true,
+        ..Auth::default()
+    };
+    let name = "app".into();
+    let role = authpb::Role {
+        name,
+        key_permission,
+    };
+    auth.roles.insert("app".into(), Arc::new(role));
+    for (name, record) in [("ann", ann), ("admin", user(&[ROOT]))] {
+        auth.users.insert(name.into(), auth.resolve(record));
+    }
+    Arc::new(auth)
+}
+
+fn ann(auth: &Auth) -> Rights<'_> {
+    auth.rights(Identity {
+        user: "ann",
+        revision: auth.revision,
+    })
+}
+
+fn apply(auth: &mut Arc<Auth>, fill: impl FnOnce(&mut InternalRaftRequest)) {
+    let mut request = InternalRaftRequest::default();
+    request.header.get_or_insert_default().username = "admin".into();
+    fill(&mut request);
+    let applied = auth.apply(&request, &mut WriteBatch::default());
+    applied.unwrap().unwrap();
+}
+
+#[test]
+fn a_14_an_odd_permission_grants_nothing_and_hides_no_other() {
+    let both = Type::Readwrite as i32;
+    for odd in [
+        permission(both, "", ""),
+        permission(both, "", "\0"),
+        permission(both, "", "z"),
+        permission(both, "c", "a"),
+        permission(both, "c", "c"),
+        permission(3, "a", "z"),
+        permission(-1, "a", "z"),
+    ] {
+        let permissions = vec![odd.clone(), permission(both, "b", "d")];
+        let auth = imported(user(&["app", "app", "missing"]), permissions);
+        for access in [Access::Read, Access::Write] {
+            let may = |key: &str, end: &str| ann(&auth).range(access, key.as_ref(), end.as_ref());
+            assert_eq!(may("b", "d").and(may("c", "")), Ok(()), "{odd:?}");
+            for (key, end) in [("", ""), ("\0", ""), ("a", ""), ("a", "c"), ("d", "\0")] {
+                assert_eq!(may(key, end), Err(EtcdError::PermissionDenied), "{odd:?}");
+            }
+        }
+        assert_eq!(auth.permissions_of("app").unwrap()[0], odd);
+    }
+}
+
+#[test]
+fn a_11_unsorted_roles_are_bisected() {
+    let mut auth = imported(user(&[ROOT, "app"]), Vec::new());
+    assert_eq!(ann(&auth).root(), Err(EtcdError::PermissionDenied));
+    assert_eq!(ann(&auth).see_role(ROOT), Ok(()));
+    let (user, role) = ("ann".into(), ROOT.into());
+    let grant = pb::AuthUserGrantRoleRequest { user, role };
+    apply(&mut auth, |entry| entry.auth_user_grant_role = Some(grant));
+    assert_eq!(auth.roles_of("ann").unwrap(), ["app", ROOT, ROOT]);
+    assert_eq!(ann(&auth).root(), Ok(()));
+}
+
+#[test]
+fn a_13_unsorted_permissions_are_bisected() {
+    let [a, b, again] = [(0, "a"), (0, "b"), (1, "b")].map(|(kind, key)| permission(kind, key, ""));
+    let mut auth = imported(user(&[]), vec![b.clone(), a.clone()]);
+    let grant = pb::AuthRoleGrantPermissionRequest {
+        name: "app".into(),
+        perm: Some(again.clone()),
+    };
+    apply(&mut auth, |entry| {
+        entry.auth_role_grant_permission = Some(grant);
+    });
+    assert_eq!(auth.permissions_of("app").unwrap(), [a, b, again]);
+}
+
+#[test]
+fn a_08_a_hash_counts_unless_the_options_say_no_password() {
+    let with = |options| authpb::User {
+        password: "hash".into(),
+        options,
+        ..user(&[])
+    };
+    let auth = imported(with(None), Vec::new());
+    assert_eq!(auth.password_hash("ann"), Ok(Some("hash".into())));
+    let options = authpb::UserAddOptions { no_password: true };
+    let mut auth = imported(with(Some(options)), Vec::new());
+    assert_eq!(auth.password_hash("ann"), Err(EtcdError::NoPasswordUser));
+    apply(&mut auth, |entry| {
+        entry.auth_user_change_password.get_or_insert_default().name = "ann".into();
+    });
+    assert_eq!(auth.user("ann").unwrap().password, "");
+}
+
+#[test]
+fn a_01_enabling_again_does_not_look_for_root() {
+    let mut auth = imported(user(&[]), Vec::new());
+    apply(&mut auth, |entry| {
+        entry.auth_enable = Some(pb::AuthEnableRequest {});
+    });
+    assert_eq!((auth.enabled, auth.revision), (true, 1));
+}
