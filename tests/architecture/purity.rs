@@ -55,6 +55,7 @@ const CORES: &[&str] = &[
     "actors/auth/src/fair_queue.rs",
     "actors/auth/src/jwt.rs",
     "actors/auth/src/sign_method.rs",
+    "actors/auth/src/stored_hash.rs",
 ];
 
 /// What is between a core and the world.

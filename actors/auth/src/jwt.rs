@@ -1,11 +1,11 @@
 //! Signed tokens (A-05), with etcd's claims. The time is an argument, in seconds since the epoch.
 
 use crate::SignMethod;
+use crate::sign_method::{PrivateKey, PublicKey};
 use aws_lc_rs::digest::{SHA256, digest};
-use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation, jwk::Jwk};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use parking_lot::RwLock;
-use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
@@ -24,21 +24,11 @@ pub struct Claims {
     valid_s: Range<i64>,
 }
 
-/// Other issuers may write numbers with a fraction.
-#[derive(Deserialize)]
-struct Payload {
-    username: String,
-    revision: f64,
-    nbf: Option<f64>,
-    exp: Option<f64>,
-}
-
 /// Signs and verifies with one key.
 pub struct Jwt {
-    header: Header,
-    validation: Validation,
-    private: Option<EncodingKey>,
-    public: DecodingKey,
+    method: SignMethod,
+    private: Option<PrivateKey>,
+    public: PublicKey,
     /// A signature costs many times what a read does. By SHA-256: the time of a lookup says nothing of a token.
     verified: RwLock<HashMap<Box<[u8]>, Claims>>,
 }
@@ -50,24 +40,16 @@ impl Jwt {
         private: Option<&[u8]>,
         public: Option<&[u8]>,
     ) -> Result<Self, String> {
-        let bad = |option| move |error| format!("{option} is no key for {:?}: {error}", method.0);
+        let bad = |option| move |error| format!("{option} is no key for {method:?}: {error}");
         let private = private.map(|file| method.private_key(file));
         let private = private.transpose().map_err(bad("priv-key"))?;
         let public = match (public, &private) {
             (Some(file), _) => method.public_key(file).map_err(bad("pub-key"))?,
-            (None, Some(private)) => Jwk::from_encoding_key(private, method.0)
-                .and_then(|key| DecodingKey::from_jwk(&key))
-                .map_err(bad("priv-key"))?,
+            (None, Some(private)) => private.public_key().map_err(bad("priv-key"))?,
             (None, None) => return Err("there is neither priv-key nor pub-key".to_owned()),
         };
-        let mut validation = Validation::new(method.0);
-        validation.required_spec_claims.clear();
-        validation.validate_aud = false;
-        // Looked at with every use instead.
-        validation.validate_exp = false;
         let jwt = Self {
-            header: Header::new(method.0),
-            validation,
+            method,
             private,
             public,
             verified: RwLock::default(),
@@ -87,7 +69,14 @@ impl Jwt {
     /// A token; None without a private key.
     pub fn sign(&self, user: &str, revision: u64, expires_s: i64) -> Option<String> {
         let claims = json!({ "username": user, "revision": revision, "exp": expires_s });
-        jsonwebtoken::encode(&self.header, &claims, self.private.as_ref()?).ok()
+        let header = json!({ "alg": self.method.name(), "typ": "JWT" });
+        self.seal(&header.to_string(), &claims.to_string())
+    }
+
+    fn seal(&self, header: &str, claims: &str) -> Option<String> {
+        let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
+        let signature = self.private.as_ref()?.sign(message.as_bytes())?;
+        Some(format!("{message}.{signature}"))
     }
 
     /// What a token says, if it was signed with this key and method and is valid now.
@@ -106,25 +95,40 @@ impl Jwt {
         claims.filter(|claims| claims.valid_s.contains(&now_s))
     }
 
+    /// Nothing is parsed before the signature is verified. Like etcd, ignores the type of a claim that it does not use.
     fn decode(&self, token: &[u8]) -> Option<Claims> {
-        let decoded = jsonwebtoken::decode(token, &self.public, &self.validation);
-        let Payload {
-            username,
-            revision,
-            nbf,
-            exp,
-        } = decoded.ok()?.claims;
+        let (message, signature) = str::from_utf8(token).ok()?.rsplit_once('.')?;
+        let (header, claims) = message.split_once('.')?;
+        if !self.public.verifies(message.as_bytes(), signature) {
+            return None;
+        }
+        let (header, claims) = (object(header)?, object(claims)?);
+        // A critical extension has to be understood (RFC 7515, 4.1.11), and none is.
+        if *header.get("alg")? != self.method.name() || header.contains_key("crit") {
+            return None;
+        }
+        let time = |name, absent| claims.get(name).map_or(Some(absent), seconds);
         Some(Claims {
-            user: username.into(),
-            revision: revision as u64,
-            valid_s: nbf.map_or(i64::MIN, |s| s as i64)..exp.map_or(i64::MAX, |s| s as i64),
+            user: claims.get("username")?.as_str()?.into(),
+            revision: claims.get("revision")?.as_f64()? as u64,
+            valid_s: time("nbf", i64::MIN)?..time("exp", i64::MAX)?,
         })
     }
 }
 
+fn object(segment: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&BASE64.decode(segment).ok()?).ok()
+}
+
+/// A time is a number that fits 64 bits. Other issuers may write it with a fraction.
+fn seconds(claim: &Value) -> Option<i64> {
+    let seconds = claim.as_f64()?;
+    (seconds.abs() < i64::MAX as f64).then_some(seconds as i64)
+}
+
 impl fmt::Debug for Jwt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Jwt").field(&self.header.alg).finish()
+        f.debug_tuple("Jwt").field(&self.method).finish()
     }
 }
 
@@ -144,6 +148,42 @@ mod tests {
         let claims = jwt.verify(token.as_bytes(), 99).unwrap();
         assert_eq!((&*claims.user, claims.revision), ("ann", 7));
         assert_eq!(jwt.verify(token.as_bytes(), 100), None);
+    }
+
+    #[test]
+    fn a_05_a_claim_that_is_used_has_its_type_and_the_others_have_any() {
+        let jwt = jwt("HS256", &[1; 64]).unwrap();
+        let accepts = |header: &str, claims: &str| {
+            let token = jwt.seal(header, claims).unwrap();
+            jwt.verify(token.as_bytes(), 50).is_some()
+        };
+        let with = |claim| format!(r#"{{"username":"ann","revision":7,{claim}}}"#);
+        let header = r#"{"alg":"HS256","kid":5}"#;
+        for good in [
+            r#""exp":51.5,"nbf":50"#,
+            r#""exp":1,"exp":1e3"#,
+            r#""sub":{"a":1},"iss":[1],"aud":null,"iat":"x""#,
+        ] {
+            assert!(accepts(header, &with(good)), "{good}");
+        }
+        for bad in [
+            r#""exp":null"#,
+            r#""exp":"99""#,
+            r#""exp":[99]"#,
+            r#""exp":true"#,
+            r#""exp":0"#,
+            r#""exp":1e19"#,
+            r#""nbf":null"#,
+            r#""nbf":51"#,
+            r#""username":null"#,
+            r#""revision":"7""#,
+        ] {
+            assert!(!accepts(header, &with(bad)), "{bad}");
+        }
+        assert!(!accepts(header, r#"["ann",7,1,99]"#));
+        for bad in ["{}", r#"{"alg":"none"}"#, r#"{"alg":"HS256","crit":["x"]}"#] {
+            assert!(!accepts(bad, &with(r#""exp":99"#)), "{bad}");
+        }
     }
 
     #[test]

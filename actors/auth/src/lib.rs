@@ -10,6 +10,7 @@ mod fair_queue;
 mod jwt;
 mod passwords;
 mod sign_method;
+mod stored_hash;
 
 pub use jwt::{Claims, Jwt};
 pub use passwords::{Passwords, Source};

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use crate::fair_queue::FairQueue;
+use crate::stored_hash;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use rusd_messages::{Pending, Reply, fatal};
@@ -150,13 +151,12 @@ impl Pool {
     }
 
     fn verify(&self, password: &[u8], hash: Bytes) -> Outcome {
-        let text = str::from_utf8(&hash).ok().filter(|text| text.is_ascii());
-        let matches =
-            bcrypt::verify(password, text.unwrap_or_default()).unwrap_or_else(|_no_hash| {
-                // The time must not tell which users exist.
-                std::hint::black_box(self.hash(password));
-                false
-            });
+        let text = stored_hash::normalize(&hash).unwrap_or_default();
+        let matches = bcrypt::verify(password, &text).unwrap_or_else(|_no_hash| {
+            // The time must not tell which users exist.
+            std::hint::black_box(self.hash(password));
+            false
+        });
         matches.then_some(hash).ok_or(EtcdError::AuthFailed)
     }
 }
