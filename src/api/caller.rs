@@ -74,7 +74,18 @@ impl fmt::Debug for Caller {
     }
 }
 
+/// The token of a caller that has none, and whose certificate must not name the user. A token takes precedence over
+/// the certificate, so the certificate can stay on the connection for the audit log.
+pub(super) const NO_CREDENTIALS: &[u8] = b"(no credentials)";
+
 impl Caller {
+    /// For a forwarded call: the certificate is that of a proxy or a browser, and does not authenticate.
+    pub(crate) fn ignore_certificate(&mut self) {
+        if self.token.is_none() && self.peer.certificate.is_some() {
+            self.token = Some(Bytes::from_static(NO_CREDENTIALS));
+        }
+    }
+
     /// A member that asks another one.
     pub fn member() -> Self {
         Self::new(Arc::new(Peer {

@@ -24,11 +24,17 @@ impl Deadline {
     }
 }
 
-/// What is read of the headers of a call.
-const READ: [HeaderName; 9] = [
-    http::header::CONTENT_TYPE,
+/// grpc-gateway forwards the `Accept` header under this name. etcd recognizes a forwarded call by it.
+const FORWARDED: &str = "grpcgateway-accept";
+/// Headers that, whatever their value, keep the client certificate from naming the user.
+const OVERRIDE_CERTIFICATE: [HeaderName; 3] = [
     http::header::AUTHORIZATION,
     HeaderName::from_static("token"),
+    HeaderName::from_static(FORWARDED),
+];
+/// The other headers that are read.
+const READ: [HeaderName; 7] = [
+    http::header::CONTENT_TYPE,
     HeaderName::from_static("hasleader"),
     HeaderName::from_static("client-api-version"),
     HeaderName::from_static("traceparent"),
@@ -49,10 +55,16 @@ pub(super) fn shed(headers: &mut HeaderMap) {
         return;
     }
     let mut all = std::mem::take(headers);
+    let is_small = |value: &HeaderValue| value.len() <= SMALL_BYTES;
     for name in READ {
-        let value = all.remove(&name);
-        if let Some(value) = value.filter(|value| value.len() <= SMALL_BYTES) {
+        if let Some(value) = all.remove(&name).filter(is_small) {
             headers.insert(name, value);
+        }
+    }
+    for name in OVERRIDE_CERTIFICATE {
+        if let Some(value) = all.remove(&name) {
+            let value = Some(value).filter(is_small);
+            headers.insert(name, value.unwrap_or(HeaderValue::from_static("")));
         }
     }
 }
@@ -65,7 +77,7 @@ pub(super) fn caller(headers: &HeaderMap, deadline: Option<Deadline>, peer: &Arc
     let parent = traces::is_on()
         .then(|| headers.get("traceparent"))
         .flatten();
-    Caller {
+    let mut caller = Caller {
         trace: parent.and_then(|parent| Parent::parse(parent.as_bytes())),
         peer: peer.clone(),
         proven_user: None,
@@ -79,7 +91,11 @@ pub(super) fn caller(headers: &HeaderMap, deadline: Option<Deadline>, peer: &Arc
             .map_or(ApiVersion::Unknown, |value| {
                 ApiVersion::of(value.as_bytes())
             }),
+    };
+    if peer.certificate.is_some() && headers.contains_key(FORWARDED) {
+        caller.ignore_certificate();
     }
+    caller
 }
 
 /// Why a call with these headers is refused before anything of it is read; in the words of gRPC servers in Go, whose
@@ -236,9 +252,12 @@ mod tests {
             headers.insert(name, HeaderValue::from_static(""));
         }
         let endless = "x".repeat(SMALL_BYTES + 1);
-        headers.insert("token", HeaderValue::try_from(endless).unwrap());
+        for name in ["traceparent", "token", FORWARDED] {
+            headers.insert(name, HeaderValue::try_from(&endless).unwrap());
+        }
         shed(&mut headers);
-        assert_eq!(headers.len(), 1);
+        assert_eq!(headers.len(), 3);
+        assert_eq!([&headers["token"], &headers[FORWARDED]], ["", ""]);
         assert_eq!(headers["client-api-version"], "3.6");
     }
 

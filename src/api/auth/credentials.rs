@@ -1,6 +1,7 @@
 //! From what a caller brings to who it is (G-06, A-04 to A-06).
 
 use crate::api::Caller;
+use crate::api::caller::NO_CREDENTIALS;
 use crate::config::{self, AuthToken, JwtOptions};
 use crate::reload::Reloading;
 use arc_swap::ArcSwap;
@@ -86,6 +87,9 @@ impl Credentials {
                 None => principal(Arc::default(), 0),
             });
         };
+        if token == NO_CREDENTIALS {
+            return Ok(principal(Arc::default(), 0));
+        }
         let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
         let known = match &self.tokens {
             Tokens::None => None,

@@ -10,17 +10,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub(super) fn of(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller, EtcdError> {
-    let mut peer = peer.clone();
-    // A browser shows its certificate for any page that asks it to post here, so that names no user.
-    if peer.certificate.is_some() {
-        Arc::make_mut(&mut peer).certificate = None;
-    }
-    let mut caller = Caller::new(peer);
+    let mut caller = Caller::new(peer.clone());
     caller.token = headers
         .get("grpc-metadata-token")
         .or_else(|| headers.get(AUTHORIZATION))
         .or_else(|| headers.get("grpc-metadata-authorization"))
         .map(|token| Bytes::copy_from_slice(token.as_bytes()));
+    // A browser presents its certificate for any page that posts here.
+    caller.ignore_certificate();
     if let Some(value) = headers.get("grpc-metadata-hasleader") {
         caller.requires_leader = value == "true";
     }
