@@ -40,7 +40,8 @@ impl Jwt {
         private: Option<&[u8]>,
         public: Option<&[u8]>,
     ) -> Result<Self, String> {
-        let bad = |option| move |error| format!("{option} is no key for {method:?}: {error}");
+        let bad =
+            |option| move |error| format!("{option} is no key for {}: {error}", method.name());
         let private = private.map(|file| method.private_key(file));
         let private = private.transpose().map_err(bad("priv-key"))?;
         let public = match (public, &private) {

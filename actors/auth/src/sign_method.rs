@@ -52,7 +52,9 @@ impl FromStr for SignMethod {
 
 impl fmt::Debug for SignMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
+        f.debug_tuple("SignMethod")
+            .field(&format_args!("{}", self.name))
+            .finish()
     }
 }
 
