@@ -33,7 +33,7 @@ fn options(engine: &str, checkpoint_interval: &str) -> Options {
 }
 
 fn store(data_dir: &Path) -> PathBuf {
-    data_dir.join("store")
+    data_dir.join("member/snap/db")
 }
 
 fn damaged(data_dir: &Path) -> Vec<PathBuf> {
@@ -166,7 +166,7 @@ fn log(data_dir: &Path) -> Log {
     const PATIENCE: Duration = Duration::from_secs(10);
     let started = Instant::now();
     loop {
-        match Log::open(LogConfig::new(data_dir.join("log"))) {
+        match Log::open(LogConfig::new(data_dir.join("member/wal"))) {
             Ok(log) => return log,
             Err(error) if started.elapsed() > PATIENCE => panic!("{error}"),
             Err(_) => std::thread::yield_now(),

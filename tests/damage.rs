@@ -106,7 +106,7 @@ impl Original {
                 server.kill();
             } else {
                 server.stop();
-                purge(&live.join("log"));
+                purge(&live.join("member/wal"));
             }
             copy(&live, &base.path().join(name));
         }
@@ -149,7 +149,7 @@ impl Original {
         if last == 1 + puts {
             return Outcome::Right;
         }
-        let is_log = path.starts_with("log");
+        let is_log = path.starts_with("member/wal");
         assert!(state == "killed" && is_log, "{what}: revision {last}");
         println!("{what}: went on from revision {last} of {}", 1 + puts);
         Outcome::Earlier

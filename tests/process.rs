@@ -205,7 +205,7 @@ async fn a_damaged_log_is_refused_and_left_as_it_is() {
     }
     server.kill();
     // Flip bytes in the middle of what was written.
-    let log_dir = directory.path().join("log");
+    let log_dir = directory.path().join("member/wal");
     let segment = fs::read_dir(&log_dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -234,7 +234,7 @@ async fn a_lost_log_is_refused_because_acknowledged_writes_are_lost() {
     let mut server = Server::start(directory.path(), &Options::default());
     server.client().await.put("k", "v", None).await.unwrap();
     server.stop();
-    fs::remove_dir_all(directory.path().join("log")).unwrap();
+    fs::remove_dir_all(directory.path().join("member/wal")).unwrap();
     let is_refused = || {
         let (code, log) = refused(directory.path(), &Options::default());
         assert_eq!(code, Some(1), "{log}");
@@ -246,7 +246,7 @@ async fn a_lost_log_is_refused_because_acknowledged_writes_are_lost() {
     fs::write(engine, "garbage").unwrap();
     is_refused();
     // Nor when nothing says which engine it was.
-    fs::remove_file(directory.path().join("store/CURRENT")).unwrap();
+    fs::remove_file(directory.path().join("member/snap/db/CURRENT")).unwrap();
     is_refused();
 }
 

@@ -15,7 +15,7 @@ pub const TARGET: Target = Target {
     cases: 400,
 };
 
-const STORE: &str = "store";
+const STORE: &str = "member/snap/db";
 const CHECKPOINT: &str = "checkpoint-000002-memory";
 
 fn options() -> EngineOptions {
@@ -40,7 +40,7 @@ fn corpus() -> Vec<Case> {
     let made = store.complete_checkpoint(proven, 12, 3);
     assert_eq!(made.unwrap().name(), CHECKPOINT);
     let case = vec![
-        read(&dir.path().join("FORMAT")),
+        read(&dir.path().join("member/FORMAT")),
         read(&data.store.join("CURRENT")),
         read(&engine_dir.join("FORMAT")),
         name.as_bytes().to_vec(),
@@ -51,7 +51,7 @@ fn corpus() -> Vec<Case> {
     vec![
         case,
         vec![
-            read(&dir.path().join("FORMAT")),
+            read(&dir.path().join("member/FORMAT")),
             b"engine-000041-memory\n".to_vec(),
             read(&engine_dir.join("FORMAT")),
             b"engine-000041-memory".to_vec(),
@@ -85,13 +85,13 @@ fn restore(store: &Path) {
 fn run(parts: &[Vec<u8>]) -> Outcome {
     let dir = tempfile::tempdir().unwrap();
     let store = dir.path().join(STORE);
-    fs::create_dir(&store).unwrap();
+    fs::create_dir_all(&store).unwrap();
     let write = |path: &Path, part: usize| {
         if let Some(bytes) = parts.get(part) {
             fs::write(path, bytes).unwrap();
         }
     };
-    write(&dir.path().join("FORMAT"), 0);
+    write(&dir.path().join("member/FORMAT"), 0);
     write(&store.join("CURRENT"), 1);
     write(&store.join("CHECKPOINT"), 5);
     for name in [name(parts.get(3)), name(parts.get(4))]

@@ -122,10 +122,10 @@ impl Config {
         vec![
             ("member-initialized", json!(has_data)),
             ("name", json!(self.member.name)),
-            ("data-dir", data_dir.clone()),
+            ("data-dir", data_dir),
             ("wal-dir", wal_dir.clone()),
             ("wal-dir-dedicated", wal_dir),
-            ("member-dir", data_dir),
+            ("member-dir", path(&self.member.data_dir.join("member"))),
             ("storage-engine", json!(self.storage.engine.as_str())),
             ("unsafe-no-fsync", json!(self.log.unsafe_no_fsync)),
             ("heartbeat-interval", time(self.raft.heartbeat_interval)),

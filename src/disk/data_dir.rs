@@ -1,14 +1,20 @@
 //! The data directory: made with mode 0700, locked by one process, marked with its format.
 //!
 //! ```text
-//! <data-dir>/
+//! <data-dir>/member/
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
-//!   FORMAT     "rusd data format 1"
+//!   FORMAT     "rusd data format 2"
 //!   RESTORING  empty; only until `rusdutl snapshot restore` has finished
-//!   log/       the Raft log (or --wal-dir)
-//!   store/     the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
+//!   wal/       the Raft log (or --wal-dir)
+//!   snap/db/   the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
 //! ```
+//!
+//! Scripts written for etcd delete, move and copy `member/`, so all state is in there. `snap/db` is a file for etcd and
+//! a directory here: etcd fails to open it, and stops before it writes anything.
 
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, names};
+use super::migration;
+use super::plan::{Found, Part};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -16,8 +22,6 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 
-const FORMAT: &str = "rusd data format 1\n";
-const FORMAT_FILE: &str = "FORMAT";
 const MODE: u32 = 0o700;
 /// Names of other people's files that a warning lists.
 const GUESTS_SHOWN_MAX: usize = 10;
@@ -72,9 +76,53 @@ pub enum DataDirError {
         /// What to do, after a semicolon; empty if that is not known.
         remedy: &'static str,
     },
+    /// Both servers have been started on it.
+    #[error(
+        "the data directory {path} holds data of both rusd and Go etcd, and each may have writes that the other lacks. \
+         Nothing was changed. An etcd that was started on rusd's directory by mistake began with an empty store. To \
+         serve rusd's data, move {etcd} to a place outside the directory, and keep it"
+    )]
+    BothServers {
+        path: PathBuf,
+        /// The files of etcd.
+        etcd: String,
+    },
+    /// A `member/` was put beside data of format 1.
+    #[error(
+        "the data directory {path} holds two sets of rusd data: {member}, and {old} of format 1. Nothing was changed. \
+         Move the set that is not to be served to a place outside the directory, and start again"
+    )]
+    TwoLayouts {
+        path: PathBuf,
+        member: PathBuf,
+        /// The directories of format 1.
+        old: String,
+    },
+    /// `member/` was deleted while a part of its data was outside it.
+    #[error(
+        "{member} is missing or empty, but a part of its data is still in {old}. Put {member} back; or, to start \
+         without data, move away what is in {old}"
+    )]
+    MemberRemoved {
+        member: PathBuf,
+        /// The directories of format 1.
+        old: String,
+    },
+    /// `member/` was deleted, and `--wal-dir` was not.
+    #[error(
+        "--wal-dir {log} holds a Raft log, but {member} is missing or empty. Check --data-dir, or put {member} back; \
+         or, to start without data, move away what is in {log}"
+    )]
+    LogWithoutMember { log: PathBuf, member: PathBuf },
+    /// `member/` has a log of its own beside that of `--wal-dir`.
+    #[error(
+        "there are two Raft logs: in --wal-dir {log}, and in {other}. If the data was restored without --wal-dir, \
+         replace the first with the second. If the log was copied to --wal-dir, move {other} away"
+    )]
+    TwoLogs { log: PathBuf, other: PathBuf },
 }
 
-fn io_error(doing: &'static str, path: &Path, source: io::Error) -> DataDirError {
+pub(super) fn io_error(doing: &'static str, path: &Path, source: io::Error) -> DataDirError {
     let remedy = match source.kind() {
         io::ErrorKind::PermissionDenied => "; give the user that runs rusd access to it",
         io::ErrorKind::ReadOnlyFilesystem => {
@@ -102,37 +150,31 @@ pub struct DataDir {
     pub store: PathBuf,
     /// Whether it holds nothing yet.
     pub is_new: bool,
-    _lock: File,
+    _locks: Vec<File>,
 }
 
 impl DataDir {
     /// Whether a member has its data in `path`.
     pub fn has_data(path: &Path) -> bool {
-        path.join(FORMAT_FILE).exists()
+        path.join("member").join(FORMAT_FILE).exists() || path.join(FORMAT_FILE).exists()
     }
 
-    /// Makes or opens `path`; the log goes to `log_dir` if that is given.
+    /// Makes or opens `path`, and migrates it if it has format 1. The log goes to `log_dir` if that is given.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Self, DataDirError> {
-        if path.join("member").join("wal").is_dir() || path.join("member").join("snap").is_dir() {
-            return Err(DataDirError::GoEtcd {
-                path: path.to_owned(),
-            });
-        }
-        if fs::read_dir(path.join("member")).is_ok_and(|mut entries| entries.next().is_some()) {
-            return Err(DataDirError::Foreign {
-                path: path.to_owned(),
-            });
-        }
+        let layout = Layout::new(path, log_dir);
+        // A refusal comes before anything is created.
+        let (found, _) = layout.inspect()?;
+        let is_new = !found.has_format && !found.has_data && !found.needs_old_lock();
         make_dir(path)?;
-        let lock = lock(path)?;
-        if path.join(super::restore::UNFINISHED).exists() {
-            return Err(DataDirError::Unfinished {
-                path: path.to_owned(),
-            });
+        if is_new {
+            warn_of_guests(path)?;
         }
-        let is_new = check_format(path)?;
-        let log = log_dir.map_or_else(|| path.join("log"), Path::to_owned);
-        let store = path.join("store");
+        let _old_lock = old_lock(&layout, &found)?;
+        make_dir(&layout.member)?;
+        let lock = lock(&layout.member, path)?;
+        migration::complete(&layout)?;
+        let log = log_dir.map_or_else(|| layout.place(Part::Log), Path::to_owned);
+        let store = layout.place(Part::Store);
         for dir in [&log, &store] {
             make_dir(dir)?;
             make_private(dir)?;
@@ -141,12 +183,32 @@ impl DataDir {
             log,
             store,
             is_new,
-            _lock: lock,
+            _locks: vec![lock],
         })
+    }
+
+    /// Locks a directory of either format and does not migrate it, so the version that wrote it can still serve it.
+    /// None if it holds no data.
+    pub(super) fn open_in_place(layout: &Layout) -> Result<Option<Self>, DataDirError> {
+        let (found, _) = layout.inspect()?;
+        let mut locks = Vec::from_iter(old_lock(layout, &found)?);
+        if found.has_format || found.has_data {
+            locks.push(lock(&layout.member, &layout.root)?);
+        }
+        if locks.is_empty() {
+            return Ok(None);
+        }
+        let (found, _) = layout.inspect()?;
+        Ok(Some(Self {
+            log: layout.current(Part::Log, &found),
+            store: layout.current(Part::Store, &found),
+            is_new: false,
+            _locks: locks,
+        }))
     }
 }
 
-fn make_dir(path: &Path) -> Result<(), DataDirError> {
+pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
     if let Ok(metadata) = fs::metadata(path) {
         let mode = metadata.permissions().mode() & 0o777;
         if mode != MODE {
@@ -178,8 +240,15 @@ fn make_private(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-fn lock(dir: &Path) -> Result<File, DataDirError> {
-    let path = dir.join("LOCK");
+/// Takes the lock of format 1, which an earlier version holds while it serves the directory.
+fn old_lock(layout: &Layout, found: &Found) -> Result<Option<File>, DataDirError> {
+    let lock = || lock(&layout.root, &layout.root);
+    found.needs_old_lock().then(lock).transpose()
+}
+
+/// Takes the lock file in `dir`, which belongs to the data directory `root`.
+fn lock(dir: &Path, root: &Path) -> Result<File, DataDirError> {
+    let path = dir.join(LOCK_FILE);
     let mut file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -189,15 +258,7 @@ fn lock(dir: &Path) -> Result<File, DataDirError> {
         .map_err(|source| io_error("open", &path, source))?;
     match file.try_lock() {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut pid = String::new();
-            // Only for the message; the lock itself is what counts.
-            let _unreadable = Read::by_ref(&mut file).take(20).read_to_string(&mut pid);
-            return Err(DataDirError::InUse {
-                path: dir.to_owned(),
-                pid: pid.trim().to_owned(),
-            });
-        }
+        Err(TryLockError::WouldBlock) => return Err(in_use(&file, root)),
         Err(TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
     }
     file.set_len(0)
@@ -206,57 +267,27 @@ fn lock(dir: &Path) -> Result<File, DataDirError> {
     Ok(file)
 }
 
-/// Whether the directory was empty; marks it then.
-fn check_format(dir: &Path) -> Result<bool, DataDirError> {
-    let path = dir.join(FORMAT_FILE);
-    match fs::read(&path) {
-        Ok(found) if found == FORMAT.as_bytes() => Ok(false),
-        Ok(found) => Err(DataDirError::Format {
-            path: dir.to_owned(),
-            found: String::from_utf8_lossy(&found)
-                .trim()
-                .chars()
-                .take(80)
-                .collect(),
-            expected: FORMAT.trim().to_owned(),
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let entries = fs::read_dir(dir).map_err(|source| io_error("read", dir, source))?;
-            let guests: Vec<String> = entries
-                .filter_map(Result::ok)
-                .map(|entry| entry.file_name().to_string_lossy().into_owned())
-                .filter(|name| !is_expected(name))
-                .take(GUESTS_SHOWN_MAX)
-                .collect();
-            if !guests.is_empty() {
-                let guests = guests.join(", ");
-                warn!(path = %dir.display(), guests, "the data directory has other things in it, which are left alone");
-            }
-            write_format(dir, &path)?;
-            Ok(true)
-        }
-        Err(source) => Err(io_error("read", &path, source)),
+/// The error for a lock file that another process holds.
+pub(super) fn in_use(lock: &File, root: &Path) -> DataDirError {
+    let mut pid = String::new();
+    // Only for the message; the lock itself is what counts.
+    let _unreadable = lock.take(20).read_to_string(&mut pid);
+    DataDirError::InUse {
+        path: root.to_owned(),
+        pid: pid.trim().to_owned(),
     }
 }
 
-/// Whether a directory without a format may have this in it. `lost+found` lies at the root of a fresh file system.
-fn is_expected(name: &str) -> bool {
-    matches!(
-        name,
-        "LOCK" | "FORMAT.tmp" | "lost+found" | "log" | "store" | "member"
-    )
-}
-
-fn write_format(dir: &Path, path: &Path) -> Result<(), DataDirError> {
-    let temporary = dir.join("FORMAT.tmp");
-    let write = || -> io::Result<()> {
-        let mut file = File::create(&temporary)?;
-        file.write_all(FORMAT.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(dir)?.sync_all()
-    };
-    write().map_err(|source| io_error("write", path, source))
+fn warn_of_guests(dir: &Path) -> Result<(), DataDirError> {
+    let mut guests = names(dir)?;
+    // `fixtures` holds the certificates of --auto-tls.
+    guests.retain(|name| !matches!(name.as_str(), "member" | "fixtures"));
+    guests.truncate(GUESTS_SHOWN_MAX);
+    if !guests.is_empty() {
+        let guests = guests.join(", ");
+        warn!(path = %dir.display(), guests, "the data directory has other things in it, which are left alone");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -310,9 +341,12 @@ mod tests {
             "theirs"
         );
 
-        fs::write(base.path().join("FORMAT"), "rusd data format 9\n").unwrap();
-        let error = DataDir::open(base.path(), None).unwrap_err();
-        assert!(error.to_string().contains("format 9"), "{error}");
+        for file in ["FORMAT", "member/FORMAT"] {
+            fs::write(base.path().join(file), "rusd data format 9\n").unwrap();
+            let error = DataDir::open(base.path(), None).unwrap_err();
+            assert!(error.to_string().contains("format 9"), "{error}");
+            fs::remove_file(base.path().join(file)).unwrap();
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   DataDir    the directory is ours, and nobody else's  (data_dir)
+//!              created or migrated step by step          (layout, plan, migration)
 //!   Log        opened                                    (log)
 //!   storage    opened, or rebuilt from the log           (recovery)
 //!              or else to be fetched from another member (others)
@@ -12,9 +13,12 @@
 
 mod data_dir;
 mod error;
+mod layout;
 mod log;
+mod migration;
 mod offline;
 mod others;
+mod plan;
 mod recovery;
 mod restore;
 

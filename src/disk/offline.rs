@@ -1,5 +1,6 @@
 //! The data directory of a member that is stopped: read, checked or rewritten, and never rebuilt.
 
+use super::layout::Layout;
 use super::recovery::{self, Found, LogSpan, Opened, RecoveryError};
 use super::{DataDir, DataDirError, DiskError, check_end, finish_install, others};
 use rusd_backup::{BackupError, snapshot_of};
@@ -79,11 +80,8 @@ pub struct Offline {
 impl Offline {
     /// Takes a directory that has data.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Self, OfflineError> {
-        // That of etcd is refused below, with a word on how to import it.
-        if !DataDir::has_data(path) && !path.join("member/snap").is_dir() {
-            return Err(OfflineError::NoData(path.to_owned()));
-        }
-        let dir = DataDir::open(path, log_dir)?;
+        let dir = DataDir::open_in_place(&Layout::new(path, log_dir))?;
+        let dir = dir.ok_or_else(|| OfflineError::NoData(path.to_owned()))?;
         let options = EngineOptions::new(EngineDir::kind_of(&dir.store)?.unwrap_or_default());
         Ok(Self { dir, options })
     }
@@ -166,7 +164,9 @@ impl Offline {
             ),
         ];
         let renew = |damage| {
-            format!("{damage}. If the storage is sound, remove store/CHECKPOINT: another is made")
+            let name = self.dir.store.join("CHECKPOINT");
+            let name = name.display();
+            format!("{damage}. If the storage is sound, remove {name}: another is made")
         };
         findings.extend(checkpoint.map(|finding| ("checkpoint", finding.map_err(renew))));
         Ok(findings)

@@ -2,7 +2,7 @@
 //! when somebody has to be asked for help.
 //!
 //! ```text
-//!   store/OTHERS     "8e9e05c52164694d http://10.0.0.2:2380\n", a line for each URL; no file while there are none
+//!   OTHERS     "8e9e05c52164694d http://10.0.0.2:2380\n", a line for each URL; no file while there are none
 //! ```
 //!
 //! It is a hint: what cannot be read is passed over, and whoever is asked checks the cluster and the id.

@@ -4,6 +4,7 @@
 //! member could come to the data, and each that joins is sent the state in turn.
 
 use super::DataDir;
+use super::layout::UNFINISHED;
 use super::offline::OfflineError;
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
@@ -17,11 +18,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The file that keeps a server from a directory until its restore is complete.
-pub(super) const UNFINISHED: &str = "RESTORING";
-
 /// A data directory while it is filled.
 pub struct Restoring {
+    /// Its `member/`.
     path: PathBuf,
     dir: DataDir,
     engines: EngineDir,
@@ -54,9 +53,10 @@ impl Restoring {
             }
         }
         let dir = DataDir::open(path, log_dir)?;
-        replace_file(path, UNFINISHED, b"").map_err(OfflineError::at(path))?;
+        let path = path.join("member");
+        replace_file(&path, UNFINISHED, b"").map_err(OfflineError::at(&path))?;
         Ok(Self {
-            path: path.to_owned(),
+            path,
             engines: EngineDir::open(&dir.store, options)?,
             dir,
         })
@@ -84,7 +84,7 @@ impl Restoring {
         sync(&self.path)
             .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))
             .and_then(|()| sync(&self.path))
-            .and_then(|()| sync(&self.path.join("..")))
+            .and_then(|()| sync(&self.path.join("../..")))
             .map_err(OfflineError::at(&self.path))
     }
 
@@ -92,9 +92,10 @@ impl Restoring {
     pub fn abandon(self) -> Result<(), OfflineError> {
         // A full disk may be why: nobody wants what cannot be written.
         let _closed = self.engine().close();
-        for name in ["store", "log", "FORMAT", UNFINISHED, "LOCK"] {
+        for name in ["snap", "wal", "FORMAT"] {
             engine::destroy(&self.path.join(name))?;
         }
-        Ok(())
+        // The mark goes last.
+        Ok(engine::destroy(&self.path)?)
     }
 }

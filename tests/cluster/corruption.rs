@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Changes the last byte of the last record of a tree, as no fault of a disk would: every checksum is right afterwards.
 fn change_a_record(data_dir: &Path, tree: Tree) {
-    let store = data_dir.join("store");
+    let store = data_dir.join("member/snap/db");
     let kind = EngineDir::kind_of(&store).unwrap().unwrap();
     let engines = EngineDir::open(&store, &EngineOptions::new(kind)).unwrap();
     let engine = engines.engine();

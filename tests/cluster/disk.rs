@@ -113,7 +113,7 @@ async fn o_09_a_damaged_storage_is_rebuilt_and_a_damaged_log_refused() {
 
     let [member, other] = followers;
     cluster.stop(member);
-    let log_dir = cluster.data_dir_of(member).join("log");
+    let log_dir = cluster.data_dir_of(member).join("member/wal");
     damage(&log_dir.join("0000000000000001.raftlog"));
     cluster.launch(member);
     let log = cluster.server(member).rest_of_log().join("\n");

@@ -148,7 +148,7 @@ async fn o_09_w_20_v_17_clients_of_a_member_stay_while_its_state_is_replaced() {
     );
     has_the_same(&cluster, member).await;
     let deadline = Instant::now() + PATIENCE;
-    let store = cluster.data_dir_of(member).join("store");
+    let store = cluster.data_dir_of(member).join("member/snap/db");
     while fs::read_dir(&store)
         .unwrap()
         .flatten()

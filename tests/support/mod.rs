@@ -293,7 +293,7 @@ impl Drop for Server {
 
 /// The directory of the live engine.
 pub fn live(data_dir: &Path) -> PathBuf {
-    let store = data_dir.join("store");
+    let store = data_dir.join("member/snap/db");
     let current = fs::read_to_string(store.join("CURRENT")).unwrap();
     store.join(current.trim_end())
 }

@@ -119,7 +119,7 @@ func TestARestoreThatIsKilledIsNotServed(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), rusd.tool, "snapshot", "restore", source, "--data-dir", dir+"/data")
 	h.Check(t, cmd.Start())
 	h.Check(t, h.Until(h.Patience, func() error {
-		_, err := os.Stat(dir + "/data/store/CURRENT")
+		_, err := os.Stat(dir + "/data/member/snap/db/CURRENT")
 		return err
 	}))
 	h.Check(t, cmd.Process.Kill())

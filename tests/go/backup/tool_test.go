@@ -81,7 +81,7 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 	m = m.move(t, rusd)
 	m.live(t)
 	h.Check(t, h.Until(h.Patience, func() error {
-		_, err := os.Stat(m.DataDir() + "/store/CHECKPOINT")
+		_, err := os.Stat(m.DataDir() + "/member/snap/db/CHECKPOINT")
 		return err
 	}))
 	want := m.state(t)
@@ -94,16 +94,16 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 		h.Need(file.WriteAt([]byte(strings.Repeat("damage", 100)), 40))(t)
 	}
 
-	damage("/store/engine-*/data.redb")
+	damage("/member/snap/db/engine-*/data.redb")
 	refused(t, "it rebuilds its storage", args...)
 	m = rusd.start(t, m.Dir)
 	equal(t, "state", m.state(t), want)
 	h.Check(t, m.Terminate(h.Patience))
 
-	damage("/store/checkpoint-*")
+	damage("/member/snap/db/checkpoint-*")
 	refused(t, "checkpoint damaged", args...)
-	damage("/store/engine-*/data.redb")
+	damage("/member/snap/db/engine-*/data.redb")
 	refused(t, "backup", args...)
-	damage("/log/*.raftlog")
+	damage("/member/wal/*.raftlog")
 	refused(t, "log damaged", args...)
 }

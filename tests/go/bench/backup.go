@@ -104,7 +104,7 @@ func restoreAndSave(s subject, tool, seed, dir string) ([]float64, error) {
 	if s.name == "rusd" {
 		// A member that is alone begins with a checkpoint, which is no part of a save.
 		err = harness.Until(10*time.Minute, func() error {
-			_, err := os.Stat(filepath.Join(srv.DataDir(), "store", "CHECKPOINT"))
+			_, err := os.Stat(filepath.Join(srv.DataDir(), "member", "snap", "db", "CHECKPOINT"))
 			return err
 		})
 	}

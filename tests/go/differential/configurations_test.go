@@ -212,8 +212,7 @@ func TestConfigurations(t *testing.T) {
 		_, bases[label], _ = plain.start(bin)
 	}
 	for _, name := range slices.Sorted(maps.Keys(bases["etcd"])) {
-		// rusd has no directory between the data directory and what is in it.
-		if etcd, rusd := bases["etcd"][name], bases["rusd"][name]; etcd != rusd && name != "member-dir" {
+		if etcd, rusd := bases["etcd"][name], bases["rusd"][name]; etcd != rusd {
 			t.Errorf("%s: etcd %s, rusd %s", name, etcd, rusd)
 		}
 	}

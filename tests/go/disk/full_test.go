@@ -119,7 +119,7 @@ func defragmentWithoutSpace(t *testing.T, engine string) {
 	if err == nil || !strings.Contains(strings.ToLower(err.Error()), "no space") {
 		t.Fatal("defragmentation without space: ", err)
 	}
-	if copies, _ := filepath.Glob(filepath.Join(dir, "data", "store", "engine-*")); len(copies) != 1 {
+	if copies, _ := filepath.Glob(filepath.Join(dir, "data", "member", "snap", "db", "engine-*")); len(copies) != 1 {
 		t.Errorf("the unfinished copy is still there: %v", copies)
 	}
 	put(2000)
