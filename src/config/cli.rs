@@ -209,7 +209,7 @@ fn arg(name: &'static str, kind: Kind) -> Arg {
 /// The server's command, built from the table.
 pub(super) fn documented_command() -> Command {
     let mut command = Command::new("rusd")
-        .about("rusd serves etcd's v3 API.")
+        .about("rusd is a drop-in replacement for the etcd v3 server.")
         .disable_help_flag(true)
         .disable_version_flag(true)
         .args_override_self(true)
@@ -217,11 +217,11 @@ pub(super) fn documented_command() -> Command {
         .next_help_heading("General")
         .arg(arg("version", Kind::Bool).help("Print the version and exit."))
         .arg(arg(CONFIG_FLAG, Kind::Text).help(
-            "Base configuration (TOML); variables and flags override it. config/rusd.toml lists every key.",
+            "Path to a TOML configuration file. Environment variables and flags override it.",
         ))
         .arg(arg(CONFIG_FILE_FLAG, Kind::Text).help(
-            "etcd's configuration file (YAML or JSON, durations in nanoseconds). All other flags and variables are \
-             then ignored.",
+            "Path to an etcd configuration file (YAML or JSON, durations in nanoseconds). If set, all other flags and \
+             environment variables are ignored.",
         ));
     for &section in Section::ALL {
         command = command.next_help_heading(section.heading());

@@ -10,10 +10,11 @@ use clap_complete::Shell;
 
 /// What a manual page has beyond the flags, in roff.
 const SECTIONS: &str = r".SH ENVIRONMENT
-Each flag is also a variable: \fB\-\-data\-dir\fR is \fBRUSD_DATA_DIR\fR and, as etcd has it too, \fBETCD_DATA_DIR\fR.
+Each flag can be set by an environment variable, such as \fBRUSD_DATA_DIR\fR for \fB\-\-data\-dir\fR.
+Flags that etcd has too can also be set by etcd's variable, such as \fBETCD_DATA_DIR\fR.
 .SH SIGNALS
-\fBSIGTERM\fR and \fBSIGINT\fR hand leadership over and stop the member.
-\fBSIGHUP\fR reads the configuration file again and reopens the log files.
+\fBSIGTERM\fR and \fBSIGINT\fR transfer leadership and stop the member.
+\fBSIGHUP\fR reloads the configuration file and reopens the log files.
 .SH SEE ALSO
 \fBrusdutl\fR(1), \fBetcdctl\fR(1)
 ";

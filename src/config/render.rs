@@ -8,9 +8,10 @@ use super::value::Kind;
 /// `config/rusd.toml`: every key of the table with its explanation, at its default.
 pub fn toml() -> String {
     let mut text = String::from(
-        "# Every setting of rusd at its default. Starting with this file is the same as starting without.\n\
+        "# Every rusd setting with its default value. Starting with this file is the same as starting without one.\n\
          #\n\
-         # A flag --name or a variable RUSD_NAME (ETCD_NAME too, except in the last section) overrides a key.\n\
+         # The flag --name or the environment variable RUSD_NAME overrides the key `name`.\n\
+         # ETCD_NAME does too, except for the keys in the section [rusd].\n\
          # Durations are written as 300ms, 5s or 1h30m.\n",
     );
     for &section in Section::ALL {
@@ -64,12 +65,17 @@ fn help(flag: &Flag) -> String {
 /// `docs/flags.md`: every setting in a table.
 pub fn markdown() -> String {
     let mut text = String::from(
-        "# Settings\n\n\
-         Each is a flag `--name`, a variable `ETCD_NAME` or `RUSD_NAME`, a key of `rusd.toml` in the section named \
-         here,\nand a key of etcd's YAML file (`--config-file`).\n\n\
-         - **works**: does what it says.\n\
-         - **no effect**: accepted with a warning, since what it tunes does not exist here.\n\
-         - **not built**: refused unless it is the default.\n",
+        "# Configuration flags\n\n\
+         Each setting can be given as:\n\n\
+         - the flag `--name`;\n\
+         - the environment variable `RUSD_NAME`, or `ETCD_NAME` if etcd has the setting too;\n\
+         - a key in `rusd.toml` (`--config`), in the section shown in each heading;\n\
+         - a key in etcd's YAML file (`--config-file`).\n\n\
+         The status column means:\n\n\
+         - **supported**: works as described.\n\
+         - **reloadable**: also [reloaded on SIGHUP](operating.md#reloading-the-configuration).\n\
+         - **no effect**: accepted with a warning, because rusd does not have the mechanism that it tunes.\n\
+         - **not built**: any value other than the default is rejected.\n",
     );
     for &section in Section::ALL {
         text.push_str(&format!(
@@ -77,11 +83,11 @@ pub fn markdown() -> String {
             section.heading(),
             section.as_str()
         ));
-        text.push_str("| name | default | here | meaning |\n|---|---|---|---|\n");
+        text.push_str("| Name | Default | Status | Description |\n|---|---|---|---|\n");
         for flag in flags::all().filter(|flag| flag.section == section) {
             let here = match flag.status {
-                Status::Works if flag.is_reloadable() => "works; read again at SIGHUP".to_owned(),
-                Status::Works => "works".to_owned(),
+                Status::Works if flag.is_reloadable() => "supported, reloadable".to_owned(),
+                Status::Works => "supported".to_owned(),
                 Status::NoEffect(reason) => format!("no effect: {reason}"),
                 Status::NotBuilt(feature) => format!("{feature} not built"),
             };
@@ -96,8 +102,8 @@ pub fn markdown() -> String {
             ));
         }
     }
-    text.push_str("\n## Older spellings\n\nAccepted with a warning, as the setting of the right-hand column:\n\n");
-    text.push_str("| spelling | is |\n|---|---|\n");
+    text.push_str("\n## Deprecated flags\n\nThese older names are accepted with a warning:\n\n");
+    text.push_str("| Deprecated name | Replacement |\n|---|---|\n");
     for (name, alias) in flags::experimental() {
         let target = match alias {
             flags::Alias::Flag(target) => format!("`{target}`"),
@@ -105,7 +111,7 @@ pub fn markdown() -> String {
         };
         text.push_str(&format!("| {name} | {target} |\n"));
     }
-    text.push_str("\nAccepted with a warning and ignored: ");
+    text.push_str("\nThese flags are ignored with a warning: ");
     let legacy: Vec<String> = LEGACY.iter().map(|name| format!("`{name}`")).collect();
     text.push_str(&format!("{}.\n", legacy.join(", ")));
     text

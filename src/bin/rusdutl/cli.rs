@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// How often a lock is asked for.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-const SOURCE: &str = "A snapshot, or the data directory of an etcd that is stopped";
+const SOURCE: &str = "A snapshot file, or the data directory of a stopped etcd member";
 
 /// What a command was given.
 #[derive(Clone, Copy)]
@@ -80,19 +80,19 @@ fn file(name: &'static str, help: &'static str) -> Arg {
 }
 
 fn data_dir() -> Arg {
-    dir("data-dir", "The data directory of a member that is stopped").required(true)
+    dir("data-dir", "The data directory of a stopped member").required(true)
 }
 
 fn wal_dir() -> Arg {
     dir(
         "wal-dir",
-        "Where the log is kept, if not in the data directory",
+        "The Raft log directory, if it is outside the data directory",
     )
 }
 
 fn engine() -> Arg {
     let names = PossibleValuesParser::new(["redb", "sled", "store"]);
-    flag("storage-engine", "The engine to keep the data in")
+    flag("storage-engine", "The storage engine to write the data to")
         .value_parser(names.try_map(|name| name.parse::<EngineKind>()))
 }
 
@@ -105,21 +105,24 @@ fn source(help: &'static str) -> [Arg; 3] {
         file("SOURCE", help),
         dir(
             "source-wal-dir",
-            "The --wal-dir of that etcd, if it had one",
+            "The WAL directory of the source etcd member, if it ran with --wal-dir",
         ),
         switch(
             "skip-hash-check",
-            "Take a file whose SHA-256 is missing or wrong",
+            "Accept a file whose SHA-256 is missing or wrong",
         ),
     ]
 }
 
 fn restore() -> Command {
     Command::new("restore")
-        .about("Makes the data directory of a member of a new cluster")
+        .about("Creates a data directory for a member of a new cluster")
         .args(source(SOURCE))
         .args([
-            dir("data-dir", "The directory to make [default: NAME.etcd]"),
+            dir(
+                "data-dir",
+                "The data directory to create [default: NAME.etcd]",
+            ),
             wal_dir(),
             engine().default_value("redb"),
             flag("name", "The name of this member").default_value("default"),
@@ -131,7 +134,7 @@ fn restore() -> Command {
             .value_parser(InitialCluster::parse),
             flag(
                 "initial-cluster-token",
-                "What sets its ids apart from those of others",
+                "The token from which the new cluster and member IDs are derived",
             )
             .default_value("etcd-cluster"),
             flag(
@@ -142,11 +145,11 @@ fn restore() -> Command {
             .value_parser(str::parse::<Urls>),
             flag(
                 "bump-revision",
-                "Raise the revision by so much; needs --mark-compacted",
+                "Increase the revision by this amount; needs --mark-compacted",
             )
             .default_value("0")
             .value_parser(value_parser!(u64)),
-            switch("mark-compacted", "Compact at the raised revision"),
+            switch("mark-compacted", "Mark the bumped revision as compacted"),
             flag("initial-memory-map-size", "No effect: no file is mapped")
                 .value_parser(value_parser!(u64)),
         ])
@@ -154,20 +157,20 @@ fn restore() -> Command {
 
 fn snapshot() -> Command {
     Command::new("snapshot")
-        .about("Reads and restores snapshots, of rusd and of etcd")
+        .about("Inspects, converts and restores rusd and etcd snapshots")
         .subcommand_required(true)
         .subcommands([
             restore(),
             Command::new("status")
-                .about("Verifies a snapshot, and tells its hash, revision, keys and size")
+                .about("Verifies a snapshot and prints its hash, revision, key count and size")
                 .args(source("A snapshot")),
             Command::new("export")
                 .about(
-                    "Makes a snapshot of etcd's data directory, or one that an earlier etcd takes",
+                    "Creates a snapshot from an etcd data directory, or converts one for an older etcd",
                 )
                 .args(source(SOURCE))
-                .arg(file("FILE", "The snapshot to make"))
-                .arg(target_version("The etcd that is to start from it")),
+                .arg(file("FILE", "The snapshot file to create"))
+                .arg(target_version("The etcd version that will restore it")),
         ])
 }
 
@@ -175,17 +178,17 @@ pub fn command() -> Command {
     let revision = flag("rev", "The last revision to hash; 0 is the newest").default_value("0");
     let shell = Arg::new("SHELL").value_parser(value_parser!(clap_complete::Shell));
     Command::new("rusdutl")
-        .about("Works on snapshots and on the data directories of rusd")
+        .about("Offline tool for snapshots and rusd data directories")
         .version(env!("CARGO_PKG_VERSION"))
         .arg_required_else_help(true)
         .args_override_self(true)
         .args([
-            flag("write-out", "The form of the output")
+            flag("write-out", "Output format")
                 .short('w')
                 .global(true)
                 .default_value("simple")
                 .value_parser(["simple", "json", "table", "fields"]),
-            flag("timeout", "How long to wait for a lock; 0: for ever")
+            flag("timeout", "How long to wait for a file lock; 0: no limit")
                 .global(true)
                 .default_value("10s")
                 .value_parser(parse_duration),
@@ -193,25 +196,25 @@ pub fn command() -> Command {
         .subcommands([
             snapshot(),
             Command::new("hashkv")
-                .about("Tells the hash of the keys and their history")
+                .about("Prints the hash of the keys and their history")
                 .args(source("A snapshot, or a data directory of rusd or of etcd"))
                 .arg(revision.value_parser(value_parser!(i64))),
             Command::new("defrag")
-                .about("Rewrites the storage, which gives back unused space")
+                .about("Rewrites the storage engine to free unused disk space")
                 .arg(data_dir()),
             Command::new("migrate")
                 .about("Moves the data to another storage engine")
                 .args([
                     data_dir(),
                     engine().required_unless_present("target-version"),
-                    target_version("Changes nothing: rusd has one format for all versions"),
+                    target_version("No effect: rusd has one format for all etcd versions"),
                     switch("force", "No effect: there is nothing to override"),
                 ]),
             Command::new("check")
-                .about("Verifies a data directory; says what is wrong and what to do")
+                .about("Verifies a data directory and prints each problem with its remedy")
                 .args([data_dir(), wal_dir()]),
             Command::new("completion")
-                .about("Prints a script for a shell")
+                .about("Prints a shell completion script")
                 .arg(shell.required(true)),
             Command::new("man").about("Prints the manual page"),
             Command::new("version").about("Prints the version"),

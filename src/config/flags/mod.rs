@@ -57,8 +57,8 @@ impl Section {
             Section::Clustering => "Clustering",
             Section::Security => "Security",
             Section::Monitoring => "Monitoring and logging",
-            Section::Features => "Features and unsafe switches",
-            Section::Rusd => "What etcd does not have",
+            Section::Features => "Features and unsafe options",
+            Section::Rusd => "rusd extensions",
         }
     }
 }

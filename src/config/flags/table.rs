@@ -11,10 +11,10 @@ use crate::config::{
 };
 
 const CHECKPOINTS: &str =
-    "the log is cut behind checkpoints, which are made as the data and the log grow";
-const PEER_SILENCE: &str = "a connection between members ends after 5s of silence";
+    "the Raft log is truncated automatically, after a checkpoint or an engine flush";
+const PEER_SILENCE: &str = "peer connections always time out after 5s without traffic";
 const BATCHES: &str =
-    "the engine is written in runs of committed entries, after the log made them durable";
+    "committed entries are written to the storage engine in batches, asynchronously";
 const V2_DISCOVERY: &str = "v2 discovery, which etcd 3.7 has removed, is";
 const NO_V2_DISCOVERY: &str = "there is no v2 discovery";
 const TRACING: super::Status = if cfg!(feature = "otlp") {
@@ -54,218 +54,231 @@ macro_rules! sections {
 
 pub(super) const TABLE: &[Flag] = sections! {
     Member {
-        "name", Text, "default", Works, "Human-readable name of this member.";
+        "name", Text, "default", Works, "Name of this member, as it appears in --initial-cluster.";
         "data-dir", Text, "", Works,
-            "Directory of everything that the member keeps; made with mode 0700. Empty: the member's name \
-             followed by .etcd.";
-        "wal-dir", Text, "", Works,
-            "Directory of the Raft log, if it should live on another disk. Empty: inside the data directory.";
+            "Path to the data directory, which is created with mode 0700. Empty: the member's name followed by .etcd.";
+        "wal-dir", Text, "", Works, "Path to a separate directory for the Raft log. Empty: inside the data directory.";
         "snapshot-count", Uint(64), "10000", NoEffect(CHECKPOINTS),
             "Number of applied entries that trigger a snapshot to disk.";
         "snapshot-catchup-entries", Uint(64), "5000", Works,
-            "Number of log entries kept for slow followers.";
-        "heartbeat-interval", Uint(32), "100", Works, "Time between heartbeats in milliseconds.";
+            "Number of Raft log entries retained so that slow followers can catch up without a snapshot.";
+        "heartbeat-interval", Uint(32), "100", Works, "Interval between Raft heartbeats, in milliseconds.";
         "election-timeout", Uint(32), "1000", Works,
-            "Time without a leader after which an election starts, in milliseconds. At least 5 heartbeats, at \
-             most 50000.";
+            "Time without a leader before a member starts an election, in milliseconds. At least 5 heartbeat \
+             intervals, and at most 50000.";
         "initial-election-tick-advance", Bool, "true", Works,
-            "Whether to shorten the wait before the first election, once enough members are connected.";
-        "listen-peer-urls", Urls, "http://localhost:2380", Works, "URLs to listen on for other members.";
+            "Shorten the first election timeout after startup, once enough members are connected.";
+        "listen-peer-urls", Urls, "http://localhost:2380", Works, "URLs to listen on for peer connections.";
         "listen-client-urls", Urls, "http://localhost:2379", Works,
-            "URLs to listen on for clients: IP addresses, localhost or unix sockets. Port 0 picks a free port.";
+            "URLs to listen on for client connections: IP addresses, localhost or Unix sockets. Port 0 picks a free \
+             port.";
         "listen-client-http-urls", Urls, "", Works,
-            "URLs to listen on for HTTP only; listen-client-urls then serve gRPC only.";
+            "URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.";
         "max-snapshots", Uint(64), "5", NoEffect("there are no snapshot files to retain"),
             "Number of snapshot files to keep.";
-        "max-wals", Uint(64), "5", NoEffect("the log recycles its own files"), "Number of log files to keep.";
+        "max-wals", Uint(64), "5", NoEffect("Raft log files are recycled automatically"),
+            "Number of WAL files to keep.";
         "memory-mlock", Bool, "false", Works,
-            "Keep the memory of the member from being swapped out. Needs CAP_IPC_LOCK, or no limit of locked memory.";
+            "Lock the process's memory so that it is not swapped out. Needs CAP_IPC_LOCK or an unlimited \
+             RLIMIT_MEMLOCK.";
         "quota-backend-bytes", Int, "0", Works,
-            "Size of the data above which writes are refused with NOSPACE. 0: 2 GiB. Negative: no limit.";
+            "Data size above which the NOSPACE alarm is raised and writes are rejected. 0: 2 GiB. Negative: no limit.";
         "backend-bbolt-freelist-type", Text, "map", NoEffect("there is no bbolt file"),
-            "Kind of free list of a bbolt database.";
-        "backend-batch-interval", Duration, "0s", NoEffect(BATCHES), "Longest time before the backend commits.";
-        "backend-batch-limit", Int, "0", NoEffect(BATCHES), "Most operations before the backend commits.";
-        "max-txn-ops", Uint(32), "128", Works, "Most operations in one transaction.";
-        "max-request-bytes", Uint(32), "1572864", Works, "Largest client request in bytes.";
+            "Freelist type of the bbolt database.";
+        "backend-batch-interval", Duration, "0s", NoEffect(BATCHES), "Maximum time between backend commits.";
+        "backend-batch-limit", Int, "0", NoEffect(BATCHES), "Maximum number of operations per backend commit.";
+        "max-txn-ops", Uint(32), "128", Works, "Maximum number of operations in a transaction.";
+        "max-request-bytes", Uint(32), "1572864", Works, "Maximum size of a client request, in bytes.";
         "max-concurrent-streams", Uint(32), "4294967295", Works,
-            "Most streams that a client connection may have open.";
-        "grpc-keepalive-min-time", Duration, "5s", Works, "Shortest interval at which a client may ping the server.";
+            "Maximum number of open streams per client connection.";
+        "grpc-keepalive-min-time", Duration, "5s", Works, "Minimum interval between a client's keepalive pings.";
         "grpc-keepalive-interval", Duration, "2h", Works,
             "Interval at which the server pings an idle client. 0: never.";
         "grpc-keepalive-timeout", Duration, "20s", Works,
-            "Time after an unanswered ping before the connection is closed. 0: never.";
+            "Time to wait for a reply to a keepalive ping before closing the connection. 0: no limit.";
         "socket-reuse-port", Bool, "false", Works, "Set SO_REUSEPORT on the listeners.";
         "socket-reuse-address", Bool, "false", Works, "Set SO_REUSEADDR on the listeners.";
         "enable-grpc-gateway", Bool, "true", Works, "Serve the JSON gateway.";
-        "raft-read-timeout", Duration, "5s", NoEffect(PEER_SILENCE), "Read timeout of peer connections; at least 5s.";
-        "raft-write-timeout", Duration, "5s", NoEffect(PEER_SILENCE), "Write timeout of peer connections; at least 5s.";
-        "feature-gates", Gates, "", Works, "Feature gates to switch, as A=true,B=false.";
+        "raft-read-timeout", Duration, "5s", NoEffect(PEER_SILENCE), "Read timeout for peer connections. At least 5s.";
+        "raft-write-timeout", Duration, "5s", NoEffect(PEER_SILENCE),
+            "Write timeout for peer connections. At least 5s.";
+        "feature-gates", Gates, "", Works, "Feature gates to enable or disable, as A=true,B=false.";
     }
     Clustering {
         "initial-advertise-peer-urls", Urls, "http://localhost:2380", Works,
-            "This member's peer URLs as others are told; they go into the ids of the member and the cluster.";
+            "Peer URLs that this member advertises to other members. The member and cluster IDs are derived from \
+             them.";
         "initial-cluster", Text, "default=http://localhost:2380", Works,
-            "Members of a new cluster as name=url,...; a name may repeat for several URLs.";
+            "Initial members of the cluster, as name=url,name=url. Repeat a name to give it several URLs.";
         "initial-cluster-state", Choice(InitialClusterState::WORDS), InitialClusterState::New.as_str(), Works,
-            "Whether a member without data starts a new cluster or joins an existing one.";
+            "Whether a member with an empty data directory bootstraps a new cluster or joins an existing one.";
         "initial-cluster-token", Text, "etcd-cluster", Works,
-            "Text that goes into the ids of the cluster and its members, so that two clusters never mix.";
+            "Token from which the cluster and member IDs are derived. Use a different token for each cluster.";
         "advertise-client-urls", Urls, "http://localhost:2379", Works,
-            "This member's client URLs as clients are told. Required when listen-client-urls is given.";
+            "Client URLs that this member advertises. Required if --listen-client-urls is set.";
         "discovery", Text, "", NotBuilt(V2_DISCOVERY), "URL of a v2 discovery service.";
-        "discovery-proxy", Text, "", NoEffect(NO_V2_DISCOVERY), "Proxy to a v2 discovery service.";
+        "discovery-proxy", Text, "", NoEffect(NO_V2_DISCOVERY), "HTTP proxy for a v2 discovery service.";
         "discovery-fallback", Choice(&["exit", "proxy"]), "exit", NoEffect(NO_V2_DISCOVERY),
-            "What to do when discovery fails.";
+            "Action to take when v2 discovery fails.";
         "discovery-token", Text, "", Works,
-            "Token of the cluster in the discovery service; takes the place of initial-cluster-token.";
+            "Token that identifies the new cluster in the discovery service. Replaces --initial-cluster-token.";
         "discovery-endpoints", List, "", Works,
-            "Endpoints of the discovery service: an etcd that runs already, where the members of a new cluster find \
-             each other.";
-        "discovery-dial-timeout", Duration, "2s", Works, "Time to connect to the discovery service.";
-        "discovery-request-timeout", Duration, "5s", Works, "Time for a discovery request.";
+            "Endpoints of a running etcd or rusd cluster to use as the discovery service for bootstrap.";
+        "discovery-dial-timeout", Duration, "2s", Works, "Timeout for connecting to the discovery service.";
+        "discovery-request-timeout", Duration, "5s", Works, "Timeout for a request to the discovery service.";
         "discovery-keepalive-time", Duration, "2s", Works,
-            "Interval of pings to the discovery service; at least 10s pass between two.";
-        "discovery-keepalive-timeout", Duration, "6s", Works,
-            "Time for the discovery service to answer a ping.";
-        "discovery-insecure-transport", Bool, "true", Works,
-            "Talk to the discovery service without TLS.";
+            "Interval between keepalive pings to the discovery service. Values below 10s act as 10s.";
+        "discovery-keepalive-timeout", Duration, "6s", Works, "Timeout for a keepalive ping to the discovery service.";
+        "discovery-insecure-transport", Bool, "true", Works, "Connect to the discovery service without TLS.";
         "discovery-insecure-skip-tls-verify", Bool, "false", Works,
             "Do not verify the discovery service's certificate.";
-        "discovery-cert", Text, "", Works, "Certificate to show to the discovery service.";
-        "discovery-key", Text, "", Works, "Key of that certificate.";
-        "discovery-cacert", Text, "", Works,
-            "Authority that the discovery service's certificate must come from.";
-        "discovery-user", Text, "", Works, "User at the discovery service.";
-        "discovery-password", Text, "", Works, "Password at the discovery service.";
-        "discovery-srv", Text, "", Works, "Domain whose SRV records name the members.";
-        "discovery-srv-name", Text, "", Works, "Suffix of the SRV service name.";
-        "strict-reconfig-check", Bool, "true", Works,
-            "Refuse membership changes that would lose the quorum.";
-        "pre-vote", Bool, "true", Works, "Ask for votes before disturbing a leader with a new term.";
+        "discovery-cert", Text, "", Works, "Path to the client certificate to present to the discovery service.";
+        "discovery-key", Text, "", Works, "Path to the private key for --discovery-cert.";
+        "discovery-cacert", Text, "", Works, "Path to the CA bundle that verifies the discovery service's certificate.";
+        "discovery-user", Text, "", Works, "User name for the discovery service.";
+        "discovery-password", Text, "", Works, "Password for --discovery-user.";
+        "discovery-srv", Text, "", Works, "DNS domain whose SRV records list the initial members.";
+        "discovery-srv-name", Text, "", Works, "Suffix of the SRV service name that --discovery-srv queries.";
+        "strict-reconfig-check", Bool, "true", Works, "Reject membership changes that could cause quorum loss.";
+        "pre-vote", Bool, "true", Works,
+            "Run Raft's pre-vote phase, so that a partitioned member does not disrupt the leader when it reconnects.";
         "auto-compaction-mode", Word(RetentionMode::WORDS), RetentionMode::Periodic.as_str(), Works,
-            "Whether auto-compaction-retention is a time or a number of revisions.";
+            "Whether --auto-compaction-retention is a duration or a number of revisions.";
         "auto-compaction-retention", Text, "0", Works,
             "History to keep: a duration, a number of hours, or a number of revisions. 0: no automatic compaction.";
         "v2-deprecation", Choice(V2_DEPRECATION), "write-only", NoEffect("there is no v2 store"),
-            "Stage of the removal of the v2 store.";
+            "Deprecation stage of the v2 store.";
     }
     Security {
-        "cert-file", Text, "", Works, "Certificate of the client listeners.";
-        "key-file", Text, "", Works, "Key of that certificate.";
+        "cert-file", Text, "", Works, "Path to the TLS certificate for the client listeners.";
+        "key-file", Text, "", Works, "Path to the private key for --cert-file.";
         "client-cert-file", Text, "", Works,
-            "Certificate shown at the client ports of members of etcd, if not that of cert-file.";
-        "client-key-file", Text, "", Works, "Key of that certificate.";
-        "client-cert-auth", Bool, "false", Works, "Require certificates of clients.";
-        "client-crl-file", Text, "", Works, "Revocation list for clients' certificates.";
-        "client-cert-allowed-hostname", List, "", Works, "Host names accepted in clients' certificates.";
-        "trusted-ca-file", Text, "", Works, "Authority that clients' certificates must come from.";
-        "auto-tls", Bool, "false", Works, "Make certificates for the client listeners.";
-        "peer-cert-file", Text, "", Works, "Certificate of the peer listeners.";
-        "peer-key-file", Text, "", Works, "Key of that certificate.";
-        "peer-client-cert-file", Text, "", Works, "Certificate shown to other members.";
-        "peer-client-key-file", Text, "", Works, "Key of that certificate.";
-        "peer-client-cert-auth", Bool, "false", Works, "Require certificates of other members.";
-        "peer-trusted-ca-file", Text, "", Works, "Authority that members' certificates must come from.";
-        "peer-crl-file", Text, "", Works, "Revocation list for members' certificates.";
-        "peer-cert-allowed-cn", List, "", Works, "Common names accepted in members' certificates.";
-        "peer-cert-allowed-hostname", List, "", Works, "Host names accepted in members' certificates.";
-        "peer-auto-tls", Bool, "false", Works, "Make certificates for the peer listeners.";
+            "Path to the certificate to present to the client ports of etcd members in a mixed cluster. Empty: \
+             --cert-file.";
+        "client-key-file", Text, "", Works, "Path to the private key for --client-cert-file.";
+        "client-cert-auth", Bool, "false", Works, "Require a valid certificate from every client.";
+        "client-crl-file", Text, "", Works, "Path to the revocation list (CRL) for client certificates.";
+        "client-cert-allowed-hostname", List, "", Works, "Host names, one of which a client certificate must include.";
+        "trusted-ca-file", Text, "", Works, "Path to the CA bundle that verifies client certificates.";
+        "auto-tls", Bool, "false", Works, "Generate a self-signed certificate for the client listeners.";
+        "peer-cert-file", Text, "", Works, "Path to the TLS certificate for peer connections.";
+        "peer-key-file", Text, "", Works, "Path to the private key for --peer-cert-file.";
+        "peer-client-cert-file", Text, "", Works,
+            "Path to the certificate for outgoing peer connections. Empty: --peer-cert-file.";
+        "peer-client-key-file", Text, "", Works, "Path to the private key for --peer-client-cert-file.";
+        "peer-client-cert-auth", Bool, "false", Works, "Require a valid certificate on every incoming peer connection.";
+        "peer-trusted-ca-file", Text, "", Works, "Path to the CA bundle that verifies peer certificates.";
+        "peer-crl-file", Text, "", Works, "Path to the revocation list (CRL) for peer certificates.";
+        "peer-cert-allowed-cn", List, "", Works, "Common names (CN) allowed in peer certificates.";
+        "peer-cert-allowed-hostname", List, "", Works, "Host names, one of which a peer certificate must include.";
+        "peer-auto-tls", Bool, "false", Works, "Generate a self-signed certificate for peer connections.";
         "peer-skip-client-san-verification", Bool, "false", Works,
-            "Do not match members' certificates to their addresses.";
-        "self-signed-cert-validity", Uint(32), "1", Works, "Years for which made certificates are valid.";
-        "cipher-suites", List, "", Works, "Cipher suites to accept.";
-        "tls-min-version", Word(&["", "TLS1.2", "TLS1.3"]), "TLS1.2", Works, "Lowest TLS version to accept.";
-        "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", Works, "Highest TLS version to accept.";
+            "Do not check that a peer certificate's SANs match the source address of the connection.";
+        "self-signed-cert-validity", Uint(32), "1", Works,
+            "Validity of the certificates that --auto-tls and --peer-auto-tls generate, in years.";
+        "cipher-suites", List, "", Works, "TLS cipher suites to allow.";
+        "tls-min-version", Word(&["", "TLS1.2", "TLS1.3"]), "TLS1.2", Works, "Minimum TLS version.";
+        "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", Works, "Maximum TLS version.";
         "cors", Origins, "*", Works, "Origins allowed to call the HTTP endpoints from a browser. * or empty: all.";
-        "host-whitelist", List, "*", Works, "Host names accepted in plain HTTP requests. * or empty: all.";
+        "host-whitelist", List, "*", Works, "Host header values allowed in HTTP requests without TLS. * or empty: all.";
         "auth-token", Text, "simple", Works,
-            "Kind of tokens: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m.";
-        "bcrypt-cost", Uint(32), "10", Works, "Cost of hashing passwords.";
-        "auth-token-ttl", Uint(32), "300", Works, "Seconds for which a simple token may lie unused.";
+            "Type of auth token: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m.";
+        "bcrypt-cost", Uint(32), "10", Works, "Cost factor for hashing passwords with bcrypt.";
+        "auth-token-ttl", Uint(32), "300", Works, "Time after which an unused simple token expires, in seconds.";
     }
     Monitoring {
-        "enable-pprof", Bool, "false", Works, "Serve processor time by thread and memory by kind at /debug/pprof/.";
+        "enable-pprof", Bool, "false", Works,
+            "Serve profiles of CPU time by thread and memory by category at /debug/pprof/.";
         "metrics", Text, MetricsDetail::Basic.as_str(), Works,
-            "Detail of the metrics: extensive adds histograms of how long gRPC calls take.";
+            "Level of detail of the metrics: basic, or extensive to add gRPC latency histograms.";
         "listen-metrics-urls", Urls, "", Works, "URLs to listen on for metrics and health checks only.";
-        "logger", Word(&["zap"]), "zap", Works, "Kind of structured log; zap is the only one.";
+        "logger", Word(&["zap"]), "zap", Works, "Logger to use. Only zap is supported.";
         "log-outputs", List, "default", Works,
-            "Where log lines go: stderr, stdout, systemd/journal or file paths. default is stderr and stands alone.";
-        "log-level", Choice(LogLevel::WORDS), LogLevel::Info.as_str(), Works,
-            "Lowest level of lines that are logged.";
+            "Log destinations: stderr, stdout, systemd/journal or file paths. default means stderr and cannot be \
+             combined with others.";
+        "log-level", Choice(LogLevel::WORDS), LogLevel::Info.as_str(), Works, "Minimum level of messages to log.";
         "log-format", Word(LOG_FORMATS), LogFormat::Json.as_str(), Works,
-            "Form of a log line: json, console (tab-separated, as etcd prints it) or text (key=value).";
-        "enable-log-rotation", Bool, "false", Works, "Rotate the log file; needs exactly one file in log-outputs.";
+            "Log format: json, console (tab-separated, as in etcd) or text (key=value).";
+        "enable-log-rotation", Bool, "false", Works, "Rotate the log file. Requires exactly one file in --log-outputs.";
         "log-rotation-config-json", Text, ROTATION, Works,
-            "When to rotate: size in MB, age in days and number of old files (0: no limit). Times are UTC.";
+            "Log rotation settings: maxsize in MB, maxage in days, and maxbackups as a number of files (0: no limit). \
+             Times are UTC.";
         "warning-unary-request-duration", Duration, "300ms", Works,
-            "Time above which a unary request is logged as slow.";
-        "warning-apply-duration", Duration, "100ms", Works, "Time above which applying an entry is logged as slow.";
-        "enable-distributed-tracing", Bool, "false", TRACING, "Send a span for each sampled call by OTLP over gRPC.";
-        "distributed-tracing-address", Text, "localhost:4317", Works, "Address of the trace collector.";
+            "Log a warning for each unary request that takes longer than this.";
+        "warning-apply-duration", Duration, "100ms", Works,
+            "Log a warning for each entry that takes longer than this to apply.";
+        "enable-distributed-tracing", Bool, "false", TRACING,
+            "Export a span for each sampled request, using OTLP over gRPC.";
+        "distributed-tracing-address", Text, "localhost:4317", Works, "Address of the OpenTelemetry collector.";
         "distributed-tracing-service-name", Text, "etcd", Works, "Service name in traces.";
-        "distributed-tracing-instance-id", Text, "", Works, "Instance id in traces.";
-        "distributed-tracing-sampling-rate", Int, "0", Works, "Traces to sample per million.";
+        "distributed-tracing-instance-id", Text, "", Works, "Service instance ID in traces.";
+        "distributed-tracing-sampling-rate", Int, "0", Works, "Number of requests to trace per million.";
     }
     Features {
         "corrupt-check-time", Duration, "0s", Works,
-            "Interval at which the leader compares the members' data. 0: never.";
+            "Interval at which the leader compares the hashes of all members' keys. 0: never.";
         "compact-hash-check-time", Duration, "1m", Works,
             "Interval at which the leader compares the members' compaction hashes, leases, members and alarms.";
-        "compaction-batch-limit", Int, "1000", Works, "Most revisions removed in one step of a compaction.";
-        "compaction-sleep-interval", Duration, "10ms", Works, "Pause between two steps of a compaction.";
+        "compaction-batch-limit", Int, "1000", Works, "Maximum number of revisions removed per compaction batch.";
+        "compaction-sleep-interval", Duration, "10ms", Works, "Pause between compaction batches.";
         "watch-progress-notify-interval", Duration, "10m", Works,
-            "Interval at which an idle watcher that asked for it is told the revision.";
+            "Interval between progress notifications to idle watches that request them.";
         "bootstrap-defrag-threshold-megabytes", Uint(32), "0", Works,
-            "Rewrite the storage at start if that frees at least so many megabytes. 0: never.";
+            "Defragment at startup if that frees at least this many megabytes. 0: never.";
         "max-learners", Int, "1", Works,
-            "Most learners in the cluster. The same on all members.";
-        "downgrade-check-time", Duration, "5s", NoEffect("the leader sees the end of a downgrade at once"),
-            "Interval at which a running downgrade is checked.";
+            "Maximum number of learners in the cluster. Set the same value on all members.";
+        "downgrade-check-time", Duration, "5s", NoEffect("the leader detects a finished downgrade immediately"),
+            "Interval between checks of a downgrade in progress.";
         "force-new-cluster", Bool, "false", Works,
-            "Make a cluster of this member alone out of its data.";
+            "Remove all other members and start a single-member cluster from this member's data.";
         "unsafe-no-fsync", Bool, "false", Works,
-            "Do not wait for the disk. A power failure then loses acknowledged writes.";
+            "Do not sync writes to disk. A power failure can then lose acknowledged writes.";
     }
     Rusd {
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
-            "Storage engine: redb keeps to its cache, sled keeps the working set in memory, store compresses and has \
-             no cache but its own. auto: the one that wrote the data directory, and redb for a new one.";
+            "Storage engine. redb has bounded memory use. store is also bounded, compresses data and bypasses the \
+             page cache. sled keeps the working set in memory. auto: the engine that created the data directory, or \
+             redb for a new one.";
         "engine-cache-bytes", Uint(64), "0", Works,
-            "Memory for the engine's cache. 0: 32 MiB with redb and store, 1 GiB with sled, which takes more if the \
+            "Size of the storage engine's cache. 0: 32 MiB for redb and store, 1 GiB for sled. sled uses more if the \
              working set is larger.";
         "engine-persist-bytes", Uint(64), "67108864", Works,
-            "Bytes written to the engine after which it is made durable and the log can be cut.";
+            "Flush the storage engine after this many bytes are written, so that the Raft log can be truncated.";
         "engine-persist-interval", Duration, "5s", Works,
-            "Idle time after which what was written to the engine is made durable.";
+            "Flush the storage engine after it has been idle for this long.";
         "checkpoint-interval", Duration, "24h", Works,
-            "Longest time between two checkpoints: compressed copies of the data from which, with the log kept from \
-             there on, damaged storage is rebuilt at the next start. Takes the space of the copy, twice while the \
-             next one is made, and that of the log: up to 128 MiB or half the size of the data, at most twice that. \
-             0: none, and damage means restoring a backup. A member with other voters keeps none.";
+            "Maximum time between checkpoints. A checkpoint is a compressed copy of the data, used with the Raft log \
+             to rebuild damaged storage at startup. Only single-member clusters keep one. Allow disk space for two \
+             copies, plus a log of 128 MiB or half the data size (at most twice that). 0: no checkpoints, so damaged \
+             storage must be restored from a backup.";
         "raft-inline-append", Bool, "true", Works,
-            "Let the Raft thread write small batches of the log itself, unless it leads others: fewer threads to wake \
-             per write.";
-        "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of one file of the Raft log, from 1 MiB to 1 GiB.";
-        "reader-threads", Uint(32), "2", Works,
-            "Threads that serve large ranges, history and hashes beside the writer.";
+            "Write small Raft log batches on the Raft thread, which saves a thread wakeup per write. Does not apply \
+             to a leader with followers.";
+        "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of each Raft log file, from 1 MiB to 1 GiB.";
+        "reader-threads", Uint(32), "2", Works, "Number of threads that serve large ranges, history and hashes.";
         "watch-ring-bytes", Uint(64), "8388608", Works,
-            "Memory for the most recent events, from which watchers catch up without reading the engine.";
+            "Size of the in-memory buffer of recent events, from which watches catch up without reading the storage \
+             engine.";
         "nospace-clear-percent", Uint(32), "0", Works,
-            "A member disarms its NOSPACE alarm when the data has shrunk to this share of the quota, at most 95. 0: \
-             only an operator does.";
-        "audit-log", Text, "", Works, "File that records who did what to which keys, without values. Empty: none.";
-        "audit-users", List, "", Works, "Users whose calls are audited, beside calls of no known user. Empty: all.";
+            "Disarm this member's NOSPACE alarm when the data is down to this percentage of the quota. At most 95. 0: \
+             never disarm it automatically.";
+        "audit-log", Text, "", Works,
+            "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
+             no audit log.";
+        "audit-users", List, "", Works,
+            "Audit only these users. Requests without a known user are always audited. Empty: all users.";
         "audit-prefixes", List, "", Works,
-            "Prefixes of the keys whose use is audited, beside calls that name no key. Empty: all.";
+            "Audit only keys with these prefixes. Requests without keys are always audited. Empty: all keys.";
         "audit-on-failure", Choice(AuditFailure::WORDS), AuditFailure::Drop.as_str(), Works,
-            "While the audit log cannot be written: drop records and count them, or refuse the calls that it is for.";
+            "Action while the audit log cannot be written: drop records and count them, or refuse the requests that \
+             would be audited.";
         "audit-rotation-config-json", Text, r#"{"maxsize":100,"maxbackups":10}"#, Works,
-            "When to rotate the audit log, as in log-rotation-config-json.";
+            "Audit log rotation settings, in the format of --log-rotation-config-json.";
         "compare-user", Text, "", Works,
-            "A user with the role root, as whom this member reads the users and the state of members of etcd.";
-        "compare-password", Text, "", Works, "Password of that user.";
-        "report-version", Text, "3.7.1", Works, "Version of etcd to report to clients and tools: 3.6.x or 3.7.x.";
+            "User with the root role that this member uses to read users and snapshots from etcd members in a mixed \
+             cluster.";
+        "compare-password", Text, "", Works, "Password for --compare-user.";
+        "report-version", Text, "3.7.1", Works,
+            "The etcd version that this member reports to clients and peers: 3.6.x or 3.7.x.";
     }
 };
