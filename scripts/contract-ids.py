@@ -35,22 +35,22 @@ SECTIONS = {
     "V": "Limits",
     "P": "HTTP and the ports",
     "T": "TLS",
-    "F": "Flags, variables and the configuration file",
+    "F": "Flags, environment variables and the configuration file",
     "K": "What Kubernetes relies on",
     "O": "Operation",
     "PR": "The process",
 }
 
-HEAD = """# The contract
+HEAD = """# Compatibility contract
 
-What clients, operators and tools can observe of rusd, which is what they observe of etcd 3.7: one row for each behaviour, and the
-tests that carry its id in their names. Each id is a name in code too: `KV-R03` is `kv_r03` in a test or a golden script in Rust, and
-`KVR03` in Go. Rows under "left out" are etcd's, and rusd does not keep them yet.
+Each row is one behavior of etcd 3.7 that clients, operators or tools can observe, with the tests that check it in rusd. A test
+has the row's ID in its name: `KV-R03` is `kv_r03` in a Rust test or golden script, and `KVR03` in Go. Rows marked "left out"
+are etcd behaviors that rusd does not implement.
 
-Beside these rows, `tests/go/differential/metrics_test.go` compares the names, kinds and labels of metrics with etcd's, and
-`proto/src/error.rs` has the texts and codes of errors.
+In addition, `tests/go/differential/metrics_test.go` compares metric names, types and labels with etcd's, and
+`proto/src/error.rs` lists the error texts and codes.
 
-Written by `scripts/contract-ids.py --write` out of `tests/contract-ids.tsv` and the tests.
+`scripts/contract-ids.py --write` generates this page from `tests/contract-ids.tsv` and the tests.
 """
 
 DASHED = re.compile(r"\b[A-Z]{1,2}-[A-Z]?\d\d\b")
