@@ -56,7 +56,7 @@ const BORDERS: &[Border] = &[
         name: "tonic",
         outside: ALL,
         home: &[
-            "src/rpc/", "src/server.rs", "proto/src/lib.rs", "proto/src/codec.rs",
+            "src/rpc/", "src/server/dispatch.rs", "proto/src/lib.rs", "proto/src/codec.rs",
             "src/client.rs", "src/discovery/service.rs", "src/peer/mixed/visit.rs",
         ],
         why: "gRPC is one transport",
@@ -90,7 +90,7 @@ const HTTP: &[&str] = &[
     "src/http/",
     "src/listen/",
     "src/peer/",
-    "src/server.rs",
+    "src/server/dispatch.rs",
 ];
 const PORTS: &[&str] = &["actors/messages/src/transport/"];
 /// The disk opens the log and readies the engine for the actors.

@@ -1,0 +1,123 @@
+//! Accepts connections on the bound listeners, and drains them at shutdown.
+
+use super::bind::Bound;
+use super::dispatch::{App, PeerApp};
+use super::limits::peer_connection_limit;
+use crate::api::Peer;
+use crate::http::{Client, Http};
+use crate::listen::guests::Guests;
+use crate::listen::memory::Memory;
+use crate::listen::{self, Sequel, ServeOptions};
+use crate::peer::PeerServer;
+use crate::rpc::{self, Grpc};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+/// How long open calls may take to finish once a signal has come. Streams that never end are cut then.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The listeners at work.
+pub(super) struct Server {
+    options: ServeOptions,
+    memory: Arc<Memory>,
+    served: JoinSet<()>,
+    /// The same for other members. Their streams never end, so nobody waits for them.
+    peers: JoinSet<()>,
+    stop: watch::Sender<bool>,
+}
+
+impl Server {
+    pub(super) fn new(options: ServeOptions) -> Self {
+        Self {
+            options,
+            memory: Arc::default(),
+            served: JoinSet::new(),
+            peers: JoinSet::new(),
+            stop: watch::Sender::new(false),
+        }
+    }
+
+    /// Serves gRPC, HTTP or both on a listener.
+    pub(super) fn accept(&mut self, listener: Bound, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
+        let memory = self.memory.clone();
+        let app = move |peer: Arc<Peer>| {
+            let share = memory.share();
+            let grpc = grpc.clone();
+            App {
+                client: Client {
+                    peer: peer.clone(),
+                    sequel: Sequel::default(),
+                },
+                grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
+                http: http.clone(),
+                share,
+            }
+        };
+        let (options, stop) = (self.options.clone(), self.stop.subscribe());
+        self.served.spawn(listen::serve(
+            listener.socket,
+            listener.tls,
+            app,
+            options,
+            stop,
+        ));
+    }
+
+    pub(super) fn accept_peers(&mut self, listener: Bound, peers: PeerServer) {
+        // Members get in however many clients there are.
+        let options = ServeOptions {
+            connections: Arc::new(Semaphore::new(peer_connection_limit())),
+            ..self.options.clone()
+        };
+        let stop = self.stop.subscribe();
+        // Members say who they are as soon as they are connected, but for those of etcd when they ask something.
+        let guests = Guests::new(peer_connection_limit() / 2);
+        let serve = move |_| PeerApp {
+            peers: peers.clone(),
+            guest: guests.enter(),
+        };
+        self.peers.spawn(listen::serve(
+            listener.socket,
+            listener.tls,
+            serve,
+            options,
+            stop,
+        ));
+    }
+
+    pub(super) fn accept_clients(
+        &mut self,
+        client: Vec<Bound>,
+        client_http: Vec<Bound>,
+        grpc: Arc<Grpc>,
+        http: Http,
+    ) {
+        let split = !client_http.is_empty();
+        if !split {
+            warn!(
+                "Running http and grpc server on single port. This is not recommended for production."
+            );
+        }
+        for listener in client {
+            listener.announce("grpc+http");
+            let http = (!split).then(|| http.clone());
+            self.accept(listener, Some(grpc.clone()), http);
+        }
+        for listener in client_http {
+            listener.announce("http");
+            self.accept(listener, None, Some(http.clone()));
+        }
+    }
+
+    /// Accepts no more, and lets open calls finish within reason.
+    pub(super) async fn drain(mut self) {
+        self.stop.send_replace(true);
+        let drained = async { while self.served.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            info!("closing the streams that are still open");
+        }
+    }
+}

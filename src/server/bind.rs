@@ -1,0 +1,166 @@
+//! Binds the addresses of the listen URLs.
+
+use super::ServeError;
+use super::limits::{connection_limit, peer_connection_limit};
+use crate::config::{Allowed, BindAddress, EtcdUrl, Listen, Urls};
+use crate::http::Origins;
+use crate::listen::handshakes::Handshakes;
+use crate::listen::keepalive::KeepAlivePolicy;
+use crate::listen::{Address, Listener, ServeOptions, SocketOptions};
+use crate::tls::{Acceptor, Endpoints};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tracing::info;
+
+/// The end of the line that tools wait for.
+const INSECURE: &str = "serving client traffic insecurely; this is strongly discouraged!";
+/// How long another member may leave unread what it is sent, as in etcd. It dials again if it is there.
+const PEER_UNREAD_MAX: Duration = Duration::from_secs(5);
+/// gRPC's own default for how often clients may ping.
+const KEEPALIVE_MIN_TIME: Duration = Duration::from_secs(5 * 60);
+/// gRPC's own defaults for the server's pings.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A listener, with the URLs it was configured by: two if it serves both TLS and plain text (P-03).
+pub(super) struct Bound {
+    pub(super) urls: Urls,
+    pub(super) socket: Listener,
+    pub(super) tls: Option<Arc<Handshakes>>,
+}
+
+impl Bound {
+    pub(super) fn announce(&self, traffic: &str) {
+        for url in &self.urls {
+            match url.scheme().is_tls() {
+                true => info!(traffic, address = %url, "serving client traffic securely"),
+                false => info!(traffic, address = %url, "{INSECURE}"),
+            }
+        }
+    }
+}
+
+/// Listeners that are bound and not served yet.
+pub(super) struct Listeners {
+    pub(super) client: Vec<Bound>,
+    pub(super) client_http: Vec<Bound>,
+    pub(super) metrics: Vec<Bound>,
+    pub(super) peer: Vec<Bound>,
+}
+
+/// Binds every address before anything is started, so that a port that is taken changes nothing.
+pub(super) fn bind_all(
+    listen: Listen,
+    tls: &Endpoints,
+) -> Result<(Listeners, ServeOptions, Arc<Origins>), ServeError> {
+    let Listen {
+        client_urls,
+        client_http_urls,
+        peer_urls,
+        metrics_urls,
+        reuse_port,
+        reuse_address,
+        cors,
+        host_whitelist,
+        gateway: _,
+        max_concurrent_streams,
+        keepalive_min_time,
+        keepalive,
+    } = listen;
+    let connections = Arc::new(Semaphore::new(connection_limit()?));
+    let clients = SocketOptions {
+        reuse_port,
+        reuse_address,
+        unread_max: None,
+    };
+    let peers = SocketOptions {
+        unread_max: Some(PEER_UNREAD_MAX),
+        ..clients
+    };
+    let bind = |urls| bind_each(urls, clients, &tls.client, connections.available_permits());
+    let listeners = Listeners {
+        client: bind(&client_urls)?,
+        client_http: bind(&client_http_urls)?,
+        metrics: bind(&metrics_urls)?,
+        peer: bind_each(&peer_urls, peers, &tls.peer, peer_connection_limit())?,
+    };
+    let options = ServeOptions {
+        max_concurrent_streams,
+        server_ping_interval: keepalive.map_or(KEEPALIVE_INTERVAL, |k| k.interval),
+        server_ping_timeout: keepalive.map_or(KEEPALIVE_TIMEOUT, |k| k.timeout),
+        keep_alive: KeepAlivePolicy {
+            min_interval: keepalive_min_time.unwrap_or(KEEPALIVE_MIN_TIME),
+        },
+        connections,
+    };
+    let origins = Origins {
+        hosts: names(host_whitelist),
+        cors: names(cors),
+    };
+    Ok((listeners, options, Arc::new(origins)))
+}
+
+/// Binds each address of some URLs once.
+fn bind_each(
+    urls: &Urls,
+    sockets: SocketOptions,
+    acceptor: &Option<Arc<Acceptor>>,
+    connections_max: usize,
+) -> Result<Vec<Bound>, ServeError> {
+    let (mut secure, plain): (Vec<_>, Vec<_>) =
+        urls.iter().cloned().partition(|url| url.scheme().is_tls());
+    let handshakes = |takes_plain_text| {
+        let acceptor = acceptor.clone()?;
+        Some(Arc::new(Handshakes::new(
+            acceptor,
+            takes_plain_text,
+            connections_max,
+        )))
+    };
+    let mut bound = Vec::new();
+    for url in plain {
+        let is_twin = |other: &mut EtcdUrl| {
+            url.port() != Some(0) && other.bind_address() == url.bind_address()
+        };
+        let twin = secure.extract_if(.., is_twin).next();
+        bound.push(Bound {
+            socket: bind(&url, sockets)?,
+            tls: twin.as_ref().and_then(|_| handshakes(true)),
+            urls: Urls::from(twin.into_iter().chain([url]).collect::<Vec<_>>()),
+        });
+    }
+    for url in secure {
+        let tls = handshakes(false).ok_or_else(|| ServeError::Url {
+            url: url.to_string(),
+            reason: "there is no certificate".to_owned(),
+        })?;
+        bound.push(Bound {
+            socket: bind(&url, sockets)?,
+            tls: Some(tls),
+            urls: Urls::from(vec![url]),
+        });
+    }
+    Ok(bound)
+}
+
+fn names(allowed: Allowed) -> Option<Vec<String>> {
+    match allowed {
+        Allowed::All => None,
+        Allowed::Only(names) => Some(names),
+    }
+}
+
+fn bind(url: &EtcdUrl, options: SocketOptions) -> Result<Listener, ServeError> {
+    let address = url.bind_address().map_err(|reason| ServeError::Url {
+        url: url.to_string(),
+        reason,
+    })?;
+    let address = match address {
+        BindAddress::Localhost(port) => Address::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
+        BindAddress::Ip(ip, port) => Address::Tcp(SocketAddr::from((ip, port))),
+        BindAddress::Unix(path) => Address::Unix(path),
+    };
+    Ok(Listener::bind(&address, options)?)
+}

@@ -1,0 +1,32 @@
+//! How the limit of open files is divided between clients, peers and the server's own files.
+
+use super::ServeError;
+use crate::process;
+use tokio::sync::Semaphore;
+
+/// Connections of other members: each needs a few, and one for every renewal of a lease that it forwards at a time. The
+/// least of them are among the reserved files.
+const PEER_CONNECTIONS_MIN: usize = 64;
+const PEER_CONNECTIONS_MAX: usize = 768;
+/// Files kept back from connections: the log, the engine, the listeners (V-11).
+pub(super) const RESERVED_FILES: u64 = 150;
+
+/// A sixteenth of the files of this process, within bounds.
+pub(super) fn peer_connection_limit() -> usize {
+    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 16).ok());
+    share
+        .unwrap_or(usize::MAX)
+        .clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX)
+}
+
+/// What the files of this process leave for the connections of clients.
+pub(super) fn connection_limit() -> Result<usize, ServeError> {
+    match process::open_files_limit() {
+        None => Ok(Semaphore::MAX_PERMITS),
+        Some(limit) if limit <= RESERVED_FILES => Err(ServeError::OpenFiles { limit }),
+        Some(limit) => Ok(usize::try_from(limit - RESERVED_FILES)
+            .unwrap_or(usize::MAX)
+            .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
+            .min(Semaphore::MAX_PERMITS)),
+    }
+}

@@ -1,0 +1,178 @@
+//! The server's lifecycle: binds the listeners, starts the node, serves until a signal or its removal ends it.
+
+mod accept;
+mod bind;
+mod dispatch;
+mod error;
+mod limits;
+
+pub use error::ServeError;
+
+use crate::api;
+use crate::config::{Config, MetricsDetail};
+use crate::disk::DataDir;
+use crate::http::{Http, Surface};
+use crate::node::{Node, Parts};
+use crate::operations::Operations;
+use crate::process::{self, ServiceState, StopSignal};
+use crate::tls::Endpoints;
+use accept::{DRAIN_TIMEOUT, Server};
+use bind::bind_all;
+use std::io;
+use std::num::NonZero;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinHandle};
+use tracing::{info, warn};
+
+/// How long a member that was removed goes on for the others.
+const REMOVED_LINGER: Duration = Duration::from_secs(1);
+
+/// Why a server that served well does not go on.
+#[derive(Clone, Copy, Debug)]
+pub enum Ended {
+    /// It was told to.
+    Signal(StopSignal),
+    /// It does not belong to its cluster any more (PR-07).
+    Removed,
+}
+
+/// Serves until a signal comes, or the member is removed from its cluster.
+pub fn run(config: Config) -> Result<Ended, ServeError> {
+    // Signals are listened for all the time, also while the start waits for the disk.
+    let signals = runtime("signals", 1)?;
+    let mut signal = signals.spawn(process::stop_signal());
+    crate::http::health::init();
+    crate::http::metrics::init();
+    crate::process_metrics::init();
+    let parts = Parts::of(config);
+    api::metrics::init(parts.metrics == MetricsDetail::Extensive);
+    let data_dir = DataDir::open(&parts.data_dir, parts.wal_dir.as_deref())?;
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let runtime = runtime("grpc", threads)?;
+    let ended = runtime.block_on(serve(parts, &data_dir, &mut signal))?;
+    runtime.shutdown_timeout(DRAIN_TIMEOUT);
+    Ok(ended)
+}
+
+fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .thread_name(name)
+        .worker_threads(threads)
+        .enable_all()
+        .build()
+        .map_err(|source| ServeError::System {
+            doing: "start the runtime",
+            source,
+        })
+}
+
+/// What ends a server.
+struct End<'a> {
+    signal: &'a mut JoinHandle<io::Result<StopSignal>>,
+    removed: watch::Receiver<bool>,
+}
+
+impl End<'_> {
+    /// Waits for it.
+    async fn comes(&mut self) -> Result<Ended, ServeError> {
+        // The sender lives as long as the node.
+        let signal = tokio::select! {
+            signal = &mut *self.signal => signal,
+            Ok(_) = self.removed.wait_for(|removed| *removed) => return Ok(Ended::Removed),
+        };
+        Ok(Ended::Signal(caught(signal)?))
+    }
+}
+
+/// What came of listening for signals.
+fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSignal, ServeError> {
+    let signal = signal.map_err(io::Error::other).flatten();
+    signal.map_err(|source| ServeError::System {
+        doing: "listen for signals",
+        source,
+    })
+}
+
+/// Serves until something ends it.
+async fn serve(
+    parts: Parts,
+    data_dir: &DataDir,
+    signal: &mut JoinHandle<io::Result<StopSignal>>,
+) -> Result<Ended, ServeError> {
+    let has_gateway = parts.listen.gateway;
+    let tls = Endpoints::load(&parts.tls, &parts.listen)?;
+    let (listeners, options, origins) = bind_all(parts.listen, &tls)?;
+    let mut server = Server::new(options);
+    let operations = Operations::start(parts.operations)?;
+    let pprof = operations.serves_pprof;
+    let joined = Arc::new(OnceLock::new());
+    // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
+    let probes = Http::new(joined.clone(), Surface::Metrics, origins.clone());
+    for listener in listeners.metrics {
+        info!(address = %listener.urls, "serving metrics");
+        server.accept(listener, None, Some(probes.clone()));
+    }
+    // A member without data may wait long for others.
+    let mut node = tokio::select! {
+        node = Node::start(parts.node, data_dir, tls.connector) => node?,
+        signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
+    };
+    process::storage_is_open();
+    tokio::spawn(operations.follow_hangups(node.tuner()));
+    // Others may have to be heard before this member has joined them.
+    for listener in listeners.peer {
+        info!(address = %listener.urls, "serving peer traffic");
+        server.accept_peers(listener, node.peers());
+    }
+    let mut end = End {
+        signal,
+        removed: node.removed(),
+    };
+    // Members of a new cluster wait for each other, and may have to be told that nobody comes.
+    let early = tokio::select! {
+        joined = node.joined() => joined.map(|()| None)?,
+        ended = end.comes() => Some(ended?),
+    };
+    let ended = match early {
+        Some(ended) => ended,
+        None => {
+            // The order that etcd has: first the member is ready, then its listeners say that they serve.
+            let _set_once = joined.set(node.api());
+            info!("ready to serve client requests");
+            let http = Http::new(joined, Surface::Client, origins)
+                .with_gateway(has_gateway)
+                .with_pprof(pprof);
+            server.accept_clients(
+                listeners.client,
+                listeners.client_http,
+                Arc::new(node.grpc()),
+                http,
+            );
+            process::notify_service_manager(ServiceState::Ready);
+            end.comes().await?
+        }
+    };
+    leave(ended, &node).await;
+    process::notify_service_manager(ServiceState::Stopping);
+    server.drain().await;
+    node.stop().await;
+    Ok(ended)
+}
+
+/// Lets the other members go on without this one.
+async fn leave(ended: Ended, node: &Node) {
+    match ended {
+        Ended::Signal(signal) => {
+            info!(signal = signal.name(), "received signal; shutting down");
+            node.api().context().hand_over().await;
+        }
+        Ended::Removed => {
+            warn!("the member has been permanently removed from the cluster");
+            // Others learn from it that the removal is committed (PP-52).
+            tokio::time::sleep(REMOVED_LINGER).await;
+        }
+    }
+}
