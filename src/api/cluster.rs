@@ -12,9 +12,7 @@ use rusd_messages::{MemberId, Reply};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::{EtcdError, derived_ids};
-
-/// How long a member must have been connected to count as healthy, as in etcd.
-const HEALTHY_AFTER_MS: u64 = 5_000;
+use rusd_state::members::quorum::View;
 
 impl Api {
     /// Lists the members.
@@ -53,7 +51,8 @@ impl Api {
                 ..pb::Member::default()
             };
             self.context.may_be_at(&member.peer_ur_ls)?;
-            self.context.may_add(&member)?;
+            self.context
+                .check_quorum(|view| view.check_add(member.is_learner))?;
             if member.is_learner {
                 self.context.may_add_learner().await?;
             }
@@ -80,7 +79,7 @@ impl Api {
     ) -> Result<pb::MemberRemoveResponse, EtcdError> {
         self.unary(Rpc::MemberRemove, caller, request, async {
             let id = MemberId(request.id);
-            self.context.may_remove(id)?;
+            self.context.check_quorum(|view| view.check_remove(id))?;
             self.context.change(id, Change::Remove).await?;
             Ok(pb::MemberRemoveResponse {
                 header: self.cluster_header(),
@@ -152,25 +151,10 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, EtcdError> {
     Ok(urls.to_strings())
 }
 
-/// How many make a majority of so many.
-fn quorum(members: usize) -> usize {
-    members / 2 + 1
-}
-
-fn is_started(member: &&pb::Member) -> bool {
-    !member.name.is_empty()
-}
-
 impl Context {
     /// The members, as of what this one has applied.
     pub fn members(&self) -> Vec<pb::Member> {
         self.published.load().members.clone()
-    }
-
-    fn voters(&self) -> Vec<pb::Member> {
-        let mut members = self.members();
-        members.retain(|member| !member.is_learner);
-        members
     }
 
     /// Puts a change of the membership into the log, and waits until it is applied here.
@@ -185,39 +169,24 @@ impl Context {
         self.in_time(answered(pending)).await.map(drop)
     }
 
-    /// Whether the quorum of the cluster holds with another member (C-02).
-    fn may_add(&self, member: &pb::Member) -> Result<(), EtcdError> {
-        let voters = self.voters();
-        if !self.strict_reconfig_check || voters.len() == 1 {
-            return Ok(());
-        }
-        let after = voters.len() + 1;
-        if !member.is_learner && voters.iter().filter(is_started).count() < quorum(after) {
-            return Err(EtcdError::NotEnoughStarted);
-        }
-        match self.healthy(&voters) >= quorum(after) {
-            true => Ok(()),
-            false => Err(EtcdError::Unhealthy),
-        }
+    /// Looks at the members and this member's connections to them.
+    fn with_view<T>(&self, look: impl FnOnce(&View<'_>) -> T) -> T {
+        look(&View {
+            own: self.member,
+            members: &self.published.load().members,
+            now_ms: self.clock.now_ms(),
+            connected_since_ms: &|id| Some(self.connections.get(id)?.since_ms),
+        })
     }
 
-    /// Whether the quorum of the cluster holds without a member (C-03).
-    fn may_remove(&self, id: MemberId) -> Result<(), EtcdError> {
-        let voters = self.voters();
-        let is_voter = voters.iter().any(|voter| voter.id == id.0);
-        if !self.strict_reconfig_check || !is_voter {
-            return Ok(());
-        }
-        let others: Vec<&pb::Member> = voters.iter().filter(|voter| voter.id != id.0).collect();
-        let started = others.iter().copied().filter(is_started).count();
-        if started < quorum(others.len()) {
-            return Err(EtcdError::NotEnoughStarted);
-        }
-        // One that is down does not count anyway.
-        let is_down = id != self.member && self.connections.get(id).is_none();
-        match is_down || self.healthy(&voters).saturating_sub(1) >= quorum(others.len()) {
-            true => Ok(()),
-            false => Err(EtcdError::Unhealthy),
+    /// Runs a check of `--strict-reconfig-check`, if that is on.
+    fn check_quorum(
+        &self,
+        check: impl FnOnce(&View<'_>) -> Result<(), EtcdError>,
+    ) -> Result<(), EtcdError> {
+        match self.strict_reconfig_check {
+            true => self.with_view(check),
+            false => Ok(()),
         }
     }
 
@@ -231,40 +200,15 @@ impl Context {
         if !self.in_time(ask(&self.ports.is_in_sync, question)).await? {
             return Err(EtcdError::LearnerNotReady);
         }
-        let voters = self.voters();
-        // The learner runs, or it would not be in sync.
-        let started = voters.iter().filter(is_started).count() + 1;
-        if self.strict_reconfig_check && started < quorum(voters.len() + 1) {
-            return Err(EtcdError::NotEnoughStarted);
-        }
+        self.check_quorum(|view| view.check_promote())?;
         self.change(member, Change::Promote).await?;
         super::metrics::promoted();
         Ok(self.members())
     }
 
-    /// How many of these have been connected for a while; this member counts itself.
-    fn healthy(&self, members: &[pb::Member]) -> usize {
-        let since_ms = self.clock.now_ms().saturating_sub(HEALTHY_AFTER_MS);
-        let is_healthy = |member: &&pb::Member| {
-            let connection = self.connections.get(MemberId(member.id));
-            member.id == self.member.0
-                || connection.is_some_and(|connection| connection.since_ms <= since_ms)
-        };
-        members.iter().filter(is_healthy).count()
-    }
-
-    /// The voter to whom leadership is best handed: the one that has been connected for longest (O-11).
-    fn successor(&self) -> Option<MemberId> {
-        let others = self.voters().into_iter().map(|voter| MemberId(voter.id));
-        let connected = others
-            .filter(|id| *id != self.member)
-            .filter_map(|id| Some((self.connections.get(id)?.since_ms, id)));
-        connected.min().map(|(_, id)| id)
-    }
-
     /// Hands leadership to another member, if this one has it and there is another.
     pub async fn hand_over(&self) {
-        let Some(successor) = self.successor() else {
+        let Some(successor) = self.with_view(|view| view.successor()) else {
             return;
         };
         if self.raft.leader() != Some(self.member) {

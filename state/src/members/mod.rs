@@ -13,6 +13,7 @@
 //!   'd'               the version a downgrade aims at
 //! ```
 
+pub mod quorum;
 mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
