@@ -104,7 +104,12 @@ impl Fleet {
             .iter()
             .position(|(id, _)| leader && *id == leads);
         let (id, mut server) = self.members.remove(leads.unwrap_or(0));
-        once_possible(async || client.member_remove(id).await).await;
+        // The removed member may be the one that is asked. As in etcd, it may stop before it learns of the commit.
+        once_possible(async || match client.member_remove(id).await {
+            Err(error) if error.to_string().contains("etcdserver: server stopped") => Ok(()),
+            removed => removed.map(drop),
+        })
+        .await;
         assert!(
             server.wait().success(),
             "{}",

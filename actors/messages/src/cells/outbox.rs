@@ -170,7 +170,6 @@ impl PeerQueue {
         let wakers = {
             let mut queue = self.lock();
             queue.closed = true;
-            queue.lanes = Default::default();
             queue.wake_all()
         };
         wakers.into_iter().for_each(Waker::wake);
@@ -189,11 +188,14 @@ impl LinkReader {
     /// The next message for this link; None when a later reader has taken its place, or the member is gone.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Message>> {
         let mut queue = self.queue.lock();
-        if queue.closed || queue.attached[self.link as usize] != Some(self.number) {
+        if queue.attached[self.link as usize] != Some(self.number) {
             return Poll::Ready(None);
         }
         if let Some(message) = queue.take(self.link) {
             return Poll::Ready(Some(message));
+        }
+        if queue.closed {
+            return Poll::Ready(None);
         }
         match &mut queue.wakers[self.link as usize] {
             Some(waker) if waker.will_wake(context.waker()) => {}
@@ -253,7 +255,7 @@ impl Outbox {
         peers.entry(member).or_default().clone()
     }
 
-    /// Forgets a member; its links end.
+    /// Forgets a member. Its links end once they have sent what is queued, such as the commit of its removal.
     pub fn close(&self, member: MemberId) {
         let queue = {
             let mut peers = self.0.write().unwrap_or_else(PoisonError::into_inner);
@@ -364,7 +366,9 @@ mod tests {
         drop(first);
         outbox.post(vec![message(MessageType::MsgVote)]);
         assert_eq!(all(&mut second), [MessageType::MsgVote]);
+        outbox.post(vec![message(MessageType::MsgHeartbeat)]);
         outbox.close(THERE);
+        assert_eq!(all(&mut second), [MessageType::MsgHeartbeat]);
         assert!(matches!(second.poll_next(&mut context), Poll::Ready(None)));
     }
 }
