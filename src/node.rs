@@ -15,12 +15,13 @@ mod clock;
 mod graph;
 mod parts;
 mod peering;
+mod supervision;
 mod threads;
 mod tuner;
 
 use crate::api::auth::{Credentials, Guard};
 use crate::api::stalls::Stalls;
-use crate::api::{Api, Context, context, nospace};
+use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError};
 use crate::peer::{self, PeerServer};
@@ -79,6 +80,17 @@ pub enum NodeError {
     Stopped,
 }
 
+impl NodeError {
+    /// Whether the log records that this member was removed. Logs that as a running member would.
+    pub(crate) fn report_removal(&self) -> bool {
+        let Self::Disk(DiskError::Removed(by)) = self else {
+            return false;
+        };
+        rusd_members::report_removal(Some(*by));
+        true
+    }
+}
+
 /// A member, from start to stop.
 pub struct Node {
     api: Arc<Api>,
@@ -86,6 +98,7 @@ pub struct Node {
     compares_at_start: bool,
     peers: PeerServer,
     removed: Arc<watch::Sender<bool>>,
+    exit: Option<Pending<()>>,
     threads: Threads,
     tuner: Tuner,
     stops: Vec<Port<Stop>>,
@@ -123,7 +136,10 @@ impl Node {
         crate::process_metrics::show(facts, identity.member);
         let threads = Threads::start()?;
         let clock = Clock::start();
-        let graph = Unlinked::start(actors, disk, &threads, clock)?.link()?;
+        let participation = supervision::participation(&disk, &requests, clock);
+        let actors = Unlinked::start(actors, disk, &threads, clock)?;
+        let (ends, exit) = supervision::link(&actors, participation, &requests);
+        let graph = actors.link()?;
         if has_grown {
             rewrite(&graph);
         }
@@ -135,14 +151,13 @@ impl Node {
             &requests,
             (identity, incarnation),
             &connector,
-            &graph,
+            (&graph, ends),
             clock,
             (data_dir, engines),
         );
         let ask_leader = peering.ask_leader.clone();
         let (context, joined) = context(requests, credentials, identity, graph, clock, ask_leader)?;
         let api = Arc::new(Api::new(context));
-        tokio::spawn(nospace::clear_when_space_is_back(Arc::downgrade(&api)));
         Ok(Self {
             tuner: Tuner {
                 api: api.clone(),
@@ -151,6 +166,7 @@ impl Node {
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,
+            exit: Some(exit),
             api,
             joined: Some(joined),
             threads,
@@ -180,6 +196,13 @@ impl Node {
     /// Turns true when this member is known to have been removed from its cluster.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
+    }
+
+    /// Resolves when a removed member may exit: its peers have had time to learn that the removal is committed.
+    pub(crate) async fn may_exit(&mut self) {
+        if let Some(exit) = self.exit.take() {
+            let _stopped = exit.await;
+        }
     }
 
     /// What gives it new settings.
@@ -215,12 +238,19 @@ impl Node {
 async fn open_disk(
     config: RaftLog,
     bootstrap: BootstrapParts,
-    settings: disk::Settings,
+    mut settings: disk::Settings,
     data_dir: &DataDir,
     connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
 ) -> Result<Disk, NodeError> {
     let mut log = disk::open_log(config.clone(), data_dir)?;
+    if settings.cluster.force_new {
+        warn!(
+            "--force-new-cluster removes all other members at every start: remove the flag once this member serves"
+        );
+        // As in etcd, the flag does nothing without data.
+        settings.cluster.force_new = log.last_index() > 0;
+    }
     let identity = match log.identity() {
         Some(identity) => {
             bootstrap.pass_over(identity);

@@ -33,7 +33,6 @@ mod leader;
 pub mod lease;
 pub mod maintenance;
 pub mod metrics;
-pub(crate) mod nospace;
 mod observed;
 pub mod proposal;
 pub mod range_stream;

@@ -3,6 +3,7 @@
 use super::others::Damaged;
 use super::recovery::RecoveryError;
 use crate::config::ConfigError;
+use rusd_messages::MemberId;
 use rusd_raft::{LogError, WAY_OUT};
 use rusd_storage::engine::EngineError;
 use std::path::PathBuf;
@@ -46,6 +47,9 @@ pub enum DiskError {
     /// The storage is damaged, and there are other members to ask.
     #[error("the storage in {} is damaged ({}). {WAY_OUT}", .0.store.display(), .0.reason)]
     Damaged(Box<Damaged>),
+    /// The log records that a peer reported this member's removal.
+    #[error("the member has been permanently removed from the cluster (reported by member {0})")]
+    Removed(MemberId),
     /// The configuration is not that of the cluster that the member is in.
     #[error(transparent)]
     Config(#[from] ConfigError),

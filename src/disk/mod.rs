@@ -13,6 +13,7 @@
 
 mod data_dir;
 mod error;
+mod force;
 mod layout;
 mod log;
 mod migration;
@@ -32,7 +33,7 @@ pub use restore::Restoring;
 
 use crate::config::{Cluster, Storage, StorageEngine};
 use recovery::{LogSpan, Opened, RecoveryError};
-use rusd_messages::{Index, MemberId, Term};
+use rusd_messages::{Index, Term};
 use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 use rusd_proto::Incarnation;
 use rusd_raft::log::Truncated;
@@ -100,25 +101,28 @@ impl Disk {
             checkpoint_interval,
             bootstrap_defrag_threshold_bytes,
         } = storage;
-        // Whoever forces a new cluster has nothing better.
-        if !cluster.force_new {
-            log.check_promises()?;
+        let forces = cluster.force_new || log.is_forcing();
+        if !forces {
+            check_may_start(&log)?;
         }
         let kind = engine_kind(engine, &data_dir.store)?;
         let mut options = EngineOptions::new(kind);
         options.cache_bytes = cache_bytes.unwrap_or(options.cache_bytes);
-        let Opened {
-            engines,
-            mut machine,
-        } = open_storage(data_dir, options, &mut log, cluster.force_new)?;
-        let (applied, _) = machine.applied();
-        if cluster.force_new {
-            leave_others(&mut log, &machine)?;
-        } else {
-            cluster.check_learners(machine.members().learners())?;
+        let open = |log: &mut Log| -> Result<Opened, DiskError> {
+            let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
+            opened.machine.limit_learners(cluster.learners_max);
+            opened.machine.raise_leases_to(min_lease_ttl_s);
+            Ok(opened)
+        };
+        let mut opened = open(&mut log)?;
+        if forces && force::is_needed(&log, &opened.machine, identity.member) {
+            let urls = cluster.advertise_peer_urls.to_strings();
+            force::run(&mut log, opened, &data_dir.store, identity, urls)?;
+            opened = open(&mut log)?;
         }
-        machine.limit_learners(cluster.learners_max);
-        machine.raise_leases_to(min_lease_ttl_s);
+        let Opened { engines, machine } = opened;
+        let (applied, _) = machine.applied();
+        cluster.check_learners(machine.members().learners())?;
         let incarnation = log.begin_incarnation(rand::random())?;
         info!(
             local_member_id = %identity.member,
@@ -149,13 +153,12 @@ impl Disk {
     }
 }
 
-/// Goes on alone (O-16).
-fn leave_others(log: &mut Log, machine: &StateMachine) -> Result<(), DiskError> {
-    let members = machine.members().list().iter();
-    let members: Vec<MemberId> = members.map(|member| MemberId(member.id)).collect();
-    warn!("forcing a new cluster of this member alone (--force-new-cluster)");
-    let (applied, _) = machine.applied();
-    Ok(log.leave_others(&members, applied.0)?)
+/// Refuses a member that was removed, or has lost data. Only `--force-new-cluster` starts it again.
+fn check_may_start(log: &Log) -> Result<(), DiskError> {
+    match log.removed_by() {
+        Some(peer) => Err(DiskError::Removed(peer)),
+        None => Ok(log.check_promises()?),
+    }
 }
 
 /// Opens the storage that the log goes on from, or rebuilds it.

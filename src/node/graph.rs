@@ -34,14 +34,14 @@ const SNAPSHOTS_QUEUE: usize = 64;
 
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
-    raft: raft::Started,
+    pub(super) raft: raft::Started,
     mvcc: mvcc::Started,
     watch: watch::Started,
     lease: lease::Started,
     compactor: compactor::Started,
-    members: members::Started,
+    pub(super) members: members::Started,
     read: Port<Read>,
-    publications: Publications,
+    pub(super) publications: Publications,
     status: Arc<RaftStatus>,
     request_ids: Arc<RequestIds>,
     clock: Clock,
@@ -110,7 +110,8 @@ impl Unlinked {
         let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
         let writer = disk.log.writer();
         let (config, raft_config) = raft_configs(raft, member, incarnation, &disk.machine);
-        let core = RaftCore::new(config, disk.log.into_tail(), status.clone())?;
+        let mut core = RaftCore::new(config, disk.log.into_tail(), status.clone())?;
+        core.await_admission();
         let raft = raft::start(&threads.raft, core, writer, raft_config)?;
         let mvcc = mvcc::start(&threads.mvcc, disk.machine, disk.setup, mvcc)?;
         let publications = mvcc.publications.clone();

@@ -2,6 +2,7 @@
 
 use super::graph::Graph;
 use super::parts::{PeerParts, RequestParts};
+use super::supervision::PeerEnds;
 use crate::api::Api;
 use crate::disk::DataDir;
 use crate::peer::mixed::Agreement;
@@ -38,6 +39,11 @@ pub struct Peering {
     pub removed: Arc<watch::Sender<bool>>,
 }
 
+/// How long a connection to another member may take to be made.
+pub fn dial_timeout(requests: &RequestParts) -> Duration {
+    DIAL_TIMEOUT + requests.limits.election_timeout
+}
+
 /// What this member says of itself to others.
 pub fn introduction(
     parts: &PeerParts,
@@ -66,7 +72,7 @@ impl Peering {
         requests: &RequestParts,
         (identity, incarnation): (Identity, Incarnation),
         connector: &Connector,
-        graph: &Graph,
+        (graph, ends): (&Graph, PeerEnds),
         clock: Clock,
         (data_dir, engines): (&DataDir, Arc<EngineDir>),
     ) -> Self {
@@ -93,11 +99,11 @@ impl Peering {
             connections: graph.connections.clone(),
             clock,
             removed: Arc::default(),
-            dial_timeout: DIAL_TIMEOUT + requests.limits.election_timeout,
+            dial_timeout: dial_timeout(requests),
             answer_timeout: requests.limits.request_timeout,
         };
         let removed = shared.removed.clone();
-        let peers = Arc::new(Peers::new(shared, graph.outbox.clone()));
+        let peers = Arc::new(supervised_peers(shared, graph, ends));
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -159,6 +165,20 @@ impl Peering {
             told: Arc::default(),
         }
     }
+}
+
+/// Peers that report to the members actor, and poll former peers for it.
+fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
+    let PeerEnds {
+        verdicts,
+        polls,
+        removed,
+    } = ends;
+    let is_removed = shared.removed.clone();
+    tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
+    let polling = peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
+    tokio::spawn(polling);
+    Peers::new(shared, graph.outbox.clone()).reporting_to(verdicts)
 }
 
 fn receiver(

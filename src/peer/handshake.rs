@@ -17,6 +17,8 @@ const CLUSTER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const RUSD: HeaderName = HeaderName::from_static("x-rusd-peer");
 const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
+/// On a poll of a former peer: the sender has removed the addressee by `--force-new-cluster`.
+const FORCED_OUT: HeaderName = HeaderName::from_static("x-rusd-forced-out");
 
 /// The oldest version that members of one cluster may have, as etcd 3.6 and 3.7 say it.
 const VERSION_MIN_TEXT: &str = "3.0.0";
@@ -80,6 +82,11 @@ pub const LOST_DATA: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "the member has lost its data: remove it from the cluster, delete its data directory, and add it again",
 );
+/// It asked for a stream only to say that it has forced this member out.
+pub const FORCED: Refusal = refusal(
+    StatusCode::PRECONDITION_FAILED,
+    "the sender has forced a new cluster",
+);
 /// It asks for what is only for members of rusd.
 pub const NOT_RUSD: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
@@ -127,6 +134,18 @@ impl Identity {
         put(PEER_URLS, self.peer_urls.clone());
         put(TO, to.to_string());
         headers
+    }
+
+    /// The headers of a request to a member that this one has forced out.
+    pub(super) fn of_request_to_former(&self, to: MemberId) -> HeaderMap {
+        let mut headers = self.of_request(to);
+        headers.insert(FORCED_OUT, HeaderValue::from_static("1"));
+        headers
+    }
+
+    /// Whether the answer to a request for a stream says that this member was removed from this cluster.
+    pub(super) fn is_removed_by(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        status == REMOVED.status && cluster(headers) == Some(self.cluster)
     }
 
     /// The headers of an answer.
@@ -182,6 +201,11 @@ impl Identity {
 /// Whether the other side is a member of rusd.
 pub fn is_rusd(headers: &HeaderMap) -> bool {
     headers.contains_key(RUSD)
+}
+
+/// Whether the sender says that it has forced the addressee out.
+pub fn has_forced_out(headers: &HeaderMap) -> bool {
+    headers.contains_key(FORCED_OUT)
 }
 
 /// Which start of it the other side is; etcd does not say.

@@ -11,7 +11,7 @@
 //! | `server` | the peer port: what others ask |
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers` | whom there is to dial |
-//! | `handshake`, `trust` | who a member says it is, what is refused, and what is believed |
+//! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |
@@ -54,3 +54,4 @@ pub use questions::ask_leader;
 pub use remote::Shared;
 pub use server::{MESSAGES_BYTES_MAX, PeerBody, PeerServer};
 pub use stream::{Incoming, Kind};
+pub(crate) use trust::poll_former_peers;

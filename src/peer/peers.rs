@@ -3,13 +3,14 @@
 
 use super::remote::{Remote, Shared};
 use super::stream::Kind;
+use super::trust::Verdicts;
 use super::{events, metrics};
 use crate::config::EtcdUrl;
 use crate::disk::note_others;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::members::MembersChanged;
-use rusd_messages::raft::PeerReport;
-use rusd_messages::{Delivery, MemberId, Published};
+use rusd_messages::participation::PeerVerdict;
+use rusd_messages::{Delivery, MemberId, Port, Published};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,6 +27,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Peers {
     shared: Shared,
+    verdicts: Verdicts,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -44,8 +46,23 @@ impl Peers {
     pub fn new(shared: Shared, outbox: Arc<Outbox>) -> Self {
         Self {
             shared,
+            verdicts: Verdicts::default(),
             outbox,
             peers: Mutex::default(),
+        }
+    }
+
+    /// Sends what peers say about this member to the members actor.
+    pub fn reporting_to(mut self, verdicts: Port<PeerVerdict>) -> Self {
+        self.verdicts = Verdicts(Some(verdicts));
+        self
+    }
+
+    /// A caller says that it is `peer` and has forced this member out. Like a Raft message in a request of its own,
+    /// that counts only while this member has no stream from `peer`.
+    pub(super) fn forced_out_by(&self, peer: MemberId) {
+        if !self.shared.hears_streams_of(peer) {
+            self.verdicts.forced_out_by(peer);
         }
     }
 
@@ -87,14 +104,6 @@ impl Peers {
                 }
                 None => drop(peers.insert(id, self.connect(id, urls, true))),
             }
-        }
-        if published.removed.contains(&own) {
-            self.shared.removed.send_replace(true);
-        }
-        let known = published.incarnations.get(&own);
-        if known.is_some_and(|known| self.shared.identity.incarnation.has_lost(*known)) {
-            // Whoever does not hear it has stopped.
-            let _stopped = self.shared.report.deliver(PeerReport::KnowsMore(own));
         }
     }
 
@@ -160,7 +169,12 @@ impl Peers {
         info!("local-member-id" = %own, "remote-peer-id" = %id, "remote-peer-urls" = ?texts, "added remote peer");
         metrics::known(own, id);
         let queue = self.outbox.open(id);
-        let remote = Arc::new(Remote::new(id, urls, self.shared.clone()));
+        let remote = Arc::new(Remote::new(
+            id,
+            urls,
+            self.shared.clone(),
+            self.verdicts.clone(),
+        ));
         Peer {
             tasks: remote.connect(&queue),
             remote,

@@ -3,8 +3,9 @@
 
 use super::dial::{self, DialError};
 use super::frame::{Frame, FrameError};
-use super::handshake::{self, Identity, LOST_DATA, REMOVED};
+use super::handshake::{self, Identity, LOST_DATA};
 use super::stream::{Incoming, Kind};
+use super::trust::Verdicts;
 use super::{events, metrics};
 use crate::config::EtcdUrl;
 use arc_swap::ArcSwap;
@@ -14,6 +15,7 @@ use http_body_util::BodyExt;
 use prost::Message as _;
 use rusd_messages::cells::connections::{Connection, Connections};
 use rusd_messages::cells::outbox::{Link, LinkReader, PeerQueue};
+use rusd_messages::participation::Verdict;
 use rusd_messages::raft::{PeerReport, Step};
 use rusd_messages::{Clock, MemberId, Port, Published, Refused};
 use rusd_proto::raftpb::{Message, MessageType};
@@ -68,6 +70,7 @@ pub struct Shared {
 pub struct Remote {
     id: MemberId,
     shared: Shared,
+    verdicts: Verdicts,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
     url: AtomicUsize,
@@ -164,10 +167,16 @@ struct Logged {
 
 impl Remote {
     /// A member at these URLs.
-    pub fn new(id: MemberId, urls: Vec<EtcdUrl>, shared: Shared) -> Self {
+    pub(super) fn new(
+        id: MemberId,
+        urls: Vec<EtcdUrl>,
+        shared: Shared,
+        verdicts: Verdicts,
+    ) -> Self {
         Self {
             id,
             shared,
+            verdicts,
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
@@ -233,22 +242,44 @@ impl Remote {
         self.url.fetch_add(1, Ordering::Relaxed);
     }
 
+    fn url_count(&self) -> usize {
+        self.urls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .len()
+    }
+
+    async fn report(&self, verdict: Verdict) {
+        self.verdicts.report(&self.shared, self.id, verdict).await;
+    }
+
     /// Dials a stream, again and again.
     async fn receive(self: Arc<Self>, kind: Kind) {
         let mut logged = Logged::default();
         loop {
+            let at = self.url.load(Ordering::Relaxed);
             let end = match self.stream(kind, &mut logged).await {
                 Ok(never) => match never {},
                 Err(StreamEnd::Stopping) => return,
                 Err(end) => end,
             };
             self.log_end(kind, &end, &mut logged);
+            // Both streams fail at the same URL, and must not skip the next one between them.
+            let _moved_already = self.url.compare_exchange(
+                at,
+                at.wrapping_add(1),
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            );
             match end {
-                StreamEnd::Removed => self.shared.is_told_of_removal(self.id).await,
-                StreamEnd::KnowsMore => self.shared.is_told_of_loss(self.id),
+                StreamEnd::Removed => self.report(Verdict::Removed).await,
+                StreamEnd::KnowsMore => self.report(Verdict::LostData).await,
+                // The position counts up from 0, so every URL has been tried.
+                _ if at.saturating_add(1) >= self.url_count() => {
+                    self.report(Verdict::NoObjection).await
+                }
                 _ => {}
             }
-            self.try_next_url();
             let from = self.id.to_string();
             metrics::RECEIVED_FAILURES.with_label_values(&[&from]).inc();
             tokio::time::sleep(REDIAL_PAUSE).await;
@@ -290,8 +321,11 @@ impl Remote {
         let response = self.request(Method::GET, &path, Bytes::new()).await?;
         let status = response.status();
         if status != StatusCode::OK {
-            let cluster = handshake::cluster(response.headers());
-            if status == REMOVED.status && cluster == Some(self.shared.identity.cluster) {
+            if self
+                .shared
+                .identity
+                .is_removed_by(status, response.headers())
+            {
                 return Err(StreamEnd::Removed);
             }
             let cluster = events::cluster_text(response.headers());
@@ -317,6 +351,7 @@ impl Remote {
         let opened = Instant::now();
         let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
         let _open = Open::new(self, response.headers());
+        self.report(Verdict::NoObjection).await;
         let waiting = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         let mut incoming = Incoming::new(kind, self.id, own);
         let mut body = response.into_body();

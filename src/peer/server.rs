@@ -160,8 +160,15 @@ impl PeerServer {
         let (kind, from) = path.split_once('/').ok_or(handshake::BAD_PATH)?;
         let kind = Kind::named(kind).ok_or(handshake::BAD_PATH)?;
         let from = handshake::parse_id(from).ok_or(handshake::BAD_FROM)?;
+        let has_forced_out = handshake::has_forced_out(headers);
+        if has_forced_out && self.identity.is_addressee(headers) {
+            self.peers.forced_out_by(from);
+        }
         if self.was_removed(from) {
             return Err(handshake::REMOVED);
+        }
+        if has_forced_out {
+            return Err(handshake::FORCED);
         }
         self.identity.takes(headers)?;
         if self.peers.shared().has_lost_data(from, headers) {

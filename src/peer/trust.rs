@@ -1,16 +1,16 @@
-//! What members may say of each other. The applied state has the last word.
+//! Carries what peers say about this member to the members actor, which decides what follows from it.
 
 use super::remote::Shared;
-use super::{handshake, join};
+use super::stream::Kind;
+use super::{dial, handshake};
 use crate::config::EtcdUrl;
+use bytes::Bytes;
 use futures_util::future::join_all;
-use http::HeaderMap;
-use rusd_messages::MemberId;
+use http::{HeaderMap, Method};
+use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
 use rusd_messages::raft::PeerReport;
-use std::time::Duration;
+use rusd_messages::{Delivery, MemberId, Port};
 
-/// How long another member may take to contradict.
-const CONTRADICTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// A message may be under way by itself when the first stream stands.
 const OVERLAP_MS: u64 = 1_000;
 
@@ -25,24 +25,23 @@ impl Shared {
             .is_some_and(|(now, known)| now.has_lost(*known))
     }
 
-    /// A member says that this one was removed.
+    /// For a program without the members actor: sets [`removed`](Self::removed) on the word of a member.
     pub async fn is_told_of_removal(&self, by: MemberId) {
-        if self.believes(by) && !self.is_still_a_member(by).await {
+        if self.lists(by) {
             self.removed.send_replace(true);
         }
     }
 
-    /// A member says that this one has lost its data.
+    /// For a program without the members actor: tells Raft that this member has lost data, on the word of a member.
     pub fn is_told_of_loss(&self, by: MemberId) {
-        if self.believes(by) && !self.is_agreed_on() {
-            // Whoever does not hear it has stopped.
+        let published = self.published.load();
+        let known = published.incarnations.get(&self.identity.member);
+        if self.lists(by) && known != Some(&self.identity.incarnation) {
             let _stopped = self.report.deliver(PeerReport::KnowsMore(by));
         }
     }
 
-    /// Whether somebody is believed who says that this member has no place in the cluster any more. One that knows
-    /// nobody yet believes whoever answers.
-    fn believes(&self, member: MemberId) -> bool {
+    fn lists(&self, member: MemberId) -> bool {
         let members = &self.published.load().members;
         members.is_empty() || members.iter().any(|known| known.id == member.0)
     }
@@ -52,24 +51,63 @@ impl Shared {
         let connection = self.connections.get(member);
         connection.is_some_and(|stands| stands.since_ms + OVERLAP_MS < self.clock.now_ms())
     }
+}
 
-    /// Whether another member contradicts one that says that this member was removed.
-    async fn is_still_a_member(&self, by: MemberId) -> bool {
-        let own = self.identity.member;
-        let published = self.published.load_full();
-        let others = published.members.iter();
-        let others = others.filter(|member| ![own.0, by.0].contains(&member.id));
-        let urls = others.filter_map(|member| member.peer_ur_ls.first()?.parse::<EtcdUrl>().ok());
-        let lists = urls.map(async |url| {
-            let found = join::ask(&self.identity.connector, &url, CONTRADICTION_TIMEOUT).await;
-            found.is_ok_and(|found| found.member(self.identity.cluster, own).is_some())
+/// Where the verdicts of peers go.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Verdicts(pub(super) Option<Port<PeerVerdict>>);
+
+impl Verdicts {
+    /// Reports the outcome of a contact that this member made. There is one for each stream and dial.
+    pub(super) async fn report(&self, shared: &Shared, peer: MemberId, verdict: Verdict) {
+        match (&self.0, verdict) {
+            // The actor refuses it only after it has stopped.
+            (Some(port), _) => drop(port.deliver(PeerVerdict { peer, verdict })),
+            (None, Verdict::Removed) => shared.is_told_of_removal(peer).await,
+            (None, Verdict::LostData) => shared.is_told_of_loss(peer),
+            (None, Verdict::NoObjection) => {}
+        }
+    }
+
+    /// Reports that a caller says it has forced this member out. If the queue is full, its next poll says so again.
+    pub(super) fn forced_out_by(&self, peer: MemberId) {
+        let verdict = Verdict::Removed;
+        if let Some(port) = &self.0 {
+            let _full = port.tell(PeerVerdict { peer, verdict });
+        }
+    }
+}
+
+/// Polls former peers as the members actor asks. It has one poll in flight for each at most.
+pub(crate) async fn poll_former_peers(
+    shared: Shared,
+    polls: flume::Receiver<Delivery<FormerPeer>>,
+    verdicts: Port<PeerVerdict>,
+) {
+    while let Ok(delivery) = polls.recv_async().await {
+        let (former, shared, verdicts) = (delivery.open(), shared.clone(), verdicts.clone());
+        tokio::spawn(async move {
+            let peer = former.id;
+            let answers = former
+                .urls
+                .iter()
+                .map(|url| has_removed_us(&shared, peer, url));
+            let verdict = match join_all(answers).await.contains(&Some(true)) {
+                true => Verdict::Removed,
+                false => Verdict::NoObjection,
+            };
+            let _stopped = verdicts.deliver(PeerVerdict { peer, verdict });
         });
-        join_all(lists).await.contains(&true)
     }
+}
 
-    /// Whether the cluster has agreed on this very start of this member. Then nobody can say that its data is lost.
-    fn is_agreed_on(&self) -> bool {
-        let published = self.published.load();
-        published.incarnations.get(&self.identity.member) == Some(&self.identity.incarnation)
-    }
+/// Asks for a stream, because etcd and rusd both answer that with 410 to a member that they have removed.
+async fn has_removed_us(shared: &Shared, peer: MemberId, url: &str) -> Option<bool> {
+    let (identity, url) = (&shared.identity, url.parse::<EtcdUrl>().ok()?);
+    let path = format!("/raft/stream/{}/{}", Kind::Messages.name(), identity.member);
+    let headers = identity.of_request_to_former(peer);
+    let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new()).ok()?;
+    let response = dial::request(&identity.connector, &url, request, shared.dial_timeout);
+    let response = response.await.ok()?;
+    Some(identity.is_removed_by(response.status(), response.headers()))
 }

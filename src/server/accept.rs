@@ -27,6 +27,8 @@ pub(super) struct Server {
     /// The same for other members. Their streams never end, so nobody waits for them.
     peers: JoinSet<()>,
     stop: watch::Sender<bool>,
+    /// Never set: peers are served until this is dropped.
+    stop_peers: watch::Sender<bool>,
 }
 
 impl Server {
@@ -37,6 +39,7 @@ impl Server {
             served: JoinSet::new(),
             peers: JoinSet::new(),
             stop: watch::Sender::new(false),
+            stop_peers: watch::Sender::new(false),
         }
     }
 
@@ -72,7 +75,7 @@ impl Server {
             connections: Arc::new(Semaphore::new(peer_connection_limit())),
             ..self.options.clone()
         };
-        let stop = self.stop.subscribe();
+        let stop = self.stop_peers.subscribe();
         // Members say who they are as soon as they are connected, but for those of etcd when they ask something.
         let guests = Guests::new(peer_connection_limit() / 2);
         let serve = move |_| PeerApp {
@@ -112,8 +115,8 @@ impl Server {
         }
     }
 
-    /// Accepts no more, and lets open calls finish within reason.
-    pub(super) async fn drain(mut self) {
+    /// Accepts no more clients, and lets open calls finish within reason.
+    pub(super) async fn drain_clients(&mut self) {
         self.stop.send_replace(true);
         let drained = async { while self.served.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {

@@ -21,14 +21,10 @@ use bind::bind_all;
 use std::io;
 use std::num::NonZero;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
-use tracing::{info, warn};
-
-/// How long a member that was removed goes on for the others.
-const REMOVED_LINGER: Duration = Duration::from_secs(1);
+use tracing::info;
 
 /// Why a server that served well does not go on.
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +113,10 @@ async fn serve(
     }
     // A member without data may wait long for others.
     let mut node = tokio::select! {
-        node = Node::start(parts.node, data_dir, tls.connector) => node?,
+        node = Node::start(parts.node, data_dir, tls.connector) => match node {
+            Err(error) if error.report_removal() => return Ok(Ended::Removed),
+            node => node?,
+        },
         signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
     };
     process::storage_is_open();
@@ -155,24 +154,21 @@ async fn serve(
             end.comes().await?
         }
     };
-    leave(ended, &node).await;
-    process::notify_service_manager(ServiceState::Stopping);
-    server.drain().await;
-    node.stop().await;
+    shut_down(ended, server, node).await;
     Ok(ended)
 }
 
-/// Lets the other members go on without this one.
-async fn leave(ended: Ended, node: &Node) {
-    match ended {
-        Ended::Signal(signal) => {
-            info!(signal = signal.name(), "received signal; shutting down");
-            node.api().context().hand_over().await;
-        }
-        Ended::Removed => {
-            warn!("the member has been permanently removed from the cluster");
-            // Others learn from it that the removal is committed (PP-52).
-            tokio::time::sleep(REMOVED_LINGER).await;
-        }
+/// Stops serving, so that the other members can continue without this one.
+async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
+    if let Ended::Signal(signal) = ended {
+        info!(signal = signal.name(), "received signal; shutting down");
+        node.api().context().hand_over().await;
     }
+    process::notify_service_manager(ServiceState::Stopping);
+    server.drain_clients().await;
+    if let Ended::Removed = ended {
+        node.may_exit().await;
+    }
+    drop(server);
+    node.stop().await;
 }

@@ -495,6 +495,13 @@ impl StateMachine {
         })
     }
 
+    /// `--force-new-cluster`: makes `own` the only member, as part of the last entry applied. Other members cannot
+    /// reach this state by replaying the log, so the caller must truncate the log through that entry.
+    pub fn force_sole_member(&mut self, own: pb::Member) {
+        self.members.force(own, self.store.batch());
+        self.note_digest(&[Effect::MembersChanged]);
+    }
+
     /// Closes the writes of the entries applied since the last call together with the applied index.
     pub fn seal(&mut self) {
         self.store.seal(self.applied);

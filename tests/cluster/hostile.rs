@@ -222,7 +222,10 @@ async fn pp_17_pp_78_pp_98_a_hostile_member_changes_nothing() {
     }
     // The data of all members is compared: with nonsense.
     impostor.is_asked("/members/hashkv", 2).await;
+    // Only a 410 with this cluster's id is a removal.
+    impostor.joins(victims.cluster_id + 1);
     impostor.answers("/raft/stream", "410 Gone", b"removed member\n");
+    impostor.joins(victims.cluster_id);
     impostor.answers(
         "/raft",
         "403 Forbidden",
@@ -273,16 +276,19 @@ struct Head {
 }
 
 impl Head {
-    fn ask(self, port: u16, request: &str, body: &[u8]) -> String {
-        let headers = [
+    fn headers(self) -> [(&'static str, String); 6] {
+        [
             ("x-server-from", format!("{:x}", self.from)),
             ("x-raft-to", format!("{:x}", self.to)),
             ("x-etcd-cluster-id", format!("{:x}", self.cluster)),
             ("x-server-version", self.version.to_owned()),
             ("x-min-cluster-version", "3.0.0".to_owned()),
             ("x-rusd-peer", "1".to_owned()),
-        ];
-        ask(port, request, &headers, body)
+        ]
+    }
+
+    fn ask(self, port: u16, request: &str, body: &[u8]) -> String {
+        ask(port, request, &self.headers(), body)
     }
 }
 
@@ -306,6 +312,27 @@ fn requests(good: Head, removed: u64, vote: &[u8]) -> Vec<(String, Head, &[u8], 
         ("GET /members/hashkv".to_owned(), good, b"{", "400", "error unmarshalling request"),
         ("POST /leases".to_owned(), good, b"\xff", "400", "error unmarshalling request"),
     ]
+}
+
+/// Neither a stranger, a removed member nor the name of a connected member forces a member out.
+fn claim_to_have_forced(port: u16, good: Head, removed: u64) {
+    for (from, status) in [(7, "412"), (removed, "410"), (good.from, "412")] {
+        let headers = [
+            &Head { from, ..good }.headers()[..],
+            &[("x-rusd-forced-out", "1".to_owned())],
+        ]
+        .concat();
+        let answer = ask(
+            port,
+            &format!("GET /raft/stream/message/{from:x}"),
+            &headers,
+            b"",
+        );
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status}")),
+            "{answer}"
+        );
+    }
 }
 
 /// Connections that only take room: some say nothing, others begin a request. The oldest have been closed again.
@@ -354,6 +381,9 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
         victims.refuse(REQUESTS, reason, before, &request).await;
         victims.are_untouched(reason).await;
     }
+
+    claim_to_have_forced(port, good, removed);
+    victims.are_untouched("claims of a forced cluster").await;
 
     // Somebody unknown may have been added a moment ago. Raft does not know him.
     let before = victims.refused(MESSAGES, "stranger");

@@ -6,6 +6,7 @@
 //! corruption a member with other data
 //! discovery  members that find each other
 //! membership members that come, are promoted, fall behind and go
+//! forced     --force-new-cluster, and old members that return
 //! lost_data  members whose data was lost, or replaced by an older copy
 //! transfer   members that get the state of another one
 //! rolling    all members replaced, one by one
@@ -24,6 +25,7 @@ mod corruption;
 mod discovery;
 mod disk;
 mod faults;
+mod forced;
 mod hostile;
 mod load;
 mod logs;

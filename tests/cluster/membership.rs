@@ -38,12 +38,12 @@ fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-async fn members(client: &mut Client) -> Vec<Member> {
+pub async fn members(client: &mut Client) -> Vec<Member> {
     client.member_list().await.unwrap().members().to_vec()
 }
 
 /// Adds a learner and starts it.
-async fn learner(cluster: &Cluster, client: &mut Client, name: &str) -> (u64, Server) {
+pub async fn learner(cluster: &Cluster, client: &mut Client, name: &str) -> (u64, Server) {
     let port = free_port();
     let added = once_possible(async || {
         let options = MemberAddOptions::new().with_is_learner();
@@ -195,19 +195,6 @@ async fn gets_a_snapshot(engine_flag: &str) {
         hash(&mut own, written + 1).await,
         hash(&mut client, written + 1).await
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn o_16_one_member_goes_on_alone_when_the_others_are_lost() {
-    let mut cluster = Cluster::start(3);
-    insist(&cluster, &[1], "k", "kept").await;
-    (0..3).for_each(|member| cluster.kill(member));
-    cluster.flag("--force-new-cluster");
-    cluster.restart(1);
-    let mut client = cluster.client(1).await;
-    assert_eq!(members(&mut client).await.len(), 1);
-    assert_eq!(read(&mut client, "k").await.as_deref(), Some("kept"));
-    client.put("k", "new", None).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,10 +3,12 @@
 use crate::proposal::Proposal;
 use crate::reconciler::{MembersConfig, Reconciler};
 use crate::start::Links;
+use crate::supervision::Supervision;
 use crate::waiting::Waiting;
 use crate::{metrics, report};
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
+use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Pending, Published, Reply, RoleChanged, Stop, Term, Tick, receive};
 use rusd_proto::ApplyResult;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ pub(crate) struct Members {
     /// One for each subject, and those that a change of leader has left uncertain, until they are timed out.
     proposed: Vec<(Proposal, Pending<ApplyResult>)>,
     joined: Option<Reply<()>>,
+    pub(crate) supervision: Option<Supervision>,
 }
 
 impl Actor for Members {
@@ -56,13 +59,15 @@ impl Members {
             term: Term::default(),
             proposed: Vec::new(),
             joined: Some(joined),
+            supervision: None,
         }
     }
 
     /// After every message: looks how proposals ended, and makes new ones.
     fn turn(&mut self) {
         self.collect_answers();
-        if self.reconciler.just_joined() {
+        let may_serve = self.supervision.as_mut().is_none_or(Supervision::turn);
+        if may_serve && self.reconciler.just_joined() {
             report::joined(&self.config);
             if let Some(joined) = self.joined.take() {
                 joined.send(());
@@ -129,6 +134,9 @@ impl Members {
         }
         self.published = published.clone();
         self.waiting.published(&published);
+        if let Some(supervision) = &mut self.supervision {
+            supervision.participation.changed(published.clone());
+        }
         if let Err(too_old) = self.reconciler.changed(published) {
             report::refuse(too_old);
         }
@@ -156,6 +164,12 @@ receive! { Members:
         members.waiting.wait(raise.alarm, raise.reply, &members.published);
         members.turn();
     };
+    PeerVerdict => |members, verdict, context| {
+        if let Some(supervision) = &mut members.supervision {
+            supervision.participation.heard(verdict);
+        }
+        members.turn();
+    };
     RoleChanged => |members, changed, context| {
         members.term = changed.term;
         members.reconciler.role(&changed);
@@ -164,6 +178,9 @@ receive! { Members:
     Tick => |members, tick, context| {
         members.look_around();
         members.reconciler.tick(tick.now_ms);
+        if let (Some(supervision), Some(links)) = (&mut members.supervision, &members.links) {
+            supervision.tick(tick.now_ms, members.config.member, &members.published, &links.proposer);
+        }
         members.turn();
     };
     Stop => |members, stop, context| {

@@ -15,21 +15,31 @@
 //!            ^------------------------------------------------------------- +
 //! ```
 //!
-//! `reconciler` is the core and `proposal` what it proposes, `waiting` holds those who asked for an alarm, `version`
-//! compares versions, `report` tells operators what changed, `start` is how it is started, and `actor` is the shell.
+//! A second core, [`participation`], decides whether this member may vote and serve, and when it exits after its
+//! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
+//!
+//! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
+//! `version` compares versions, `report` tells operators what changed, `start` is how it is started, and `actor`
+//! is the shell.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
 mod metrics;
+mod nospace;
+pub mod participation;
 mod proposal;
 pub mod reconciler;
 mod report;
 mod start;
+mod supervision;
 pub mod version;
 mod waiting;
 
+pub use nospace::Space;
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;
+pub use report::removed as report_removal;
 pub use start::{Links, Ports, Started, start};
+pub use supervision::SupervisionLinks;

@@ -38,6 +38,16 @@ pub(crate) fn alarm(change: &AlarmChange) {
     }
 }
 
+/// This member has disarmed its NOSPACE alarm.
+pub(crate) fn cleared(used_bytes: u64) {
+    tracing::info!("used-bytes" = used_bytes, "space is back; cleared NOSPACE");
+}
+
+/// That has failed, and is retried.
+pub(crate) fn not_cleared(error: &dyn std::fmt::Display) {
+    tracing::warn!(%error, "cannot clear NOSPACE yet");
+}
+
 /// This member can serve.
 pub(crate) fn joined(config: &MembersConfig) {
     tracing::info!(
@@ -45,6 +55,22 @@ pub(crate) fn joined(config: &MembersConfig) {
         name = config.name,
         "client-urls" = ?config.client_urls,
         "published local member to cluster through raft"
+    );
+}
+
+/// This member has learned of its removal: from a peer, or else from its own log.
+pub fn removed(by: Option<MemberId>) {
+    const REMOVED: &str = "the member has been permanently removed from the cluster";
+    // Start scripts match etcd's words in both lines.
+    tracing::warn!(
+        error = REMOVED,
+        "reported-by" = by.map(|peer| peer.to_string()),
+        "{REMOVED}"
+    );
+    tracing::warn!(
+        remedy = "delete the directory and add the member again. If it has the newest data, keep it instead: \
+                  rusdutl can export it, and --force-new-cluster can start it once all other members are stopped",
+        "data-dir used by this member must be removed"
     );
 }
 

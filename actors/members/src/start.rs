@@ -2,10 +2,13 @@
 
 use crate::actor::{Connect, Members};
 use crate::metrics;
+use crate::participation::Participation;
 use crate::reconciler::MembersConfig;
+use crate::supervision::{Supervision, SupervisionLinks};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
+use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Port, Proposer, Reply, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
@@ -13,6 +16,8 @@ use std::sync::Arc;
 const CHANGES_QUEUE: usize = 4_096;
 /// Every refused write asks for the same alarm; what does not fit is asked for again by the next.
 const ALARMS_QUEUE: usize = 4_096;
+/// Each stream to a peer reports at most ten times a second.
+const VERDICTS_QUEUE: usize = 1_024;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
 
@@ -61,6 +66,13 @@ pub struct Started {
 }
 
 impl Started {
+    /// Has it decide on this member's admission, removal and NOSPACE alarm. Call it before [`connect`](Self::connect).
+    /// Returns the port for what peers say about this member.
+    pub fn supervise(&self, core: Participation, links: SupervisionLinks) -> Port<PeerVerdict> {
+        self.address.do_send(Supervision::new(core, links));
+        Port::new("members_verdict", VERDICTS_QUEUE, &self.address)
+    }
+
     /// Connects it. Do so before anything is told to it.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect(links));

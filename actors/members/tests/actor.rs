@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use prost::Message;
+use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::version::ClusterVersion;
-use rusd_members::{Links, MembersConfig, Ports};
+use rusd_members::{Links, MembersConfig, Ports, Space, SupervisionLinks};
 use rusd_messages::members::{AlarmChange, MembersChanged, RaiseAlarm};
+use rusd_messages::participation::{PeerVerdict, Ruling, Verdict};
 use rusd_messages::raft::Propose;
 use rusd_messages::{
     MemberId, Pending, Port, Probe, Proposer, Published, Reply, Role, RoleChanged, Stop, Term, Tick,
@@ -22,10 +24,23 @@ struct World {
     ports: Ports,
     raft: Probe<Propose>,
     joined: Pending<()>,
+    verdicts: Port<PeerVerdict>,
+    rulings: Probe<Ruling>,
+    removed: Pending<()>,
+    exit: Pending<()>,
 }
 
 /// Runs `test` beside an actor on an arbiter of its own; all of it blocks, so the test gets a plain thread.
 fn with_actor(test: impl FnOnce(World) + Send + 'static) {
+    with_supervised(&[], None, test);
+}
+
+/// The same for a member that has these peers to ask, and whose empty store clears NOSPACE at `clear_percent`.
+fn with_supervised(
+    peers: &'static [u64],
+    clear_percent: Option<u32>,
+    test: impl FnOnce(World) + Send + 'static,
+) {
     actix::System::new().block_on(async move {
         let arbiter = actix::Arbiter::new();
         let config = MembersConfig {
@@ -39,7 +54,29 @@ fn with_actor(test: impl FnOnce(World) + Send + 'static) {
         let (reply, joined) = Reply::channel();
         let (propose, raft) = Port::probe(10);
         let proposer = Proposer::new(propose, ids);
-        let ports = rusd_members::start(&arbiter.handle(), config, reply).connect(Links {
+        let known = ParticipationConfig {
+            member: config.member,
+            incarnation: config.incarnation,
+            peers: peers.iter().copied().map(MemberId).collect(),
+            former_peers: Vec::new(),
+            timeout_ms: 1_000_000,
+        };
+        let (rule, rulings) = Port::probe(10);
+        let ((tell_removed, removed), (tell_exit, exit)) = (Reply::channel(), Reply::channel());
+        let links = SupervisionLinks {
+            raft: rule,
+            poll: Port::probe(1).0,
+            removed: tell_removed,
+            exit: tell_exit,
+            space: Box::new(move || Space {
+                used_bytes: 0,
+                quota_bytes: Some(1_000),
+                clear_percent,
+            }),
+        };
+        let started = rusd_members::start(&arbiter.handle(), config, reply);
+        let verdicts = started.supervise(Participation::new(known, 0), links);
+        let ports = started.connect(Links {
             proposer,
             connections: Arc::default(),
         });
@@ -47,6 +84,10 @@ fn with_actor(test: impl FnOnce(World) + Send + 'static) {
             ports,
             raft,
             joined,
+            verdicts,
+            rulings,
+            removed,
+            exit,
         };
         let done = std::thread::spawn(move || test(world)).join();
         arbiter.stop();
@@ -197,5 +238,41 @@ fn m_01_an_alarm_is_proposed_for_this_member_until_it_shows() {
             (labels(metric), metric.get_gauge().get_value()),
             (vec!["NOSPACE".to_owned(), "a".to_owned()], 1.0)
         );
+    });
+}
+
+#[test]
+fn pr_07_a_peer_that_reports_the_removal_stops_raft_then_clients_then_the_process() {
+    with_supervised(&[0xb], None, |mut world| {
+        world.changed("n1", Some("3.7.0"), &[]);
+        world.lead();
+        world.proposed().1.reply.send(Ok(ApplyReply::Done));
+        let (peer, verdict) = (MemberId(0xb), Verdict::Removed);
+        world.verdicts.tell(PeerVerdict { peer, verdict }).unwrap();
+        assert_eq!(world.rulings.wait(PATIENCE), Some(Ruling::RemovedBy(peer)));
+        assert_eq!(world.exit.now(), None);
+        world.tick(1_000);
+        world.stop();
+        assert_eq!((world.removed.wait(), world.exit.wait()), (Ok(()), Ok(())));
+        assert!(world.joined.wait().is_err(), "it was never admitted");
+    });
+}
+
+#[test]
+fn m_01_nospace_is_cleared_by_one_proposal_at_a_time() {
+    with_supervised(&[], Some(80), |world| {
+        world.changed("n1", Some("3.7.0"), &[AlarmType::Nospace]);
+        assert_eq!(world.rulings.wait(PATIENCE), Some(Ruling::Admitted));
+        world.tick(1_000);
+        let (request, _in_flight) = world.proposed();
+        let disarm = AlarmRequest {
+            action: 2,
+            member_id: 0xa,
+            alarm: AlarmType::Nospace as i32,
+        };
+        assert_eq!(request.alarm, Some(disarm));
+        world.tick(9_000);
+        world.stop();
+        assert!(world.raft.next().is_none());
     });
 }

@@ -8,6 +8,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod participation;
+
 use goldenscript::{Command, Context};
 use rusd_kit::Args;
 use rusd_members::reconciler::Reconciler;

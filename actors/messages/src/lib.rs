@@ -24,6 +24,7 @@ pub mod members;
 pub mod metrics;
 pub mod mvcc;
 pub mod operations;
+pub mod participation;
 pub mod peers;
 mod proposer;
 pub mod raft;

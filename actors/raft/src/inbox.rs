@@ -5,6 +5,7 @@ use crate::core::LostData;
 use crate::gate::Refusal;
 use crate::log::writer::Persisted;
 use crate::wire;
+use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
@@ -33,6 +34,7 @@ receive! { Raft:
         PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
         PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
     });
+    Ruling => |raft, ruling, context| raft.input(0, context, |core| core.ruled(ruling));
     Persisted => |raft, persisted, context| raft.input(0, context, |core| core.persisted(persisted.ready));
     Applied => |raft, applied, context| raft.input(0, context, |core| core.applied(applied.through));
     ConfApplied => |raft, settled, context| {

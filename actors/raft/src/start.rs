@@ -19,6 +19,7 @@ use crate::metrics;
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::mvcc::Apply;
+use rusd_messages::participation::Ruling;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
@@ -93,6 +94,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// A port for the rulings of the members actor: see [`Core::await_admission`].
+    pub fn rulings(&self) -> Port<Ruling> {
+        Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
+    }
+
     /// Connects it: it begins to campaign and to hand on what is committed.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect {

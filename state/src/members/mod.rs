@@ -13,6 +13,7 @@
 //!   'd'               the version a downgrade aims at
 //! ```
 
+mod force;
 pub mod quorum;
 mod roster;
 

@@ -39,6 +39,7 @@ mod drive;
 mod forwarded;
 mod kept_log;
 mod lost;
+mod participation;
 mod proposals;
 mod reads;
 mod snapshot;
@@ -131,6 +132,7 @@ pub struct Core {
     stopping: bool,
     stopped: Option<Reply<()>>,
     was_removed: bool,
+    awaits_admission: bool,
     lost: Option<LostData>,
 }
 
@@ -194,6 +196,7 @@ impl Core {
             stopping: false,
             stopped: None,
             was_removed: false,
+            awaits_admission: false,
             lost: None,
         })
     }
@@ -238,6 +241,11 @@ impl Core {
         self.stopping || self.was_removed
     }
 
+    /// Whether raft-rs gets neither ticks nor messages.
+    fn is_passive(&self) -> bool {
+        self.stopping || self.awaits_admission || self.install.is_some()
+    }
+
     fn refusal(&self, proposal: &Propose) -> Option<EtcdError> {
         if self.is_leaving() {
             return Some(EtcdError::Stopped);
@@ -268,7 +276,7 @@ impl Core {
 
     /// A message of another member.
     pub fn step(&mut self, message: Message) {
-        if self.stopping || self.lost.is_some() || self.install.is_some() {
+        if self.is_passive() || self.lost.is_some() {
             return;
         }
         let term = self.gate.standing().term;
@@ -346,7 +354,7 @@ impl Core {
                 self.late_heartbeats += 1;
             }
         }
-        if !self.stopping && self.install.is_none() {
+        if !self.is_passive() {
             self.gate.mind_the_disk(self.disk_hangs());
             self.gate.tick();
         }
@@ -495,8 +503,12 @@ impl Core {
 
     /// Takes nothing more, fails what waits, and tells when everything is written.
     pub fn stop(&mut self, reply: Reply<()>) {
-        self.stopping = true;
         self.stopped = Some(reply);
+        self.halt();
+    }
+
+    fn halt(&mut self) {
+        self.stopping = true;
         self.proposals.fail_all(&EtcdError::Stopped);
         self.reads.fail_all(&EtcdError::Stopped);
         if let Some(transfer) = self.transfer.take() {

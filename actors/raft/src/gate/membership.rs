@@ -117,6 +117,12 @@ impl Membership {
         self.unapplied.iter().any(|change| change.takes_my_vote)
     }
 
+    /// Whether a change at or below `committed` takes this member's vote, and waits to be applied.
+    pub(crate) fn leaves_through(&self, committed: Index) -> bool {
+        let mut changes = self.unapplied.iter();
+        changes.any(|change| change.takes_my_vote && change.index <= committed)
+    }
+
     /// Whether this member belongs to the cluster.
     pub(crate) fn has_me(&self) -> bool {
         self.is_learner() || self.is_voter(self.me)

@@ -25,6 +25,7 @@
 
 pub mod error;
 mod files;
+mod force;
 pub mod segment;
 pub mod state;
 pub mod tail;
@@ -249,6 +250,8 @@ impl Log {
     /// Makes this member the only one of its cluster, as nobody else is left: behind all that the log has come entries
     /// that remove the others. What was acknowledged may be among the last entries without being known as committed
     /// here, so none of them goes. `members` are those of the applied state.
+    ///
+    /// This cannot undo this member's own removal or promote it. [`Self::begin_force`] can.
     pub fn leave_others(&mut self, members: &[MemberId], applied: u64) -> Result<(), LogError> {
         let me = self.identity.map(|identity| identity.member);
         let last = self.last_index;
@@ -337,9 +340,9 @@ impl Log {
         )
     }
 
-    /// Refuses the log of a member that has forgotten what it promised to others.
+    /// Refuses the log of a member that has lost data. See also [`Self::removed_by`] and [`Self::is_forcing`].
     pub fn check_promises(&self) -> Result<(), LogError> {
-        match self.lost.is_empty() {
+        match self.lost.is_empty() || self.removed_by().is_some() || self.is_forcing() {
             true => Ok(()),
             false => Err(self.writer().lost_data(self.lost.clone())),
         }

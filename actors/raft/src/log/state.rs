@@ -7,7 +7,8 @@
 //! | `conf` | index u64 the configuration belongs to, then `eraftpb.ConfState` |
 //! | `truncated` | index u64, term u64 of the last entry that is gone |
 //! | `incarnation` | number u64, mark u64 of the newest start |
-//! | `lost` | why the member may take no part any more, as text; empty if it may |
+//! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of lost data |
+//! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!
 //! All are written in the same record as the entries they belong with; every record has `vote` and `#`.
@@ -24,6 +25,7 @@
 use super::wire::{read_u64, read_varint, write_varint};
 use protobuf::Message;
 use raft::eraftpb::{ConfState, HardState};
+use rusd_messages::participation::FormerPeer;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
 use std::hash::{BuildHasher, RandomState};
@@ -40,6 +42,11 @@ pub(crate) const CONF_KEY: &[u8] = b"conf";
 pub(crate) const TRUNCATED_KEY: &[u8] = b"truncated";
 pub(crate) const INCARNATION_KEY: &[u8] = b"incarnation";
 pub(crate) const LOST_KEY: &[u8] = b"lost";
+pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
+
+/// Under `lost` while `--force-new-cluster` is at work.
+pub(crate) const FORCING_NOTE: &str = "forcing";
+const REMOVAL_NOTE: &str = "removed by ";
 
 /// Whose log this is. Set once, at bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,6 +231,44 @@ pub(crate) fn decode_incarnation(bytes: &[u8]) -> Option<Incarnation> {
     Some(Incarnation { number, mark })
 }
 
+/// What stands under `lost` after `peer` has reported this member's removal.
+pub(crate) fn removal_note(peer: MemberId) -> String {
+    format!("{REMOVAL_NOTE}{peer}")
+}
+
+/// The peer in a [`removal_note`].
+pub fn remover(note: &str) -> Option<MemberId> {
+    parse_id(note.strip_prefix(REMOVAL_NOTE)?)
+}
+
+fn parse_id(text: &str) -> Option<MemberId> {
+    u64::from_str_radix(text, 16).ok().map(MemberId)
+}
+
+pub(crate) fn encode_former_peers(peers: &[FormerPeer]) -> Vec<u8> {
+    let lines = peers.iter().flat_map(|FormerPeer { id, urls }| {
+        let urls = urls.iter().filter(|url| !url.contains('\n'));
+        urls.map(move |url| format!("{id} {url}\n"))
+    });
+    lines.collect::<String>().into_bytes()
+}
+
+pub(crate) fn decode_former_peers(bytes: &[u8]) -> Vec<FormerPeer> {
+    let mut peers: Vec<FormerPeer> = Vec::new();
+    for line in String::from_utf8_lossy(bytes).lines() {
+        let (id, url) = line.split_once(' ').unwrap_or_default();
+        let Some(id) = parse_id(id) else { continue };
+        match peers.last_mut().filter(|last| last.id == id) {
+            Some(last) => last.urls.push(url.to_owned()),
+            None => peers.push(FormerPeer {
+                id,
+                urls: vec![url.to_owned()],
+            }),
+        }
+    }
+    peers
+}
+
 fn encode_u64s<const N: usize>(values: [u64; N]) -> Vec<u8> {
     values
         .iter()
@@ -285,6 +330,18 @@ mod tests {
 
         let truncated = Truncated { index: 5, term: 2 };
         assert_eq!(Truncated::decode(&truncated.encode()), Some(truncated));
+
+        assert_eq!(remover(&removal_note(MemberId(0xb2))), Some(MemberId(0xb2)));
+        assert_eq!(remover(FORCING_NOTE), None);
+        let former = |id, urls: &[&str]| FormerPeer {
+            id: MemberId(id),
+            urls: urls.iter().map(ToString::to_string).collect(),
+        };
+        let peers = [
+            former(0xb2, &["http://a:1", "http://b:1"]),
+            former(0xc3, &["http://c:1"]),
+        ];
+        assert_eq!(decode_former_peers(&encode_former_peers(&peers)), peers);
 
         let serial = Serial::first().next();
         assert_eq!(Serial::decode(&serial.encode()), Some(serial));

@@ -1,0 +1,82 @@
+//! The core of `--nospace-clear-percent`: a member disarms its own NOSPACE alarm once there is space again.
+//!
+//! The alarm is raised at the quota and cleared well below it, so that a store near its quota does not flap.
+
+use rusd_messages::MemberId;
+use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
+use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+
+/// The pause between two checks.
+const CHECK_INTERVAL_MS: u64 = 500;
+
+/// The size of the store, and its limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    /// What counts against the quota.
+    pub used_bytes: u64,
+    /// `--quota-backend-bytes`; None if there is no quota.
+    pub quota_bytes: Option<u64>,
+    /// `--nospace-clear-percent`; None if only an operator clears the alarm.
+    pub clear_percent: Option<u32>,
+}
+
+impl Space {
+    fn is_back(self) -> bool {
+        let quota_bytes = self.quota_bytes.unwrap_or(u64::MAX);
+        let is_below = |percent| self.used_bytes <= quota_bytes / 100 * u64::from(percent);
+        self.clear_percent.is_some_and(is_below)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Clearing {
+    next_ms: u64,
+}
+
+impl Clearing {
+    /// The request that disarms the alarm of `member`, if it is due. Ask while that alarm is raised and no earlier
+    /// request is in flight.
+    pub(crate) fn check(
+        &mut self,
+        member: MemberId,
+        now_ms: u64,
+        space: Space,
+    ) -> Option<InternalRaftRequest> {
+        if now_ms < self.next_ms {
+            return None;
+        }
+        self.next_ms = now_ms.saturating_add(CHECK_INTERVAL_MS);
+        space.is_back().then(|| InternalRaftRequest {
+            alarm: Some(AlarmRequest {
+                action: AlarmAction::Deactivate as i32,
+                member_id: member.0,
+                alarm: AlarmType::Nospace as i32,
+            }),
+            ..InternalRaftRequest::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn m_01_between_the_mark_and_the_quota_the_alarm_stays() {
+        let mut clearing = Clearing::default();
+        let mut clears = |now_ms, used_bytes, quota_bytes, clear_percent| {
+            let space = Space {
+                used_bytes,
+                quota_bytes,
+                clear_percent,
+            };
+            clearing.check(MemberId(1), now_ms, space).is_some()
+        };
+        assert!(clears(0, 800, Some(1000), Some(80)));
+        assert!(!clears(499, 800, Some(1000), Some(80)));
+        assert!(!clears(500, 801, Some(1000), Some(80)));
+        assert!(!clears(1000, 0, Some(1000), None));
+        assert!(clears(1500, 1 << 40, None, Some(1)));
+    }
+}

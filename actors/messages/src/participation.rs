@@ -1,0 +1,45 @@
+//! Messages about whether this member may take part in its cluster.
+
+use crate::MemberId;
+
+/// What a peer says about this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It accepted this member, refused it for another reason, or is unreachable at all of its URLs.
+    NoObjection,
+    /// It has removed this member, by a membership change or by `--force-new-cluster`.
+    Removed,
+    /// It knows this member by data that this member does not have.
+    LostData,
+}
+
+/// From the transport to the members actor: the outcome of a contact with a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerVerdict {
+    /// The peer.
+    pub peer: MemberId,
+    /// What it says.
+    pub verdict: Verdict,
+}
+
+/// A member that this one removed by `--force-new-cluster`.
+///
+/// As a message to the transport: tell it so, and report one [`PeerVerdict`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FormerPeer {
+    /// Its id.
+    pub id: MemberId,
+    /// Its peer URLs at the time.
+    pub urls: Vec<String>,
+}
+
+/// From the members actor to Raft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ruling {
+    /// No peer objects: Raft may vote, campaign and acknowledge entries.
+    Admitted,
+    /// This peer has removed this member: Raft records that in its log and stops.
+    RemovedBy(MemberId),
+    /// This member has lost data: Raft records that in its log and ends the process.
+    LostData,
+}

@@ -1,0 +1,69 @@
+//! Links the members actor to what it supervises: Raft's admission, the polls of former peers, the exit, the quota.
+
+use super::graph::Unlinked;
+use super::parts::RequestParts;
+use super::peering::dial_timeout;
+use crate::disk::Disk;
+use rusd_members::participation::{Participation, ParticipationConfig};
+use rusd_members::{Space, SupervisionLinks};
+use rusd_messages::participation::{FormerPeer, PeerVerdict};
+use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
+
+/// One poll is in flight for each former peer, and the log remembers no more of them than this.
+const POLLS_QUEUE: usize = 64;
+
+/// The transport's ends of the links.
+pub struct PeerEnds {
+    pub verdicts: Port<PeerVerdict>,
+    pub polls: flume::Receiver<Delivery<FormerPeer>>,
+    /// Resolves when this member learns of its removal.
+    pub removed: Pending<()>,
+}
+
+/// The core, with the peers that the disk knows of.
+pub fn participation(disk: &Disk, requests: &RequestParts, clock: Clock) -> Participation {
+    let stored = disk.machine.members().list().iter();
+    let stored = stored.map(|member| MemberId(member.id));
+    let config = ParticipationConfig {
+        member: disk.identity.member,
+        incarnation: disk.incarnation,
+        peers: disk.log.configured_members().chain(stored).collect(),
+        former_peers: disk.log.former_peers(),
+        timeout_ms: super::millis(dial_timeout(requests)),
+    };
+    Participation::new(config, clock.now_ms())
+}
+
+/// Starts the supervision. The second result resolves when a removed member may exit.
+pub fn link(
+    actors: &Unlinked,
+    participation: Participation,
+    requests: &RequestParts,
+) -> (PeerEnds, Pending<()>) {
+    let (poll, polls) = Port::to_thread("poll_former_peer", POLLS_QUEUE);
+    let (removed_reply, removed) = Reply::channel();
+    let (exit_reply, exit) = Reply::channel();
+    let views = actors.publications.views.clone();
+    let tunable = requests.limits.tunable.clone();
+    let space = move || {
+        let limits = tunable.load();
+        Space {
+            used_bytes: views.peek().sizes().used_bytes(),
+            quota_bytes: limits.quota_bytes,
+            clear_percent: limits.nospace_clear_percent,
+        }
+    };
+    let links = SupervisionLinks {
+        raft: actors.raft.rulings(),
+        poll,
+        removed: removed_reply,
+        exit: exit_reply,
+        space: Box::new(space),
+    };
+    let ends = PeerEnds {
+        verdicts: actors.members.supervise(participation, links),
+        polls,
+        removed,
+    };
+    (ends, exit)
+}
