@@ -123,6 +123,15 @@ impl Case {
         assert_eq!(tree(self.base.path()), before, "{error}");
         error
     }
+
+    /// What a restore script does.
+    fn replace_member(&self) {
+        let member = &self.layout.member;
+        let _absent = fs::remove_dir_all(member);
+        write(member.join("FORMAT"), FORMAT);
+        write_log(&member.join("wal"), "new");
+        write(member.join("snap/db").join(ENGINE), "new");
+    }
 }
 
 fn assert_holds(dir: &DataDir, tag: &str) {
@@ -185,6 +194,29 @@ fn a_part_of_the_data_is_never_served_after_member_was_deleted() {
             assert!(tree(&dir.log).is_empty() && tree(&dir.store).is_empty());
         }
     });
+}
+
+#[test]
+fn a_restored_member_is_never_mixed_with_old_data() {
+    let check = |case: &Case, setup| {
+        case.replace_member();
+        if case.layout.old(Part::Store).exists() {
+            assert!(matches!(case.refusal(), DataDirError::TwoLayouts { .. }));
+            // The remedy.
+            for part in [Part::Log, Part::Store] {
+                let aside = case.base.path().join(format!("{part:?}"));
+                let _absent = fs::rename(case.layout.old(part), aside);
+            }
+        }
+        if let Some(wal_dir) = case.layout.wal_dir.as_ref().filter(|dir| dir.exists()) {
+            let error = case.refusal();
+            assert!(matches!(error, DataDirError::TwoLogs { .. }), "{setup:?}");
+            fs::remove_dir_all(wal_dir).unwrap();
+        }
+        assert_holds(&DataDir::open(&case.layout.root, None).unwrap(), "new");
+    };
+    Case::at_each_step(check);
+    check(&Case::new(Plain), Plain);
 }
 
 #[test]
