@@ -206,17 +206,44 @@ fn a_flipped_bit_is_refused_with_path_and_remedy() {
 }
 
 /// A server of format 1 was killed after five puts.
+const FORMAT_1: &[u8] = include_bytes!("data/format-1.raftlog");
+
+#[test]
+fn a_torn_tail_of_format_1_is_cut_off_and_damage_is_refused() {
+    let verify = |bytes: &[u8]| segment::verify(bytes, 1, true);
+    let whole = verify(FORMAT_1).unwrap();
+    let last = verify(&FORMAT_1[..whole.valid_bytes - 9])
+        .unwrap()
+        .valid_bytes;
+    for end in last..whole.valid_bytes {
+        for zeros in [0, 5000] {
+            let torn = verify(&[&FORMAT_1[..end], &vec![0; zeros]].concat()).unwrap();
+            assert_eq!((torn.records, torn.valid_bytes), (whole.records - 1, last));
+        }
+    }
+    // In the record before the last, also its length; and in the content of the last.
+    let before = verify(&FORMAT_1[..last - 9]).unwrap().valid_bytes;
+    for at in (before..last).chain(last + 16..whole.valid_bytes - 1) {
+        let mut damaged = FORMAT_1.to_vec();
+        damaged[at] ^= 0x10;
+        assert!(verify(&damaged).is_err(), "byte {at}");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("0000000000000001.raftlog");
+    let open = || Log::open(LogConfig::new(dir.path())).unwrap();
+    fs::write(&path, &FORMAT_1[..last]).unwrap();
+    let expected = open().last_index();
+    fs::write(&path, &FORMAT_1[..whole.valid_bytes - 9]).unwrap();
+    open().begin_incarnation(7).unwrap();
+    assert_eq!(open().last_index(), expected);
+}
+
 #[test]
 fn a_log_of_the_format_before_is_taken_over() {
-    const FORMAT_1: &[u8] = include_bytes!("data/format-1.raftlog");
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("0000000000000001.raftlog");
     let open = || Log::open(LogConfig::new(dir.path()));
-
-    // Only the version that wrote it can tell what this is.
-    fs::write(&path, &FORMAT_1[..FORMAT_1.len() - 9]).unwrap();
-    let error = open().unwrap_err();
-    assert!(matches!(error, LogError::Undecided { .. }), "{error}");
 
     fs::write(&path, [FORMAT_1, &[0; 5000]].concat()).unwrap();
     let mut log = open().unwrap();

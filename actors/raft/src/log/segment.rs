@@ -37,6 +37,8 @@ pub const SEGMENT_HEADER_BYTES: usize = MAGIC.len() + 16;
 pub(super) const RECORD_HEADER_BYTES: usize = 16;
 pub(super) const CHECKSUM_BYTES: usize = 4;
 const UNCOMPRESSED: u8 = 0;
+/// Bytes that the search for a later record computes checksums of. Only values made to look like records need more.
+const SEARCH_BYTES_MAX: usize = 4 << 30;
 
 const KIND_ENTRIES: u8 = 1;
 const KIND_COMMAND: u8 = 2;
@@ -90,7 +92,7 @@ pub enum Damage {
         /// What is wrong with it.
         fault: Fault,
     },
-    /// A record that does not verify, in a log whose records have no serial numbers: it may be torn or damaged.
+    /// A record that does not verify, in a log of format 1, with too many possible records after it to check them all.
     #[error("the record at byte {offset} does not verify, and was written without a serial number")]
     Undecided {
         /// Where the record starts.
@@ -211,6 +213,7 @@ impl Before {
         segment: &mut (impl Read + Seek),
         offset: usize,
         fault: Fault,
+        signature: u32,
     ) -> Result<usize, VerifyError> {
         let last = self.serial.or(self.moved.flatten());
         let tail = torn::judge(segment, offset, last.map(Serial::next))?;
@@ -218,13 +221,48 @@ impl Before {
             Tail::Zeros => Ok(0),
             // Several of its records may be unsynced. What they hold is in the log still, or will be missed.
             Tail::Torn { bytes } | Tail::Damaged { bytes } if self.is_rewritten() => Ok(bytes),
-            _ if self.serial.is_none() && self.version == Some(FORMAT_VERSION_BEFORE) => {
-                Err(Damage::Undecided { offset }.into())
+            Tail::Torn { bytes } | Tail::Damaged { bytes }
+                if self.serial.is_none() && self.version == Some(FORMAT_VERSION_BEFORE) =>
+            {
+                let is_damaged = torn::is_complete(segment, offset, bytes)?
+                    || has_record_after(segment, offset, signature)?;
+                match is_damaged {
+                    true => Err(Damage::Record { offset, fault }.into()),
+                    false => Ok(bytes),
+                }
             }
             Tail::Torn { bytes } => Ok(bytes),
             Tail::Damaged { .. } => Err(Damage::Record { offset, fault }.into()),
         }
     }
+}
+
+/// Whether a record with intact items begins anywhere after `offset`. Format 1 has no serial numbers, so this is how a
+/// later write shows. The rest of the segment is in memory meanwhile, as it was in the version that wrote it.
+fn has_record_after(
+    segment: &mut (impl Read + Seek),
+    offset: usize,
+    signature: u32,
+) -> Result<bool, VerifyError> {
+    let (mut rest, mut budget) = (Vec::new(), SEARCH_BYTES_MAX);
+    segment.seek(SeekFrom::Start(offset as u64 + 1))?;
+    segment.read_to_end(&mut rest)?;
+    // A length begins with a zero, and is not zero.
+    let end = rest.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+    for at in (0..end).filter(|at| rest[*at] == 0) {
+        let rest = &rest[at..];
+        let record = record_length(rest).and_then(|length| rest.get(..length));
+        let Some(items) = record.and_then(|record| record.get(items_offset(record)?..)) else {
+            continue;
+        };
+        budget = budget
+            .checked_sub(items.len())
+            .ok_or(Damage::Undecided { offset })?;
+        if checked(items, signature).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Verifies a whole segment of the log queue by itself. `number` is the one in its file name; `newest` says whether
@@ -276,7 +314,7 @@ pub fn verify_after(
             }
             Err(fault) if !newest => return Err(Damage::Record { offset, fault }.into()),
             Err(fault) => {
-                verified.torn_bytes = before.judge(segment, offset, fault)?;
+                verified.torn_bytes = before.judge(segment, offset, fault, number as u32)?;
                 break;
             }
         }
@@ -329,17 +367,21 @@ pub(super) fn record_length(mut record: &[u8]) -> Option<usize> {
     (length > RECORD_HEADER_BYTES + CHECKSUM_BYTES).then_some(length)
 }
 
+/// Where a record of a possible length says that its items begin, if they may.
+fn items_offset(record: &[u8]) -> Option<usize> {
+    let at = usize::try_from(read_u64(&mut record.get(8..)?)?).ok()?;
+    (RECORD_HEADER_BYTES..record.len() - CHECKSUM_BYTES)
+        .contains(&at)
+        .then_some(at)
+}
+
 /// Verifies a record.
 fn verify_record(before: &mut Before, record: &[u8], signature: u32) -> Result<(), Fault> {
     if record_length(record) != Some(record.len()) {
         return Err(Fault::Length);
     }
-    let header = &mut &record[7..];
-    let compression = read_u8(header).ok_or(Fault::Length)?;
-    let items_at = read_u64(header).and_then(|at| usize::try_from(at).ok());
-    let items_at = items_at
-        .filter(|at| (RECORD_HEADER_BYTES..record.len() - CHECKSUM_BYTES).contains(at))
-        .ok_or(Fault::Length)?;
+    let compression = read_u8(&mut &record[7..]).ok_or(Fault::Length)?;
+    let items_at = items_offset(record).ok_or(Fault::Length)?;
     let items = checked(&record[items_at..], signature).ok_or(Fault::Items)?;
     let entries = match &record[RECORD_HEADER_BYTES..items_at] {
         [] => &[],

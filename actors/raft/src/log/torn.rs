@@ -73,6 +73,21 @@ pub(super) fn judge(
     })
 }
 
+/// Whether the record at `start` was written to its end, judged by its length alone: for format 1, which has no serial
+/// numbers. `bytes` is the number of bytes from there up to the last that is not zero.
+pub(super) fn is_complete(
+    segment: &mut (impl Read + Seek),
+    start: usize,
+    bytes: usize,
+) -> io::Result<bool> {
+    match stated_end(segment, start)? {
+        Some(end) if end <= start + bytes => {
+            has_every_sector(segment, start + LENGTH_ZEROS_MIN, end)
+        }
+        _ => Ok(false),
+    }
+}
+
 /// What there is in some bytes.
 #[derive(Default)]
 struct Found {
