@@ -15,7 +15,7 @@ use crate::{BackupError, snapshot_of};
 /// Half of what a store can count to.
 const BUMPED_MAX: i64 = 1 << 60;
 
-/// Leaves the machine's engine with these members, who will agree on their version anew, at the beginning of a log.
+/// Leaves the machine's engine with these members, at the beginning of a log.
 /// `bump` raises the revision and compacts there, so that no client takes what it has cached for current.
 pub fn refound(
     machine: StateMachine,
@@ -25,7 +25,8 @@ pub fn refound(
     let snapshot = snapshot_of(&machine)?;
     let mut standing = snapshot.standing();
     // One entry further than founders get by themselves: a member that was not restored is behind, and is sent the
-    // state. Else it would pass for equal, without any data.
+    // state. Else it would pass for equal, without any data. The last entry stands for the empty one of a first leader,
+    // so the member can also follow one that `etcdutl` restored.
     let index = members.len() as u64 + 1;
     standing.applied = LogPosition { index, term: 1 };
     if let Some(bump) = bump.map(NonZeroU64::get) {
@@ -40,9 +41,16 @@ pub fn refound(
     for (key, _) in snapshot.small_tree(Tree::Member) {
         batch.delete(Tree::Member.key(key));
     }
+    // `etcdutl` keeps the versions, and a leader that it restored does not set them again. A single member has no such
+    // leader, and decides anew.
+    let versions = match members.len() {
+        1 => Roster::default(),
+        _ => Roster::of(&snapshot)?,
+    };
     Roster {
         members,
-        ..Roster::default()
+        removed: Vec::new(),
+        ..versions
     }
     .write(&mut batch);
     standing.write(&mut batch);

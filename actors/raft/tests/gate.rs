@@ -14,6 +14,7 @@ use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{EtcdError, request};
 use rusd_raft::core::Effect;
+use rusd_raft::log::Truncated;
 use rusd_raft::{Core, CoreConfig, Refusal, limits};
 use std::sync::Arc;
 
@@ -29,10 +30,13 @@ struct Node {
 
 impl Node {
     fn new(voters: &[u64], incarnation: u64) -> Self {
-        let disk = SharedDisk::founded(voters.to_vec());
+        Self::on(SharedDisk::founded(voters.to_vec()), Index(0), incarnation)
+    }
+
+    fn on(disk: SharedDisk, applied: Index, incarnation: u64) -> Self {
         let config = CoreConfig {
             member: MemberId(ME),
-            applied: Index(0),
+            applied,
             heartbeat_ms: 100,
             election_ms: 1_000,
             pre_vote: true,
@@ -483,4 +487,26 @@ fn an_unknown_sender_is_a_violation_only_once_the_member_has_joined() {
     };
     assert_eq!(refused(&[0xa2, 0xa3]), (0, 1));
     assert_eq!(refused(&[ME, 0xa2, 0xa3]), (1, 0));
+}
+
+#[test]
+fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
+    // The leader's entry 4 has term 2. Only term 1 stands for any term.
+    for (term, is_accepted) in [(1, true), (2, false)] {
+        let disk = SharedDisk::founded(vec![ME, 0xa2, 0xa3]);
+        {
+            let mut disk = disk.lock();
+            disk.entries.clear();
+            disk.truncated = Truncated { index: 4, term };
+            (disk.vote.term, disk.vote.commit, disk.conf.index) = (term, 4, 4);
+        }
+        let mut node = Node::on(disk, Index(4), 1);
+        let mut message = append(5, 1, 10, 4);
+        (message.term, message.log_term) = (term + 1, term + 1);
+        message.entries[0].term = term + 1;
+        let answers = node.step(message);
+        assert_eq!(answers.len(), 1);
+        assert_eq!(!answers[0].reject, is_accepted);
+        assert_eq!(node.disk.lock().last(), 4 + u64::from(is_accepted));
+    }
 }

@@ -130,6 +130,15 @@ impl Gate {
                 }
             }
             MessageType::MsgReadIndex if self.leads() => self.rounds.wrap(message),
+            // A log that rusdutl restored begins after one more entry of term 1 than the founders have. A leader that
+            // etcdutl restored has its first entry there, with a later term. Both entries are empty, so they match.
+            // No other log differs from its leader's at a truncated entry of term 1.
+            MessageType::MsgAppend => {
+                let truncated = self.node.store().truncated();
+                if (message.index, 1) == (truncated.index, truncated.term) {
+                    message.log_term = 1;
+                }
+            }
             _ => {}
         }
     }
