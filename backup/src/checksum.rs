@@ -32,6 +32,15 @@ impl Checksum {
 
 /// Whether a snapshot is as it was saved.
 pub fn verify(snapshot: &dyn Source) -> Result<(), BackupError> {
+    let (told, found) = digests(snapshot)?;
+    match found == told {
+        true => Ok(()),
+        false => Err(BackupError::Checksum),
+    }
+}
+
+/// The SHA-256 at the end of a snapshot, and that of the bytes before it.
+pub fn digests(snapshot: &dyn Source) -> Result<(Bytes, Bytes), BackupError> {
     let (size, mut told) = (snapshot.size()?, [0; SHA256_OUTPUT_LEN]);
     if size % SECTOR_BYTES != told.len() as u64 {
         return Err(BackupError::NoChecksum);
@@ -44,8 +53,5 @@ pub fn verify(snapshot: &dyn Source) -> Result<(), BackupError> {
         snapshot.fill(&mut buffer, offset)?;
         found.add(&buffer);
     }
-    match found.finish() == told[..] {
-        true => Ok(()),
-        false => Err(BackupError::Checksum),
-    }
+    Ok((Bytes::copy_from_slice(&told), found.finish()))
 }

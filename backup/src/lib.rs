@@ -19,7 +19,7 @@ mod status;
 mod v2_store;
 pub mod wal;
 
-pub use checksum::{Checksum, verify};
+pub use checksum::{Checksum, digests, verify};
 pub use error::BackupError;
 pub use export::Export;
 pub use image::Image;

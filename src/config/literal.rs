@@ -13,7 +13,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 /// Reads an unsigned integer by Go's rules.
-pub(super) fn parse_uint(text: &str, bits: u32) -> Result<u64, String> {
+pub fn parse_uint(text: &str, bits: u32) -> Result<u64, String> {
     let value =
         magnitude(text).ok_or_else(|| format!("{text:?} is not a whole number of at least 0"))?;
     let max = u64::MAX >> (64 - bits.clamp(1, 64));
@@ -24,7 +24,7 @@ pub(super) fn parse_uint(text: &str, bits: u32) -> Result<u64, String> {
 }
 
 /// Reads a signed integer by Go's rules.
-pub(super) fn parse_int(text: &str) -> Result<i64, String> {
+pub fn parse_int(text: &str) -> Result<i64, String> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),

@@ -58,6 +58,7 @@ pub use cluster::{Resolve, default_route_host, same_addresses, system_resolver};
 pub use duration::parse as parse_duration;
 pub use error::ConfigError;
 pub use layers::ReadFile;
+pub use literal::{parse_int, parse_uint};
 pub use model::*;
 pub use operations::*;
 pub use settings::Warning;

@@ -187,6 +187,16 @@ impl DataDir {
         })
     }
 
+    /// A copy of a member's data that no other process knows of.
+    pub(super) fn unlocked(log: PathBuf, store: PathBuf) -> Self {
+        Self {
+            log,
+            store,
+            is_new: false,
+            _locks: Vec::new(),
+        }
+    }
+
     /// Locks a directory of either format and does not migrate it, so the version that wrote it can still serve it.
     /// None if it holds no data.
     pub(super) fn open_in_place(layout: &Layout) -> Result<Option<Self>, DataDirError> {

@@ -66,7 +66,7 @@ pub(super) fn run(
 }
 
 /// Applies the rest of the log to the storage.
-fn replay(log: &Log, machine: &mut StateMachine) -> Result<(), DiskError> {
+pub(super) fn replay(log: &Log, machine: &mut StateMachine) -> Result<(), DiskError> {
     while machine.applied().0.0 < log.last_index() {
         let (applied, _) = machine.applied();
         info!(

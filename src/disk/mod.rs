@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Everything here happens before the first actor starts, on the thread that starts the member; or in
-//! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline).
+//! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline, stopped).
 
 mod data_dir;
 mod error;
@@ -22,6 +22,7 @@ mod others;
 mod plan;
 mod recovery;
 mod restore;
+mod stopped;
 
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
@@ -30,6 +31,7 @@ pub(crate) use log::open as open_log;
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub use restore::Restoring;
+pub use stopped::Stopped;
 
 use crate::config::{Cluster, Storage, StorageEngine};
 use recovery::{LogSpan, Opened, RecoveryError};

@@ -8,11 +8,12 @@ use rusd_raft::{Log, LogConfig, LogError, WAY_OUT};
 use rusd_state::StateMachine;
 use rusd_storage::At;
 use rusd_storage::engine::{
-    EngineDir, EngineError, EngineKind, EngineOptions, Replacement, Rewrite,
+    Engine, EngineDir, EngineError, EngineKind, EngineOptions, Replacement,
 };
 use rusd_storage::mvcc::Cursor;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// What a rewrite copies at a time.
@@ -91,6 +92,11 @@ impl Offline {
         self.options.kind
     }
 
+    /// The directory of its storage.
+    pub fn store(&self) -> &Path {
+        &self.dir.store
+    }
+
     fn storage(&self) -> Result<Opened, OfflineError> {
         if !EngineDir::holds_anything(&self.dir.store)? {
             return Err(OfflineError::Damaged("there is none".to_owned()));
@@ -106,10 +112,22 @@ impl Offline {
     /// Copies the data into a fresh engine, reads that back, and switches to it. Returns the bytes on disk before and
     /// after.
     pub fn rewrite(self, kind: EngineKind) -> Result<(u64, u64), OfflineError> {
+        self.rewrite_reporting(kind, |_, _| {})
+    }
+
+    /// As [`Self::rewrite`]. Before it copies, it calls `begins` with the bytes on disk and the bytes in use.
+    pub fn rewrite_reporting(
+        self,
+        kind: EngineKind,
+        begins: impl FnOnce(u64, u64),
+    ) -> Result<(u64, u64), OfflineError> {
         let Opened { engines, machine } = self.storage()?;
         let before = engines.engine().stats()?.disk_bytes;
+        begins(before, machine.sizes().used_bytes());
         let rewrite = engines.begin_rewrite_as(&EngineOptions::new(kind))?;
-        if let Err(error) = copy(machine, &rewrite) {
+        if let Err(error) =
+            copy_state(machine, rewrite.engine(), &|| rewrite.check_room()).map(drop)
+        {
             // Else the next start removes it.
             let _left = rewrite.abandon();
             return Err(error);
@@ -205,15 +223,20 @@ impl Offline {
     }
 }
 
-fn copy(machine: StateMachine, to: &Rewrite) -> Result<(), OfflineError> {
+/// Copies a state into an empty engine, and returns it as it is read back from there.
+pub(super) fn copy_state(
+    machine: StateMachine,
+    to: &Arc<dyn Engine>,
+    check_room: &dyn Fn() -> Result<(), EngineError>,
+) -> Result<StateMachine, OfflineError> {
     let (snapshot, mut cursor) = (snapshot_of(&machine)?, Cursor::default());
     loop {
-        to.check_room()?;
+        check_room()?;
         let page = snapshot
             .page(&cursor, PAGE_BYTES)
             .map_err(BackupError::from)?;
-        to.engine().bulk_load(&mut page.records.into_iter())?;
-        to.engine().persist()?;
+        to.bulk_load(&mut page.records.into_iter())?;
+        to.persist()?;
         cursor = page.next;
         if page.is_last {
             break;
@@ -221,13 +244,13 @@ fn copy(machine: StateMachine, to: &Rewrite) -> Result<(), OfflineError> {
     }
     // One key index at a time.
     drop((snapshot, machine));
-    let copied = recovery::read(to.engine())?.map_err(OfflineError::Miscopied)?;
+    let copied = recovery::read(to)?.map_err(OfflineError::Miscopied)?;
     let found = copied
         .views()
         .hash_kv(At::Newest)
         .map_err(BackupError::from)?;
     match cursor.hash == Some(found.hash) {
-        true => Ok(()),
+        true => Ok(copied),
         false => Err(OfflineError::Miscopied("HashKV differs".to_owned())),
     }
 }

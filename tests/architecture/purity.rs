@@ -9,6 +9,7 @@ use crate::tree::{Name, Source, Violation, names};
 const CORES: &[&str] = &[
     "proto/src/",
     "state/src/",
+    "src/disk/plan.rs",
     "src/peer/blame.rs",
     "storage/src/budget.rs",
     "storage/src/index/",

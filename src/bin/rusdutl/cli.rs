@@ -1,16 +1,19 @@
 //! The commands and their flags.
 
-use crate::Result;
-use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgMatches, Command, value_parser};
-use rusd::config::{InitialCluster, Urls, parse_duration};
+use crate::{Result, words};
+use clap::builder::{
+    BoolishValueParser, OsStringValueParser, PossibleValuesParser, TypedValueParser,
+};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use rusd::config::{InitialCluster, Urls, parse_duration, parse_int, parse_uint};
 use rusd_storage::engine::EngineKind;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How often a lock is asked for.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-const SOURCE: &str = "A snapshot file, or the data directory of a stopped etcd member";
+const SOURCE: &str = "A snapshot file, or the data directory of a stopped rusd or etcd member";
 
 /// What a command was given.
 #[derive(Clone, Copy)]
@@ -27,8 +30,10 @@ impl<'a> Args<'a> {
             .ok_or_else(|| format!("{name} is missing").into())
     }
 
+    /// An empty path asks for the default.
     pub fn path(self, name: &str) -> Option<&'a Path> {
-        self.optional(name).map(PathBuf::as_path)
+        let path = self.optional(name).map(PathBuf::as_path);
+        path.filter(|path| !path.as_os_str().is_empty())
     }
 
     pub fn is_set(self, name: &str) -> bool {
@@ -69,7 +74,7 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
 fn dir(name: &'static str, help: &'static str) -> Arg {
     flag(name, help)
         .value_name("DIR")
-        .value_parser(value_parser!(PathBuf))
+        .value_parser(OsStringValueParser::new().map(PathBuf::from))
 }
 
 fn file(name: &'static str, help: &'static str) -> Arg {
@@ -77,6 +82,18 @@ fn file(name: &'static str, help: &'static str) -> Arg {
         .help(help)
         .required(true)
         .value_parser(value_parser!(PathBuf))
+}
+
+fn unsigned(text: &str) -> std::result::Result<u64, String> {
+    parse_uint(text, 64)
+}
+
+/// Words that `etcdutl` accepts after a command that takes none.
+fn ignored() -> Arg {
+    Arg::new("IGNORED")
+        .num_args(1..)
+        .action(ArgAction::Append)
+        .hide(true)
 }
 
 fn data_dir() -> Arg {
@@ -105,7 +122,7 @@ fn source(help: &'static str) -> [Arg; 3] {
         file("SOURCE", help),
         dir(
             "source-wal-dir",
-            "The WAL directory of the source etcd member, if it ran with --wal-dir",
+            "The log directory of the source member, if it ran with --wal-dir",
         ),
         switch(
             "skip-hash-check",
@@ -148,10 +165,9 @@ fn restore() -> Command {
                 "Increase the revision by this amount; needs --mark-compacted",
             )
             .default_value("0")
-            .value_parser(value_parser!(u64)),
+            .value_parser(unsigned),
             switch("mark-compacted", "Mark the bumped revision as compacted"),
-            flag("initial-memory-map-size", "No effect: no file is mapped")
-                .value_parser(value_parser!(u64)),
+            flag("initial-memory-map-size", "No effect: no file is mapped").value_parser(unsigned),
         ])
 }
 
@@ -163,15 +179,24 @@ fn snapshot() -> Command {
             restore(),
             Command::new("status")
                 .about("Verifies a snapshot and prints its hash, revision, key count and size")
-                .args(source("A snapshot")),
+                .args(source(
+                    "A snapshot, or the data directory of a stopped rusd member",
+                )),
             Command::new("export")
                 .about(
-                    "Creates a snapshot from an etcd data directory, or converts one for an older etcd",
+                    "Creates a snapshot from a data directory, or converts one for an older etcd",
                 )
                 .args(source(SOURCE))
                 .arg(file("FILE", "The snapshot file to create"))
                 .arg(target_version("The etcd version that will restore it")),
         ])
+}
+
+/// Parses a command line, which begins with the program.
+pub fn parse(line: impl IntoIterator<Item = OsString>) -> clap::error::Result<ArgMatches> {
+    let command = command();
+    let line = words::normalize(&command, line);
+    command.try_get_matches_from(line)
 }
 
 pub fn command() -> Command {
@@ -180,14 +205,14 @@ pub fn command() -> Command {
     Command::new("rusdutl")
         .about("Offline tool for snapshots and rusd data directories")
         .version(env!("CARGO_PKG_VERSION"))
-        .arg_required_else_help(true)
+        .subcommand_required(true)
         .args_override_self(true)
         .args([
             flag("write-out", "Output format")
                 .short('w')
                 .global(true)
                 .default_value("simple")
-                .value_parser(["simple", "json", "table", "fields"]),
+                .value_parser(["simple", "json", "table", "fields", "protobuf"]),
             flag("timeout", "How long to wait for a file lock; 0: no limit")
                 .global(true)
                 .default_value("10s")
@@ -198,10 +223,10 @@ pub fn command() -> Command {
             Command::new("hashkv")
                 .about("Prints the hash of the keys and their history")
                 .args(source("A snapshot, or a data directory of rusd or of etcd"))
-                .arg(revision.value_parser(value_parser!(i64))),
+                .arg(revision.value_parser(parse_int)),
             Command::new("defrag")
                 .about("Rewrites the storage engine to free unused disk space")
-                .arg(data_dir()),
+                .args([data_dir(), ignored()]),
             Command::new("migrate")
                 .about("Moves the data to another storage engine")
                 .args([
@@ -209,6 +234,7 @@ pub fn command() -> Command {
                     engine().required_unless_present("target-version"),
                     target_version("No effect: rusd has one format for all etcd versions"),
                     switch("force", "No effect: there is nothing to override"),
+                    ignored(),
                 ]),
             Command::new("check")
                 .about("Verifies a data directory and prints each problem with its remedy")
@@ -217,6 +243,83 @@ pub fn command() -> Command {
                 .about("Prints a shell completion script")
                 .arg(shell.required(true)),
             Command::new("man").about("Prints the manual page"),
-            Command::new("version").about("Prints the version"),
+            Command::new("version")
+                .about("Prints the version")
+                .arg(ignored()),
         ])
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use clap::error::ErrorKind;
+
+    fn parsed(line: &str) -> clap::error::Result<ArgMatches> {
+        let words = line.split_whitespace().map(|word| word.replace("''", ""));
+        parse(
+            ["rusdutl".to_owned()]
+                .into_iter()
+                .chain(words)
+                .map(OsString::from),
+        )
+    }
+
+    fn restore(line: &str) -> ArgMatches {
+        let matches = parsed(line).unwrap();
+        let snapshot = matches.subcommand_matches("snapshot").unwrap();
+        snapshot.subcommand_matches("restore").unwrap().clone()
+    }
+
+    #[test]
+    fn flags_stand_anywhere_and_commands_may_be_shortened() {
+        for line in [
+            "--data-dir status snapshot restore F",
+            "--data-dir=status snapshot restore F",
+            "snapshot --data-dir status restore F",
+            "-w json --name snapshot snapshot -wtable restore --data-dir status -- F",
+            "--data-dir other --skip-hash-check=t snap r F --data-dir status",
+            "snapshot restore --skip-hash-check F --name -x --data-dir status --write-out protobuf",
+        ] {
+            let matches = restore(line);
+            let paths = ["SOURCE", "data-dir"].map(|name| Args(&matches).path(name).unwrap());
+            assert_eq!(paths, ["F", "status"].map(Path::new), "{line}");
+        }
+        for (line, command) in [
+            ("--data-dir D defrag more", "defrag"),
+            ("--rev -1 hashkv defrag", "hashkv"),
+            ("m --data-dir D --target-version 3.6", "migrate"),
+            ("c bash", "completion"),
+            ("man", "man"),
+        ] {
+            assert_eq!(parsed(line).unwrap().subcommand_name(), Some(command));
+        }
+    }
+
+    #[test]
+    fn values_are_read_as_etcdutl_reads_them() {
+        let matches = restore("snapshot restore F --data-dir '' --wal-dir= --bump-revision 0x1_0");
+        let args = Args(&matches);
+        assert_eq!((args.path("data-dir"), args.path("wal-dir")), (None, None));
+        assert_eq!(args.optional("bump-revision"), Some(&16_u64));
+    }
+
+    #[test]
+    fn a_missing_command_prints_help_and_a_wrong_one_fails() {
+        for line in ["", "snapshot", "help snapshot restore", "--help defrag"] {
+            assert_eq!(
+                parsed(line).unwrap_err().kind(),
+                ErrorKind::DisplayHelp,
+                "{line}"
+            );
+        }
+        for line in [
+            "snapshot save F",
+            "--nothing defrag",
+            "defrag --data-dir",
+            "--data-dir D snapshot status F",
+        ] {
+            assert_eq!(parsed(line).unwrap_err().exit_code(), 2, "{line}");
+        }
+    }
 }

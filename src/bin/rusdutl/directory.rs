@@ -1,32 +1,44 @@
 //! The commands that work on a data directory of rusd.
 
-use crate::Result;
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
+use crate::{Result, events};
 use rusd::disk::{Offline, OfflineError};
 use rusd_storage::engine::EngineKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Instant;
 
 const ENGINE: [&str; 3] = ["engine", "engine", "Engine"];
 
-pub fn take(args: Args<'_>, path: &Path) -> Result<Offline> {
-    let open = || Offline::open(path, args.path("wal-dir"));
+/// An empty `--data-dir` is the working directory.
+fn data_dir(args: Args<'_>) -> &Path {
+    args.path("data-dir").unwrap_or(Path::new("."))
+}
+
+fn take(args: Args<'_>) -> Result<Offline> {
+    let open = || Offline::open(data_dir(args), args.path("wal-dir"));
     Ok(args.await_lock(open, |opened| {
         opened.as_ref().is_err_and(OfflineError::is_in_use)
     })?)
 }
 
 pub fn defrag(args: Args<'_>) -> Result {
-    let dir = take(args, args.get::<PathBuf>("data-dir")?)?;
-    rewrite(args, dir.engine(), dir)
+    let done = take(args).and_then(|dir| rewrite(args, dir.engine(), dir));
+    let path = data_dir(args).display();
+    // etcdutl's words.
+    done.map_err(|error| format!("Failed to defragment etcd data[{path}] ({error})").into())
 }
 
 pub fn migrate(args: Args<'_>) -> Result {
-    let dir = take(args, args.get::<PathBuf>("data-dir")?)?;
+    let dir = take(args)?;
     let found = dir.engine();
     match args.optional::<EngineKind>("storage-engine") {
         Some(&wanted) if wanted != found => rewrite(args, wanted, dir),
         _ => {
+            if let Some(version) = args.optional::<String>("target-version") {
+                let fields = [("storage-version", version.as_str().into())];
+                events::info("storage version up-to-date", &fields);
+            }
             let said = format!(
                 "nothing to do: the data is in {found}, in rusd's format, which etcd does not read"
             );
@@ -36,7 +48,14 @@ pub fn migrate(args: Args<'_>) -> Result {
 }
 
 fn rewrite(args: Args<'_>, engine: EngineKind, dir: Offline) -> Result {
-    let (before, after) = with_progress("rewriting", None, |_| dir.rewrite(engine))?;
+    let (store, started, mut used) = (dir.store().to_owned(), Instant::now(), 0);
+    let begins = |bytes, used_bytes| {
+        used = used_bytes;
+        events::defragmenting(&store, bytes, used_bytes);
+    };
+    let (before, after) =
+        with_progress("rewriting", None, |_| dir.rewrite_reporting(engine, begins))?;
+    events::defragmented(&store, (before, after), used, started.elapsed());
     let fields = [
         Field::new(ENGINE, engine.name()),
         Field::bytes(["sizeBefore", "size before", "Size before"], before),
@@ -51,8 +70,7 @@ fn rewrite(args: Args<'_>, engine: EngineKind, dir: Offline) -> Result {
 }
 
 pub fn check(args: Args<'_>) -> Result {
-    let path: &PathBuf = args.get("data-dir")?;
-    let dir = take(args, path)?;
+    let (path, dir) = (data_dir(args), take(args)?);
     let findings = with_progress("checking", None, |_| dir.check())?;
     let is_sound = findings.iter().all(|(_, finding)| finding.is_ok());
     let (mut fields, mut lines) = (vec![Field::new(["sound"; 3], is_sound)], Vec::new());

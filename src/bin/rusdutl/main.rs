@@ -7,6 +7,7 @@
 
 mod cli;
 mod directory;
+mod events;
 mod output;
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)] // It defines a function of the C library.
@@ -14,6 +15,7 @@ mod output;
 mod sled_sync;
 mod snapshot;
 mod source;
+mod words;
 
 use cli::Args;
 use std::io::{Write, stdout};
@@ -27,7 +29,9 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
     rusd::process::make_files_private();
-    match run(Args(&cli::command().get_matches())) {
+    match run(Args(
+        &cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit()),
+    )) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("Error: {error}");

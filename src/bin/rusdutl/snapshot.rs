@@ -1,21 +1,23 @@
-//! The commands that read data in etcd's form.
+//! The commands that read a snapshot, or a data directory as if it were one.
 
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::source::{HashCheck, Source, at};
-use crate::{Result, directory};
+use crate::{Result, events};
 use rusd::config::{InitialCluster, system_resolver};
-use rusd::disk::{DataDir, Restoring};
-use rusd_backup::{Checksum, Export, refound, snapshot_of};
+use rusd::disk::Restoring;
+use rusd_backup::{Checksum, Export, Image, Status, refound, snapshot_of};
 use rusd_proto::derived_ids;
-use rusd_proto::ids::MemberId;
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_state::StateMachine;
 use rusd_storage::At;
-use rusd_storage::engine::{self, EngineOptions};
+use rusd_storage::engine::EngineOptions;
+use std::env::temp_dir;
 use std::fs::File;
 use std::io::Write;
 use std::num::NonZeroU64;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const HASH: [&str; 3] = ["hash", "hash", "Hash"];
 const REVISION: [&str; 3] = ["revision", "revision", "Revision"];
@@ -23,13 +25,14 @@ const KEYS: [&str; 3] = ["totalKey", "total keys", "Keys"];
 const SIZE: [&str; 3] = ["totalSize", "total size", "Size"];
 
 pub fn status(args: Args<'_>) -> Result {
-    let source = Source::open(args, HashCheck::IfThere)?;
-    if source.is_directory() {
-        return Err(
-            "a data directory is no snapshot: `rusdutl snapshot export` makes one of it".into(),
-        );
-    }
-    let status = source.status()?;
+    let status = match Source::open(args, HashCheck::IfThere)? {
+        Source::Etcd(backend) => backend.status()?,
+        source => source.with_state(&temp_dir(), |machine| {
+            let mut file = tempfile::tempfile().map_err(at(&temp_dir()))?;
+            write_snapshot(machine, None, &mut file)?;
+            Ok(Status::of(&Image::open(&file)?, &|_| {})?)
+        })?,
+    };
     let fields = [
         Field::new(HASH, status.hash).shown_as(format!("{:x}", status.hash)),
         Field::new(REVISION, status.revision.0),
@@ -40,14 +43,8 @@ pub fn status(args: Args<'_>) -> Result {
     print(args, &fields, None)
 }
 
-pub fn restore(args: Args<'_>) -> Result {
-    let bump = NonZeroU64::new(*args.get("bump-revision")?);
-    if bump.is_some() != args.is_set("mark-compacted") {
-        return Err(
-            "--mark-compacted and a --bump-revision above 0 go together: give both, or neither"
-                .into(),
-        );
-    }
+/// The members of the new cluster, its id, and the id of this member.
+fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
     let name: &String = args.get("name")?;
     let initial: &InitialCluster = args.get("initial-cluster")?;
     initial.check_member(
@@ -58,27 +55,42 @@ pub fn restore(args: Args<'_>) -> Result {
     let members = initial.founders(args.get::<String>("initial-cluster-token")?);
     let ids: Vec<_> = members.iter().map(|member| MemberId(member.id)).collect();
     let own = members.iter().position(|member| member.name == *name);
-    let (cluster, own) = (
-        derived_ids::cluster_id(&ids),
-        ids[own.ok_or("--name is of no member")?],
-    );
+    let own = ids[own.ok_or("--name is of no member")?];
+    Ok((members, derived_ids::cluster_id(&ids), own))
+}
 
+pub fn restore(args: Args<'_>) -> Result {
+    let bump = NonZeroU64::new(*args.get("bump-revision")?);
+    if bump.is_some() != args.is_set("mark-compacted") {
+        // It begins with etcdutl's words.
+        return Err("--mark-compacted required if --revision-bump > 0: --mark-compacted and a --bump-revision above 0 \
+                    go together. Give both, or neither".into());
+    }
+    let (members, cluster, own) = founders(args)?;
     let source = Source::open(args, HashCheck::Required)?;
     if source.is_directory() && members.len() > 1 {
-        return Err("all members have to begin with the same data, and the directories of etcd's members may differ: \
+        return Err("all members have to begin with the same data, and the directories of two members may differ: \
                     make a snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
-    let path = args
-        .path("data-dir")
-        .map_or_else(|| format!("{name}.etcd").into(), Path::to_owned);
+    let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
+    let (path, wal_dir) = (
+        args.path("data-dir").unwrap_or(&default),
+        args.path("wal-dir"),
+    );
     let options = EngineOptions::new(*args.get("storage-engine")?);
-    let dir = Restoring::begin(&path, args.path("wal-dir"), &options)?;
-    let filled = source.load(dir.engine()).and_then(|machine| {
-        Ok((
-            machine.sizes().keys,
-            refound(machine, members.clone(), bump)?,
-        ))
-    });
+    let dir = Restoring::begin(path, wal_dir, &options)?;
+    let map_bytes = args.optional("initial-memory-map-size").copied();
+    let logged = events::restore_fields(args.get::<PathBuf>("SOURCE")?, path, wal_dir, map_bytes);
+    events::info("restoring snapshot", &logged);
+    let filled = source
+        .load(dir.engine(), &path.join("member"))
+        .and_then(|machine| {
+            events::info("Trimming membership information from the backend...", &[]);
+            Ok((
+                machine.sizes().keys,
+                refound(machine, members.clone(), bump)?,
+            ))
+        });
     let (keys, standing) = match filled {
         Ok(filled) => filled,
         Err(error) => {
@@ -88,8 +100,13 @@ pub fn restore(args: Args<'_>) -> Result {
         }
     };
     with_progress("syncing", None, |_| {
-        dir.finish(cluster, own, members, standing.applied)
+        dir.finish(cluster, own, members.clone(), standing.applied)
     })?;
+    if let Some(bump) = bump {
+        events::bumped(standing.revision.0, bump.get());
+    }
+    events::added_members(cluster, members);
+    events::info("restored snapshot", &logged);
 
     let (revision, path) = (standing.revision, path.display());
     let fields = [
@@ -104,14 +121,22 @@ pub fn restore(args: Args<'_>) -> Result {
     print(args, &fields, Some(said))
 }
 
-/// Works on the state of a source, which is kept below `scratch` meanwhile: it need not fit into memory.
-fn with_state<T>(
-    source: &Source<'_>,
-    scratch: &Path,
-    work: impl FnOnce(&StateMachine) -> Result<T>,
-) -> Result<T> {
-    let dir = tempfile::TempDir::with_prefix_in("rusdutl-", scratch).map_err(at(scratch))?;
-    work(&source.load(engine::open(dir.path(), &EngineOptions::default())?)?)
+/// Writes a state as a snapshot, for the etcd of the version `minor` if that is given.
+fn write_snapshot(machine: &StateMachine, minor: Option<&String>, file: &mut impl Write) -> Result {
+    let mut export = Export::new(snapshot_of(machine)?)?;
+    if let Some(minor) = minor {
+        export = export.for_version(format!("{minor}.0"));
+    }
+    let mut checksum = Checksum::default();
+    with_progress("writing", Some(machine.sizes().used_bytes()), |progress| {
+        for piece in export {
+            let piece = piece?;
+            checksum.add(&piece);
+            file.write_all(&piece)?;
+            progress(piece.len() as u64);
+        }
+        Ok(file.write_all(&checksum.finish())?)
+    })
 }
 
 pub fn export(args: Args<'_>) -> Result {
@@ -120,22 +145,9 @@ pub fn export(args: Args<'_>) -> Result {
     let dir = dir.ok_or_else(|| at(&path)("it exists already: choose another name"))?;
     let source = Source::open(args, HashCheck::Required)?;
     let mut file = tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir).map_err(at(dir))?;
-    let keys = with_state(&source, dir, |machine| {
-        let mut export = Export::new(snapshot_of(machine)?)?;
-        if let Some(minor) = args.optional::<String>("target-version") {
-            export = export.for_version(format!("{minor}.0"));
-        }
-        let mut checksum = Checksum::default();
-        with_progress("writing", Some(machine.sizes().used_bytes()), |progress| {
-            for piece in export {
-                let piece = piece?;
-                checksum.add(&piece);
-                file.write_all(&piece)?;
-                progress(piece.len() as u64);
-            }
-            file.write_all(&checksum.finish())?;
-            Ok(machine.sizes().keys)
-        })
+    let keys = source.with_state(dir, |machine| {
+        write_snapshot(machine, args.optional("target-version"), &mut file)?;
+        Ok(machine.sizes().keys)
     })?;
     file.as_file().sync_all().map_err(at(&path))?;
     let bytes = file
@@ -153,19 +165,11 @@ pub fn export(args: Args<'_>) -> Result {
 }
 
 pub fn hash_kv(args: Args<'_>) -> Result {
-    let (path, revision): (&PathBuf, _) = (args.get("SOURCE")?, At::from_wire(*args.get("rev")?));
-    let hash = |machine: &StateMachine| -> Result<_> { Ok(machine.views().hash_kv(revision)?) };
-    let hash = match DataDir::has_data(path) {
-        true => {
-            let dir = directory::take(args, path)?;
-            with_progress("reading", None, |_| hash(&dir.state()?))?
-        }
-        false => with_state(
-            &Source::open(args, HashCheck::IfThere)?,
-            &std::env::temp_dir(),
-            hash,
-        )?,
-    };
+    let revision = At::from_wire(*args.get("rev")?);
+    let source = Source::open(args, HashCheck::IfThere)?;
+    let hash = source.with_state(&temp_dir(), |machine| {
+        Ok(machine.views().hash_kv(revision)?)
+    })?;
     let fields = [
         Field::new(HASH, hash.hash),
         Field::new(

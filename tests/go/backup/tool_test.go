@@ -3,8 +3,11 @@ package backup
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,6 +30,66 @@ func TestRusdutlPrintsWhatEtcdutlPrints(t *testing.T) {
 	}
 	for _, args := range [][]string{{"version"}, {"man"}, {"completion", "bash"}} {
 		equal(t, args[0], strings.Contains(run(t, link, args...), "rusdutl"), true)
+	}
+}
+
+// logged returns what a tool writes to standard error, without times, places
+// in the code, the values of sizes, and the lines of the bbolt library.
+func (k kind) logged(t *testing.T, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), k.tool, args...)
+	cmd.Env, cmd.Stderr = h.CleanEnv(), &stderr
+	cmd.Run()
+	lines := []string{fmt.Sprint("failed: ", !cmd.ProcessState.Success())}
+	for line := range strings.Lines(stderr.String()) {
+		if strings.Contains(line, "\tbbolt\t") {
+			continue
+		}
+		parts := append(strings.Split(strings.TrimSpace(line), "\t"), "{}")
+		if len(parts) < 5 {
+			lines = append(lines, parts[0])
+			continue
+		}
+		if strings.Contains(parts[3], "defragmenting") {
+			var fields map[string]any
+			h.Check(t, json.Unmarshal([]byte(parts[4]), &fields))
+			parts[4] = fmt.Sprint(fields["path"], slices.Sorted(maps.Keys(fields)))
+		}
+		lines = append(lines, parts[1]+" "+parts[3]+" "+parts[4])
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestRusdutlLogsWhatEtcdutlLogs(t *testing.T) {
+	m := rusd.start(t, "")
+	m.live(t)
+	file, dir := m.save(t), filepath.Join(t.TempDir(), "data")
+	whole := h.Need(os.ReadFile(file))(t)
+	h.Check(t, os.WriteFile(file+".bare", whole[:len(whole)-32], 0o600))
+	whole[len(whole)-1]++
+	h.Check(t, os.WriteFile(file+".wrong", whole, 0o600))
+	restore := "--data-dir " + dir + " snapshot restore " + file
+	for _, commands := range [][]string{
+		{restore + " --bump-revision 0x10 --mark-compacted --wal-dir= --initial-cluster default=http://localhost:2380,b=http://localhost:1"},
+		{restore, "--data-dir " + dir + " defrag"},
+		{restore, "migrate --target-version 3.7 --data-dir " + dir},
+		{restore, restore},
+		{restore + ".bare"}, {restore + ".wrong"}, {restore + ".missing"}, {restore + " --bump-revision 1"},
+	} {
+		logs := map[kind]string{}
+		for _, k := range []kind{etcd, rusd} {
+			h.Check(t, os.RemoveAll(dir))
+			for _, command := range commands {
+				logs[k] = k.logged(t, strings.Fields(command)...)
+			}
+		}
+		if _, failure, failed := strings.Cut(logs[etcd], "\nError: "); failed {
+			// rusdutl adds the remedy.
+			equal(t, logs[rusd]+"\nhas "+failure, strings.Contains(logs[rusd], "\nError: "+failure), true)
+		} else {
+			equal(t, fmt.Sprint(commands), logs[rusd], logs[etcd])
+		}
 	}
 }
 

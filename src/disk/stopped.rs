@@ -1,0 +1,166 @@
+//! Reads the data of a stopped member without changing its directory.
+//!
+//! The engines and the Raft log write when they are opened: they repair, truncate and lock. So both are copied to a
+//! scratch directory, and the copy is recovered as a start would recover it. Then the rest of the log is applied.
+//!
+//! That includes entries beyond the logged commit index, because a write is acknowledged before a member logs that it
+//! is committed. The price is that a write whose client got no answer may take effect. Whether the member may still
+//! take part in its cluster does not matter here.
+
+use super::data_dir::in_use;
+use super::layout::{self, LOCK_FILE, Layout};
+use super::offline::{OfflineError, copy_state};
+use super::plan::Part;
+use super::recovery::{self, Opened};
+use super::{DataDir, DataDirError, force, open_storage};
+use rusd_raft::LogConfig;
+use rusd_state::StateMachine;
+use rusd_storage::engine::{Engine, EngineDir, EngineOptions};
+use std::error::Error;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Deeper than the directories of any engine. It ends a loop of symbolic links.
+const DEPTH_MAX: usize = 8;
+
+/// The directory of a stopped member, in either format. No server starts on it meanwhile.
+#[derive(Debug)]
+pub struct Stopped {
+    root: PathBuf,
+    log: PathBuf,
+    store: PathBuf,
+    has_log: bool,
+    _locks: Vec<File>,
+}
+
+impl Stopped {
+    /// Takes a data directory, which may also be given as its `member` or its `member/snap/db`. None if `path` is not
+    /// rusd's: a file, for example, or a directory of etcd.
+    pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Option<Self>, OfflineError> {
+        if path.exists() && !path.is_dir() {
+            return Ok(None);
+        }
+        let layout = Layout::new(&root_of(path).map_err(OfflineError::at(path))?, log_dir);
+        let mut locks = Vec::new();
+        for dir in [&layout.root, &layout.member] {
+            locks.extend(lock_shared(&dir.join(LOCK_FILE), &layout.root)?);
+        }
+        let found = match layout.inspect() {
+            Err(DataDirError::GoEtcd { .. }) => return Ok(None),
+            inspected => inspected?.0,
+        };
+        if !found.has_format && !found.has_data && !found.needs_old_lock() {
+            return Ok(None);
+        }
+        let log = layout.current(Part::Log, &found);
+        Ok(Some(Self {
+            has_log: layout::has_log(&log)?,
+            log,
+            store: layout.current(Part::Store, &found),
+            root: layout.root,
+            _locks: locks,
+        }))
+    }
+
+    /// The directory in which the log is expected.
+    pub fn log_dir(&self) -> &Path {
+        &self.log
+    }
+
+    /// Whether the log is there. Without it only the storage is read, which may lack acknowledged writes.
+    pub fn has_log(&self) -> bool {
+        self.has_log
+    }
+
+    /// The state after the last entry of the log. It lives in `scratch`, an empty directory.
+    pub fn read(&self, scratch: &Path) -> Result<StateMachine, OfflineError> {
+        let copy = DataDir::unlocked(scratch.join("log"), scratch.join("store"));
+        copy_tree(&self.log, &copy.log, DEPTH_MAX)?;
+        copy_tree(&self.store, &copy.store, DEPTH_MAX)?;
+        let machine = recover(&copy, self.has_log).map_err(|error| {
+            // The copy is gone by the time that the message is read.
+            let mut text = error.to_string();
+            for (copy, original) in [(&copy.log, &self.log), (&copy.store, &self.store)] {
+                text = text.replace(&*copy.to_string_lossy(), &original.to_string_lossy());
+            }
+            OfflineError::Io(self.root.clone(), io::Error::other(text))
+        })?;
+        match machine.applied().0.0 {
+            0 => Err(OfflineError::NoData(self.root.clone())),
+            _ => Ok(machine),
+        }
+    }
+
+    /// Fills an empty engine with that state, and verifies it.
+    pub fn load(
+        &self,
+        engine: &Arc<dyn Engine>,
+        scratch: &Path,
+    ) -> Result<StateMachine, OfflineError> {
+        copy_state(self.read(scratch)?, engine, &|| Ok(()))
+    }
+}
+
+/// The data directory that `path` is, or is a part of.
+fn root_of(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    let levels = if path.ends_with("member/snap/db") {
+        3
+    } else {
+        usize::from(path.ends_with("member") && path.join("snap").is_dir())
+    };
+    Ok(path.ancestors().nth(levels).unwrap_or(&path).to_owned())
+}
+
+/// Keeps a server from taking a lock file. A copy of a directory may lack the file.
+fn lock_shared(path: &Path, root: &Path) -> Result<Option<File>, OfflineError> {
+    if !path.is_file() {
+        return Ok(None);
+    }
+    let file = File::open(path).map_err(OfflineError::at(path))?;
+    match file.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Err(in_use(&file, root).into()),
+        // Any other error is that of a file system without locks, on which no member runs.
+        _ => Ok(Some(file)),
+    }
+}
+
+/// Copies directories and regular files, except storage that was moved aside as damaged. The copies are writable.
+fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
+    fs::create_dir(to).map_err(OfflineError::at(to))?;
+    let mut names = layout::names(from)?;
+    names.retain(|name| !name.starts_with("damaged-"));
+    for name in names {
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() && depth > 0 {
+            copy_tree(&from, &to, depth - 1)?;
+        } else if from.is_file() {
+            let mut source = File::open(&from).map_err(OfflineError::at(&from))?;
+            File::create(&to)
+                .and_then(|mut copy| io::copy(&mut source, &mut copy))
+                .map_err(OfflineError::at(&to))?;
+        }
+    }
+    Ok(())
+}
+
+fn recover(copy: &DataDir, has_log: bool) -> Result<StateMachine, Box<dyn Error>> {
+    let options = EngineOptions::new(EngineDir::kind_of(&copy.store)?.unwrap_or_default());
+    if !has_log {
+        return Ok(recovery::open_live(&copy.store, &options)??.machine);
+    }
+    let mut log = super::log::open_with(LogConfig::new(&copy.log), copy)?;
+    let Opened { mut machine, .. } = open_storage(copy, options, &mut log, true)?;
+    let (applied, begins_after) = (machine.applied().0.0, log.truncated().index);
+    if applied < begins_after {
+        return Err(format!(
+            "the storage has applied entry {applied}, but the log begins only after entry {begins_after}: use the \
+             directory of another member"
+        )
+        .into());
+    }
+    force::replay(&log, &mut machine)?;
+    Ok(machine)
+}

@@ -1,0 +1,136 @@
+package backup
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+// unflushed keeps all writes of a member out of its storage engine's files.
+var unflushed = []string{"--engine-persist-interval=1h", "--engine-persist-bytes=1073741824"}
+
+func TestAKilledMemberIsReadWithItsLogAndLeftUnchanged(t *testing.T) {
+	for _, engine := range []string{"redb", "sled", "store"} {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			m := rusd.start(t, "", "--storage-engine="+engine)
+			m.liveAndCompact(t)
+			m = m.secure(t)
+			h.Check(t, m.Terminate(h.Patience))
+			m = rusd.start(t, m.Dir, unflushed...)
+			m.live(t)
+			want, dir := m.state(t), m.DataDir()
+			refused(t, "in use", "hashkv", dir+"/member/snap/db", "--timeout=1ms")
+			m.Kill()
+			for _, format := range []int{2, 1} {
+				if format == 1 {
+					toFormat1(t, dir)
+				}
+				before, file := tree(t, dir), filepath.Join(t.TempDir(), "db")
+				equal(t, "restored state", rusd.start(t, rusd.restore(t, dir+"/member/snap/db")).state(t), want)
+				run(t, rusd.tool, "snapshot", "export", dir, file)
+				equal(t, "exported state", etcd.start(t, etcd.restore(t, file)).state(t), want)
+				equal(t, "status", run(t, rusd.tool, "snapshot", "status", dir+"/member/snap/db"), run(t, etcd.tool, "snapshot", "status", file))
+				equal(t, "hashkv", run(t, rusd.tool, "hashkv", dir), run(t, etcd.tool, "hashkv", file))
+				equal(t, "files", tree(t, dir), before)
+			}
+		})
+	}
+}
+
+func TestAMemberWithAWalDirAndDamagedStorageIsRead(t *testing.T) {
+	wal := t.TempDir()
+	m := rusd.start(t, "", "--wal-dir="+wal)
+	m.live(t)
+	want := m.state(t)
+	h.Check(t, m.Terminate(h.Patience))
+	refused(t, "--source-wal-dir", "snapshot", "export", m.DataDir(), filepath.Join(t.TempDir(), "db"))
+	hash, _, _ := strings.Cut(run(t, rusd.tool, "hashkv", m.DataDir()), ",")
+	equal(t, "hash of the storage alone", strings.Contains(want, "hash "+hash+" "), true)
+
+	file := h.Need(filepath.Glob(m.DataDir() + "/member/snap/db/engine-*/data.redb"))(t)[0]
+	h.Check(t, os.WriteFile(file, []byte(strings.Repeat("damage", 100)), 0o600))
+	before := tree(t, m.DataDir()) + tree(t, wal)
+	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).state(t), want)
+	equal(t, "files", tree(t, m.DataDir())+tree(t, wal), before)
+}
+
+func TestARemovedMemberAndOneThatLostDataAreRead(t *testing.T) {
+	kinds := []h.Options{{Bin: rusd.server}, {Bin: rusd.server}, {Bin: rusd.server}}
+	c := h.Need(h.StartCluster(kinds, "--strict-reconfig-check=false"))(t)
+	defer c.Close()
+	stays, removed, lost := c.Members[0], c.Members[1], c.Members[2]
+	m := connect(t, stays.Server, "")
+	m.live(t)
+	want, older := m.keys(t, 0), filepath.Join(t.TempDir(), "member")
+	for _, other := range c.Members[1:] {
+		equal(t, "keys of "+other.Name, connect(t, other.Server, "").keys(t, 0), want)
+	}
+
+	// Its directory is replaced by the copy from before its last start.
+	h.Check(t, lost.Terminate(h.Patience))
+	run(t, "cp", "-r", lost.DataDir()+"/member", older)
+	h.Check(t, lost.Restart())
+	connect(t, lost.Server, "").keys(t, 0)
+	h.Check(t, c.Remove(removed, stays))
+	h.Need(removed.AwaitEnd(h.Patience))(t)
+	h.Check(t, lost.Terminate(h.Patience))
+	h.Check(t, os.RemoveAll(lost.DataDir()+"/member"))
+	h.Check(t, os.Rename(older, lost.DataDir()+"/member"))
+	h.Check(t, lost.Relaunch())
+	h.Need(lost.AwaitEnd(h.Patience))(t)
+	refused(t, "has lost data", "check", "--data-dir", lost.DataDir())
+
+	for _, stopped := range []*h.Member{removed, lost} {
+		equal(t, "keys from "+stopped.Name, rusd.start(t, rusd.restore(t, stopped.DataDir())).keys(t, 0), want)
+	}
+}
+
+func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
+	source := etcd.start(t, "")
+	source.liveAndCompact(t)
+	want, file := source.keys(t, 0), source.save(t)
+	// The first two start first, so one of them leads.
+	for n, kinds := range [][]kind{{etcd, etcd, rusd}, {etcd, rusd, etcd}, {rusd, rusd, etcd}} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			c := &h.Cluster{}
+			defer c.Close()
+			var founders []string
+			for _, k := range kinds {
+				m := h.Need(c.Reserve(h.Options{Bin: k.server}))(t)
+				founders = append(founders, m.Name+"="+m.PeerURL)
+			}
+			all := c.Members
+			for i, m := range all {
+				run(t, kinds[i].tool, "--data-dir", m.DataDir(), "snapshot", "restore", file, "--name", m.Name,
+					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL)
+			}
+			for _, c.Members = range [][]*h.Member{all[:2], all[2:]} {
+				err := c.Found(founders)
+				c.Members = all
+				h.Check(t, err)
+			}
+			for _, m := range all {
+				equal(t, "keys of "+m.Name, connect(t, m.Server, "").keys(t, 0), want)
+			}
+			// Each leads in turn, and all apply its writes alike.
+			for _, m := range all {
+				leader := connect(t, h.Need(c.Leader())(t).Server, "")
+				h.Need(leader.c.MoveLeader(leader.ctx, m.ID))(t)
+				client := connect(t, m.Server, "")
+				client.put(t, 1, 1)
+				state := client.state(t)
+				for _, other := range all {
+					follower := connect(t, other.Server, "")
+					follower.keys(t, 0)
+					equal(t, "state of "+other.Name, follower.state(t), state)
+				}
+			}
+		})
+	}
+}
