@@ -1,6 +1,8 @@
 //! Identifiers, each a type of its own so that one cannot stand where another belongs.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::ops::{Add, Sub};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $format:literal) => {
@@ -61,6 +63,54 @@ impl Revision {
     /// The revision before this one: what a transaction at this one found.
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
+    }
+}
+
+// Programs that embed the store handle revisions as plain integers, as etcd's messages do.
+
+impl From<Revision> for i64 {
+    fn from(revision: Revision) -> Self {
+        revision.0
+    }
+}
+
+impl PartialEq<i64> for Revision {
+    fn eq(&self, other: &i64) -> bool {
+        self.0 == *other
+    }
+}
+
+impl PartialEq<Revision> for i64 {
+    fn eq(&self, other: &Revision) -> bool {
+        *self == other.0
+    }
+}
+
+impl PartialOrd<i64> for Revision {
+    fn partial_cmp(&self, other: &i64) -> Option<Ordering> {
+        self.0.partial_cmp(other)
+    }
+}
+
+impl PartialOrd<Revision> for i64 {
+    fn partial_cmp(&self, other: &Revision) -> Option<Ordering> {
+        self.partial_cmp(&other.0)
+    }
+}
+
+impl Add<i64> for Revision {
+    type Output = Self;
+
+    fn add(self, revisions: i64) -> Self {
+        Self(self.0.saturating_add(revisions))
+    }
+}
+
+impl Sub<i64> for Revision {
+    type Output = Self;
+
+    fn sub(self, revisions: i64) -> Self {
+        Self(self.0.saturating_sub(revisions))
     }
 }
 

@@ -100,7 +100,7 @@ impl Compactor {
     }
 
     /// Compacts to `revision` and removes everything that supersedes, some records at a time.
-    pub fn compact_to(&self, revision: Revision) -> StorageResult<()> {
+    pub fn compact_to(&self, revision: impl Into<Revision>) -> StorageResult<()> {
         self.store.lock().compact(revision)?;
         loop {
             let mut store = self.store.lock();

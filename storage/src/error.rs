@@ -8,6 +8,12 @@ use crate::engine::EngineError;
 /// The result of every storage call that can fail.
 pub type StorageResult<T> = Result<T, StorageError>;
 
+/// The error of a [`Backend`](crate::Backend). It is the error of the whole library, so `?` needs no conversion.
+pub type BackendError = StorageError;
+
+/// The result of a call to a [`Backend`](crate::Backend).
+pub type BackendResult<T> = Result<T, BackendError>;
+
 /// What can go wrong in storage.
 ///
 /// [`Compacted`](StorageError::Compacted) and [`FutureRevision`](StorageError::FutureRevision) are answers:
@@ -41,6 +47,11 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Whether every member returns this error for the same request, so that it is a [reply](Self::reply).
+    pub fn is_deterministic(&self) -> bool {
+        self.reply().is_some()
+    }
+
     /// Whether the data on disk is damaged, so that it has to be rebuilt from elsewhere.
     pub fn is_damage(&self) -> bool {
         match self {

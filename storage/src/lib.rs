@@ -11,6 +11,25 @@
 //! [engine](engine::Engine) by whoever owns the store, on a thread of its choice; until then their records are
 //! served from memory. The engine materialises a log that is kept elsewhere: after a crash it holds some prefix
 //! of the sealed batches, together with the [`LogPosition`] that says which.
+//!
+//! # Embedding
+//!
+//! A program that embeds the store needs no other crate. Leases and revisions can be given as plain integers: lease 0
+//! is no lease, and a read at revision 0 is at the newest revision.
+//!
+//! ```
+//! use rusd_storage::{Backend, BackendConfig, MvccStore, Revision};
+//!
+//! # let dir = tempfile::tempdir()?;
+//! # let data_dir = dir.path().to_owned();
+//! let backend = Backend::new(BackendConfig { data_dir, ..BackendConfig::default() })?;
+//! let mut store = MvccStore::new(backend.clone())?;
+//! let (revision, _) = store.put(b"k", b"v", 0)?;
+//! assert_eq!(revision, Revision { main: 2, sub: 0 });
+//! assert_eq!(store.range(b"a", b"z", 0, 10, false)?.kvs[0].value, "v");
+//! backend.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![deny(unsafe_code)]
 
@@ -28,13 +47,19 @@ pub mod revision;
 pub use backend::{Backend, BackendConfig};
 pub use budget::Budget;
 pub use compactor::{CompactionMode, Compactor};
-pub use error::{StorageError, StorageResult};
+pub use error::{BackendError, BackendResult, StorageError, StorageResult};
 pub use index::{KeyIndex, KeyMeta};
 pub use key_range::KeyRange;
 pub use mvcc::{
-    Change, ChangeKind, CompactStep, CompactionHash, Estimate, HashKv, Hashing, HistoryPage,
-    LogPosition, MvccOptions, MvccStore, PinnedView, ReadAt, ReadGuard, ReadView, SealedBatch,
-    Sizes, TxnEnd, Views, WriteTxn, check_entry,
+    Applied, Change, Change as Event, ChangeKind, CompactStep, CompactionHash, Estimate, HashKv,
+    Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore, PinnedView, RangeResult, ReadAt,
+    ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views, WriteTxn, check_entry,
 };
 pub use record::Record;
-pub use revision::{At, RecordRevision};
+pub use revision::{At, MainRevision, RecordRevision, Revision};
+
+// Types of other crates that the calls above take or return.
+pub use bytes::Bytes;
+pub use parking_lot::Mutex;
+pub use rusd_proto::ids::LeaseId;
+pub use rusd_proto::mvccpb::KeyValue;

@@ -15,7 +15,8 @@
 
 use std::fmt;
 
-use rusd_proto::ids::Revision;
+/// The revision of a transaction: the number that clients see. It converts to and from `i64`, and compares with it.
+pub use rusd_proto::ids::Revision as MainRevision;
 
 use crate::engine::Tree;
 
@@ -30,7 +31,7 @@ pub enum At {
     /// At the newest that the reader sees.
     Newest,
     /// At this one.
-    Revision(Revision),
+    Revision(MainRevision),
 }
 
 impl At {
@@ -47,12 +48,12 @@ impl At {
         if revision <= 0 {
             Self::Newest
         } else {
-            Self::Revision(Revision(revision))
+            Self::Revision(MainRevision(revision))
         }
     }
 
     /// The revision itself, for a reader whose newest is `newest`.
-    pub(crate) fn or_newest(self, newest: Revision) -> Revision {
+    pub(crate) fn or_newest(self, newest: MainRevision) -> MainRevision {
         match self {
             Self::Newest => newest,
             Self::Revision(revision) => revision,
@@ -60,9 +61,71 @@ impl At {
     }
 }
 
-impl From<Revision> for At {
-    fn from(revision: Revision) -> Self {
+impl From<MainRevision> for At {
+    fn from(revision: MainRevision) -> Self {
         Self::Revision(revision)
+    }
+}
+
+impl From<i64> for At {
+    /// As [`At::from_wire`]: 0 or less is the newest revision.
+    fn from(revision: i64) -> Self {
+        Self::from_wire(revision)
+    }
+}
+
+/// A [`RecordRevision`] in plain integers. The two convert to each other and compare with each other.
+///
+/// ```
+/// use rusd_storage::{RecordRevision, Revision};
+///
+/// let revision = Revision { main: 7, sub: 1 };
+/// assert_eq!(RecordRevision::from(revision), revision);
+/// assert_eq!(revision.to_string(), "7.1");
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Revision {
+    /// The revision of the transaction.
+    pub main: i64,
+    /// The position of the change in its transaction, from 0.
+    pub sub: i64,
+}
+
+impl Revision {
+    /// As [`RecordRevision::wire_key`].
+    pub fn wire_key(self, tombstone: bool) -> ([u8; 18], usize) {
+        RecordRevision::from(self).wire_key(tombstone)
+    }
+}
+
+impl From<Revision> for RecordRevision {
+    fn from(Revision { main, sub }: Revision) -> Self {
+        let main = MainRevision(main);
+        Self { main, sub }
+    }
+}
+
+impl From<RecordRevision> for Revision {
+    fn from(RecordRevision { main, sub }: RecordRevision) -> Self {
+        Self { main: main.0, sub }
+    }
+}
+
+impl PartialEq<Revision> for RecordRevision {
+    fn eq(&self, other: &Revision) -> bool {
+        *self == Self::from(*other)
+    }
+}
+
+impl PartialEq<RecordRevision> for Revision {
+    fn eq(&self, other: &RecordRevision) -> bool {
+        other == self
+    }
+}
+
+impl fmt::Display for Revision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        RecordRevision::from(*self).fmt(f)
     }
 }
 
@@ -80,7 +143,7 @@ impl From<Revision> for At {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordRevision {
     /// The revision clients see: one for all changes of a transaction.
-    pub main: Revision,
+    pub main: MainRevision,
     /// The place of the change in its transaction, from 0.
     pub sub: i64,
 }
@@ -96,9 +159,9 @@ impl RecordRevision {
     }
 
     /// The engine key at which the records of `main` begin.
-    pub(crate) fn engine_floor(main: Revision) -> Vec<u8> {
+    pub(crate) fn engine_floor(main: MainRevision) -> Vec<u8> {
         let (key, length) = RecordRevision {
-            main: main.max(Revision(0)),
+            main: main.max(MainRevision(0)),
             sub: 0,
         }
         .engine_key(false);
@@ -117,7 +180,7 @@ impl RecordRevision {
         }
         let main = u64::from_be_bytes(key.get(1..9)?.try_into().ok()?);
         let sub = u32::from_be_bytes(key.get(9..13)?.try_into().ok()?);
-        let main = Revision(i64::try_from(main).ok()?);
+        let main = MainRevision(i64::try_from(main).ok()?);
         Some((
             RecordRevision {
                 main,
@@ -131,7 +194,7 @@ impl RecordRevision {
     pub fn from_wire_key(key: &[u8]) -> Option<(RecordRevision, bool)> {
         let (main, rest) = key.split_first_chunk()?;
         let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-        let main = Revision(u64::from_be_bytes(*main).try_into().ok()?);
+        let main = MainRevision(u64::from_be_bytes(*main).try_into().ok()?);
         let sub = u32::try_from(u64::from_be_bytes(*sub)).ok()?.into();
         matches!(mark, [] | [TOMBSTONE_MARK]).then_some((Self { main, sub }, !mark.is_empty()))
     }
@@ -173,7 +236,7 @@ mod tests {
             .enumerate()
             .map(|(n, &(main, sub))| {
                 let (key, length) = RecordRevision {
-                    main: Revision(main),
+                    main: MainRevision(main),
                     sub,
                 }
                 .engine_key(n % 2 == 1);
@@ -186,7 +249,7 @@ mod tests {
                 RecordRevision::from_engine_key(key),
                 Some((
                     RecordRevision {
-                        main: Revision(main),
+                        main: MainRevision(main),
                         sub
                     },
                     n % 2 == 1
@@ -198,7 +261,7 @@ mod tests {
     #[test]
     fn damaged_engine_keys_are_not_revisions() {
         let (key, _) = RecordRevision {
-            main: Revision(5),
+            main: MainRevision(5),
             sub: 1,
         }
         .engine_key(true);

@@ -44,6 +44,9 @@ use crate::budget::Budget;
 use crate::key_range::KeyRange;
 use crate::revision::{At, RecordRevision};
 
+/// A revision above all others: an [`IndexView`] read at it returns the newest state.
+pub const NEWEST: i64 = i64::MAX;
+
 /// How many births and deaths are remembered unless told otherwise.
 pub const BIRTHS_MAX: usize = 65_536;
 
@@ -138,9 +141,10 @@ impl KeyIndex {
     pub fn put(
         &mut self,
         key: &[u8],
-        revision: RecordRevision,
+        revision: impl Into<RecordRevision>,
         record_bytes: impl FnOnce(Revision, i64) -> usize,
     ) -> Option<RecordRevision> {
+        let revision = revision.into();
         let shared = &self.view.shared;
         let mut record_bytes = Some(record_bytes);
         let mut replaced = None;
@@ -165,9 +169,10 @@ impl KeyIndex {
     pub fn tombstone(
         &mut self,
         key: &[u8],
-        revision: RecordRevision,
+        revision: impl Into<RecordRevision>,
         record_bytes: usize,
     ) -> Option<RecordRevision> {
+        let revision = revision.into();
         let replaced = self
             .view
             .tree
@@ -187,10 +192,11 @@ impl KeyIndex {
     pub fn restore(
         &mut self,
         key: &[u8],
-        revision: RecordRevision,
+        revision: impl Into<RecordRevision>,
         alive: Option<(Revision, i64)>,
         record_bytes: usize,
     ) {
+        let revision = revision.into();
         let shared = &self.view.shared;
         let (create, version) = alive.unwrap_or((Revision(0), 0));
         self.view.tree.upsert(key, &mut |before| {
@@ -298,18 +304,18 @@ impl Shared {
 
 impl IndexView {
     /// The key, if alive at `at`.
-    pub fn get(&self, key: &[u8], at: At) -> Option<KeyMeta> {
-        self.alive_at(self.tree.get(key)?, at)
+    pub fn get(&self, key: &[u8], at: impl Into<At>) -> Option<KeyMeta> {
+        self.alive_at(self.tree.get(key)?, at.into())
     }
 
     /// Visits the keys of the range that are alive at `at`, in key order, until the visitor breaks.
     pub fn walk(
         &self,
         range: &KeyRange,
-        at: At,
+        at: impl Into<At>,
         visit: &mut dyn FnMut(&[u8], &KeyMeta) -> ControlFlow<()>,
     ) {
-        self.walk_within(range, at, &Budget::unlimited(), visit);
+        self.walk_within(range, at.into(), &Budget::unlimited(), visit);
     }
 
     /// As [`walk`](Self::walk), until the budget is spent: what is left of the range then, to go on with.
@@ -356,7 +362,8 @@ impl IndexView {
     }
 
     /// How many keys of the range are alive at `at`, given that the newest revision of this view is `newest`.
-    pub fn count(&self, range: &KeyRange, at: At, newest: Revision) -> u64 {
+    pub fn count(&self, range: &KeyRange, at: impl Into<At>, newest: impl Into<Revision>) -> u64 {
+        let (at, newest) = (at.into(), newest.into());
         if let Some(count) = self.count_within(range, at, newest, u64::MAX) {
             return count;
         }

@@ -51,7 +51,8 @@ impl MvccStore {
     /// assert_eq!((step.removed, step.finished), (1, true));
     /// # Ok::<(), rusd_storage::StorageError>(())
     /// ```
-    pub fn compact(&mut self, revision: Revision) -> StorageResult<()> {
+    pub fn compact(&mut self, revision: impl Into<Revision>) -> StorageResult<()> {
+        let revision = revision.into();
         if revision <= self.compacted {
             return Err(StorageError::Compacted);
         }

@@ -238,7 +238,7 @@ impl MvccStore {
         &mut self,
         key: &[u8],
         value: &[u8],
-        lease: LeaseId,
+        lease: impl Into<LeaseId>,
     ) -> StorageResult<(RecordRevision, KeyValue)> {
         let mut txn = self.begin();
         let change = txn.put(key, value, lease).clone();
@@ -262,17 +262,17 @@ impl MvccStore {
         Ok(deleted)
     }
 
-    /// Reads the keys in `[start, end)`, by etcd's rules for the end of a range, at a revision, at most
+    /// Reads the keys in `[start, end)`, by etcd's rules for the end of a range, at a revision (0: the newest), at most
     /// `limit` of them (0: all), or only counts them.
     pub fn range(
         &self,
         start: &[u8],
         end: &[u8],
-        at: At,
+        at: impl Into<At>,
         limit: usize,
         count_only: bool,
     ) -> StorageResult<RangeResult> {
-        read_range(self, &wire_range(start, end), at, limit, count_only)
+        read_range(self, &wire_range(start, end), at.into(), limit, count_only)
     }
 
     /// Applies `success` if all of `compares` hold, `failure` otherwise: all of it under one revision, or nothing if an
@@ -313,10 +313,10 @@ impl MvccStore {
     /// below the compacted revision.
     pub fn watch_events(
         &self,
-        start_revision: Revision,
+        start_revision: impl Into<Revision>,
     ) -> StorageResult<BTreeMap<Revision, Vec<Change>>> {
         let view = self.views().load();
-        let (mut events, mut next) = (BTreeMap::new(), start_revision);
+        let (mut events, mut next) = (BTreeMap::new(), start_revision.into());
         loop {
             let page = view.history(next, view.revision(), PAGE_BYTES, true)?;
             events.extend(page.changes);

@@ -82,8 +82,8 @@ impl Hashing {
 impl ReadView {
     /// HashKV at a revision. Reads the whole history up to there; physical compaction
     /// waits for it. [`Superseded`](StorageError::Superseded) if this view is too old to begin with.
-    pub fn hash_kv(&self, at: At) -> StorageResult<HashKv> {
-        let (hash, _pin) = self.begin_hash(at)?;
+    pub fn hash_kv(&self, at: impl Into<At>) -> StorageResult<HashKv> {
+        let (hash, _pin) = self.begin_hash(at.into())?;
         hash.finish(self)
     }
 

@@ -46,11 +46,12 @@ impl ReadView {
     /// ```
     pub fn history(
         &self,
-        from: Revision,
-        through: Revision,
+        from: impl Into<Revision>,
+        through: impl Into<Revision>,
         max_bytes: usize,
         with_previous: bool,
     ) -> StorageResult<HistoryPage> {
+        let (from, through) = (from.into(), through.into());
         if from < self.compacted {
             return Err(StorageError::Compacted);
         }

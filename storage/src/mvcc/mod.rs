@@ -92,6 +92,9 @@ pub struct LogPosition {
     pub term: u64,
 }
 
+/// Another name for [`LogPosition`].
+pub type Applied = LogPosition;
+
 /// Everything sealed since the last one was taken, as one batch for the engine.
 #[derive(Debug)]
 pub struct SealedBatch {
@@ -177,6 +180,7 @@ impl Default for MvccOptions {
 /// # Ok::<(), rusd_storage::StorageError>(())
 /// ```
 pub struct MvccStore {
+    options: MvccOptions,
     shared: Arc<Shared>,
     published: Arc<ArcSwap<ReadView>>,
     index: KeyIndex,
@@ -237,6 +241,7 @@ impl MvccStore {
             sizes: Sizes::default(),
         };
         let mut store = Self {
+            options,
             shared,
             published: Arc::new(ArcSwap::from_pointee(view)),
             index: opened.index,
@@ -260,6 +265,22 @@ impl MvccStore {
         };
         store.publish();
         Ok(store)
+    }
+
+    /// The options that it was opened with.
+    pub fn options(&self) -> &MvccOptions {
+        &self.options
+    }
+
+    /// Replaces the whole store with the one that `engine` holds. Existing [`Views`] see the new store. On an error
+    /// nothing changes.
+    pub fn reopen(&mut self, engine: Arc<dyn Engine>) -> StorageResult<()> {
+        let mut opened = Self::open(engine, self.options.clone())?;
+        opened.published = Arc::clone(&self.published);
+        opened.next_seq = self.next_seq;
+        opened.publish();
+        *self = opened;
+        Ok(())
     }
 
     /// Goes on with another engine that holds the same (a rewrite was switched in).

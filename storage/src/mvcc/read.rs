@@ -242,3 +242,53 @@ impl<R: Readable> ReadAt for R {
         self.reading().estimate(range)
     }
 }
+
+/// Gives a reader the methods of [`ReadAt`] with revisions that may be plain integers. The trait itself takes [`At`],
+/// so that it can be used as `dyn ReadAt`.
+macro_rules! read_at_integers {
+    ($reader:ty) => {
+        impl $reader {
+            /// As [`ReadAt::count`]. Revision 0 is the newest.
+            pub fn count(&self, range: &KeyRange, at: impl Into<At>) -> StorageResult<i64> {
+                ReadAt::count(self, range, at.into())
+            }
+
+            /// As [`ReadAt::walk`]. Revision 0 is the newest.
+            pub fn walk(
+                &self,
+                range: &KeyRange,
+                at: impl Into<At>,
+                visit: &mut dyn FnMut(&[u8], &KeyMeta) -> ControlFlow<()>,
+            ) -> StorageResult<()> {
+                ReadAt::walk(self, range, at.into(), visit)
+            }
+
+            /// As [`ReadAt::get`]. Revision 0 is the newest.
+            pub fn get(&self, key: &[u8], at: impl Into<At>) -> StorageResult<Option<KeyMeta>> {
+                ReadAt::get(self, key, at.into())
+            }
+
+            /// As [`ReadAt::record`]. Revision 0 is the newest.
+            pub fn record(
+                &self,
+                revision: impl Into<RecordRevision>,
+                at: impl Into<At>,
+            ) -> StorageResult<Record> {
+                ReadAt::record(self, revision.into(), at.into())
+            }
+
+            /// As [`ReadAt::records`]. Revision 0 is the newest.
+            pub fn records(
+                &self,
+                revisions: &[RecordRevision],
+                at: impl Into<At>,
+            ) -> StorageResult<Vec<Record>> {
+                ReadAt::records(self, revisions, at.into())
+            }
+        }
+    };
+}
+
+read_at_integers!(super::MvccStore);
+read_at_integers!(super::ReadView);
+read_at_integers!(super::WriteTxn<'_>);

@@ -100,7 +100,8 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Puts a key. The bytes are copied into the record, once.
-    pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> &Change {
+    pub fn put(&mut self, key: &[u8], value: &[u8], lease: impl Into<LeaseId>) -> &Change {
+        let lease = lease.into();
         let revision = self.next_revision();
         let mut encoded = None;
         let previous = self.store.index.put(key, revision, |create, version| {

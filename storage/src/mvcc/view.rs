@@ -71,8 +71,8 @@ impl Views {
 
     /// HashKV: what was kept of the compaction at that revision, or else computed on the latest view, again on a newer
     /// one if compaction overtook it.
-    pub fn hash_kv(&self, at: At) -> StorageResult<HashKv> {
-        let mut hashing = Hashing::new(self.clone(), at);
+    pub fn hash_kv(&self, at: impl Into<At>) -> StorageResult<HashKv> {
+        let mut hashing = Hashing::new(self.clone(), at.into());
         loop {
             if let Some(hash) = hashing.step()? {
                 return Ok(hash);
@@ -136,7 +136,8 @@ impl ReadView {
 
     /// Keeps physical compaction from removing what is readable at `at` until the guard is
     /// dropped. [`Superseded`](StorageError::Superseded) if it already went further: load a newer view.
-    pub fn register(&self, at: At) -> StorageResult<ReadGuard> {
+    pub fn register(&self, at: impl Into<At>) -> StorageResult<ReadGuard> {
+        let at = at.into();
         self.reading().resolve(at)?;
         let revision = at.or_newest(self.revision);
         self.shared
