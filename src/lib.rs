@@ -1,7 +1,7 @@
 //! rusd: a server of etcd's v3 API.
 //!
 //! The process is a thin server around a graph of actors: [`server`] binds the listeners and serves,
-//! `node` builds and wires the actors, [`rpc`] and [`http`] are what clients talk to, and [`api`] is what they ask.
+//! [`node`] builds and wires the actors, [`rpc`] and [`http`] are what clients talk to, and [`api`] is what they ask.
 //! Storage is a library of its own, re-exported as [`storage`] so that the multi-version store can be embedded without
 //! a server.
 
@@ -10,6 +10,7 @@
 pub mod api;
 pub mod audit;
 mod client;
+mod compatibility;
 pub mod config;
 pub mod discovery;
 pub mod disk;
@@ -17,7 +18,7 @@ pub mod http;
 pub mod listen;
 pub mod logging;
 pub mod net;
-mod node;
+pub mod node;
 pub mod operations;
 pub mod peer;
 pub mod process;
@@ -28,4 +29,5 @@ pub mod server;
 pub mod tls;
 pub mod traces;
 
+pub use compatibility::{cli, data_dir, gauges, store};
 pub use rusd_storage as storage;

@@ -12,6 +12,7 @@
 
 mod bootstrap;
 mod clock;
+mod embedded;
 mod graph;
 mod parts;
 mod peering;
@@ -78,6 +79,27 @@ pub enum NodeError {
     /// An actor stopped while the member started.
     #[error("the member stopped while it started")]
     Stopped,
+    // `Node::start` returns the variants below in place of `Disk`.
+    /// The Raft log cannot be opened.
+    #[error(transparent)]
+    Log(#[from] rusd_raft::LogError),
+    /// The storage has data, but the log is empty.
+    #[error("{}", DiskError::LostLog { store: store.clone(), log: log.clone() })]
+    LostLog {
+        /// The directory of the storage.
+        store: std::path::PathBuf,
+        /// The directory of the log.
+        log: std::path::PathBuf,
+    },
+    /// The storage engine failed.
+    #[error(transparent)]
+    Engine(#[from] rusd_storage::engine::EngineError),
+    /// The storage cannot be opened or rebuilt.
+    #[error(transparent)]
+    Store(#[from] crate::store::StoreError),
+    /// The configuration is not valid.
+    #[error(transparent)]
+    Config(#[from] crate::config::ConfigError),
 }
 
 impl NodeError {
@@ -104,12 +126,14 @@ pub struct Node {
     stops: Vec<Port<Stop>>,
     /// Dropping it ends the clock.
     _clock: flume::Sender<()>,
+    /// Runs the tasks of a member that [`Node::start`] started.
+    _runtime: Option<embedded::OwnRuntime>,
 }
 
 impl Node {
     /// Opens what is on disk, builds the graph and sets it in motion. Only a member without data waits for others in
     /// here; nothing is left of it if nobody waits for this any more.
-    pub async fn start(
+    pub(crate) async fn launch(
         parts: NodeParts,
         data_dir: &DataDir,
         connector: Connector,
@@ -172,6 +196,7 @@ impl Node {
             threads,
             stops,
             _clock: ticking,
+            _runtime: None,
         })
     }
 

@@ -82,4 +82,9 @@ impl Api {
     pub fn context(&self) -> &Context {
         &self.context
     }
+
+    /// The same, to keep.
+    pub(crate) fn shared_context(&self) -> Arc<Context> {
+        self.context.clone()
+    }
 }

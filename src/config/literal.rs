@@ -4,7 +4,7 @@
 //! leading zero, and may have underscores.
 
 /// Reads a boolean by Go's rules.
-pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use super::duration;
 use super::gates::FeatureGates;
-use super::literal::{parse_bool, parse_int, parse_uint};
+use super::literal::{parse_int, parse_uint};
 use super::url::Urls;
+
+pub use super::literal::parse_bool;
 
 /// What a setting accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// A boolean.
     Bool,
     /// A whole number of at least 0 that fits in this many bits.
     Uint(u32),
@@ -20,6 +23,7 @@ pub enum Kind {
     Int,
     /// A span of time.
     Duration,
+    /// Any text.
     Text,
     /// Comma-separated texts.
     List,
@@ -120,14 +124,19 @@ fn synonym(text: &str, any_case: bool) -> &str {
 /// A value of one of the kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
+    /// See [`Kind::Bool`].
     Bool(bool),
+    /// See [`Kind::Uint`].
     Uint(u64),
+    /// See [`Kind::Int`].
     Int(i64),
+    /// See [`Kind::Duration`].
     Duration(Duration),
     /// See [`Kind::Text`], [`Kind::Choice`], [`Kind::Word`] and [`Kind::Gates`].
     Text(String),
     /// See [`Kind::List`] and [`Kind::Origins`].
     List(Vec<String>),
+    /// A list of URLs.
     Urls(Urls),
 }
 

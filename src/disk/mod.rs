@@ -11,6 +11,7 @@
 //! Everything here happens before the first actor starts, on the thread that starts the member; or in
 //! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline, stopped).
 
+pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;

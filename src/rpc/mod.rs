@@ -11,8 +11,10 @@ mod services;
 mod status;
 
 pub(crate) use metadata::timeout;
+// Paths of release 0f808c7.
+pub use crate::api::context::{self, Context, TRANSPORT_OVERHEAD_BYTES};
 
-use crate::api::{Api, CallType, Peer, Rpc, Service, context::TRANSPORT_OVERHEAD_BYTES};
+use crate::api::{Api, CallType, Peer, Rpc, Service};
 use crate::listen::memory::{self, Receiving, Sending, Share};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};

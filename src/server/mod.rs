@@ -113,7 +113,7 @@ async fn serve(
     }
     // A member without data may wait long for others.
     let mut node = tokio::select! {
-        node = Node::start(parts.node, data_dir, tls.connector) => match node {
+        node = Node::launch(parts.node, data_dir, tls.connector) => match node {
             Err(error) if error.report_removal() => return Ok(Ended::Removed),
             node => node?,
         },

@@ -650,6 +650,14 @@ impl StateMachine {
         self.store.is_as_installed()
     }
 
+    /// Replaces the whole state with the one that `engine` holds. Existing views see the new state.
+    pub fn reopen(&mut self, engine: Arc<dyn Engine>) -> Result<(), StateError> {
+        let mut opened = Self::open(MvccStore::open(engine, self.store.options().clone())?)?;
+        opened.succeed(self, Box::new(()));
+        *self = opened;
+        Ok(())
+    }
+
     /// Takes the place of `older`, as [`MvccStore::succeed`] says.
     pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
         self.members.learners_max = older.members.learners_max;

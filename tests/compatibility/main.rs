@@ -3,9 +3,11 @@
 //! ```text
 //! embedding         the embeddable store, by the names at the root of `rusd::storage`
 //! storage_examples  the examples in the storage documentation of release 0f808c7
+//! modules           the top-level modules of release 0f808c7
 //! ```
 //!
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod embedding;
+mod modules;
 mod storage_examples;

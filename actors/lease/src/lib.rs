@@ -29,3 +29,6 @@ mod waiting;
 pub use proposal::Proposal;
 pub use start::{Links, Ports, Started, start};
 pub use timer::LeaseConfig;
+
+// Paths of release 0f808c7.
+pub use rusd_messages::{Renewer, Renewing};

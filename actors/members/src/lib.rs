@@ -43,3 +43,11 @@ pub use reconciler::MembersConfig;
 pub use report::removed as report_removal;
 pub use start::{Links, Ports, Started, start};
 pub use supervision::SupervisionLinks;
+
+// Paths of release 0f808c7.
+
+/// The [`reconciler`] under its earlier names.
+pub mod wishes {
+    pub use crate::Proposal as Wish;
+    pub use crate::reconciler::{MembersConfig, RETRY_MS, Reconciler as Wishes, TooOld};
+}

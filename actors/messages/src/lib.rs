@@ -15,10 +15,10 @@
 #![forbid(unsafe_code)]
 
 pub mod cells;
-mod clock;
+pub mod clock;
 mod common;
 pub mod compactor;
-mod fatal;
+pub mod fatal;
 pub mod lease;
 pub mod members;
 pub mod metrics;
@@ -50,3 +50,20 @@ pub use timed::Timed;
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
+
+// Paths of release 0f808c7.
+
+/// Bounded mailboxes. The same types are at the root of the crate.
+pub mod port {
+    pub use crate::{Delivery, Port, Probe, Refused};
+}
+
+/// Replies. The same types are at the root of the crate.
+pub mod reply {
+    pub use crate::{Dropped, Pending, Reply};
+}
+
+/// Published state. The same types are at the root of the crate.
+pub mod status {
+    pub use crate::{Published, RaftStatus, Role};
+}

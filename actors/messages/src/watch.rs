@@ -13,10 +13,10 @@
 //! * [`WakeThrough`], which the gRPC side sends once: streams that get events together are woken on their own runtime
 //!   by one message ([`WakeStreams`]) instead of one by one from the hub's thread.
 
-mod response;
+pub mod response;
 
-pub use crate::cells::sink::{Credits, Sink, SinkLimits, SinkReader, part_of_one, sink};
-pub use crate::cells::watch_demand::WatchDemand;
+pub use crate::cells::sink::{self, Credits, Sink, SinkLimits, SinkReader, part_of_one, sink};
+pub use crate::cells::watch_demand::{self as demand, WatchDemand};
 pub use response::{Content, Events, Response, WatchRefusal};
 
 use bytes::Bytes;
@@ -53,6 +53,9 @@ pub struct RevisionEvents {
     /// Its events; never empty.
     pub events: Arc<[Event]>,
 }
+
+/// Another name for [`RevisionEvents`].
+pub type Revision = RevisionEvents;
 
 /// New revisions, each told exactly once, in order.
 #[derive(Clone, Debug)]

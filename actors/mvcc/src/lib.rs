@@ -22,7 +22,7 @@ mod actor;
 mod connection;
 pub mod core;
 pub mod engine;
-mod events;
+pub mod events;
 pub mod metrics;
 pub mod readers;
 mod slow_applies;
@@ -32,3 +32,7 @@ pub mod turns;
 pub use core::{Core, Effect, Write};
 pub use engine::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 pub use start::{Links, MvccConfig, Ports, Publications, Started, start};
+
+// Paths of release 0f808c7.
+pub use engine::{self as engine_writer, checkpoint, copy as rewrite};
+pub use readers as reader;

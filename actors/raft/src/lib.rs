@@ -55,3 +55,7 @@ pub use start::{Links, Ports, RaftConfig, Started, start};
 
 /// The Raft messages between members, for the transport that carries them.
 pub use raft::eraftpb::Message as PeerMessage;
+
+// Paths of release 0f808c7.
+pub use rusd_proto::derived_ids as ids;
+pub use start::{Links as RaftLinks, Ports as RaftPorts};

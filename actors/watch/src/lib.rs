@@ -45,7 +45,7 @@ pub mod hub;
 mod intervals;
 pub mod limits;
 mod matching;
-mod metrics;
+pub mod metrics;
 mod placement;
 mod range;
 mod requests;

@@ -31,6 +31,8 @@ use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use crate::error::StateError;
 
 pub use roster::Roster;
+pub use rusd_proto::conf_change;
+pub use rusd_proto::member_json::MemberJson;
 
 const MEMBER: u8 = b'm';
 const REMOVED: u8 = b'r';
