@@ -1,6 +1,7 @@
 //! Programs, configurations and data of earlier releases work with this build.
 //!
 //! ```text
+//! data              data directories of each release and format
 //! embedding         the embeddable store, by the names at the root of `rusd::storage`
 //! storage_examples  the examples in the storage documentation of release 0f808c7
 //! modules           the top-level modules of release 0f808c7
@@ -8,6 +9,9 @@
 //!
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod data;
 mod embedding;
 mod modules;
 mod storage_examples;
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,166 @@
+#!/usr/bin/env python3
+"""Writes small data directories with a given rusd binary, for tests/compatibility/data.rs.
+
+    scripts/data-fixtures.py RUSD tests/compatibility/releases/NAME [ENGINE...]
+
+Each engine gives two archives: data-ENGINE-stopped.tar.gz and data-ENGINE-killed.tar.gz. An archive has the directory
+`data`, and `expected.txt` with what that binary answered before it ended. The directory has a checkpoint, a compaction,
+history, leases, and users and roles if the binary supports them. In a killed one, the last writes are only in the log.
+
+It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
+"""
+
+import base64
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+ETCDCTL = Path(__file__).parent.parent / "target/go-bin/etcdctl"
+PORT = int(os.environ.get("PORT", "23790"))
+CLIENT_URL, PEER_URL = f"http://127.0.0.1:{PORT}", f"http://127.0.0.1:{PORT + 1}"
+TIMEOUT_S = 120
+LEASE_TTL_S = 100_000
+
+
+class Member:
+    """A single member, and etcdctl as its client."""
+
+    def __init__(self, binary: str, engine: str, directory: Path) -> None:
+        self.data, self.log = directory / "data", directory / "log.txt"
+        self.command = [
+            binary, "--name=m1", f"--data-dir={self.data}", f"--storage-engine={engine}",
+            f"--listen-client-urls={CLIENT_URL}", f"--advertise-client-urls={CLIENT_URL}",
+            f"--listen-peer-urls={PEER_URL}", f"--initial-advertise-peer-urls={PEER_URL}",
+            f"--initial-cluster=m1={PEER_URL}", "--raft-log-segment-bytes=1048576",
+        ]  # fmt: skip
+        self.login: list[str] = []
+
+    @contextmanager
+    def running(self, *flags: str, kill: bool = False) -> Iterator[None]:
+        with self.log.open("w") as log, subprocess.Popen([*self.command, *flags], stderr=log) as process:
+            try:
+                self.wait_for("ready to serve client requests")
+                yield
+            finally:
+                process.send_signal(9 if kill else 15)
+
+    def wait_for(self, line: str, after: int = 0) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
+        while line not in self.log.read_text()[after:]:
+            if time.monotonic() > deadline:
+                sys.exit(f"the member did not log {line!r}:\n{self.log.read_text()}")
+            time.sleep(0.05)
+
+    def ctl(self, *arguments: object, stdin: bytes = b"") -> Any:
+        options = [f"--endpoints={CLIENT_URL}", "--write-out=json", f"--command-timeout={TIMEOUT_S}s", *self.login]
+        command = [str(ETCDCTL), *options, *map(str, arguments)]
+        output = subprocess.run(command, input=stdin, stdout=subprocess.PIPE, check=True).stdout
+        return json.loads(output) if output.startswith((b"{", b"[")) else None
+
+    def transaction(self, operations: list[str]) -> None:
+        self.ctl("txn", stdin=("\n" + "\n".join(operations) + "\n\n\n").encode())
+
+    def grant(self) -> str:
+        return f"{self.ctl('lease', 'grant', LEASE_TTL_S)['ID']:x}"
+
+
+def write_keys(member: Member, prefix: str) -> None:
+    """Keys with several versions, deleted and recreated keys, unusual sizes, and leases."""
+    member.transaction([f"put {prefix}/{n:03} first-{n * n}" for n in range(100)])
+    member.transaction([f"put {prefix}/{n:03} second-{n}" for n in range(0, 100, 3)])
+    member.ctl("del", f"{prefix}/01", "--prefix")
+    member.ctl("put", f"{prefix}/012", "recreated")
+    member.ctl("put", f"{prefix}/empty", "")
+    member.ctl("put", f"{prefix}/large", stdin=bytes(range(256)) * 300)
+    member.ctl("put", f"{prefix}/{'long' * 300}", "long key")
+    kept, revoked = member.grant(), member.grant()
+    member.ctl("put", f"{prefix}/leased", "kept", f"--lease={kept}")
+    member.ctl("put", f"{prefix}/revoked", "gone", f"--lease={revoked}")
+    member.ctl("lease", "revoke", revoked)
+
+
+def write_auth(member: Member) -> None:
+    """Enables auth, unless the binary has none."""
+    try:
+        member.ctl("role", "add", "reader")
+    except subprocess.CalledProcessError:
+        print("this binary has no users and roles", file=sys.stderr)
+        return
+    member.ctl("role", "grant-permission", "reader", "read", "a/", "--prefix")
+    member.ctl("role", "grant-permission", "reader", "readwrite", "own")
+    member.ctl("role", "add", "root")
+    for user, role in [("root", "root"), ("app", "reader")]:
+        member.ctl("user", "add", f"{user}:{user}-password")
+        member.ctl("user", "grant-role", user, role)
+    member.ctl("auth", "enable")
+    member.login = ["--user=root:root-password"]
+
+
+def text(encoded: str) -> str:
+    return base64.b64decode(encoded).decode()
+
+
+def contents(member: Member) -> Iterator[str]:
+    """The lines that `contents` in tests/compatibility/data.rs also computes."""
+    summary = member.ctl("endpoint", "hashkv")[0]["HashKV"]
+    header, compacted = summary["header"], summary["compact_revision"]
+    yield f"cluster {header['cluster_id']:x} member {header['member_id']:x}"
+    yield f"revision {header['revision']} compacted {compacted} hash {summary['hash']}"
+    for revision in (compacted, header["revision"]):
+        for kv in member.ctl("get", "", "--from-key", f"--rev={revision}")["kvs"]:
+            numbers = [kv.get(field, 0) for field in ("create_revision", "mod_revision", "version", "lease")]
+            checksum = zlib.crc32(base64.b64decode(kv.get("value", "")))
+            yield f"at {revision} key {text(kv['key'])} {numbers} value {checksum:08x}"
+    for lease in sorted(lease["id"] for lease in member.ctl("lease", "list")["leases"]):
+        found = member.ctl("lease", "timetolive", f"{lease:x}", "--keys")
+        yield f"lease {lease:x} ttl {found['granted-ttl']} keys {','.join(sorted(map(text, found['keys'])))}"
+    for user in member.ctl("user", "list")["users"] if member.login else []:
+        yield f"user {user} roles {','.join(member.ctl('user', 'get', user)['roles'])}"
+    for role in member.ctl("role", "list")["roles"] if member.login else []:
+        for grant in member.ctl("role", "get", role).get("perm", []) if role != "root" else []:
+            yield f"role {role} type {grant.get('permType', 0)} {text(grant['key'])}..{text(grant.get('range_end', ''))}"
+
+
+def make(binary: str, engine: str, ending: str, archive: Path) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        member = Member(binary, engine, directory)
+        with member.running("--checkpoint-interval=1s"):
+            write_keys(member, "a")
+            member.ctl("compaction", 5, "--physical")
+            write_auth(member)
+            logged = len(member.log.read_text())
+            member.ctl("put", "a/before-checkpoint", "v")
+            member.wait_for("finished a checkpoint", after=logged)
+        with member.running("--engine-persist-interval=1h", kill=ending == "killed"):
+            write_keys(member, "b")
+            member.ctl("compaction", 7, "--physical")
+            member.transaction(["del a/000", "put a/001 third"])
+            (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
+        for file in member.data.rglob("*"):
+            if file.is_file() and file.stat().st_size > 0:
+                subprocess.run(["fallocate", "--dig-holes", file], check=True)
+        options = ["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-I", "gzip -9 -n"]
+        subprocess.run(["tar", *options, "-cf", archive, "-C", directory, "data", "expected.txt"], check=True)
+
+
+def main() -> None:
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
+    binary, output = sys.argv[1], Path(sys.argv[2])
+    output.mkdir(parents=True, exist_ok=True)
+    for engine in sys.argv[3:] or ["redb", "sled", "store"]:
+        for ending in ("stopped", "killed"):
+            make(binary, engine, ending, output / f"data-{engine}-{ending}.tar.gz")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,137 @@
+//! Data directories that earlier builds wrote open with all their data.
+//!
+//! `scripts/data-fixtures.py` wrote the archives in `releases/`. Each has a data directory and what its writer answered
+//! last. Never regenerate or delete one. Add archives for each new format.
+
+use crate::support::{Options, Server};
+use etcd_client::{Client, ConnectOptions, GetOptions, LeaseTimeToLiveOptions};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compatibility/releases");
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).unwrap()
+}
+
+async fn login(server: &Server, user: &str) -> Client {
+    let options = ConnectOptions::new().with_user(user, format!("{user}-password"));
+    let client = Client::connect([&server.client_url], Some(options));
+    client.await.unwrap()
+}
+
+/// The lines that `contents` in `scripts/data-fixtures.py` also computes, and the newest revision.
+async fn contents(client: &mut Client) -> (Vec<String>, i64) {
+    let summary = client.hash_kv(0).await.unwrap();
+    let header = summary.header().unwrap();
+    let (cluster, member) = (header.cluster_id(), header.member_id());
+    let (newest, compacted) = (header.revision(), summary.compact_version());
+    let hash = summary.hash();
+    let mut lines = vec![
+        format!("cluster {cluster:x} member {member:x}"),
+        format!("revision {newest} compacted {compacted} hash {hash}"),
+    ];
+    for revision in [compacted, newest] {
+        let all = GetOptions::new().with_all_keys().with_revision(revision);
+        for kv in client.get("", Some(all)).await.unwrap().kvs() {
+            let (key, checksum) = (text(kv.key()), crc32fast::hash(kv.value()));
+            let numbers = [
+                kv.create_revision(),
+                kv.mod_revision(),
+                kv.version(),
+                kv.lease(),
+            ];
+            lines.push(format!(
+                "at {revision} key {key} {numbers:?} value {checksum:08x}"
+            ));
+        }
+    }
+    let leases = client.leases().await.unwrap();
+    let mut leases: Vec<i64> = leases.leases().iter().map(|lease| lease.id()).collect();
+    leases.sort_unstable();
+    for id in leases {
+        let with_keys = LeaseTimeToLiveOptions::new().with_keys();
+        let lease = client
+            .lease_time_to_live(id, Some(with_keys))
+            .await
+            .unwrap();
+        let mut keys: Vec<&str> = lease.keys().iter().map(|key| text(key)).collect();
+        keys.sort_unstable();
+        let (ttl, keys) = (lease.granted_ttl(), keys.join(","));
+        lines.push(format!("lease {id:x} ttl {ttl} keys {keys}"));
+    }
+    for user in client.user_list().await.unwrap().users() {
+        let roles = client.user_get(user).await.unwrap().roles().join(",");
+        lines.push(format!("user {user} roles {roles}"));
+    }
+    let roles = client.role_list().await.unwrap();
+    for role in roles.roles().iter().filter(|role| *role != "root") {
+        for grant in client.role_get(role).await.unwrap().permissions() {
+            let (kind, key, end) = (grant.get_type(), text(grant.key()), text(grant.range_end()));
+            lines.push(format!("role {role} type {kind} {key}..{end}"));
+        }
+    }
+    (lines, newest)
+}
+
+/// Auth is still on, and the password and the grants of a user still work.
+async fn check_access(server: &Server) {
+    assert!(server.client().await.get("a/001", None).await.is_err());
+    let mut app = login(server, "app").await;
+    assert_eq!(app.get("a/001", None).await.unwrap().kvs().len(), 1);
+    let denied = app.put("a/001", "x", None).await.unwrap_err();
+    assert!(denied.to_string().contains("permission denied"), "{denied}");
+}
+
+/// Starts on the archive twice, because the first start may convert the directory. Then writes to it.
+async fn open(archive: &Path) {
+    println!("{}", archive.display());
+    let directory = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(archive).arg("-C").arg(directory.path());
+    assert!(tar.status().unwrap().success());
+    let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
+    let expected: Vec<&str> = expected.lines().collect();
+    let has_auth = expected.iter().any(|line| line.starts_with("user "));
+
+    for is_restart in [false, true] {
+        let mut server = Server::start(&directory.path().join("data"), &Options::default());
+        let mut client = match has_auth {
+            true => login(&server, "root").await,
+            false => server.client().await,
+        };
+        let (found, revision) = contents(&mut client).await;
+        assert_eq!(found, expected);
+        if has_auth {
+            check_access(&server).await;
+        }
+        if is_restart {
+            let put = client.put("new", "v", None).await.unwrap();
+            assert_eq!(put.header().unwrap().revision(), revision + 1);
+        }
+        drop(client);
+        server.stop();
+        // A rebuild from the checkpoint and the log would hide an engine that this build cannot read.
+        let log = server.rest_of_log().join("\n");
+        assert!(!log.contains("rebuilding the storage"), "{log}");
+    }
+}
+
+async fn open_all(release: &str, engines: &[&str]) {
+    for engine in engines {
+        for ending in ["stopped", "killed"] {
+            let name = format!("data-{engine}-{ending}.tar.gz");
+            open(&PathBuf::from_iter([RELEASES, release, &name])).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_0f808c7_open_whole() {
+    open_all("0f808c7", &["redb", "sled"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_d290ad7_open_whole() {
+    open_all("d290ad7", &["redb", "sled", "store"]).await;
+}
