@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! data              data directories of each release and format
+//! interface         the flags, configuration keys and routes of release d290ad7
 //! embedding         the embeddable store, by the names at the root of `rusd::storage`
 //! storage_examples  the examples in the storage documentation of release 0f808c7
 //! modules           the top-level modules of release 0f808c7
@@ -11,6 +12,7 @@
 
 mod data;
 mod embedding;
+mod interface;
 mod modules;
 mod storage_examples;
 #[path = "../support/mod.rs"]
