@@ -10,6 +10,7 @@
 //! lost_data  members whose data was lost, or replaced by an older copy
 //! transfer   members that get the state of another one
 //! rolling    all members replaced, one by one
+//! upgrade    all members upgraded from the last release, one by one
 //! faults     anything that can go wrong, for as long as wanted
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
@@ -36,4 +37,5 @@ mod rolling;
 mod support;
 mod tenant;
 mod transfer;
+mod upgrade;
 mod watcher;

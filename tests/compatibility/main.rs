@@ -8,6 +8,7 @@
 //! modules           the top-level modules of release 0f808c7
 //! ```
 //!
+//! The rolling upgrade is in `tests/cluster/upgrade.rs`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod data;

@@ -23,6 +23,8 @@ pub fn lasting_port() -> u16 {
 /// See the module. Members are numbered from 0. Dropping it kills them all.
 pub struct Cluster {
     pub relay: Relay,
+    /// The build of rusd that members are started with from now on.
+    pub binary: PathBuf,
     members: Vec<Option<Server>>,
     peer_ports: Vec<u16>,
     client_urls: Vec<String>,
@@ -54,11 +56,17 @@ impl Cluster {
 
     /// Either of them, or both.
     pub fn start_on(fragile: bool, size: usize, flags: &[&str]) -> Self {
+        Self::start_binary(super::binary().as_ref(), fragile, size, flags)
+    }
+
+    /// As [`start_on`](Self::start_on), with any build of rusd.
+    pub fn start_binary(binary: &Path, fragile: bool, size: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let peer_ports: Vec<u16> = (0..size).map(|_| lasting_port()).collect();
         let client_url = |_| format!("http://127.0.0.1:{}", lasting_port());
         let mut cluster = Self {
             relay: Relay::start(&peer_ports),
+            binary: binary.to_owned(),
             members: (0..size).map(|_| None).collect(),
             peer_ports,
             client_urls: (0..size).map(client_url).collect(),
@@ -107,7 +115,14 @@ impl Cluster {
         args.extend(flags.iter().map(ToString::to_string));
         let data_dir = self.data_dir(&name(member));
         let client_url = self.client_urls[member].clone();
-        let server = Server::launch(&name(member), &data_dir, client_url, &args, env);
+        let server = Server::launch_binary(
+            &self.binary,
+            &name(member),
+            &data_dir,
+            client_url,
+            &args,
+            env,
+        );
         self.members[member] = Some(server);
     }
 

@@ -106,7 +106,19 @@ impl Server {
         args: &[String],
         env: &[(String, String)],
     ) -> Self {
-        let mut child = Command::new(binary())
+        Self::launch_binary(binary().as_ref(), name, data_dir, client_url, args, env)
+    }
+
+    /// As [`launch`](Self::launch), with any build of rusd.
+    pub fn launch_binary(
+        binary: &Path,
+        name: &str,
+        data_dir: &Path,
+        client_url: String,
+        args: &[String],
+        env: &[(String, String)],
+    ) -> Self {
+        let mut child = Command::new(binary)
             .args(["--name", name, "--data-dir"])
             .arg(data_dir)
             .args([

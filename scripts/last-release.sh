@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Builds the debug binary of the last release (or of COMMIT) from git history, and prints its path.
+#
+#   RUSD_TEST_LAST_RELEASE=$(scripts/last-release.sh) cargo test --workspace --test cluster upgrade
+#
+# Run it after `cargo test --workspace --no-run`: it starts from a copy of the dependencies in target/debug, so only the
+# release's own crates are compiled. It changes nothing in target/debug.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+commit=${1:-d290ad7}
+target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
+binary=$target/releases/rusd-$commit
+if [[ -x $binary ]]; then
+    echo "$binary"
+    exit
+fi
+if ! git cat-file -e "$commit^{commit}"; then
+    echo "commit $commit is not in this clone: fetch the whole history with 'git fetch --unshallow'" >&2
+    exit 1
+fi
+
+tree=$target/releases/$commit
+rm -rf "$tree"
+mkdir -p "$tree/target/debug"
+trap 'rm -rf "$tree"' EXIT
+git archive "$commit" | tar -xm -C "$tree"
+# cargo reuses a dependency only if it was built with the same profile. The profiles end both manifests.
+{
+    git show "$commit:Cargo.toml" | sed '/^\[profile\./,$d'
+    sed -n '/^\[profile\./,$p' Cargo.toml
+} >"$tree/Cargo.toml"
+if [[ -d $target/debug/deps ]]; then
+    (
+        cd "$target/debug"
+        find .fingerprint build deps -mindepth 1 -maxdepth 1 \( ! -path 'deps/*' -o -name 'lib*' -o -name '*.d' \) \
+            ! -name '*rusd*' ! -name 'store-*' ! -name 'libstore-*' | tar -cf - --format=pax -T -
+    ) | tar -xf - -C "$tree/target/debug"
+fi
+
+# Naming a test gives the dependencies the features that they have in `cargo test`.
+(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin rusd --test config_log >&2)
+mv "$tree/target/debug/rusd" "$binary"
+echo "$binary"

@@ -1,0 +1,84 @@
+//! Three members are upgraded from the last release to this build, one at a time, while clients write, read and watch.
+//!
+//! `RUSD_TEST_LAST_RELEASE` is the path of the old binary, which `scripts/last-release.sh` builds. Without it the
+//! members start on this build, and the test is a rolling restart.
+
+use crate::behaviour::hash;
+use crate::load::Load;
+use crate::support::cluster::Cluster;
+use crate::support::{self, PATIENCE};
+use crate::transfer::{SHORT_LOG, leave_behind};
+use crate::watcher::Watcher;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rusd_history::{by_key, by_revision};
+use std::path::{Path, PathBuf};
+use tokio::sync::watch;
+
+/// Requests that must be answered after each step.
+const REQUESTS: usize = 40;
+
+/// Starts a stopped member on `binary`. Then all members must serve, and have the same history.
+async fn resume(cluster: &mut Cluster, member: usize, binary: &Path, load: &Load) {
+    cluster.binary = binary.to_owned();
+    cluster.restart(member);
+    assert!(load.goes_on(REQUESTS, PATIENCE).await, "no progress");
+    assert_equal_hashes(cluster).await;
+}
+
+/// Returns the revision that was compared.
+async fn assert_equal_hashes(cluster: &Cluster) -> i64 {
+    let newest = cluster.patient_client(0).await.get("any", None).await;
+    let revision = newest.unwrap().header().unwrap().revision();
+    let mut hashes = Vec::new();
+    for member in 0..cluster.size() {
+        hashes.push(hash(&mut cluster.patient_client(member).await, revision).await);
+    }
+    assert_eq!(hashes, [hashes[0]; 3], "at revision {revision}");
+    revision
+}
+
+/// Makes `leader` lead, with a log that no longer has the entries that the stopped member needs.
+async fn force_snapshot(cluster: &mut Cluster, stopped: usize, leader: usize) {
+    // Each call moves the leadership to the other one of the two running members.
+    for _ in 0..8 {
+        if leave_behind(cluster, stopped).await == leader {
+            return;
+        }
+    }
+    panic!("member {leader} does not become the leader");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_upgrade_under_load_loses_nothing() {
+    let new = PathBuf::from(support::binary());
+    let old = std::env::var_os("RUSD_TEST_LAST_RELEASE").map_or(new.clone(), PathBuf::from);
+    println!("from {} to {}", old.display(), new.display());
+    let mut cluster = Cluster::start_binary(&old, false, 3, &SHORT_LOG);
+    let (_urls, urls) = watch::channel(cluster.urls().to_vec());
+    let watcher = Watcher::start_on(urls.clone(), 0);
+    let load = Load::start(&urls, &mut StdRng::seed_from_u64(rand::random()));
+    assert!(load.goes_on(REQUESTS, PATIENCE).await, "no progress");
+
+    // An old leader sends a snapshot to a new member. Then a new leader sends one to an old member.
+    for (member, binary, leader) in [(0, &new, 2), (1, &old, 0)] {
+        cluster.stop(member);
+        force_snapshot(&mut cluster, member, leader).await;
+        resume(&mut cluster, member, binary, &load).await;
+        let log = cluster.server(member).log_so_far().join("\n");
+        assert!(log.contains("applied snapshot"), "{log}");
+    }
+    // This build recovers from a crash of the old one.
+    cluster.kill(1);
+    resume(&mut cluster, 1, &new, &load).await;
+    cluster.stop(2);
+    resume(&mut cluster, 2, &new, &load).await;
+
+    let operations = load.end().await;
+    let revision = assert_equal_hashes(&cluster).await;
+    let history = Watcher::start(&cluster.urls()[0]).through(revision).await;
+    let watched = watcher.through(revision).await;
+    assert!(watched == history, "the watch has a gap or a repeat");
+    by_revision::check(&operations, &history).unwrap_or_else(|violation| panic!("{violation}"));
+    by_key::check(&operations).unwrap_or_else(|violation| panic!("{violation}"));
+}
