@@ -10,6 +10,26 @@ use rustls::CipherSuite;
 use rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 use std::path::PathBuf;
 
+/// The suites that etcd accepts and rustls does not implement: they use CBC or RC4, or lack forward secrecy.
+const WEAK_SUITES: &[&str] = &[
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_ECDSA_WITH_RC4_128_SHA",
+    "TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_ECDHE_RSA_WITH_RC4_128_SHA",
+    "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA256",
+    "TLS_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_RSA_WITH_AES_256_CBC_SHA",
+    "TLS_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_RSA_WITH_RC4_128_SHA",
+];
+
 /// The client port or the peer port.
 struct Port<'a> {
     name: &'static str,
@@ -41,9 +61,10 @@ pub(super) fn tls(
         urls: listen.peer_urls.iter().collect(),
         common_names: settings.get("peer-cert-allowed-cn")?,
     };
-    let mut client = client.security(settings, member)?;
+    let protocol = protocol(settings)?;
+    let mut client = client.security(settings, member, protocol.clone())?;
     client.client_key_pair = key_pair(settings, "client-cert-file", "client-key-file")?;
-    let mut peer = peer.security(settings, member)?;
+    let mut peer = peer.security(settings, member, protocol)?;
     peer.client_key_pair = key_pair(settings, "peer-client-cert-file", "peer-client-key-file")?;
     peer.checks_address = !settings.get::<bool>("peer-skip-client-san-verification")?;
     // Whoever forges SRV records can name a host for which he has a public certificate, but not the domain (O-03).
@@ -53,7 +74,12 @@ pub(super) fn tls(
 }
 
 impl Port<'_> {
-    fn security(&self, settings: &mut Settings, member: &Member) -> Result<Security, ConfigError> {
+    fn security(
+        &self,
+        settings: &mut Settings,
+        member: &Member,
+        protocol: Protocol,
+    ) -> Result<Security, ConfigError> {
         let Self { name, prefix, .. } = self;
         let flag = |flag: &str| format!("{prefix}{flag}");
         let mut security = Security {
@@ -62,7 +88,7 @@ impl Port<'_> {
             crl_file: path(settings, &format!("{name}-crl-file"))?,
             client_cert_auth: settings.get(&flag("client-cert-auth"))?,
             allowed: self.allowed(settings)?,
-            protocol: protocol(settings)?,
+            protocol,
             ..Security::default()
         };
         let is_automatic: bool = settings.get(&flag("auto-tls"))?;
@@ -182,7 +208,7 @@ fn key_pair(settings: &Settings, cert: &str, key: &str) -> Result<Option<KeyPair
     }
 }
 
-fn protocol(settings: &Settings) -> Result<Protocol, ConfigError> {
+fn protocol(settings: &mut Settings) -> Result<Protocol, ConfigError> {
     let version = |flag| {
         settings
             .get::<String>(flag)
@@ -200,17 +226,24 @@ fn protocol(settings: &Settings) -> Result<Protocol, ConfigError> {
             "cipher suites cannot be configured when only TLS1.3 is enabled".to_owned(),
         ));
     }
+    let (cipher_suites, skipped) = cipher_suites(&names).map_err(bad)?;
+    if !skipped.is_empty() {
+        settings.warnings.push(Warning::new(format!(
+            "skipping unsupported cipher suites in --cipher-suites: {}",
+            skipped.join(", ")
+        )));
+    }
     Ok(Protocol {
         versions: min..=max,
-        cipher_suites: cipher_suites(&names).map_err(bad)?,
+        cipher_suites,
     })
 }
 
-/// The suites that Go calls so.
-fn cipher_suites(names: &[String]) -> Result<Vec<CipherSuite>, String> {
+/// The supported suites among these names of Go's, and the names that are skipped.
+fn cipher_suites(names: &[String]) -> Result<(Vec<CipherSuite>, Vec<&str>), String> {
     let all = || ALL_CIPHER_SUITES.iter().map(|suite| suite.suite());
     let go_name = |suite: CipherSuite| suite.as_str().unwrap_or_default().replace("TLS13_", "TLS_");
-    let (mut suites, mut unknown) = (Vec::new(), Vec::new());
+    let (mut suites, mut skipped, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for name in names {
         // Go had these before IANA gave them their ending.
         let ending = if name.ends_with("_WITH_CHACHA20_POLY1305") {
@@ -220,16 +253,18 @@ fn cipher_suites(names: &[String]) -> Result<Vec<CipherSuite>, String> {
         };
         match all().find(|suite| go_name(*suite) == format!("{name}{ending}")) {
             Some(suite) => suites.push(suite),
+            None if WEAK_SUITES.contains(&name.as_str()) => skipped.push(name.as_str()),
             None => unknown.push(name.as_str()),
         }
     }
-    if unknown.is_empty() {
-        return Ok(suites);
-    }
+    let fault = if !unknown.is_empty() {
+        format!("unexpected TLS cipher suite {}", unknown.join(", "))
+    } else if suites.is_empty() && !skipped.is_empty() {
+        // An empty list would enable every suite.
+        "none of these cipher suites is supported".to_owned()
+    } else {
+        return Ok((suites, skipped));
+    };
     let known: Vec<String> = all().map(go_name).collect();
-    Err(format!(
-        "leave out {}: the cipher suites are {}",
-        unknown.join(", "),
-        known.join(", ")
-    ))
+    Err(format!("{fault}: choose from {}", known.join(", ")))
 }
