@@ -17,6 +17,7 @@ mod authorities;
 mod certificate;
 mod connector;
 mod credentials;
+mod reverse_names;
 mod revocations;
 mod self_signed;
 mod verifier;
