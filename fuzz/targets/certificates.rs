@@ -5,7 +5,7 @@
 use super::{Case, Outcome, Target};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
-    IsCa, KeyIdMethod, KeyPair, RevokedCertParams,
+    GeneralSubtree, IsCa, KeyIdMethod, KeyPair, NameConstraints, RevokedCertParams,
 };
 use rusd::tls::{Authorities, Certificate, Revocations, Role};
 use rustls::pki_types::UnixTime;
@@ -32,6 +32,13 @@ fn params(name: &str, is_ca: IsCa) -> CertificateParams {
     let mut params =
         CertificateParams::new(["*.a.test".to_owned(), "10.0.0.1".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
+    params.name_constraints = (is_ca == AUTHORITY).then(|| NameConstraints {
+        permitted_subtrees: vec![
+            GeneralSubtree::DnsName("a.test".to_owned()),
+            GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap()),
+        ],
+        excluded_subtrees: vec![GeneralSubtree::Rfc822Name("a@a.test".to_owned())],
+    });
     params.is_ca = is_ca;
     params
 }

@@ -1,15 +1,14 @@
 //! The TLS handshakes of one listener: each in its connection's task, and bounded in time and number (T-10).
 
 use super::guests::Guests;
-use crate::api::Peer;
-use crate::tls::{Acceptor, Stream};
+use crate::api::{Peer, PeerAddress};
+use crate::tls::{Acceptor, Attempt, Reason, Stream};
 use rusd_messages::Seldom;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio_rustls::LazyConfigAcceptor;
-use tracing::{debug, warn};
+use tracing::{debug, field, warn};
 
 /// How long a handshake may take (V-12).
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,43 +46,66 @@ impl Handshakes {
         stream: Box<dyn Stream>,
         peer: &mut Peer,
     ) -> Option<Box<dyn Stream>> {
-        let (guest, server_name) = (self.pending.enter(), OnceLock::new());
+        let (guest, attempt) = (self.pending.enter(), Arc::<Attempt>::default());
         let crowded_out = async {
             guest.leaves().await;
             tokio::time::sleep(HELLO_GRACE).await;
-            if server_name.get().is_some() {
+            if attempt.server_name().is_some() {
                 tokio::time::sleep(FINISH_GRACE).await;
             }
         };
-        let (kind, error) = tokio::select! {
+        let (class, error) = tokio::select! {
             biased;
-            done = self.handshake(stream, peer, &server_name) => match done {
+            done = self.handshake(stream, peer, &attempt) => match done {
                 Ok(stream) => return Some(stream),
-                Err(error) if server_name.get().is_some() => ("refused", error),
-                Err(error) => ("no hello", error),
+                Err(error) => (None, error),
             },
-            () = crowded_out => ("crowded", io::Error::other("too many TLS handshakes are unfinished")),
-            () = tokio::time::sleep(TIMEOUT) => ("slow", io::Error::other("the TLS handshake takes too long")),
+            () = crowded_out => (Some("crowded"), io::Error::other("too many TLS handshakes are unfinished")),
+            () = tokio::time::sleep(TIMEOUT) => (Some("slow"), io::Error::other("the TLS handshake takes too long")),
         };
-        let (remote, name) = (&peer.address, server_name.into_inner().unwrap_or_default());
+        self.log_rejection(&peer.address, &attempt, class, &error);
+        None
+    }
+
+    /// The message and the fields are etcd's. `times` counts the rejections of this class since its last line.
+    fn log_rejection(
+        &self,
+        remote: &PeerAddress,
+        attempt: &Attempt,
+        class: Option<&'static str>,
+        error: &io::Error,
+    ) {
+        let (endpoint, reason) = (self.acceptor.endpoint, Reason::of(error));
+        let server_name = attempt.server_name().unwrap_or_default();
         if matches!(
             error.kind(),
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset
         ) {
             // Probes of load balancers.
-            debug!("remote-addr" = %remote, %error, "rejected connection");
-        } else if let Some(times) = self.told.due(kind, 1) {
-            warn!("remote-addr" = %remote, "server-name" = name, %error, times, "rejected connection");
+            debug!(
+                "remote-addr" = %remote,
+                "server-name" = server_name,
+                error = reason.text,
+                "rejected connection on {endpoint} endpoint"
+            );
+        } else if let Some(times) = self.told.due(class.unwrap_or(reason.class), 1) {
+            warn!(
+                "remote-addr" = %remote,
+                "server-name" = server_name,
+                "ip-addresses" = attempt.hosts().map(|hosts| field::debug(&hosts.ip_addresses)),
+                "dns-names" = attempt.hosts().map(|hosts| field::debug(&hosts.dns_names)),
+                error = reason.text,
+                times,
+                "rejected connection on {endpoint} endpoint"
+            );
         }
-        None
     }
 
-    /// Sets `server_name` when the client has said hello.
     async fn handshake(
         &self,
         mut stream: Box<dyn Stream>,
         peer: &mut Peer,
-        server_name: &OnceLock<String>,
+        attempt: &Arc<Attempt>,
     ) -> io::Result<Box<dyn Stream>> {
         if self.takes_plain_text {
             // Later reads are larger than this buffer, and go past it.
@@ -94,14 +116,6 @@ impl Handshakes {
                 return Ok(stream);
             }
         }
-        let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
-        server_name.get_or_init(|| {
-            hello
-                .client_hello()
-                .server_name()
-                .unwrap_or_default()
-                .to_owned()
-        });
-        self.acceptor.accept(hello, peer).await
+        self.acceptor.handshake(stream, peer, attempt).await
     }
 }

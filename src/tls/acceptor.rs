@@ -1,7 +1,9 @@
 //! The side of a handshake that listens.
 
+use super::attempt::Attempt;
 use super::certificate::Certificate;
 use super::credentials::Credentials;
+use super::server_name::HidingIo;
 use super::{Stream, address};
 use crate::api::{self, Peer, PeerAddress};
 use crate::config::Security;
@@ -9,35 +11,46 @@ use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use std::io;
 use std::sync::Arc;
-use tokio_rustls::StartHandshake;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 /// Answers handshakes on one port.
 #[derive(Debug)]
-pub struct Acceptor(Credentials);
+pub struct Acceptor {
+    credentials: Credentials,
+    /// "client" or "peer".
+    pub(crate) endpoint: &'static str,
+}
 
 impl Acceptor {
-    pub(super) fn load(security: &Security, alpn: &[&str]) -> Result<Self, String> {
-        let acceptor = Self(Credentials::load(
-            security,
-            security.key_pair.as_ref(),
-            alpn,
-        )?);
-        acceptor.config().map_err(|error| error.to_string())?;
+    pub(super) fn load(
+        endpoint: &'static str,
+        security: &Security,
+        alpn: &[&str],
+    ) -> Result<Self, String> {
+        let acceptor = Self {
+            credentials: Credentials::load(security, security.key_pair.as_ref(), alpn)?,
+            endpoint,
+        };
+        acceptor
+            .config(Arc::default())
+            .map_err(|error| error.to_string())?;
         Ok(acceptor)
     }
 
-    fn config(&self) -> io::Result<ServerConfig> {
-        let builder = self.0.builder(ServerConfig::builder_with_provider)?;
-        let builder = match self.0.security.is_mutual() {
-            true => builder.with_client_cert_verifier(self.0.verifier()),
+    fn config(&self, attempt: Arc<Attempt>) -> io::Result<ServerConfig> {
+        let builder = self
+            .credentials
+            .builder(ServerConfig::builder_with_provider, &attempt)?;
+        let builder = match self.credentials.security.is_mutual() {
+            true => builder.with_client_cert_verifier(self.credentials.verifier(attempt)),
             false => builder.with_no_client_auth(),
         };
         let own = self
-            .0
+            .credentials
             .own()
             .ok_or_else(|| io::Error::other("there is no certificate"))?;
         let mut config = builder.with_cert_resolver(own);
-        config.alpn_protocols = self.0.alpn.clone();
+        config.alpn_protocols = self.credentials.alpn.clone();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
@@ -49,17 +62,39 @@ impl Acceptor {
         hello: StartHandshake<Box<dyn Stream>>,
         peer: &mut Peer,
     ) -> io::Result<Box<dyn Stream>> {
-        let stream = hello.into_stream(Arc::new(self.config()?)).await?;
+        self.complete(hello, peer, Arc::default()).await
+    }
+
+    /// Runs a whole handshake. `attempt` keeps what the client has sent, also if this fails or is cancelled.
+    pub(crate) async fn handshake(
+        &self,
+        stream: Box<dyn Stream>,
+        peer: &mut Peer,
+        attempt: &Arc<Attempt>,
+    ) -> io::Result<Box<dyn Stream>> {
+        let stream = HidingIo::new(stream, attempt.clone());
+        let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
+        attempt.note_server_name(hello.client_hello().server_name().unwrap_or_default());
+        self.complete(hello, peer, attempt.clone()).await
+    }
+
+    async fn complete(
+        &self,
+        hello: StartHandshake<impl Stream>,
+        peer: &mut Peer,
+        attempt: Arc<Attempt>,
+    ) -> io::Result<Box<dyn Stream>> {
+        let stream = hello.into_stream(Arc::new(self.config(attempt)?)).await?;
         peer.is_secure = true;
         if let Some([der, ..]) = stream.get_ref().1.peer_certificates() {
             let certificate =
                 Certificate::parse(der).map_err(|error| io::Error::other(error.to_string()))?;
-            if self.0.security.checks_address
+            if self.credentials.security.checks_address
                 && let PeerAddress::Tcp(remote) = peer.address
             {
                 address::check(&certificate, remote.ip()).await?;
             }
-            if self.0.security.client_cert_auth {
+            if self.credentials.security.client_cert_auth {
                 let common_name = certificate.common_name().to_owned();
                 peer.certificate = Some(api::Certificate { common_name });
             }

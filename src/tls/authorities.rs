@@ -1,20 +1,14 @@
-//! Who is trusted, and whom they vouch for.
-//!
-//! Paths are built and verified by webpki. It is made for the web, and differs from Go in both directions:
-//!
-//! - It believes whatever is in the bundle. Here an authority must be one, and valid, to vouch for others.
-//! - It refuses what `openssl` makes unless told otherwise: an end's certificate that is of version 1, or is marked as
-//!   an authority. Here such a one passes if it is in the bundle itself, or is signed by an authority that is.
+//! The bundle of trusted CAs.
 
 use super::certificate::{Certificate, Role};
-use super::credentials::ALGORITHMS;
+use super::path;
 use super::revocations::Revocations;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::{CertificateError, DistinguishedName, OtherError};
+use rustls::{CertificateError, DistinguishedName};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use tracing::warn;
-use webpki::{EndEntityCert, KeyUsage};
 
 /// Names of more authorities than this are not told to clients: the message has room for 64 KiB.
 const HINTS_MAX: usize = 32;
@@ -22,7 +16,7 @@ const HINTS_MAX: usize = 32;
 /// A bundle of trusted certificates.
 #[derive(Debug)]
 pub struct Authorities {
-    certificates: Vec<CertificateDer<'static>>,
+    by_subject: BTreeMap<Vec<u8>, Vec<CertificateDer<'static>>>,
     /// By which a client that has several certificates chooses.
     pub(super) hints: Vec<DistinguishedName>,
 }
@@ -60,21 +54,26 @@ impl Authorities {
     }
 
     fn new(certificates: Vec<CertificateDer<'static>>) -> Self {
-        let parsed = certificates.iter().flat_map(|der| Certificate::parse(der));
-        let hints = match certificates.len() {
-            ..=HINTS_MAX => parsed
-                .map(|one| one.0.subject().as_raw().to_vec().into())
-                .collect(),
+        let mut by_subject: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for der in &certificates {
+            if let Ok(certificate) = Certificate::parse(der) {
+                let subject = certificate.subject().to_vec();
+                by_subject.entry(subject).or_default().push(der.clone());
+            }
+        }
+        let hints = match by_subject.len() {
+            ..=HINTS_MAX => by_subject.keys().cloned().map(Into::into).collect(),
             _ => Vec::new(),
         };
-        Self {
-            certificates,
-            hints,
-        }
+        Self { by_subject, hints }
     }
 
-    /// Whether they vouch for a certificate in a role, by way of the intermediates that came with it. One of them
-    /// that is revoked vouches for nobody.
+    fn named(&self, subject: &[u8]) -> &[CertificateDer<'static>] {
+        self.by_subject.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    /// Checks that a certificate is valid for a role, and is in the bundle or has a path to a CA in it through
+    /// `intermediates`. A revoked CA in the bundle is not trusted.
     pub fn verify(
         &self,
         der: &CertificateDer<'_>,
@@ -83,59 +82,25 @@ impl Authorities {
         now: UnixTime,
         revoked: Option<&Revocations>,
     ) -> Result<(), CertificateError> {
-        let certificate = Certificate::parse(der)?;
-        certificate.check(role, now)?;
-        if self.certificates.iter().any(|trusted| trusted == der) {
+        let leaf = Certificate::parse(der)?;
+        leaf.check(role, now)?;
+        if self
+            .named(leaf.subject())
+            .iter()
+            .any(|trusted| trusted == der)
+        {
             return Ok(());
         }
-        let (issuers, anchors): (Vec<_>, Vec<_>) = self
-            .certificates
-            .iter()
-            .filter_map(|der| {
-                Certificate::parse(der)
-                    .ok()
-                    .zip(webpki::anchor_from_trusted_cert(der).ok())
-            })
-            .filter(|(issuer, _)| issuer.may_issue() && issuer.check(role, now).is_ok())
-            .filter(|(issuer, _)| !revoked.is_some_and(|revoked| revoked.contains(issuer)))
-            .unzip();
-        let usage = match role {
-            Role::Client => KeyUsage::client_auth(),
-            Role::Server => KeyUsage::server_auth(),
-        };
-        let path = EndEntityCert::try_from(der).and_then(|end| {
-            end.verify_for_usage(
-                ALGORITHMS.all,
-                &anchors,
-                intermediates,
-                now,
-                usage,
-                None,
-                None,
-            )
-            .map(drop)
-        });
-        match path {
-            Ok(()) => Ok(()),
-            Err(
-                webpki::Error::UnsupportedCertVersion
-                | webpki::Error::CaUsedAsEndEntity
-                // It does not know the purpose "any".
-                | webpki::Error::RequiredEkuNotFoundContext(_),
-            ) if issuers.iter().any(|issuer| has_issued(issuer, &certificate)) => Ok(()),
-            Err(webpki::Error::UnknownIssuer) => Err(CertificateError::UnknownIssuer),
-            Err(error) => Err(CertificateError::Other(OtherError(Arc::new(error)))),
-        }
+        let intermediates = intermediates.iter().map(|der| Certificate::parse(der));
+        let intermediates = intermediates.collect::<Result<Vec<_>, _>>()?;
+        let sent = intermediates.iter().chain([&leaf]);
+        let issuers: BTreeSet<&[u8]> = sent.map(Certificate::issuer).collect();
+        let anchors: Vec<_> = issuers
+            .into_iter()
+            .flat_map(|issuer| self.named(issuer))
+            .flat_map(|der| Certificate::parse(der))
+            .filter(|anchor| !revoked.is_some_and(|revoked| revoked.contains(anchor)))
+            .collect();
+        path::find(&leaf, &intermediates, &anchors, role, now)
     }
-}
-
-/// A path of one step. Constraints on names are webpki's to judge, so an issuer that has any does not count.
-fn has_issued(issuer: &Certificate<'_>, Certificate(issued): &Certificate<'_>) -> bool {
-    issuer.0.subject().as_raw() == issued.issuer().as_raw()
-        && matches!(issuer.0.name_constraints(), Ok(None))
-        && issuer.has_signed(
-            issued.tbs_certificate.as_ref(),
-            &issued.signature_value.data,
-            ALGORITHMS.all,
-        )
 }

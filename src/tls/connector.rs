@@ -1,13 +1,15 @@
 //! The side of a handshake that dials.
 
+use super::attempt::Attempt;
 use super::credentials::Credentials;
+use super::reason::Reason;
 use super::{Stream, TlsError};
 use crate::config::{EtcdUrl, Security};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
@@ -50,16 +52,25 @@ impl Connector {
             .server_name
             .as_deref()
             .unwrap_or(url.server_name());
-        let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(Arc::new(self.config()?));
-        Ok(Box::new(connector.connect(name, stream).await?))
+        let connector = TlsConnector::from(Arc::new(self.config(name)?));
+        // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `name`.
+        let sent = ServerName::try_from(name.to_owned())
+            .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
+        match connector.connect(sent, stream).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => Err(io::Error::new(error.kind(), Reason::of(&error).text)),
+        }
     }
 
-    fn config(&self) -> io::Result<ClientConfig> {
-        let builder = self.0.builder(ClientConfig::builder_with_provider)?;
+    fn config(&self, server_name: &str) -> io::Result<ClientConfig> {
+        let attempt = Arc::<Attempt>::default();
+        attempt.note_server_name(server_name);
+        let builder = self
+            .0
+            .builder(ClientConfig::builder_with_provider, &attempt)?;
         let builder = builder
             .dangerous()
-            .with_custom_certificate_verifier(self.0.verifier());
+            .with_custom_certificate_verifier(self.0.verifier(attempt));
         let mut config = match self.0.own() {
             Some(own) => builder.with_client_cert_resolver(own),
             None => builder.with_no_client_auth(),

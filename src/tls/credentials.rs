@@ -1,10 +1,11 @@
 //! The files of one end of connections, as they are at each handshake (T-01).
 
+use super::attempt::Attempt;
 use super::authorities::{Authorities, certificates};
 use super::certificate::Certificate;
 use super::revocations::Revocations;
-use super::self_signed;
 use super::verifier::Verifier;
+use super::{key_exchange, self_signed, server_name};
 use crate::config::{KeyPair, Security, TlsVersion};
 use crate::reload::Reloading;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
@@ -71,9 +72,14 @@ impl Credentials {
     pub(super) fn builder<Side: ConfigSide>(
         &self,
         begin: fn(Arc<CryptoProvider>) -> ConfigBuilder<Side, WantsVersions>,
+        attempt: &Attempt,
     ) -> io::Result<ConfigBuilder<Side, WantsVerifier>> {
         let protocol = &self.security.protocol;
         let mut provider = aws_lc_rs::default_provider();
+        provider.kx_groups.extend(key_exchange::MORE_GROUPS);
+        if attempt.hides_server_name() {
+            provider.cipher_suites = server_name::cipher_suites();
+        }
         let wanted = &protocol.cipher_suites;
         provider.cipher_suites.retain(|one| {
             wanted.is_empty() || one.tls13().is_some() || wanted.contains(&one.suite())
@@ -93,7 +99,7 @@ impl Credentials {
     }
 
     /// What it asks of the other now.
-    pub(super) fn verifier(&self) -> Arc<Verifier> {
+    pub(super) fn verifier(&self, attempt: Arc<Attempt>) -> Arc<Verifier> {
         Arc::new(Verifier {
             authorities: self
                 .authorities
@@ -102,6 +108,7 @@ impl Credentials {
             revocations: self.revocations.as_ref().map(Reloading::current),
             allowed: self.security.allowed.clone(),
             takes_any_server: self.security.skips_verification,
+            attempt,
         })
     }
 }

@@ -6,20 +6,30 @@
 //! | `credentials` | the files of one end, as they are at each handshake |
 //! | `verifier` | all that is asked of the other end's certificate, as rustls wants it |
 //! | `authorities`, `revocations`, `certificate` | who vouches for it, who takes that back, and what it says |
-//! | `address` | whether a member comes from where its certificate says |
+//! | `path`, `name_constraints`, `policies` | the path to a trusted CA, and the constraints of its issuers |
+//! | `key_exchange`, `server_name` | key exchange groups and server names that Go accepts and rustls does not |
+//! | `attempt`, `reason` | the log fields of a failed handshake |
+//! | `address`, `reverse_names` | whether a member comes from where its certificate says |
 //! | `self_signed` | certificates that a member makes for itself |
 //!
 //! Sessions are never resumed: a resumed one would pass by authorities and revocation lists that have changed.
 
 mod acceptor;
 mod address;
+mod attempt;
 mod authorities;
 mod certificate;
 mod connector;
 mod credentials;
+mod key_exchange;
+mod name_constraints;
+mod path;
+mod policies;
+mod reason;
 mod reverse_names;
 mod revocations;
 mod self_signed;
+mod server_name;
 mod verifier;
 
 pub use acceptor::Acceptor;
@@ -27,6 +37,9 @@ pub use authorities::Authorities;
 pub use certificate::{Certificate, Role};
 pub use connector::Connector;
 pub use revocations::Revocations;
+
+pub(crate) use attempt::Attempt;
+pub(crate) use reason::Reason;
 
 use crate::config::{Listen, Security, Tls, Urls};
 use std::sync::Arc;
@@ -72,7 +85,7 @@ impl Endpoints {
                 .copied()
                 .flatten()
                 .any(|url| url.scheme().is_tls());
-            let acceptor = is_needed.then(|| Acceptor::load(security, alpn).map(Arc::new));
+            let acceptor = is_needed.then(|| Acceptor::load(of, security, alpn).map(Arc::new));
             acceptor.transpose().map_err(TlsError::of(of))
         };
         let client_urls = [

@@ -45,7 +45,7 @@ impl Revocations {
 
     /// Whether a certificate is revoked. A single list goes by serial numbers alone, so that nobody whom etcd keeps out
     /// gets in; of several, each speaks for its own issuer.
-    pub fn contains(&self, Certificate(certificate): &Certificate<'_>) -> bool {
+    pub fn contains(&self, Certificate(certificate, _): &Certificate<'_>) -> bool {
         let mut lists = self
             .0
             .iter()

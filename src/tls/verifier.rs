@@ -1,16 +1,16 @@
 //! All that is asked of the other end's certificate, in the form that rustls calls.
 
+use super::attempt::Attempt;
 use super::authorities::Authorities;
 use super::certificate::{Certificate, Role};
 use super::credentials::ALGORITHMS;
 use super::revocations::Revocations;
+use super::{reason, server_name};
 use crate::config::AllowedNames;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use std::sync::Arc;
 
 /// The rules of one handshake.
@@ -20,6 +20,7 @@ pub(super) struct Verifier {
     pub(super) revocations: Option<Arc<Revocations>>,
     pub(super) allowed: AllowedNames,
     pub(super) takes_any_server: bool,
+    pub(super) attempt: Arc<Attempt>,
 }
 
 impl Verifier {
@@ -48,9 +49,10 @@ impl Verifier {
             AllowedNames::Hosts(hosts) => hosts.iter().any(|host| certificate.names(host)),
         };
         if !is_allowed {
-            let reason = format!("{} has none of the allowed names", certificate.0.subject());
-            let reason: Box<dyn std::error::Error + Send + Sync> = reason.into();
-            return Err(CertificateError::Other(OtherError(reason.into())));
+            let subject = certificate.subject_text();
+            return Err(reason::other(format!(
+                "client certificate authentication failed: \"{subject}\" has none of the allowed names"
+            )));
         }
         Ok(certificate)
     }
@@ -67,6 +69,10 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let certificate = Certificate::parse(der)?;
+            let message = &match self.attempt.hides_server_name() {
+                true => server_name::swapped(message),
+                false => message.into(),
+            };
             let mut schemes = ALGORITHMS.mapping.iter();
             match schemes.find(|(scheme, _)| *scheme == signed.scheme) {
                 Some((_, by)) if certificate.has_signed(message, signed.signature(), by) => {
@@ -104,6 +110,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.attempt.note_certificate(&Certificate::parse(der)?);
         self.verify(der, intermediates, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -116,18 +123,23 @@ impl ServerCertVerifier for Verifier {
         &self,
         der: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
+        _sent_name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.takes_any_server
-            || self
-                .verify(der, intermediates, Role::Server, now)?
-                .names(&name.to_str())
-        {
+        if self.takes_any_server {
             return Ok(ServerCertVerified::assertion());
         }
-        Err(CertificateError::NotValidForName.into())
+        let certificate = self.verify(der, intermediates, Role::Server, now)?;
+        let wanted = self.attempt.server_name().unwrap_or_default();
+        if certificate.names(wanted) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let (names, addresses) = certificate.hosts();
+        Err(reason::other(format!(
+            "x509: certificate is valid for {names:?} and {addresses:?}, not {wanted}"
+        ))
+        .into())
     }
 
     verify_signatures!();

@@ -228,6 +228,7 @@ const ROOMS: &[Room] = &[
         foreign: &[
             "actix-rt",
             "arc-swap",
+            "aws-lc-rs",
             "base64",
             "bytes",
             "clap",

@@ -5,14 +5,17 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/asn1"
 	"encoding/pem"
 	"math/big"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -28,7 +31,8 @@ type Certificate struct {
 	// Root is the authority at the top, which may be this one.
 	Root *Certificate
 
-	chain [][]byte
+	chain      [][]byte
+	isVersion1 bool
 }
 
 // Change alters a certificate, or its key, before it is signed.
@@ -38,6 +42,25 @@ type Change func(*Certificate)
 func AsAuthority(c *Certificate) {
 	c.IsCA = true
 	c.KeyUsage |= x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+}
+
+// AsVersion1 makes a certificate of X.509 version 1, which has no extensions.
+// Its issuer must have a P-256 key.
+func AsVersion1(c *Certificate) { c.isVersion1 = true }
+
+// version1 signs a certificate again, without its version and its extensions.
+func version1(der []byte, key crypto.Signer) []byte {
+	var signed struct {
+		Fields    []asn1.RawValue
+		Algorithm asn1.RawValue
+		Signature asn1.BitString
+	}
+	Must(asn1.Unmarshal(der, &signed))
+	signed.Fields = signed.Fields[1:7]
+	digest := sha256.Sum256(Must(asn1.Marshal(signed.Fields)))
+	signature := Must(key.Sign(rand.Reader, digest[:], crypto.SHA256))
+	signed.Signature = asn1.BitString{Bytes: signature, BitLength: 8 * len(signature)}
+	return Must(asn1.Marshal(signed))
 }
 
 // NewAuthority makes a root.
@@ -74,6 +97,9 @@ func (c *Certificate) Issue(t Scratch, commonName string, changes ...Change) *Ce
 		c, made.Root = made, made
 	}
 	der := Must(x509.CreateCertificate(rand.Reader, made.Certificate, c.Certificate, made.Key.Public(), c.Key))
+	if made.isVersion1 {
+		der = version1(der, c.Key)
+	}
 	made.Certificate, made.Root, made.chain = Must(x509.ParseCertificate(der)), c.Root, [][]byte{der}
 	if c != c.Root {
 		made.chain = append(made.chain, c.chain...)
@@ -81,6 +107,21 @@ func (c *Certificate) Issue(t Scratch, commonName string, changes ...Change) *Ce
 	made.CertFile = File(t, PEM("CERTIFICATE", made.chain...))
 	made.KeyFile = File(t, PEM("PRIVATE KEY", Must(x509.MarshalPKCS8PrivateKey(made.Key))))
 	return made
+}
+
+// Sending is this certificate with other intermediates. Its files stay as they are.
+func (c *Certificate) Sending(intermediates ...*Certificate) *Certificate {
+	changed := *c
+	changed.chain = slices.Clone(c.chain[:1])
+	for _, intermediate := range intermediates {
+		changed.chain = append(changed.chain, intermediate.Raw)
+	}
+	return &changed
+}
+
+// Server presents this certificate, and asks for none.
+func (c *Certificate) Server() *tls.Config {
+	return &tls.Config{Certificates: []tls.Certificate{{Certificate: c.chain, PrivateKey: c.Key}}}
 }
 
 // Revoke makes this authority's revocation list, in DER.

@@ -79,7 +79,7 @@ func TestWhoGetsIn_O10_T02_T03_T05(t *testing.T) {
 				admits(t, s, c.who+", "+tls.VersionName(version), config, c.client, c.peer)
 			}
 		}
-		logged(t, s, "rejected connection")
+		logged(t, s, "rejected connection on client endpoint")
 	})
 }
 

@@ -53,6 +53,37 @@ func TestVersionsAndSuites_T06(t *testing.T) {
 	})
 }
 
+func TestWeakSuitesInAListAreSkipped_T06(t *testing.T) {
+	own, good := h.SelfSigned(t, "own"), "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
+	var weak []string
+	for _, suite := range append(tls.CipherSuites(), tls.InsecureCipherSuites()...) {
+		if strings.Contains(suite.Name, "_CBC_") || strings.Contains(suite.Name, "_RC4_") || strings.HasPrefix(suite.Name, "TLS_RSA_") {
+			weak = append(weak, suite.Name)
+		}
+	}
+	list := "--cipher-suites=" + strings.Join(weak, ",")
+	both(t, func(t *testing.T, bin string) {
+		s, old := start(t, bin, own, list+","+good), own.Client()
+		old.MaxVersion = tls.VersionTLS12
+		admits(t, s, "the good suite", old, true, true)
+		old.CipherSuites = []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384}
+		admits(t, s, "a suite that is not listed", old, false, false)
+		if bin == h.EtcdBin() {
+			return
+		}
+		logged(t, s, "skipping unsupported cipher suites in --cipher-suites: "+weak[0])
+		for flag, reason := range map[string]string{
+			list: "none of these cipher suites is supported", list + ",TYPO," + good: "unexpected TLS cipher suite TYPO",
+		} {
+			s := launch(t, bin, own, flag)
+			if code, err := s.AwaitEnd(h.Patience); code != 1 {
+				t.Error(reason, code, err)
+			}
+			logged(t, s, reason)
+		}
+	})
+}
+
 func TestHalfOpenHandshakes_T10_V12(t *testing.T) {
 	own := h.SelfSigned(t, "own")
 	s := start(t, rusd(t), own)
@@ -81,8 +112,8 @@ func TestWhomAMemberDials_T08(t *testing.T) {
 	bin, ca := rusd(t), h.NewAuthority(t, "ca")
 	own, revoked := ca.Issue(t, "own"), ca.Issue(t, "own")
 	for reason, shown := range map[string]*h.Certificate{
-		"NotValidForName": ca.Issue(t, "own", elsewhere), "Expired": ca.Issue(t, "own", expired), "Revoked": revoked,
-		"UnknownIssuer": h.SelfSigned(t, "own"), "none of the allowed names": ca.Issue(t, "other"),
+		"not 127.0.0.1": ca.Issue(t, "own", elsewhere), "has expired": ca.Issue(t, "own", expired), "is revoked": revoked,
+		"signed by unknown authority": h.SelfSigned(t, "own"), "none of the allowed names": ca.Issue(t, "other"),
 	} {
 		other, url := launch(t, bin, shown), "https://"+freeAddr()
 		logged(t, other, "serving peer traffic")
