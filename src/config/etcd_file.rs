@@ -264,11 +264,11 @@ fn yaml_value(kind: Kind, value: &Yaml) -> Result<Option<Value>, String> {
         _ => None,
     };
     let wanted = match kind {
-        Kind::Bool => "it must be true or false",
+        Kind::Bool => "it must be true or false, without quotes",
         Kind::Duration => {
             "durations in this file are integer nanoseconds: 600000000000 for ten minutes"
         }
-        Kind::Uint(_) | Kind::Int => "it must be a whole number",
+        Kind::Uint(_) | Kind::Int => "it must be a whole number, without quotes",
         Kind::List => "it must be a list of texts",
         Kind::Urls | Kind::Origins => "it must be one text with commas between the URLs",
         Kind::Text | Kind::Choice(_) | Kind::Word(_) | Kind::Gates => {
