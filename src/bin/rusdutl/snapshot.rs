@@ -4,7 +4,7 @@ use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::source::{HashCheck, Source, at};
 use crate::{Result, events};
-use rusd::config::{InitialCluster, system_resolver};
+use rusd::config::InitialCluster;
 use rusd::disk::Restoring;
 use rusd_backup::{Checksum, Export, Image, Status, refound, snapshot_of};
 use rusd_proto::derived_ids;
@@ -47,11 +47,11 @@ pub fn status(args: Args<'_>) -> Result {
 fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
     let name: &String = args.get("name")?;
     let initial: &InitialCluster = args.get("initial-cluster")?;
-    initial.check_member(
-        name,
-        args.get("initial-advertise-peer-urls")?,
-        &system_resolver,
-    )?;
+    let advertised = args.get("initial-advertise-peer-urls")?;
+    let check =
+        rusd::net::check_with_names(|resolve| initial.check_member(name, advertised, resolve));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().build()?.block_on(check)?;
     let members = initial.founders(args.get::<String>("initial-cluster-token")?);
     let ids: Vec<_> = members.iter().map(|member| MemberId(member.id)).collect();
     let own = members.iter().position(|member| member.name == *name);
