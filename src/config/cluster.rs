@@ -16,6 +16,7 @@ use super::Config;
 use super::choice::choice;
 use super::discovery::{Discovery, User};
 use super::error::ConfigError;
+use super::gates::Gate;
 use super::url::{EtcdUrl, Urls};
 
 /// `--initial-cluster` when it is not given.
@@ -235,6 +236,12 @@ pub fn same_addresses(left: &Urls, right: &Urls, resolve: Resolve<'_>) -> bool {
 }
 
 impl Config {
+    /// The address that connections to other members come from, if the gate `SetMemberLocalAddr` finds one.
+    pub fn local_address(&self) -> Option<IpAddr> {
+        let is_on = self.gates.enabled(Gate::SetMemberLocalAddr);
+        first_routable(&self.cluster.advertise_peer_urls).filter(|_| is_on)
+    }
+
     /// Replaces advertised URLs that were left at localhost while listening on all addresses: others would be told to
     /// connect to themselves. `host` is the machine's own address. Says whether anything was replaced.
     pub fn advertise_host(&mut self, host: IpAddr) -> bool {
@@ -270,6 +277,14 @@ impl Config {
     }
 }
 
+/// The first host that is an IP address, and neither loopback nor unspecified. Names are not resolved, as in etcd.
+fn first_routable(urls: &Urls) -> Option<IpAddr> {
+    let addresses = urls.iter().filter_map(|url| url.host()?.parse().ok());
+    addresses
+        .map(|address: IpAddr| address.to_canonical())
+        .find(|address| !address.is_loopback() && !address.is_unspecified())
+}
+
 /// The address from which this machine reaches others, if it has a default route. Nothing is sent: connecting a
 /// datagram socket only chooses a route. The target is an address that documentation reserves.
 pub fn default_route_host() -> Option<IpAddr> {
@@ -297,6 +312,20 @@ mod tests {
             InitialCluster::parse("").unwrap(),
             InitialCluster::default()
         );
+    }
+
+    #[test]
+    fn f06_the_local_address_is_the_first_routable_ip_address() {
+        let first = |urls: &str| first_routable(&urls.parse().unwrap()).map(|ip| ip.to_string());
+        assert_eq!(
+            first("http://127.0.0.1:1,http://[::1]:1,http://node:1"),
+            None
+        );
+        assert_eq!(
+            first("http://127.0.0.1:1,http://192.0.2.1:1").unwrap(),
+            "192.0.2.1"
+        );
+        assert_eq!(first("https://[2001:db8::1]:1").unwrap(), "2001:db8::1");
     }
 
     #[test]

@@ -27,7 +27,7 @@ choice! {
         MixedCluster = "MixedCluster",
         /// Let lease revocations pass when ordinary proposals are refused for back-pressure.
         PriorityRequest = "PriorityRequest",
-        /// Dial other members from the advertised address.
+        /// Dial other members from the first advertised peer address that is an IP address and not loopback.
         SetMemberLocalAddr = "SetMemberLocalAddr",
         /// Answer health checks with NOT_SERVING while the storage is rewritten.
         StopGrpcServiceOnDefrag = "StopGRPCServiceOnDefrag",
@@ -70,9 +70,6 @@ impl Gate {
     pub fn without_effect(self) -> Option<&'static str> {
         match self {
             Gate::TxnModeWriteWithSharedBuffer => Some("there is no bbolt file"),
-            Gate::SetMemberLocalAddr => {
-                Some("the system chooses the address that members dial from")
-            }
             _ => None,
         }
     }

@@ -135,6 +135,7 @@ impl Config {
     }
 
     fn told_of_cluster(&self, has_data: bool) -> Vec<Field> {
+        let local_address = self.local_address().map(|address| address.to_string());
         let (cluster, listen) = (&self.cluster, &self.listen);
         let initial = |text: String| json!(if has_data { String::new() } else { text });
         vec![
@@ -150,8 +151,8 @@ impl Config {
             ("listen-client-urls", urls(&listen.client_urls)),
             ("listen-client-http-urls", urls(&listen.client_http_urls)),
             ("listen-metrics-urls", urls(&listen.metrics_urls)),
-            // There is nobody to dial, and a user may come with a password.
-            ("local-address", json!("")),
+            ("local-address", json!(local_address.unwrap_or_default())),
+            // A user may come with a password.
             ("discovery-user", json!("")),
             ("cors", allowed(&listen.cors)),
             ("host-whitelist", allowed(&listen.host_whitelist)),

@@ -35,6 +35,8 @@ pub(crate) struct Parts {
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) listen: Listen,
     pub(crate) tls: config::Tls,
+    /// The address that connections to other members come from.
+    pub(crate) local_address: Option<std::net::IpAddr>,
     pub(crate) metrics: MetricsDetail,
     pub(crate) operations: (config::Operations, config::Values),
     pub(crate) node: NodeParts,
@@ -110,7 +112,7 @@ pub(super) struct RequestParts {
 impl Parts {
     /// Takes a configuration apart. How to log was told before, when the log was set up.
     pub(crate) fn of(config: Config) -> Self {
-        let request_timeout = config.request_timeout();
+        let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         let Config {
             member,
             listen,
@@ -168,6 +170,7 @@ impl Parts {
             wal_dir,
             listen,
             tls,
+            local_address,
             metrics,
             operations: (operations, values),
             node,

@@ -111,9 +111,10 @@ async fn serve(
         info!(address = %listener.urls, "serving metrics");
         server.accept(listener, None, Some(probes.clone()));
     }
+    let connector = tls.connector.with_local_address(parts.local_address);
     // A member without data may wait long for others.
     let mut node = tokio::select! {
-        node = Node::launch(parts.node, data_dir, tls.connector) => match node {
+        node = Node::launch(parts.node, data_dir, connector) => match node {
             Err(error) if error.report_removal() => return Ok(Ended::Removed),
             node => node?,
         },

@@ -175,12 +175,7 @@ func TestDiscovery_O03(t *testing.T) {
 		for _, service := range []string{"_etcd-server-ssl", "_etcd-server"} {
 			reason := "error querying DNS SRV records for " + service + " lookup " + service + "._tcp.late.test"
 			refused(t, etcd(), reason, "--discovery-srv=late.test")
-			harness.Check(t, harness.Until(harness.Patience, func() error {
-				if log := s.LogTail(100); !strings.Contains(log, reason) {
-					return fmt.Errorf("no %q in:\n%s", reason, log)
-				}
-				return nil
-			}))
+			awaitLog(t, s, reason)
 		}
 		names.add("_etcd-server._tcp.late.test.", "m.late.test.", s.PeerURL)
 		harness.Check(t, s.WaitReady(harness.Patience))

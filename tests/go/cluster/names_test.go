@@ -16,6 +16,8 @@ import (
 type names struct {
 	sync.Mutex
 	services map[string][]dnsmessage.SRVResource
+	// hosts has the addresses of the exceptions. Without any, a host does not exist.
+	hosts map[string][][4]byte
 }
 
 // serveNames makes the loopback interface work and serves there, in a network
@@ -31,7 +33,7 @@ func serveNames(t *testing.T) *names {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	n := &names{services: map[string][]dnsmessage.SRVResource{}}
+	n := &names{services: map[string][]dnsmessage.SRVResource{}, hosts: map[string][][4]byte{}}
 	go func() {
 		buffer := make([]byte, 4096)
 		for {
@@ -45,6 +47,13 @@ func serveNames(t *testing.T) *names {
 		}
 	}()
 	return n
+}
+
+// place gives a host its addresses.
+func (n *names) place(host string, addresses ...[4]byte) {
+	n.Lock()
+	defer n.Unlock()
+	n.hosts[host] = addresses
 }
 
 // add has one more host provide a service, at the port of a URL.
@@ -76,7 +85,14 @@ func (n *names) answer(query []byte) ([]byte, error) {
 	n.Lock()
 	defer n.Unlock()
 	services := n.services[asked.Name.String()]
+	addresses, isException := n.hosts[asked.Name.String()]
 	switch {
+	case isException && addresses == nil:
+		m.RCode = dnsmessage.RCodeNameError
+	case isException && asked.Type == dnsmessage.TypeA:
+		for _, address := range addresses {
+			m.Answers = append(m.Answers, dnsmessage.Resource{Header: head, Body: &dnsmessage.AResource{A: address}})
+		}
 	case asked.Type == dnsmessage.TypeA:
 		m.Answers = []dnsmessage.Resource{{Header: head, Body: &dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}}}
 	case asked.Type == dnsmessage.TypeSRV && services == nil:
