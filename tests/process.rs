@@ -158,16 +158,15 @@ fn an_address_in_use_names_the_flag() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_port();
     let _taken = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
-    let options = Options {
-        port: Some(port),
-        ..Options::default()
-    };
-    let (code, log) = refused(directory.path(), &options);
-    assert_eq!(code, Some(1));
-    assert!(
-        log.contains("--listen-client-urls") && log.contains(&port.to_string()),
-        "{log}"
-    );
+    for kind in ["client", "client-http", "metrics", "peer"] {
+        let flag = format!("--listen-{kind}-urls");
+        let options = Options::args(&[&format!("{flag}=http://127.0.0.1:{port}")]);
+        let (code, log) = refused(directory.path(), &options);
+        assert_eq!(code, Some(1));
+        let error = log.lines().find(|line| line.contains("cannot listen"));
+        let names_both = |line: &str| line.contains(&flag) && line.contains(&port.to_string());
+        assert!(error.is_some_and(names_both), "{log}");
+    }
 }
 
 #[tokio::test]

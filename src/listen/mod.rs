@@ -70,9 +70,7 @@ const ACCEPT_BACKLOG: i32 = 4096;
 #[derive(Debug, Error)]
 pub enum ListenError {
     /// Binding failed.
-    #[error(
-        "cannot listen on {address}: {source}; is another server running there? choose another --listen-client-urls"
-    )]
+    #[error("cannot listen on {address}: {source}")]
     Bind {
         /// The address, as configured.
         address: String,

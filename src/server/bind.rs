@@ -6,8 +6,9 @@ use crate::config::{Allowed, BindAddress, EtcdUrl, Listen, Urls};
 use crate::http::Origins;
 use crate::listen::handshakes::Handshakes;
 use crate::listen::keepalive::KeepAlivePolicy;
-use crate::listen::{Address, Listener, ServeOptions, SocketOptions};
+use crate::listen::{Address, ListenError, Listener, ServeOptions, SocketOptions};
 use crate::tls::{Acceptor, Endpoints};
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,12 +80,19 @@ pub(super) fn bind_all(
         unread_max: Some(PEER_UNREAD_MAX),
         ..clients
     };
-    let bind = |urls| bind_each(urls, clients, &tls.client, connections.available_permits());
+    let clients_max = connections.available_permits();
+    let bind = |flag, urls| bind_each(flag, urls, clients, &tls.client, clients_max);
     let listeners = Listeners {
-        client: bind(&client_urls)?,
-        client_http: bind(&client_http_urls)?,
-        metrics: bind(&metrics_urls)?,
-        peer: bind_each(&peer_urls, peers, &tls.peer, peer_connection_limit())?,
+        client: bind("--listen-client-urls", &client_urls)?,
+        client_http: bind("--listen-client-http-urls", &client_http_urls)?,
+        metrics: bind("--listen-metrics-urls", &metrics_urls)?,
+        peer: bind_each(
+            "--listen-peer-urls",
+            &peer_urls,
+            peers,
+            &tls.peer,
+            peer_connection_limit(),
+        )?,
     };
     let options = ServeOptions {
         max_concurrent_streams,
@@ -102,8 +110,9 @@ pub(super) fn bind_all(
     Ok((listeners, options, Arc::new(origins)))
 }
 
-/// Binds each address of some URLs once.
+/// Binds each address in the URLs of a flag once.
 fn bind_each(
+    flag: &str,
     urls: &Urls,
     sockets: SocketOptions,
     acceptor: &Option<Arc<Acceptor>>,
@@ -126,7 +135,7 @@ fn bind_each(
         };
         let twin = secure.extract_if(.., is_twin).next();
         bound.push(Bound {
-            socket: bind(&url, sockets)?,
+            socket: bind(flag, &url, sockets)?,
             tls: twin.as_ref().and_then(|_| handshakes(true)),
             urls: Urls::from(twin.into_iter().chain([url]).collect::<Vec<_>>()),
         });
@@ -137,7 +146,7 @@ fn bind_each(
             reason: "there is no certificate".to_owned(),
         })?;
         bound.push(Bound {
-            socket: bind(&url, sockets)?,
+            socket: bind(flag, &url, sockets)?,
             tls: Some(tls),
             urls: Urls::from(vec![url]),
         });
@@ -152,7 +161,7 @@ fn names(allowed: Allowed) -> Option<Vec<String>> {
     }
 }
 
-fn bind(url: &EtcdUrl, options: SocketOptions) -> Result<Listener, ServeError> {
+fn bind(flag: &str, url: &EtcdUrl, options: SocketOptions) -> Result<Listener, ServeError> {
     let address = url.bind_address().map_err(|reason| ServeError::Url {
         url: url.to_string(),
         reason,
@@ -162,5 +171,15 @@ fn bind(url: &EtcdUrl, options: SocketOptions) -> Result<Listener, ServeError> {
         BindAddress::Ip(ip, port) => Address::Tcp(SocketAddr::from((ip, port))),
         BindAddress::Unix(path) => Address::Unix(path),
     };
-    Ok(Listener::bind(&address, options)?)
+    Listener::bind(&address, options).map_err(|ListenError::Bind { source, .. }| {
+        let remedy = match source.kind() {
+            ErrorKind::AddrInUse => "stop the server that uses the address, or change",
+            ErrorKind::AddrNotAvailable => "give an address of this machine in",
+            _ => "check",
+        };
+        ServeError::Url {
+            url: url.to_string(),
+            reason: format!("{source}; {remedy} {flag}"),
+        }
+    })
 }
