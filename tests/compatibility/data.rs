@@ -135,3 +135,9 @@ async fn directories_of_0f808c7_open_whole() {
 async fn directories_of_d290ad7_open_whole() {
     open_all("d290ad7", &["redb", "sled", "store"]).await;
 }
+
+/// The first build with all state below `member/`.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_format_2_open_whole() {
+    open_all("format-2", &["redb", "sled", "store"]).await;
+}
