@@ -280,7 +280,13 @@ const ROOMS: &[Room] = &[
             "tracing-subscriber",
             "x509-parser",
         ],
-        ours_for_tests: &["rusd-history", "rusd-kit", "store"],
+        ours_for_tests: &[
+            "rusd-bbolt",
+            "rusd-history",
+            "rusd-kit",
+            "store",
+            "store-sharded",
+        ],
     },
     Room {
         name: "rusd-history",
@@ -335,6 +341,7 @@ const FOR_TESTS: &[&str] = &[
 
 /// Others' crates that the tests of one room use.
 const FOR_TESTS_OF: &[(&str, &str)] = &[
+    ("rusd", "actix"),
     ("rusd", "crc32fast"),
     ("rusd", "etcd-client"),
     ("rusd", "h2"),

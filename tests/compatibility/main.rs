@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! data              data directories of each release and format
+//! rust_api          the public Rust items of release d290ad7
 //! interface         the flags, configuration keys and routes of release d290ad7
 //! embedding         the embeddable store, by the names at the root of `rusd::storage`
 //! storage_examples  the examples in the storage documentation of release 0f808c7
@@ -15,6 +16,7 @@ mod data;
 mod embedding;
 mod interface;
 mod modules;
+mod rust_api;
 mod storage_examples;
 #[path = "../support/mod.rs"]
 mod support;
