@@ -126,7 +126,8 @@ def contents(member: Member) -> Iterator[str]:
         yield f"user {user} roles {','.join(member.ctl('user', 'get', user)['roles'])}"
     for role in member.ctl("role", "list")["roles"] if member.login else []:
         for grant in member.ctl("role", "get", role).get("perm", []) if role != "root" else []:
-            yield f"role {role} type {grant.get('permType', 0)} {text(grant['key'])}..{text(grant.get('range_end', ''))}"
+            key, end = text(grant["key"]), text(grant.get("range_end", ""))
+            yield f"role {role} type {grant.get('permType', 0)} {key}..{end}"
 
 
 def make(binary: str, engine: str, ending: str, archive: Path) -> None:

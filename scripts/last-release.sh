@@ -39,6 +39,9 @@ if [[ -d $target/debug/deps ]]; then
 fi
 
 # Naming a test gives the dependencies the features that they have in `cargo test`.
-(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin rusd --test config_log >&2)
+(
+    cd "$tree"
+    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin rusd --test config_log >&2
+)
 mv "$tree/target/debug/rusd" "$binary"
 echo "$binary"

@@ -130,9 +130,9 @@ class Printer:
             case "resolved_path":
                 return self.path(inner)
             case "generic":
-                return self.type(self.self_type) if inner == "Self" else inner
+                return self.type(self.self_type) if inner == "Self" else str(inner)
             case "primitive" if inner != "never":
-                return inner
+                return str(inner)
             case "tuple":
                 return f"({', '.join(map(self.type, inner))}{',' if len(inner) == 1 else ''})"
             case "slice":
@@ -162,7 +162,7 @@ class Printer:
 
     def path(self, path: Json) -> str:
         name = self.api.name(self.crate, path["id"])
-        kind, inner = variant_of(path["args"]) if path["args"] else ("", None)
+        kind, inner = variant_of(path["args"] or "none")
         if kind == "parenthesized":
             return name + self.call(inner["inputs"], inner["output"])
         arguments = []
@@ -200,10 +200,13 @@ class Item:
             if number is not None and (item := self.api.item((self.crate, number))):
                 yield (f"r#{item['name']}" if item["name"] == "type" else item["name"], *variant_of(item["inner"]))
 
-    def wrap(self, generics: list[Json], body: str, self_type: Json = None, inputs: Json = (), qualifier: str = "") -> str:
+    def wrap(
+        self, generics: list[Json], body: str, self_type: Json = None, inputs: Json = (), qualifier: str = ""
+    ) -> str:
         """A function around `body` that declares these generic parameters."""
         printer = Printer(self.api, self.crate, self_type, in_body=False)
-        names, predicates = [], []
+        names: list[str] = []
+        predicates: list[str] = []
         try:
             for parameter in (parameter for level in generics for parameter in level["params"]):
                 kind, inner = variant_of(parameter["kind"])
@@ -227,7 +230,8 @@ class Item:
 
     def function(self, callee: str, function: Json, generics: list[Json], self_type: Json = None) -> str:
         printer = Printer(self.api, self.crate, self_type)
-        arguments, inputs = [], []
+        arguments: list[str] = []
+        inputs: list[tuple[str, Json]] = []
         for _, type_ in function["sig"]["inputs"]:
             if '"impl_trait"' in json.dumps(type_):
                 inputs.append((f"a{len(inputs)}", type_))
@@ -263,7 +267,8 @@ class Item:
                     if kind == "function":
                         yield self.function(f"{owner}::{name}", inner, [block["generics"]], block["for"])
                     else:
-                        yield self.wrap([block["generics"]], f"let _: {self.body.type(inner['type'])} = {owner}::{name}")
+                        type_ = self.body.type(inner["type"])
+                        yield self.wrap([block["generics"]], f"let _: {type_} = {owner}::{name}")
             elif not (block["blanket_impl"] or block["is_negative"] or block["generics"]["params"]):
                 try:
                     trait = Printer(self.api, self.crate, block["for"], in_body=False).path(block["trait"])
