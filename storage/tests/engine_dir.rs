@@ -63,6 +63,20 @@ fn the_first_open_creates_an_engine_and_the_next_finds_it() {
 }
 
 #[test]
+fn sled_opens_after_a_kill_while_it_wrote_its_snapshot() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = EngineDir::open(base.path(), &options(EngineKind::Sled)).unwrap();
+    dir.engine().write(&batch("first")).unwrap();
+    dir.engine().close().unwrap();
+    let unfinished = dir.engine_dir().join("snap.00000000FFFFFFFF.generating");
+    fs::write(&unfinished, "torn").unwrap();
+
+    let dir = EngineDir::open(base.path(), &options(EngineKind::Sled)).unwrap();
+    assert_eq!(value(&dir).as_deref(), Some("first"));
+    assert!(!unfinished.exists());
+}
+
+#[test]
 fn a_switch_replaces_the_engine_and_destroys_the_old_one() {
     for kind in KINDS {
         let base = tempfile::tempdir().unwrap();

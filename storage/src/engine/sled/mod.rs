@@ -155,6 +155,23 @@ fn is_locked(error: &sled::Error) -> bool {
         if error.kind() == io::ErrorKind::Other && error.to_string().contains("acquire lock"))
 }
 
+/// Removes the snapshot that sled was writing when a process was killed during
+/// an open. sled would read it in place of the last complete one, and report
+/// corruption.
+fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|end| end == "generating") {
+            // A process that holds sled's lock may be writing it now.
+            let db = File::open(dir.join("db"))?;
+            if db.try_lock().is_ok() {
+                std::fs::remove_file(path)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Opens the database, waiting a little if it is still locked.
 fn open_db(config: &sled::Config) -> sled::Result<Db> {
     let start = Instant::now();
@@ -214,6 +231,9 @@ impl Sled {
             .use_compression(false)
             .flush_every_ms(None);
         let opened = caught(|| {
+            if exists {
+                remove_unfinished_snapshots(dir)?;
+            }
             let db = open_db(&config)?;
             let complete = is_fenced(&db)?;
             if !exists {
