@@ -49,7 +49,7 @@ pub(super) async fn serve(path: &str, query: &str) -> Response<Body> {
         ),
         Err(error) => text(
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("cannot read /proc/self: {error}\n"),
+            format!("cannot read /proc/self, which profiles need and only Linux has: {error}\n"),
         ),
     }
 }

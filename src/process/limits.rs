@@ -10,7 +10,13 @@ pub fn virtual_memory_limit() -> Option<u64> {
     soft_limit(libc::RLIMIT_AS)
 }
 
-fn soft_limit(resource: libc::__rlimit_resource_t) -> Option<u64> {
+/// glibc has a type of its own for the name of a limit.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+type Resource = libc::__rlimit_resource_t;
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+type Resource = libc::c_int;
+
+fn soft_limit(resource: Resource) -> Option<u64> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
@@ -25,7 +31,11 @@ fn soft_limit(resource: libc::__rlimit_resource_t) -> Option<u64> {
 
 /// How many files this process has open; None if unknown.
 pub fn open_files() -> Option<u64> {
-    let files = std::fs::read_dir("/proc/self/fd").ok()?;
+    let directory = match cfg!(target_os = "linux") {
+        true => "/proc/self/fd",
+        false => "/dev/fd",
+    };
+    let files = std::fs::read_dir(directory).ok()?;
     Some(files.count() as u64)
 }
 
@@ -55,13 +65,49 @@ pub fn raise_open_files_limit() {
     // SAFETY: both calls get a pointer to one valid rlimit struct.
     unsafe {
         if libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max;
+            limit.rlim_cur = limit.rlim_max.min(kernel_files_max()).max(limit.rlim_cur);
             libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
         }
     }
 }
 
+/// On macOS the hard limit is usually infinite, but a process can open no more than `kern.maxfilesperproc` files.
+#[cfg(target_os = "macos")]
+fn kernel_files_max() -> libc::rlim_t {
+    /// `OPEN_MAX`, which setrlimit always accepts.
+    const FALLBACK: libc::c_int = 10_240;
+    let mut files = FALLBACK;
+    let mut bytes = size_of_val(&files);
+    // SAFETY: the name ends with a zero, and sysctlbyname writes at most `bytes` bytes to `files`.
+    let status = unsafe {
+        libc::sysctlbyname(
+            c"kern.maxfilesperproc".as_ptr(),
+            (&raw mut files).cast(),
+            &mut bytes,
+            std::ptr::null_mut(),
+            0,
+        )
+    };
+    let files = if status == 0 { files } else { FALLBACK };
+    files.unsigned_abs().into()
+}
+
+#[cfg(not(target_os = "macos"))]
+fn kernel_files_max() -> libc::rlim_t {
+    libc::RLIM_INFINITY
+}
+
+/// Always fails: only Linux can lock all memory of a process.
+#[cfg(not(target_os = "linux"))]
+pub fn lock_memory() -> std::io::Result<()> {
+    Err(std::io::Error::new(
+        std::io::ErrorKind::Unsupported,
+        "memory can be locked only on Linux; remove the flag",
+    ))
+}
+
 /// Keeps every page in memory that the process has touched or will touch.
+#[cfg(target_os = "linux")]
 pub fn lock_memory() -> std::io::Result<()> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,

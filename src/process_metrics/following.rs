@@ -9,8 +9,11 @@ use std::sync::{Mutex, PoisonError};
 pub(super) struct Following {
     /// One scrape at a time adds what is new.
     scrape: Mutex<()>,
-    counters: [(IntCounter, fn() -> u64); 4],
+    counters: [(IntCounter, Total); 4],
 }
+
+/// None if the system does not report the total. The counter is then left out.
+type Total = fn() -> Option<u64>;
 
 impl Following {
     pub(super) fn new() -> prometheus::Result<Self> {
@@ -23,14 +26,14 @@ impl Following {
                         "etcd_network_client_grpc_received_bytes_total",
                         "Bytes of the messages received from gRPC clients.",
                     )?,
-                    rusd_proto::codec::received_bytes,
+                    || Some(rusd_proto::codec::received_bytes()),
                 ),
                 (
                     counter(
                         "etcd_network_client_grpc_sent_bytes_total",
                         "Bytes of the messages sent to gRPC clients.",
                     )?,
-                    rusd_proto::codec::sent_bytes,
+                    || Some(rusd_proto::codec::sent_bytes()),
                 ),
                 // A process alone is counted nowhere.
                 (
@@ -59,20 +62,21 @@ impl Collector for Following {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _one = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut families = Vec::new();
         for (counter, total) in &self.counters {
-            counter.inc_by(total().saturating_sub(counter.get()));
+            if let Some(total) = total() {
+                counter.inc_by(total.saturating_sub(counter.get()));
+                families.extend(counter.collect());
+            }
         }
-        self.counters
-            .iter()
-            .flat_map(|(c, _)| c.collect())
-            .collect()
+        families
     }
 }
 
 /// What the network namespace of this process has received or sent, as the kernel counts it.
-fn octets(name: &str) -> u64 {
-    let netstat = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
-    ip_extension(&netstat, name).unwrap_or(0)
+fn octets(name: &str) -> Option<u64> {
+    let netstat = std::fs::read_to_string("/proc/self/net/netstat").ok()?;
+    ip_extension(&netstat, name)
 }
 
 /// A number of the `IpExt` section: a line of names, and one of values.

@@ -131,6 +131,7 @@ mod tests {
         }
     }
 
+    #[cfg(target_os = "linux")]
     #[test]
     fn p_13_processor_time_has_fractions_of_a_second() {
         let usage = Usage::new().unwrap();

@@ -4,10 +4,14 @@
 //! that it could not write a page, and may drop the page, so only a restart finds out what is on disk. Here the process
 //! ends with the path, the error and a remedy before raft-engine can panic. Other failures are returned, with the error
 //! number that raft-engine leaves out.
+//!
+//! On macOS raft-engine calls `fsync`, which leaves the data in the drive's cache. There the log is synced through a
+//! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
 
 use super::LogError;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use rusd_messages::fatal;
+use std::fs::File;
 use std::io::{Error, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +20,9 @@ type EngineHandle = <DefaultFileSystem as FileSystem>::Handle;
 type EngineReader = <DefaultFileSystem as FileSystem>::Reader;
 type EngineWriter = <DefaultFileSystem as FileSystem>::Writer;
 
+/// Whether raft-engine's own sync stops short of the disk.
+const NEEDS_FULL_SYNC: bool = cfg!(target_vendor = "apple");
+
 /// See the module.
 pub(crate) struct LogFiles;
 
@@ -23,6 +30,8 @@ pub(crate) struct LogFiles;
 pub(crate) struct LogFile {
     path: PathBuf,
     file: Arc<EngineHandle>,
+    /// The same file, if it needs a full sync: raft-engine keeps its descriptor private.
+    full_sync: Option<File>,
 }
 
 /// The end of a file of the log.
@@ -33,7 +42,15 @@ impl LogFile {
         Ok(Self {
             path: path.to_owned(),
             file: Arc::new(numbered(file)?),
+            full_sync: NEEDS_FULL_SYNC.then(|| File::open(path)).transpose()?,
         })
+    }
+
+    fn try_sync(&self) -> Result<()> {
+        match &self.full_sync {
+            Some(file) => file.sync_data(),
+            None => numbered(self.file.sync()),
+        }
     }
 }
 
@@ -79,7 +96,7 @@ impl Handle for LogFile {
     }
 
     fn sync(&self) -> Result<()> {
-        numbered(self.file.sync()).map_err(|source| {
+        self.try_sync().map_err(|source| {
             let error = LogError::Io {
                 action: "sync",
                 path: self.path.clone(),
@@ -127,4 +144,23 @@ fn numbered<T>(result: Result<T>) -> Result<T> {
             error
         }
     })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use std::os::fd::OwnedFd;
+
+    #[test]
+    fn a_full_sync_goes_through_the_second_descriptor() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = LogFiles.create(directory.path().join("log")).unwrap();
+        assert_eq!(file.full_sync.is_some(), cfg!(target_vendor = "apple"));
+        file.try_sync().unwrap();
+        // A pipe cannot be synced.
+        let (_reader, writer) = std::io::pipe().unwrap();
+        file.full_sync = Some(OwnedFd::from(writer).into());
+        assert!(file.try_sync().is_err());
+    }
 }

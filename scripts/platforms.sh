@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Checks the platforms other than Linux with glibc, from Debian on x86-64: see docs/installing.md.
+#
+#   scripts/platforms.sh macos    type-checks the libraries and programs for Apple silicon, and compiles their C code
+#   scripts/platforms.sh musl     builds static programs, and checks that each engine keeps a write across a kill
+#
+# Needs rustup. macos needs Python with venv; musl needs Go and the package musl-tools.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+target_dir="${CARGO_TARGET_DIR:-$PWD/target}"
+
+macos() {
+    local zig=$target_dir/zig
+    rustup target add aarch64-apple-darwin
+    # Zig has a C compiler and the C headers of macOS. It lacks Apple's frameworks, so nothing can be linked.
+    [[ -x $zig/bin/pip ]] || python3 -m venv "$zig"
+    "$zig/bin/pip" install --quiet --disable-pip-version-check ziglang==0.15.2
+    cat >"$zig/cc" <<'WRAPPER'
+#!/usr/bin/env bash
+# Zig has names of its own for targets.
+arguments=()
+for argument; do [[ $argument == --target=* ]] || arguments+=("$argument"); done
+exec "${0%/*}"/lib/python*/site-packages/ziglang/zig cc -target aarch64-macos "${arguments[@]}"
+WRAPPER
+    chmod +x "$zig/cc"
+    CC_aarch64_apple_darwin=$zig/cc AR_aarch64_apple_darwin=ar ZIG_GLOBAL_CACHE_DIR=$zig/cache \
+        cargo clippy --workspace --lib --bins --locked --target aarch64-apple-darwin -- -D warnings
+}
+
+musl() {
+    local triple=x86_64-unknown-linux-musl
+    rustup target add $triple
+    cargo build --locked --target $triple
+    RUSD_BIN=$target_dir/$triple/debug/rusd go -C tests/go test ./smoke -count=1 -v
+}
+
+case "${1:-}" in
+macos) macos ;;
+musl) musl ;;
+*) echo "usage: $0 macos|musl" >&2 && exit 2 ;;
+esac
