@@ -263,7 +263,8 @@ async fn run(engine: &str, rounds: u32, seed: u64, damage: bool) {
 
 /// How many times each engine is killed; `RUSD_TEST_CRASH_ROUNDS` asks for more.
 fn rounds() -> u32 {
-    std::env::var("RUSD_TEST_CRASH_ROUNDS").map_or(30, |rounds| rounds.parse().unwrap())
+    let default = rusd_kit::test_size(4, 30);
+    std::env::var("RUSD_TEST_CRASH_ROUNDS").map_or(default, |rounds| rounds.parse().unwrap())
 }
 
 /// Printed at the start; `RUSD_TEST_SEED` repeats a run's choices.
@@ -283,20 +284,20 @@ async fn redb_loses_nothing_when_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sled_loses_nothing_when_killed_and_damaged() {
-    run("sled", rounds() / 5, seed(), true).await;
+    run("sled", (rounds() / 5).max(3), seed(), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redb_loses_nothing_when_killed_and_damaged() {
-    run("redb", rounds() / 5, seed(), true).await;
+    run("redb", (rounds() / 5).max(3), seed(), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_loses_nothing_when_killed() {
-    run("store", rounds() / 3, seed(), false).await;
+    run("store", (rounds() / 3).max(3), seed(), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_loses_nothing_when_killed_and_damaged() {
-    run("store", rounds() / 5, seed(), true).await;
+    run("store", (rounds() / 5).max(3), seed(), true).await;
 }

@@ -21,7 +21,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use support::{Options, Server};
 
-const TRIALS: u64 = 50;
 /// Servers at a time.
 const WORKERS: usize = 3;
 const KEYS: i64 = 100;
@@ -272,7 +271,7 @@ fn variable(name: &str, default: u64) -> u64 {
 fn no_accident_goes_unnoticed(engine: &str) {
     let original = Original::make(engine);
     let first = variable("RUSD_DAMAGE_SEED", 0);
-    let trials = variable("RUSD_DAMAGE_TRIALS", TRIALS);
+    let trials = variable("RUSD_DAMAGE_TRIALS", rusd_kit::test_size(12, 50));
     let next = AtomicU64::new(first);
     let outcomes = Mutex::new(Vec::new());
     std::thread::scope(|scope| {

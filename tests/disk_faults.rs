@@ -16,8 +16,6 @@ use support::{Options, Server, free_port};
 
 const FAULTS: [&str; 3] = ["EIO", "ENOSPC", "short"];
 const ENGINES: [&str; 3] = ["sled", "redb", "store"];
-/// Calls that are tried for each fault and engine, spread over all that a life has.
-const TRIED: u64 = 6;
 const WRITES: usize = 40;
 
 /// What clients were told: the last acknowledged value of each key, and one that may or may not be there.
@@ -164,9 +162,10 @@ fn check_last_words(log: &[String], code: Option<i32>) {
     assert!(log.iter().any(|line| explains(&line)), "{text}");
 }
 
+/// Calls that are tried for each fault and engine, spread over all that a life has.
 fn tried() -> u64 {
     let given = std::env::var("RUSD_TEST_DISK_FAULTS");
-    given.map_or(TRIED, |text| text.parse().unwrap())
+    given.map_or(rusd_kit::test_size(1, 6), |text| text.parse().unwrap())
 }
 
 #[tokio::test]

@@ -22,7 +22,8 @@ fn variable<T: FromStr>(name: &str) -> Option<T> {
 
 fn fuzz(target: &Target) {
     let seed: u64 = variable("RUSD_TEST_SEED").unwrap_or_else(rand::random);
-    let cases = variable("RUSD_TEST_CASES").unwrap_or(target.cases);
+    let default = target.cases / rusd_kit::test_size(5, 1);
+    let cases = variable("RUSD_TEST_CASES").unwrap_or(default);
     println!("{}: RUSD_TEST_SEED={seed}, {cases} cases", target.name);
     let mut rng = StdRng::seed_from_u64(seed);
     let corpus = (target.corpus)();
@@ -37,7 +38,11 @@ fn fuzz(target: &Target) {
         assert_eq!(parts::split(&parts::join(case)), *case);
     }
     let (mut accepted, mut refused) = (0, 0);
-    for number in 0..cases {
+    for number in 0..cases.max(target.cases) {
+        // A short run continues until it has seen both outcomes, so that chance cannot make it one-sided.
+        if number >= cases && accepted > 0 && refused > 0 {
+            break;
+        }
         let case = mutate::mutated(&mut rng, &corpus);
         match catch_unwind(AssertUnwindSafe(|| (target.run)(&case))) {
             Ok(Outcome::Accepted) => accepted += 1,

@@ -80,7 +80,7 @@ pub struct Target {
     pub corpus: fn() -> Vec<Case>,
     /// Panics if a promise is broken.
     pub run: fn(&[Vec<u8>]) -> Outcome,
-    /// How many changed inputs the seeded driver tries: what fits into a second or two of a debug build.
+    /// How many changed inputs the seeded driver tries in its long form: a second or two of a debug build.
     pub cases: u32,
 }
 

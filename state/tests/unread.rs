@@ -9,7 +9,7 @@ use rusd_model::Model;
 use rusd_proto::ApplyResult;
 use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
-use rusd_state::Applied;
+use rusd_state::{Applied, EntryKind};
 use rusd_storage::Budget;
 use rusd_storage::budget::RECORD_NS;
 
@@ -57,12 +57,22 @@ fn delete(key: &str, range_end: &str) -> Request {
     })
 }
 
+/// Applies put number `n` of [`KEYS`]. The short form checks the whole state only after every hundredth.
+fn apply_put(node: &mut Node, n: usize, put: &InternalRaftRequest) -> Applied {
+    let data = prost::Message::encode_to_vec(put).into();
+    let applied = node.apply_unchecked(EntryKind::Request, data).unwrap();
+    if (n + 1).is_multiple_of(rusd_kit::test_size(100, 1)) {
+        node.machine.check();
+    }
+    applied
+}
+
 /// A node and the model of it, with many keys.
 fn filled() -> (Node, Model) {
     let (mut node, mut model) = (Node::new(), Model::new());
     for n in 0..KEYS {
         let put = proposal(Request::RequestPut(put(&format!("key {n:04}"), "before")));
-        node.apply(put.clone()).unwrap();
+        apply_put(&mut node, n, &put);
         let _reply = model.apply(&put);
     }
     (node, model)
@@ -87,7 +97,7 @@ fn completed(applied: Applied) -> ApplyResult {
 fn go_on(node: &mut Node) {
     for n in 0..KEYS {
         let put = put(&format!("key {n:04}"), "after");
-        let applied = node.apply(proposal(Request::RequestPut(put))).unwrap();
+        let applied = apply_put(node, n, &proposal(Request::RequestPut(put)));
         let revision = applied.revision.unwrap().0;
         if n % 500 == 0 {
             node.flush();

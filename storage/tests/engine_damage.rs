@@ -22,7 +22,6 @@ use rusd_storage::engine::{
 };
 use rusd_storage::{KeyRange, LogPosition, MvccOptions, MvccStore};
 
-const TRIALS: u64 = 120;
 const ENTRIES: u64 = 15_000;
 const KEYS: u64 = 3000;
 const PERSIST_BYTES: usize = 100_000;
@@ -257,7 +256,8 @@ fn damage(dir: &Path, earlier: &Path, random: &mut StdRng) -> String {
 
 fn nothing_lies(kind: EngineKind) {
     quiet();
-    let trials = std::env::var("RUSD_DAMAGE_TRIALS").map_or(TRIALS, |text| text.parse().unwrap());
+    let default = rusd_kit::test_size(20, 120);
+    let trials = std::env::var("RUSD_DAMAGE_TRIALS").map_or(default, |text| text.parse().unwrap());
     let original = Original::make(kind);
     let (mut refused, mut older) = (0, 0);
     for seed in 0..trials {

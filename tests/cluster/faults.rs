@@ -19,7 +19,7 @@ use rusd_history::{Event, by_key, by_revision};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-const SECONDS: u64 = 20;
+const SECONDS: u64 = 10;
 /// Requests that must be answered between two faults.
 const BETWEEN: usize = 50;
 

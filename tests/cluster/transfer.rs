@@ -226,7 +226,8 @@ async fn o_09_a_kill_at_any_step_of_an_install_leaves_the_old_state_or_the_new()
     let directory = tempfile::tempdir().unwrap();
     let library = crate::support::preloaded("faulty_disk.c", directory.path());
     let counter = directory.path().join("calls");
-    let tried: u64 = std::env::var("RUSD_TEST_DISK_FAULTS").map_or(4, |n| n.parse().unwrap());
+    let default = rusd_kit::test_size(2, 4);
+    let tried: u64 = std::env::var("RUSD_TEST_DISK_FAULTS").map_or(default, |n| n.parse().unwrap());
     let mut cluster = Cluster::with_flags(3, &SHORT_LOG);
     for member in [0, 1] {
         let mut calls = 0;

@@ -46,6 +46,13 @@ impl Node {
 
     /// Applies the next entry.
     pub fn apply_data(&mut self, kind: EntryKind, data: Bytes) -> Result<Applied, StateError> {
+        let applied = self.apply_unchecked(kind, data)?;
+        self.machine.check();
+        Ok(applied)
+    }
+
+    /// Applies the next entry without the check of the whole state, which reads every key.
+    pub fn apply_unchecked(&mut self, kind: EntryKind, data: Bytes) -> Result<Applied, StateError> {
         let (index, _) = self.machine.applied();
         let entry = Entry {
             index: Index(index.0 + 1),
@@ -54,9 +61,7 @@ impl Node {
             data,
             wanted: true,
         };
-        let applied = self.machine.apply(entry)?.unwrap();
-        self.machine.check();
-        Ok(applied)
+        Ok(self.machine.apply(entry)?.unwrap())
     }
 
     pub fn apply(&mut self, request: InternalRaftRequest) -> Result<Applied, StateError> {

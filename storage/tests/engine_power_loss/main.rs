@@ -47,7 +47,10 @@ fn survives(under: Under) {
         }
     });
     let mut lost = 0;
-    for _ in 0..IMAGES {
+    for tried in 0..IMAGES {
+        if tried >= rusd_kit::test_size(6, IMAGES) && lost > 0 {
+            break;
+        }
         let moment = random.below(recording.moments() as u64 + 1) as usize;
         let image = recording.image(moment, &mut random);
         let context = format!("{under:?} at {moment}");

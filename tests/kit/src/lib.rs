@@ -1,8 +1,9 @@
 //! What the tests of several crates share. It knows none of them, so that every crate may use it in its tests.
 //!
 //! ```text
-//! args      the words and options of a script's command
-//! run_dir!  every script of a folder as a test of its own; a script that is not listed fails
+//! args       the words and options of a script's command
+//! test_size  the short or the long form of a slow test
+//! run_dir!   every script of a folder as a test of its own; a script that is not listed fails
 //! ```
 #![forbid(unsafe_code)]
 #![allow(clippy::panic)]
@@ -12,3 +13,11 @@ mod scripts;
 
 pub use args::{Args, latin};
 pub use scripts::{assert_all_listed, run};
+
+/// The size of a slow test: `long` if `RUSD_TEST_LONG` is set, as in `scripts/ci-full.sh`, and otherwise `short`.
+pub fn test_size<T>(short: T, long: T) -> T {
+    match std::env::var_os("RUSD_TEST_LONG") {
+        Some(_) => long,
+        None => short,
+    }
+}
