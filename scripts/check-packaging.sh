@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tries the files of the container image, and installs, lints, runs and purges the Debian package. Needs root, a release
 # build and scripts/go-tools.sh. It all happens in namespaces and on overlays: nothing is left on the machine.
+# PROFILE=dev takes the debug build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,7 +11,7 @@ if [[ $# -eq 0 ]]; then
 fi
 [[ $$ -eq 1 ]] || { echo "usage: $0" >&2 && exit 2; }
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
-deb=$1 etcdctl=$PWD/target/go-bin/etcdctl
+deb=$1 etcdctl=$PWD/target/go-bin/etcdctl profile=${PROFILE:-release}
 ip link set lo up
 mount -t tmpfs tmpfs /run
 
@@ -29,7 +30,7 @@ says_nothing() {
 echo "the image: its command serves, and its tools make and read a backup"
 grep -q "^FROM rust:$(grep -oP 'channel = "\K[^"]+' rust-toolchain.toml)-" Dockerfile
 image=/run/image
-packaging/rootfs.sh target/release "$etcdctl" $image
+packaging/rootfs.sh "target/${profile/#dev/debug}" "$etcdctl" $image
 contained=(env -i PATH=/usr/local/bin "$(command -v unshare)" --root=$image --wd=/var/lib/etcd)
 # What every container engine adds.
 mkdir $image/{proc,dev}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Simulates clusters, optimised and on all processors, and fails if a seed breaks a promise.
 #
-#   scripts/simulate.sh                                5,000 seeds, for CI
+#   scripts/simulate.sh                                5,000 seeds
 #   scripts/simulate.sh --seed 5001 --seeds 1000000    any others
 set -euo pipefail
 cd "$(dirname "$0")/.."

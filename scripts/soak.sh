@@ -3,7 +3,7 @@
 # for five seconds), a failed call, a lost event or memory beyond a bound.
 #
 #   scripts/soak.sh            ten minutes
-#   scripts/soak.sh --short    forty seconds, for CI
+#   scripts/soak.sh --short    forty seconds
 #
 # Any flag of `bench soak` may be given. RUSD_BIN names another binary.
 set -euo pipefail

@@ -24,6 +24,9 @@ func TestScriptsOverTheGateway_P08_P09_E08(t *testing.T) {
 	certificates := map[string]*harness.Certificate{"plain": nil, "tls": harness.NewAuthority(t, "authority").Issue(t, "")}
 	for security, certificate := range certificates {
 		for file, cases := range files {
+			if certificate != nil && skipsOverTLS(file) {
+				continue
+			}
 			t.Run(security+"/"+file, func(t *testing.T) {
 				t.Parallel()
 				pair := harness.Must(harness.StartPairTLS(certificate))

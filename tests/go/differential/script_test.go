@@ -20,6 +20,11 @@ func TestScripts(t *testing.T) { runScripts(t, nil) }
 // TestOverTLS_P02 runs them over mutual TLS.
 func TestOverTLS_P02(t *testing.T) { runScripts(t, harness.NewAuthority(t, "ca").Issue(t, "")) }
 
+// skipsOverTLS says whether a short run plays a file of cases in plain text only.
+func skipsOverTLS(file string) bool {
+	return testing.Short() && file != "kv_put" && file != "watch"
+}
+
 func runScripts(t *testing.T, certificate *harness.Certificate) {
 	cases, err := Load("cases")
 	if err != nil {
@@ -34,6 +39,9 @@ func runScripts(t *testing.T, certificate *harness.Certificate) {
 		groups[c.File] = append(groups[c.File], c)
 	}
 	for _, name := range order {
+		if certificate != nil && skipsOverTLS(name) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			runGroup(t, certificate, groups[name])

@@ -32,8 +32,12 @@ const endTimeout = 20 * time.Second
 // that it acknowledged is there.
 func TestFullDisk(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
-		for _, engine := range engines {
-			for _, full := range []string{"everything", "log", "engine"} {
+		for i, engine := range engines {
+			for j, full := range []string{"everything", "log", "engine"} {
+				// A short run has each engine once, and each disk once.
+				if testing.Short() && i != j {
+					continue
+				}
 				t.Run(engine+"/"+full, func(t *testing.T) { fullDisk(t, engine, full) })
 			}
 		}
@@ -83,6 +87,10 @@ func fullDisk(t *testing.T, engine, full string) {
 func TestDefragmentWithoutSpace(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		for _, engine := range engines {
+			// The other engines are slow to fill in a debug build.
+			if testing.Short() && engine != "store" {
+				continue
+			}
 			t.Run(engine, func(t *testing.T) { defragmentWithoutSpace(t, engine) })
 		}
 	})

@@ -16,10 +16,22 @@ var quickConnect = grpc.ConnectParams{
 }
 
 // Root is the repository's root directory.
-func Root() string {
-	_, file, _, _ := runtime.Caller(0)
-	return filepath.Dir(filepath.Dir(filepath.Dir(filepath.Dir(file))))
-}
+func Root() string { return root }
+
+// A build with -trimpath does not know where its sources are. The search then
+// starts at the working directory, which `go test` sets to the package's.
+var root = func() string {
+	_, start, _, _ := runtime.Caller(0)
+	if !filepath.IsAbs(start) {
+		start = Must(os.Getwd())
+	}
+	for dir := start; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "tests", "go", "go.mod")); err == nil {
+			return dir
+		}
+	}
+	return start
+}()
 
 func target() string {
 	if dir := os.Getenv("CARGO_TARGET_DIR"); dir != "" {

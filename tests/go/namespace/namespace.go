@@ -33,6 +33,9 @@ func Run(t *testing.T, flags uintptr, test func(t *testing.T)) {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout="+flag.Lookup("test.timeout").Value.String())
+	if testing.Short() {
+		cmd.Args = append(cmd.Args, "-test.short")
+	}
 	cmd.Env = append(os.Environ(), inside+"=1")
 	// The kernel kills the child when the thread that forked it ends.
 	runtime.LockOSThread()

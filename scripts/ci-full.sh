@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# The long forms of the tests, the release build with LTO, other platforms and Kubernetes. Run it after .ci/run, which
+# has the linters, before an issue is resolved.
+#
+#   scripts/ci-full.sh            all steps
+#   scripts/ci-full.sh STEP...    only these, in this order; --help lists them
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source scripts/ci-steps.sh
+
+export RUSD_BIN=$PWD/target/release/rusd
+
+step_release() {
+    cargo build --release --locked
+    ls -l target/release/rusd
+}
+
+# Also builds target/debug/rusd-history, which the Go suites need.
+step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
+
+step_faults() { scripts/faults.sh 300; }
+
+step_upgrade() {
+    local old
+    old="$(scripts/last-release.sh)"
+    RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster upgrade
+}
+
+step_simulation() { scripts/simulate.sh; }
+
+step_go() { go -C tests/go test ./... -p 1 -count=1 -timeout 30m; }
+
+step_soak() {
+    scripts/store-soak.sh 120
+    scripts/soak.sh --short
+    scripts/soak.sh --short -engine redb
+}
+
+step_packaging() { scripts/check-packaging.sh; }
+
+step_macos() { scripts/platforms.sh macos; }
+
+step_musl() {
+    command -v musl-gcc >/dev/null || apt_install musl-tools
+    scripts/platforms.sh musl
+}
+
+step_kubernetes_build() { scripts/k8s.sh build; }
+
+step_kubernetes() { scripts/k8s.sh short; }
+
+run_steps "
+    tools! kubernetes-build& go-tools! release! test faults upgrade simulation go soak packaging macos musl
+    kubernetes-build! kubernetes
+" "$@"

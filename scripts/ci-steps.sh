@@ -1,0 +1,176 @@
+# shellcheck shell=bash
+# The steps that .ci/run and scripts/ci-full.sh share, and their runner. Source it in the repository's root.
+#
+# The step NAME is the function step_NAME, with underscores for hyphens. It runs in a subshell that exits at the first
+# error. Its output is also kept in target/ci/NAME.log.
+
+export CARGO_TARGET_DIR="$PWD/target"
+# Everything is built once, so incremental state and debug information would only cost time.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TERM_COLOR=never
+unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
+
+logs=$PWD/target/ci
+declare -A background_pids
+
+need() { # program, Debian package
+    command -v "$1" >/dev/null || missing+=("$2")
+}
+
+step_tools() {
+    local missing=() component
+    need cc build-essential
+    need ip iproute2
+    need curl curl
+    need openssl openssl
+    need npm npm
+    need dpkg-shlibdeps dpkg-dev
+    need systemd-analyze systemd
+    need groff groff-base
+    need adduser adduser
+    need ps procps
+    python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+    apt_install "${missing[@]}"
+    for component in rustfmt clippy; do
+        cargo "${component/rustfmt/fmt}" --version >/dev/null 2>&1 || rustup component add "$component"
+    done
+    cargo --version
+    go version || { echo "install Go 1.26 or newer: it builds etcd and its clients" >&2 && false; }
+}
+
+apt_install() {
+    (($#)) || return 0
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
+}
+
+# What the Go suites need besides rusd.
+step_go_tools() {
+    # The compiler is faster when it collects less garbage.
+    export GOGC=400
+    scripts/go-tools.sh
+    scripts/older-etcd.sh
+    scripts/clients.sh
+    go -C tests/go test -vet=off -run '^$' ./... >/dev/null
+}
+
+run_step() {
+    local began=$SECONDS status
+    set +e
+    (
+        set -e
+        "step_${1//-/_}"
+    ) 2>&1 | tee "$logs/$1.log"
+    status=${PIPESTATUS[0]}
+    set -e
+    echo "$status $((SECONDS - began))" >"$logs/$1.result"
+}
+
+passed() {
+    [[ -f $logs/$1.result && $(<"$logs/$1.result") == "0 "* ]]
+}
+
+# Starts a step that gets only the CPU time that the other steps leave.
+start_in_background() {
+    # Job control gives the step a process group, which the exit trap can end.
+    set -m
+    (
+        renice -n 19 -p $BASHPID
+        run_step "$1"
+    ) >/dev/null </dev/null &
+    set +m
+    background_pids[$1]=$!
+}
+
+finish_background() {
+    local pid=${background_pids[$1]}
+    unset "background_pids[$1]"
+    wait "$pid" || true
+    cat "$logs/$1.log"
+}
+
+stop_background() {
+    local pid
+    for pid in "${background_pids[@]}"; do
+        kill -- "-$pid" 2>/dev/null || true
+    done
+}
+
+# Prints the result, the seconds and the name of each Rust test binary and each Go package in a log.
+suite_times() {
+    awk '
+        function flush() {
+            if (suite != "") printf "%-8s %7.1f      %s\n", verdict, seconds, suite
+            suite = ""
+        }
+        $1 == "Running" && $NF ~ /^\(.*\)$/ {
+            flush()
+            # Cargo names the source within its crate. The dependency file names it within the workspace.
+            dependencies = substr($NF, 2, length($NF) - 2) ".d"
+            suite = (getline line <dependencies) > 0 && split(line, words, " ") > 1 ? words[2] : $(NF - 1)
+            close(dependencies)
+            verdict = "FAILED"; seconds = 0
+        }
+        $1 == "Doc-tests" { flush(); suite = "doc tests of " $2; verdict = "FAILED"; seconds = 0 }
+        /^test result: / { verdict = $3 == "ok." ? "ok" : "FAILED"; seconds = $NF + 0 }
+        /^(ok  |FAIL)\t/ { flush(); suite = $2; verdict = $1 == "ok" ? "ok" : "FAILED"; seconds = $3 + 0; flush() }
+        END { flush() }
+    ' "$1" | sort -k2,2nr
+}
+
+print_times() {
+    local name status seconds
+    printf '\n%-8s %7s  %s\n' result seconds "step, and its suites"
+    for name; do
+        if [[ -f $logs/$name.result ]]; then
+            read -r status seconds <"$logs/$name.result"
+            printf '%-8s %7d  %s\n' "$( ((status == 0)) && echo ok || echo FAILED)" "$seconds" "$name"
+            suite_times "$logs/$name.log"
+        else
+            printf '%-8s %7s  %s\n' "not run" - "$name"
+        fi
+    done
+    printf '%-8s %7d  in all (%d:%02d); background steps overlap the others\n' "" $SECONDS $((SECONDS / 60)) $((SECONDS % 60))
+}
+
+# Usage: run_steps "PLAN" [STEP...]
+#
+# Runs the named steps in the order given, or else the whole plan. In a plan, "NAME&" starts a step in the background,
+# the next "NAME" waits for it, and "NAME!" is a step that the later ones need. Any other failure lets the run continue.
+run_steps() {
+    local plan all=() names=() entry name
+    read -rd '' -a plan <<<"$1" || true
+    shift
+    for entry in "${plan[@]}"; do
+        [[ $entry == *"&" ]] || all+=("${entry%!}")
+    done
+    for name; do
+        if [[ " ${all[*]} " != *" $name "* ]]; then
+            printf 'usage: %s [STEP...]\nsteps: %s\n' "$0" "${all[*]}" >&2
+            exit 2
+        fi
+    done
+    names=("${all[@]}")
+    if (($#)); then
+        plan=("$@") names=("$@")
+    fi
+
+    mkdir -p "$logs"
+    for name in "${names[@]}"; do rm -f "$logs/$name".{log,result}; done
+    trap stop_background EXIT
+    for entry in "${plan[@]}"; do
+        name=${entry%[&!]}
+        if [[ $entry == *"&" ]]; then
+            start_in_background "$name"
+            continue
+        fi
+        printf '\n=== %s (at %d:%02d)\n' "$name" $((SECONDS / 60)) $((SECONDS % 60))
+        if [[ -n ${background_pids[$name]:-} ]]; then finish_background "$name"; else run_step "$name"; fi
+        [[ $entry != *! ]] || passed "$name" || break
+    done
+
+    print_times "${names[@]}"
+    for name in "${names[@]}"; do
+        passed "$name" || exit 1
+    done
+    echo "all passed"
+}
