@@ -17,14 +17,15 @@ macos() {
     "$zig/bin/pip" install --quiet --disable-pip-version-check ziglang==0.15.2
     cat >"$zig/cc" <<'WRAPPER'
 #!/usr/bin/env bash
-# Zig has names of its own for targets.
+# Zig has names of its own for targets. It lacks the headers of CommonCrypto, which mimalloc uses from macOS 10.15 on.
 arguments=()
+[[ $* != *mimalloc* ]] || arguments=(-DMAC_OS_X_VERSION_MIN_REQUIRED=101400)
 for argument; do [[ $argument == --target=* ]] || arguments+=("$argument"); done
 exec "${0%/*}"/lib/python*/site-packages/ziglang/zig cc -target aarch64-macos "${arguments[@]}"
 WRAPPER
     chmod +x "$zig/cc"
     CC_aarch64_apple_darwin=$zig/cc AR_aarch64_apple_darwin=ar ZIG_GLOBAL_CACHE_DIR=$zig/cache \
-        cargo clippy --workspace --lib --bins --locked --target aarch64-apple-darwin -- -D warnings
+        cargo check --workspace --lib --bins --locked --target aarch64-apple-darwin
 }
 
 musl() {

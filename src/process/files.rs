@@ -12,7 +12,8 @@ static UMASK_BEFORE: OnceLock<u32> = OnceLock::new();
 pub fn make_files_private() {
     // SAFETY: umask takes a number, has no failure and touches no memory of ours.
     let before = unsafe { libc::umask(PRIVATE_UMASK) };
-    let _only_once = UMASK_BEFORE.set(before);
+    #[allow(clippy::useless_conversion, reason = "mode_t has 16 bits on macOS")]
+    let _only_once = UMASK_BEFORE.set(u32::from(before));
 }
 
 /// The mode that a unix socket would have without [`make_files_private`]: whom it lets in is for who starts the process
