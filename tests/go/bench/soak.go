@@ -131,7 +131,9 @@ func observe(srv *harness.Server, shared *progress, maxMB int64, compactEvery ti
 		if compactEvery > 0 && time.Since(compacted) >= compactEvery {
 			compacted = time.Now()
 			ctx, cancel := context.WithTimeout(context.Background(), maxStall)
-			_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: status.Header.Revision - keptRevisions})
+			// A short run may have fewer revisions than are kept.
+			revision := max(status.Header.Revision-keptRevisions, status.Header.Revision/2)
+			_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: revision})
 			cancel()
 			if err != nil {
 				shared.stop.Store(true)
