@@ -41,6 +41,7 @@ use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 use rusd_proto::Incarnation;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Identity, Log};
+use rusd_snapshot::recovery::{Applied, LogRange, Recovery, Store, decide};
 use rusd_state::StateMachine;
 use rusd_storage::engine::{EngineDir, EngineError, EngineKind, EngineOptions};
 use std::path::Path;
@@ -177,66 +178,75 @@ fn open_storage(
         term: &|index| log.term(index).ok().flatten(),
     };
     let opened = recovery::open(&data_dir.store, &options, &span);
-    let others = others::read(&data_dir.store);
-    let is_lost = match &opened {
+    let (store, reason) = match &opened {
+        Ok(opened) => {
+            let checkpoint = opened.engines.checkpoint();
+            let checkpoint = checkpoint.map_or(0, |checkpoint| checkpoint.index);
+            let store = describe(&opened.machine, checkpoint, log)?;
+            (Some(store), "it is older than the log".to_owned())
+        }
         Err(RecoveryError::Lost {
             damage,
             with_log: false,
             ..
-        }) => Some(damage.clone()),
-        Ok(opened) if opened.machine.applied().0.0 < span.begins_after => {
-            Some("it is older than the log".to_owned())
-        }
-        _ => None,
+        }) => (None, damage.clone()),
+        Err(_) => return Ok(opened?),
     };
-    if let Some(reason) = is_lost.filter(|_| !goes_alone && !others.is_empty()) {
+    let others = others::read(&data_dir.store);
+    let decision = decide(range(log), store, !goes_alone && !others.is_empty());
+    if decision == Recovery::Fetch {
         return Err(DiskError::Damaged(Box::new(Damaged {
             store: data_dir.store.clone(),
             reason,
-            log_begins_after: Index(span.begins_after),
+            log_begins_after: Index(log.truncated().index),
             others,
             options,
         })));
     }
     let opened = opened?;
-    finish_install(&opened.machine, log)?;
-    // The checkpoint may be ahead of the live engine.
-    let checkpoint = opened.engines.checkpoint();
-    let checkpoint = checkpoint.map_or(0, |checkpoint| checkpoint.index);
-    let (applied, _) = opened.machine.applied();
-    check_end(data_dir, log, applied.0.max(checkpoint))?;
+    recover_log(decision, data_dir, log)?;
     Ok(opened)
 }
 
-/// The state of another member is switched in before the log is reset: after a crash in between, that is done here.
-fn finish_install(machine: &StateMachine, log: &mut Log) -> Result<(), DiskError> {
-    let (Index(index), Term(term)) = machine.applied();
-    let is_installed = machine.is_as_installed();
-    if is_installed.map_err(|error| RecoveryError::State(error.into()))?
-        && index > log.truncated().index
-        && log.term(index)? != Some(term)
-    {
-        info!(
-            index,
-            term, "the log begins anew, behind the state of another member"
-        );
-        log.reset(Truncated { index, term })?;
+fn range(log: &Log) -> LogRange {
+    LogRange {
+        begins_after: log.truncated().index,
+        ends_at: log.last_index(),
     }
-    Ok(())
 }
 
-/// The log has to have what the storage has applied.
-fn check_end(data_dir: &DataDir, log: &Log, applied: u64) -> Result<(), DiskError> {
-    let last = log.last_index();
-    if applied <= last {
-        return Ok(());
-    }
-    Err(DiskError::ShortLog {
-        store: data_dir.store.clone(),
-        log: data_dir.log.clone(),
-        applied,
-        last,
+/// Reads the facts about a store that the recovery decision needs.
+fn describe(machine: &StateMachine, checkpoint: u64, log: &Log) -> Result<Store, DiskError> {
+    let (Index(index), Term(term)) = machine.applied();
+    let is_installed = machine.is_as_installed();
+    let is_installed = is_installed.map_err(|error| RecoveryError::State(error.into()))?;
+    let term_in_log = if is_installed { log.term(index)? } else { None };
+    Ok(Store {
+        is_installed,
+        applied: Applied {
+            index,
+            term,
+            term_in_log,
+        },
+        checkpoint,
     })
+}
+
+/// Performs the part of the recovery decision that concerns the log.
+fn recover_log(decision: Recovery, data_dir: &DataDir, log: &mut Log) -> Result<(), DiskError> {
+    match decision {
+        Recovery::ResetLog { index, term } => {
+            info!(index, term, "reset Raft log after snapshot install");
+            Ok(log.reset(Truncated { index, term })?)
+        }
+        Recovery::ShortLog { applied, last } => Err(DiskError::ShortLog {
+            store: data_dir.store.clone(),
+            log: data_dir.log.clone(),
+            applied,
+            last,
+        }),
+        Recovery::Resume | Recovery::Fetch | Recovery::Lost => Ok(()),
+    }
 }
 
 /// Whether the storage should be rewritten at start.

@@ -2,7 +2,7 @@
 
 use super::layout::Layout;
 use super::recovery::{self, Found, LogSpan, Opened, RecoveryError};
-use super::{DataDir, DataDirError, DiskError, check_end, finish_install, others};
+use super::{DataDir, DataDirError, DiskError, decide, describe, others, range, recover_log};
 use rusd_backup::{BackupError, snapshot_of};
 use rusd_raft::{Log, LogConfig, LogError, WAY_OUT};
 use rusd_state::StateMachine;
@@ -195,8 +195,8 @@ impl Offline {
         let mut log = super::log::open_with(LogConfig::new(&self.dir.log), &self.dir)?;
         log.check_promises()?;
         if let Some(machine) = machine {
-            finish_install(machine, &mut log)?;
-            check_end(&self.dir, &log, machine.applied().0.0)?;
+            let decision = decide(range(&log), Some(describe(machine, 0, &log)?), false);
+            recover_log(decision, &self.dir, &mut log)?;
         }
         Ok(log)
     }

@@ -15,6 +15,7 @@
 //! that a start which cannot succeed changes nothing, however often it is repeated. Nothing is deleted.
 
 use rusd_raft::WAY_OUT;
+use rusd_snapshot::recovery::{Applied, CheckpointFit, LogRange, checkpoint_fit};
 use rusd_state::{StateError, StateMachine};
 use rusd_storage::engine::{
     Checkpoint, Engine, EngineDir, EngineError, EngineOptions, Replacement, caught, forget,
@@ -159,19 +160,27 @@ pub(super) fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, Engine
     };
     let name = checkpoint.name();
     let Checkpoint { index, term, .. } = checkpoint;
-    Ok(if index > log.ends_at {
-        Found::Contradiction(format!(
+    let range = LogRange {
+        begins_after: log.begins_after,
+        ends_at: log.ends_at,
+    };
+    let applied = Applied {
+        index,
+        term,
+        term_in_log: (log.term)(index),
+    };
+    Ok(match checkpoint_fit(range, applied) {
+        CheckpointFit::Usable => Found::Usable(checkpoint),
+        CheckpointFit::TooOld => {
+            Found::Nothing(format!("{name} has applied only entry {index} of the log"))
+        }
+        CheckpointFit::BeyondLog => Found::Contradiction(format!(
             "{name} has applied entry {index} of the log, which ends at entry {}: acknowledged writes are lost",
             log.ends_at
-        ))
-    } else if index < log.begins_after {
-        Found::Nothing(format!("{name} has applied only entry {index} of the log"))
-    } else if (log.term)(index) != Some(term) {
-        Found::Contradiction(format!(
+        )),
+        CheckpointFit::Foreign => Found::Contradiction(format!(
             "{name} ends with an entry {index} of term {term}, which the log does not have: they do not belong together"
-        ))
-    } else {
-        Found::Usable(checkpoint)
+        )),
     })
 }
 

@@ -6,13 +6,13 @@ use super::clock::{self, COARSE_TICK, FINE_TICK};
 use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
 use crate::disk::Disk;
+use crate::peer::snapshot;
 use rusd_compactor as compactor;
 use rusd_lease as lease;
 use rusd_members::{self as members, MembersConfig};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::peers::SendSnapshot;
 use rusd_messages::reader::Read;
 use rusd_messages::{
     Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop, Tick,
@@ -28,9 +28,6 @@ use std::time::Duration;
 
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
-
-/// Members that wait for a snapshot: Raft asks for one at a time for each.
-const SNAPSHOTS_QUEUE: usize = 64;
 
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
@@ -48,8 +45,7 @@ pub struct Unlinked {
     joined: Pending<()>,
     connections: Arc<Connections>,
     outbox: Arc<Outbox>,
-    send_snapshot: Port<SendSnapshot>,
-    snapshots_to_send: flume::Receiver<Delivery<SendSnapshot>>,
+    snapshot: rusd_snapshot::Started,
     membership: Port<MembersChanged>,
     membership_changes: flume::Receiver<Delivery<MembersChanged>>,
 }
@@ -82,9 +78,9 @@ pub struct Graph {
     pub connections: Arc<Connections>,
     /// Messages for the other members.
     pub outbox: Arc<Outbox>,
-    /// Who needs a snapshot.
-    pub snapshots_to_send: flume::Receiver<Delivery<SendSnapshot>>,
-    /// Who they are, whenever that changes.
+    /// The snapshot actor.
+    pub snapshot: snapshot::Handle,
+    /// Who the members are, whenever that changes.
     pub membership: flume::Receiver<Delivery<MembersChanged>>,
 }
 
@@ -116,7 +112,7 @@ impl Unlinked {
         let mvcc = mvcc::start(&threads.mvcc, disk.machine, disk.setup, mvcc)?;
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
-        let (send_snapshot, snapshots_to_send) = Port::to_thread("send_snapshot", SNAPSHOTS_QUEUE);
+        let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         Ok(Self {
             raft,
@@ -142,8 +138,7 @@ impl Unlinked {
             joined,
             connections: Arc::default(),
             outbox: Arc::default(),
-            send_snapshot,
-            snapshots_to_send,
+            snapshot,
             membership,
             membership_changes,
         })
@@ -169,6 +164,7 @@ impl Unlinked {
             propose: raft.propose.clone(),
             compact_step: mvcc.compact_step.clone(),
         });
+        let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
         let links = mvcc::Links {
             applied: raft.applied.clone(),
             conf_applied: raft.conf_applied.clone(),
@@ -193,7 +189,7 @@ impl Unlinked {
                 compactor.role.clone(),
                 members.role.clone(),
             ],
-            send_snapshot: self.send_snapshot,
+            send_snapshot: snapshot.ports.send.clone(),
             outbox: self.outbox.clone(),
         });
         Ok(Graph {
@@ -210,7 +206,7 @@ impl Unlinked {
             joined: self.joined,
             connections: self.connections,
             outbox: self.outbox,
-            snapshots_to_send: self.snapshots_to_send,
+            snapshot,
             membership: self.membership_changes,
         })
     }
@@ -228,6 +224,7 @@ impl Graph {
             (FINE_TICK, self.mvcc.tick.clone()),
             (COARSE_TICK, self.watch.tick.clone()),
             (COARSE_TICK, self.lease.tick.clone()),
+            (COARSE_TICK, self.snapshot.ports.tick.clone()),
             // Its first proposal is what a start waits for.
             (FINE_TICK, self.members.tick.clone()),
         ]
@@ -242,6 +239,7 @@ impl Graph {
             self.members.stop.clone(),
             self.raft.stop.clone(),
             self.mvcc.stop.clone(),
+            self.snapshot.ports.stop.clone(),
         ]
     }
 }

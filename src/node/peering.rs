@@ -108,17 +108,14 @@ impl Peering {
         peers
             .clone()
             .follow_all(graph.membership.clone(), store.clone());
-        let pins = Pins::start(graph.mvcc.pin.clone(), graph.read.clone());
-        tokio::spawn(snapshot::send_all(
-            peers.clone(),
-            pins.clone(),
-            graph.snapshots_to_send.clone(),
-        ));
+        let actor = graph.snapshot.clone();
+        let pins = Pins::kept_by(actor.clone(), graph.mvcc.pin.clone(), graph.read.clone());
+        tokio::spawn(snapshot::serve_sends(peers.clone(), pins.clone(), actor));
         let (ask_leader, questions) = Port::to_thread("ask_leader", QUESTIONS_QUEUE);
         tokio::spawn(peer::ask_leader(peers.clone(), questions));
         Self {
             pins,
-            receiver: Arc::new(receiver(peers.clone(), engines, store, graph)),
+            receiver: receiver(peers.clone(), engines, store, graph),
             peers,
             compare_interval,
             compare_compactions_interval,
@@ -186,8 +183,8 @@ fn receiver(
     engines: Arc<EngineDir>,
     store: Arc<Path>,
     graph: &Graph,
-) -> Receiver {
-    Receiver {
+) -> Arc<Receiver> {
+    let receiver = Arc::new(Receiver {
         peers,
         engines,
         store,
@@ -196,5 +193,7 @@ fn receiver(
         install: graph.mvcc.install.clone(),
         installed: graph.raft.snapshot_installed.clone(),
         running: Default::default(),
-    }
+    });
+    receiver.serve(|| graph.snapshot.clone());
+    receiver
 }

@@ -75,6 +75,13 @@ const BORDERS: &[Border] = &[
         home: &[],
         why: "only rooms have actors",
     },
+    Border {
+        name: "rusd_snapshot",
+        outside: &["src/"],
+        // A rescue starts the actor before there is a node.
+        home: &["src/node/", "src/disk/", "src/peer/snapshot/handle.rs"],
+        why: "only the node knows concrete actors",
+    },
     Border { name: "rusd_raft", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_mvcc", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },

@@ -194,6 +194,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit"],
     },
     Room {
+        name: "rusd-snapshot",
+        ours: &["rusd-messages", "rusd-state"],
+        foreign: &["actix"],
+        ours_for_tests: &["rusd-kit", "rusd-storage"],
+    },
+    Room {
         name: "rusd-auth",
         ours: &["rusd-messages", "rusd-proto"],
         foreign: &[
@@ -221,6 +227,7 @@ const ROOMS: &[Room] = &[
             "rusd-mvcc",
             "rusd-proto",
             "rusd-raft",
+            "rusd-snapshot",
             "rusd-state",
             "rusd-storage",
             "rusd-watch",
@@ -318,6 +325,7 @@ const ROOMS: &[Room] = &[
             "rusd-mvcc",
             "rusd-proto",
             "rusd-raft",
+            "rusd-snapshot",
             "rusd-state",
             "rusd-storage",
             "rusd-watch",

@@ -1,6 +1,6 @@
 //! The state of another member is fetched, page by page, and staged in a fresh engine.
 
-use super::{PAGE_PATH, PAGE_TIMEOUT, PATIENCE, RETRY_PAUSE, Wanted};
+use super::{PAGE_PATH, PAGE_TIMEOUT, Wanted};
 use crate::config::EtcdUrl;
 use crate::peer::Identity;
 use crate::peer::dial::{self, Connection, DialError};
@@ -9,12 +9,13 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message;
 use rusd_backup::BackupError;
+use rusd_messages::snapshot::{Failure, FailureKind, Outcome};
 use rusd_messages::{Index, MemberId};
 use rusd_state::StateMachine;
 use rusd_state::snapshot::{Page, Staging, StagingError};
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{Engine, EngineError, check_room};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -53,6 +54,36 @@ pub(super) enum FetchError {
     Busy,
     #[error("this member stops")]
     Stopping,
+    #[error("the steps of the transfer are out of order, which is a bug")]
+    OutOfOrder,
+}
+
+impl FetchError {
+    pub(super) fn kind(&self) -> FailureKind {
+        match self {
+            Self::Engine(EngineError::Full { .. }) => FailureKind::NoSpace,
+            Self::Refused { status, .. } => match *status {
+                StatusCode::INSUFFICIENT_STORAGE => FailureKind::NoSpace,
+                StatusCode::NOT_FOUND => FailureKind::NoPages,
+                StatusCode::GONE => FailureKind::Removed,
+                _ if status.is_client_error() => FailureKind::Rejected,
+                _ => FailureKind::Other,
+            },
+            _ => FailureKind::Other,
+        }
+    }
+}
+
+impl From<FetchError> for Failure {
+    fn from(error: FetchError) -> Self {
+        let (kind, reason) = (error.kind(), error.to_string());
+        Self { kind, reason }
+    }
+}
+
+/// The data that an earlier step has left for this one.
+pub(super) fn present<T>(data: Option<T>) -> Result<T, FetchError> {
+    data.ok_or(FetchError::OutOfOrder)
 }
 
 /// Runs what waits for the disk on a thread that may.
@@ -95,66 +126,6 @@ impl Source {
         self.ask(&Wanted { index, cursor }).await
     }
 
-    /// Fills an empty engine in `dir` with that page and all the others. After a cut it goes on where it was, for as
-    /// long as `is_worth_waiting` says so.
-    pub(super) async fn stage(
-        &mut self,
-        first: Page,
-        (engine, dir): (Arc<dyn Engine>, &Path),
-        is_worth_waiting: impl Fn() -> bool,
-    ) -> Result<StateMachine, FetchError> {
-        let (index, total_bytes) = (first.index, first.total_bytes);
-        info!(from = %self.url, index, total_bytes, "receiving a snapshot");
-        // A full disk would end this member, which serves what it has until then.
-        check_room(dir, total_bytes)?;
-        let (mut staging, mut next) = (Staging::new(engine), Some(first));
-        let (mut records, mut reported) = (0, Instant::now());
-        while let Some(page) = next {
-            check_room(dir, 0)?;
-            records += page.keys.len();
-            if reported.elapsed() >= REPORT_INTERVAL {
-                reported = Instant::now();
-                info!(index, records, "still receiving the snapshot");
-            }
-            let wanted = Wanted {
-                index,
-                cursor: page.next.clone(),
-            };
-            let (written, fetched) = tokio::join!(
-                blocking(move || staging.take(page).map(|()| staging)),
-                self.next(&wanted, &is_worth_waiting)
-            );
-            (staging, next) = (written?, fetched?);
-        }
-        blocking(move || staging.finish(MvccOptions::default())).await
-    }
-
-    async fn next(
-        &mut self,
-        wanted: &Wanted,
-        is_worth_waiting: impl Fn() -> bool,
-    ) -> Result<Option<Page>, FetchError> {
-        if wanted.cursor.is_none() {
-            return Ok(None);
-        }
-        let since = Instant::now();
-        loop {
-            match self.ask(wanted).await {
-                Ok(page) => return Ok(Some(page)),
-                Err(error @ FetchError::Refused { status, .. }) if status.is_client_error() => {
-                    return Err(error);
-                }
-                Err(error) if since.elapsed() > PATIENCE || !is_worth_waiting() => {
-                    return Err(error);
-                }
-                Err(error) => {
-                    info!(from = %self.url, %error, "asking for a page of the snapshot again")
-                }
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    }
-
     async fn ask(&mut self, wanted: &Wanted) -> Result<Page, FetchError> {
         let answer = tokio::time::timeout(PAGE_TIMEOUT, self.exchange(wanted)).await;
         match answer.map_err(|_| DialError::Timeout(PAGE_TIMEOUT))?? {
@@ -181,5 +152,97 @@ impl Source {
         );
         self.connection = Some(connection);
         Ok(answer)
+    }
+}
+
+/// The pages of one snapshot, on their way from a source into a staging engine.
+pub(super) struct Pages {
+    source: Source,
+    staging: Option<Staging>,
+    dir: PathBuf,
+    /// The page that is fetched and not yet staged.
+    page: Option<Page>,
+    /// The request for the page after it.
+    wanted: Wanted,
+    /// Why that request last failed.
+    error: String,
+    records: usize,
+    reported: Instant,
+}
+
+impl Pages {
+    /// Prepares to fill an empty engine in `dir` with the snapshot that begins with `first`.
+    pub(super) fn new(
+        source: Source,
+        first: &Page,
+        engine: Arc<dyn Engine>,
+        dir: &Path,
+    ) -> Result<Self, FetchError> {
+        let (index, total_bytes, cursor) = (first.index, first.total_bytes, None);
+        info!(from = %source.url, index, total_bytes, "receiving a snapshot");
+        // A full disk would end this member, which serves what it has until then.
+        check_room(dir, total_bytes)?;
+        Ok(Self {
+            source,
+            staging: Some(Staging::new(engine)),
+            dir: dir.to_owned(),
+            page: None,
+            wanted: Wanted { index, cursor },
+            error: String::new(),
+            records: 0,
+            reported: Instant::now(),
+        })
+    }
+
+    /// Keeps a fetched page for the next step.
+    pub(super) fn keep(&mut self, page: Page) -> Outcome {
+        let is_last = page.next.is_none();
+        self.wanted.cursor = page.next.clone();
+        self.records += page.keys.len();
+        self.page = Some(page);
+        if self.reported.elapsed() >= REPORT_INTERVAL {
+            self.reported = Instant::now();
+            let (index, records) = (self.wanted.index, self.records);
+            info!(index, records, "still receiving the snapshot");
+        }
+        Outcome::Fetched { is_last }
+    }
+
+    fn fetched(&mut self, response: Result<Page, FetchError>) -> Outcome {
+        match response {
+            Ok(page) => self.keep(page),
+            Err(error) => {
+                self.error = error.to_string();
+                Outcome::FetchFailed(error.into())
+            }
+        }
+    }
+
+    /// The blocking work of staging the kept page.
+    fn write(
+        &mut self,
+    ) -> Result<impl FnOnce() -> Result<Staging, StagingError> + use<>, FetchError> {
+        check_room(&self.dir, 0)?;
+        let (mut staging, page) = present(self.staging.take().zip(self.page.take()))?;
+        Ok(move || staging.take(page).map(|()| staging))
+    }
+
+    pub(super) async fn stage_and_fetch(&mut self) -> Result<Outcome, FetchError> {
+        let write = blocking(self.write()?);
+        let (written, response) = tokio::join!(write, self.source.ask(&self.wanted));
+        self.staging = Some(written?);
+        Ok(self.fetched(response))
+    }
+
+    pub(super) async fn refetch(&mut self) -> Outcome {
+        info!(from = %self.source.url, error = %self.error, "asking for a page of the snapshot again");
+        let response = self.source.ask(&self.wanted).await;
+        self.fetched(response)
+    }
+
+    /// Stages the last page and verifies the whole state.
+    pub(super) async fn finish(mut self) -> Result<StateMachine, FetchError> {
+        let write = self.write()?;
+        blocking(move || write()?.finish(MvccOptions::default())).await
     }
 }

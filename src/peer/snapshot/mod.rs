@@ -17,8 +17,11 @@
 //! ```text
 //!   leader -> member   POST /raft/snapshot   message, image   204 taken              `push`; `receive`, `image`
 //! ```
+//!
+//! This module is transport and staging I/O. The snapshot actor decides each step, retry and pause (`handle`).
 
 mod fetch;
+mod handle;
 mod image;
 mod pins;
 mod push;
@@ -26,10 +29,12 @@ mod receive;
 mod rescue;
 mod send;
 
+pub(crate) use handle::Handle;
 pub use pins::Pins;
 pub use receive::Receiver;
 pub use rescue::{Removed, rescue};
 pub use send::send_all;
+pub(crate) use send::serve_sends;
 
 use rusd_state::snapshot::Cursor;
 use std::time::Duration;
@@ -41,12 +46,8 @@ pub const IMAGE_PATH: &str = "/raft/snapshot";
 /// Where pages are asked for.
 pub const PAGE_PATH: &str = "/rusd/snapshot";
 
-/// For how long either side waits for the other before it gives the transfer up.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a page may take.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a question that was not answered, or an attempt that failed.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Which page is asked for.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,7 +1,8 @@
-//! The states that are pinned for other members, and their pages.
+//! Reads pages for other members from pinned states. The actor chooses the pins and keeps them.
 
+use super::Wanted;
 use super::fetch::FetchError;
-use super::{PAGE_TIMEOUT, PATIENCE, Wanted};
+use super::handle::{Handle, try_ask};
 use crate::peer::handshake::{Refusal, refusal};
 use crate::peer::server::{Answer, answer};
 use bytes::Bytes;
@@ -10,24 +11,21 @@ use prost::Message;
 use rusd_backup::Export;
 use rusd_messages::mvcc::PinState;
 use rusd_messages::reader::{Read, ReaderId, Slice};
-use rusd_messages::{MemberId, Port, Reply, fatal};
+use rusd_messages::snapshot::{FindPin, FoundPin, PageRead};
+use rusd_messages::{Index, MemberId, Port, Reply, fatal};
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::{Cursor, Pin};
 use rusd_storage::StorageError;
 use rusd_storage::engine::EngineError;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::Mutex;
+use tokio::time::{Interval, MissedTickBehavior};
 
 /// What is sent at a time: little enough to let others pass, and enough for a network on which answers take long.
 const PAGE_BYTES: usize = 1 << 20;
 /// Between two pages, whoever gets them: 200 MB a second at most.
 const PAGE_INTERVAL: Duration = Duration::from_millis(5);
-/// How often pins are looked at.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a pin stays after its last page: until whoever has lost that asks again.
-const LINGER: Duration = PAGE_TIMEOUT.saturating_add(SWEEP_INTERVAL);
 
 const UNREADABLE: Refusal = refusal(
     StatusCode::BAD_REQUEST,
@@ -39,40 +37,30 @@ const BUSY: Refusal = refusal(
     "the state cannot be read now",
 );
 
-/// See the module. There is one at most for each member that is known, and they share where they can.
+/// See the module.
 pub struct Pins {
     pin: Port<PinState<Pin>>,
     read: Port<Read>,
-    /// What each member reads, and until when it is kept for it.
-    held: Mutex<BTreeMap<MemberId, (Arc<Pin>, Instant)>>,
-    /// When the next page may be read.
-    free_at: tokio::sync::Mutex<Instant>,
+    actor: Handle,
+    /// Limits the rate of pages.
+    pace: Mutex<Interval>,
 }
 
 impl Pins {
-    /// None yet. A task of the runtime that this is called in lets go of those that nobody reads: compaction waits for
-    /// them.
+    /// No pins yet, and a snapshot actor of its own to keep them. Call it in a runtime.
     pub fn start(pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
-        let pins = Arc::new(Self {
-            pin,
-            read,
-            held: Mutex::default(),
-            free_at: Instant::now().into(),
-        });
-        let watched = pins.clone();
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(SWEEP_INTERVAL).await;
-                watched
-                    .held()
-                    .retain(|_, (_, until)| *until > Instant::now());
-            }
-        });
-        pins
+        Self::kept_by(Handle::standalone(Arc::default(), None), pin, read)
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeMap<MemberId, (Arc<Pin>, Instant)>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn kept_by(actor: Handle, pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
+        let mut pace = tokio::time::interval(PAGE_INTERVAL);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Arc::new(Self {
+            pin,
+            read,
+            actor,
+            pace: pace.into(),
+        })
     }
 
     /// Answers a member that asks for a page.
@@ -86,33 +74,38 @@ impl Pins {
         let read = Read::new(ReaderId(member.0), reply, slice);
         self.read.tell(read).map_err(|_| BUSY)?;
         let (page, is_last) = page.await.map_err(|_| BUSY)?.map_err(|_| BUSY)?;
-        let until = Instant::now() + if is_last { LINGER } else { PATIENCE };
-        self.held().insert(member, (pin, until));
+        let read = PageRead {
+            member,
+            pin,
+            is_last,
+        };
+        self.actor.ports.page_read.tell(read).map_err(|_| BUSY)?;
         Ok(answer(StatusCode::OK, "application/octet-stream", page))
     }
 
     async fn find(&self, member: MemberId, wanted: &Wanted) -> Result<Arc<Pin>, Refusal> {
-        let fits = |pin: &Arc<Pin>| match wanted.cursor {
-            Some(_) => pin.index().0 == wanted.index,
-            None => pin.index().0 >= wanted.index && pin.has_member(member),
+        let find = |fresh| {
+            try_ask(&self.actor.ports.find_pin, move |reply| FindPin {
+                member,
+                index: Index(wanted.index),
+                is_first: wanted.cursor.is_none(),
+                fresh,
+                reply,
+            })
         };
-        if wanted.cursor.is_none() {
-            // One who begins again and again must not keep an old one for ever.
-            self.held().remove(&member);
+        let found = match find(None).await {
+            Some(FoundPin::PinNow) => find(Some(Arc::new(self.fresh().await.ok_or(BUSY)?))).await,
+            found => found,
+        };
+        match found.ok_or(BUSY)? {
+            FoundPin::Use(pin) => Ok(pin),
+            FoundPin::PinNow | FoundPin::Missing => Err(NO_SUCH_STATE),
         }
-        let held = self.held().values().map(|(pin, _)| pin.clone()).find(fits);
-        if held.is_some() || wanted.cursor.is_some() {
-            return held.ok_or(NO_SUCH_STATE);
-        }
-        let pin = Arc::new(self.fresh().await.ok_or(BUSY)?);
-        Some(pin).filter(fits).ok_or(NO_SUCH_STATE)
     }
 
     /// The state as it is now; None if that cannot be had.
     pub(in crate::peer) async fn fresh(&self) -> Option<Pin> {
-        let (reply, pin) = Reply::channel();
-        self.pin.tell(PinState { reply }).ok()?;
-        pin.await.ok()
+        try_ask(&self.pin, |reply| PinState { reply }).await
     }
 
     /// About a page of an image for a member, and what makes the rest; None behind its end.
@@ -145,11 +138,7 @@ impl Pins {
     }
 
     async fn take_turn(&self) {
-        let mut free_at = self.free_at.lock().await;
-        if *free_at > Instant::now() {
-            tokio::time::sleep_until(*free_at).await;
-        }
-        *free_at = Instant::now() + PAGE_INTERVAL;
+        self.pace.lock().await.tick().await;
     }
 }
 

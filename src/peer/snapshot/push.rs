@@ -4,7 +4,7 @@
 //! is: one that ends early is an error there, and is thrown away.
 
 use super::fetch::FetchError;
-use super::{IMAGE_PATH, PATIENCE, Pins};
+use super::{IMAGE_PATH, Pins};
 use crate::peer::dial::{self, DialError};
 use crate::peer::remote::{Remote, Shared};
 use bytes::Bytes;
@@ -23,6 +23,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// Enough for the next piece to be made while one is sent.
 const PIECES_AHEAD: usize = 2;
+/// How long the receiver may take to read a piece.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The receiver syncs the whole file before it answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -72,9 +74,9 @@ pub(super) async fn push(
 
     let mut next = Some(([front, first].concat(), export));
     while let Some((piece, export)) = next.take() {
-        let room = tokio::time::timeout(PATIENCE, body.reserve()).await;
+        let room = tokio::time::timeout(WRITE_TIMEOUT, body.reserve()).await;
         // If the request has ended early, its answer says why.
-        if let Ok(room) = room.map_err(|_| DialError::Timeout(PATIENCE))? {
+        if let Ok(room) = room.map_err(|_| DialError::Timeout(WRITE_TIMEOUT))? {
             room.send(Ok(Frame::data(piece.into())));
             next = pins.piece(member, export).await?;
         }

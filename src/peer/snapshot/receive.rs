@@ -1,7 +1,9 @@
-//! A member that is to catch up: it gets its leader's state and installs it, and serves all the while.
+//! Receives the leader's snapshot and installs it, step by step as the actor decides. The member serves meanwhile.
 
-use super::fetch::{FetchError, Source, blocking};
+use super::fetch::{FetchError, Pages, Source, blocking, present};
+use super::handle::{Handle, Worker, ask, try_ask};
 use super::image::{self, Arriving};
+use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
 use crate::peer::metrics::{SNAPSHOT_APPLYING, Transfer};
 use crate::peer::peers::Peers;
@@ -11,19 +13,19 @@ use futures_util::Stream;
 use http::{Response, StatusCode};
 use rusd_messages::mvcc::InstallState;
 use rusd_messages::raft::{OfferSnapshot, SnapshotInstalled};
-use rusd_messages::{Index, MemberId, Port, RaftStatus, Reply};
+use rusd_messages::snapshot::{
+    AcceptImage, CatchUp, CatchUpStatus, Failure, FailureKind, ImageRefused, Outcome, StartFetch,
+    Step,
+};
+use rusd_messages::{Index, MemberId, Port, RaftStatus, Term};
+use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
 use rusd_state::members::write_incarnations;
-use rusd_storage::engine::{EngineDir, EngineError, Rewrite, WriteBatch};
+use rusd_storage::engine::{EngineDir, Rewrite, WriteBatch};
+use std::fs::File;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
+use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
-
-/// How long the leader is kept waiting before it hears that this member is still at it.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 const NOT_LEADER: Refusal = refusal(StatusCode::CONFLICT, "this member follows another leader");
 const BUSY: Refusal = refusal(
@@ -47,39 +49,53 @@ pub struct Receiver {
     pub install: Port<InstallState<Rewrite, StateMachine>>,
     /// The third: Raft resets its log.
     pub installed: Port<SnapshotInstalled>,
-    /// The one transfer that there may be.
+    /// The actor that runs the transfers. By default the receiver starts its own on first use.
     pub running: Running,
 }
 
-/// A task of its own: an install is never left half done because whoever asked for it has gone.
+/// See [`Receiver::running`].
 #[derive(Default)]
-pub struct Running(Mutex<Option<JoinHandle<Result<(), FetchError>>>>);
+pub struct Running(OnceLock<Handle>);
 
 impl Receiver {
+    /// Performs the incoming transfers of `actor`, in a task of the current runtime.
+    pub(crate) fn serve(self: &Arc<Self>, actor: impl FnOnce() -> Handle) -> &Handle {
+        self.running.0.get_or_init(|| {
+            let actor = actor();
+            let (receiver, fetches) = (Arc::downgrade(self), actor.fetches.clone());
+            tokio::spawn(async move {
+                while let Ok(start) = fetches.recv_async().await
+                    && let Some(receiver) = receiver.upgrade()
+                {
+                    let start = start.open();
+                    let _logged = counted(start.from, receiver.fetch(start)).await;
+                }
+            });
+            actor
+        })
+    }
+
+    fn actor(self: &Arc<Self>) -> &Handle {
+        self.serve(|| Handle::standalone(self.raft.clone(), None))
+    }
+
     /// Answers a leader whose log begins after `index`.
     pub(in crate::peer) async fn catch_up(self: &Arc<Self>, from: MemberId, index: &str) -> Answer {
         let least = Index(index.parse().map_err(|_| handshake::BAD_PATH)?);
-        if self.raft.leader() != Some(from) {
-            return Err(NOT_LEADER);
-        }
-        let url = self.peers.remote(from).and_then(|remote| remote.url());
-        let identity = &self.peers.shared().identity;
-        let source = Source::new(url.ok_or(handshake::STRANGER)?, identity, from);
-        let outcome = async {
-            let mut running = self.running.0.lock().await;
-            if running.is_none() && self.raft.committed() >= least {
-                return Ok(());
-            }
-            let begin = || begin(from, self.clone().fetch(from, source, least));
-            let outcome = running.get_or_insert_with(begin).await;
-            *running = None;
-            outcome.unwrap_or(Err(FetchError::Stopping))
-        };
-        Ok(match tokio::time::timeout(ANSWER_WITHIN, outcome).await {
-            Err(_not_yet) => text(StatusCode::ACCEPTED, String::new()),
-            Ok(Ok(())) => text(StatusCode::OK, String::new()),
-            Ok(Err(error)) => failed(&error),
+        let request = |reply| CatchUp { from, least, reply };
+        let status = try_ask(&self.actor().ports.catch_up, request).await;
+        Ok(match status.ok_or(BUSY)? {
+            CatchUpStatus::NotLeader => return Err(NOT_LEADER),
+            CatchUpStatus::InProgress => text(StatusCode::ACCEPTED, String::new()),
+            CatchUpStatus::Ended(Ok(())) => text(StatusCode::OK, String::new()),
+            CatchUpStatus::Ended(Err(failure)) => failed(failure),
         })
+    }
+
+    async fn fetch(self: Arc<Self>, start: StartFetch) -> Result<(), Failure> {
+        let mut incoming = Incoming::new(self.clone(), start.from);
+        let first = incoming.fetch_first(start.least).await;
+        self.actor().run(incoming, first).await
     }
 
     /// Takes what a leader of etcd pushes. It is answered after the install, as it keeps its log until then (PP-26).
@@ -88,149 +104,182 @@ impl Receiver {
         from: MemberId,
         body: impl Stream<Item = Result<Bytes, String>> + Send + Unpin + 'static,
     ) -> Answer {
-        let is_etcd = self
-            .peers
-            .remote(from)
-            .is_some_and(|remote| remote.is_etcd());
-        if self.raft.leader() != Some(from) || !is_etcd {
+        let remote = self.peers.remote(from);
+        if !remote.is_some_and(|remote| remote.is_etcd()) {
             return Err(NOT_LEADER);
         }
-        let mut running = self.running.0.try_lock().map_err(|_| BUSY)?;
-        if running.as_ref().is_some_and(|task| !task.is_finished()) {
-            return Err(BUSY);
+        let receiver = self.clone();
+        // In its own task, so that an accepted transfer runs to its end when the sender disconnects.
+        let transfer = tokio::spawn(async move {
+            let actor = receiver.actor();
+            let request = |reply| AcceptImage { from, reply };
+            match try_ask(&actor.ports.accept_image, request).await {
+                Some(Ok(())) => {}
+                Some(Err(ImageRefused::NotLeader)) => return Err(NOT_LEADER),
+                Some(Err(ImageRefused::Busy)) | None => return Err(BUSY),
+            }
+            let mut incoming = Incoming::new(receiver.clone(), from);
+            let transfer = async {
+                let spooled = incoming.spool(Arriving::new(body)).await;
+                actor.run(incoming, spooled).await
+            };
+            let result = counted(from, transfer).await;
+            Ok(result.map_or_else(failed, |()| empty(StatusCode::NO_CONTENT)))
+        });
+        let stopping = |_| Ok(failed(FetchError::Stopping.into()));
+        transfer.await.unwrap_or_else(stopping)
+    }
+}
+
+/// The data of one incoming transfer.
+struct Incoming {
+    receiver: Arc<Receiver>,
+    from: MemberId,
+    pages: Option<Pages>,
+    image: Option<(File, SnapshotMetadata)>,
+    staged: Option<Rewrite>,
+    machine: Option<StateMachine>,
+    /// The position of the offered state.
+    applied: (Index, Term),
+}
+
+impl Incoming {
+    fn new(receiver: Arc<Receiver>, from: MemberId) -> Self {
+        Self {
+            receiver,
+            from,
+            pages: None,
+            image: None,
+            staged: None,
+            machine: None,
+            applied: Default::default(),
         }
-        let transfer = self.clone().read_image(from, Arriving::new(body));
-        let outcome = running.insert(begin(from, transfer)).await;
-        *running = None;
-        Ok(match outcome.unwrap_or(Err(FetchError::Stopping)) {
-            Ok(()) => empty(StatusCode::NO_CONTENT),
-            Err(error) => failed(&error),
-        })
     }
 
-    async fn read_image(
-        self: Arc<Self>,
-        from: MemberId,
+    async fn fetch_first(&mut self, least: Index) -> Result<Outcome, FetchError> {
+        let peers = &self.receiver.peers;
+        let url = peers.remote(self.from).and_then(|remote| remote.url());
+        let url = url.ok_or(DialError::NoAddress)?;
+        let mut source = Source::new(url, &peers.shared().identity, self.from);
+        let first = source.begin(least).await?;
+        let staged = self.begin_staging().await?;
+        let pages = Pages::new(source, &first, staged.engine().clone(), staged.dir())?;
+        Ok(self.pages.insert(pages).keep(first))
+    }
+
+    async fn spool(
+        &mut self,
         mut body: Arriving<impl Stream<Item = Result<Bytes, String>> + Unpin>,
-    ) -> Result<(), FetchError> {
-        let shared = self.peers.shared();
+    ) -> Result<Outcome, FetchError> {
+        let (from, own) = (self.from, self.receiver.peers.shared().identity.member);
         let (message, told) = body.message().await?;
-        let (index, term) = (told.index, self.raft.term().0);
-        if (message.from, message.to, message.term) != (from.0, shared.identity.member.0, term)
-            || told.term > term
-        {
+        let (index, term) = (told.index, self.receiver.raft.term().0);
+        if (message.from, message.to, message.term) != (from.0, own.0, term) || told.term > term {
             let (to, sent) = (message.to, message.term);
             let reason =
                 format!("it is sent to member {to:x} in term {sent}, and this is term {term}");
             return Err(FetchError::Unfit(reason));
         }
         info!(%from, index, "receiving a snapshot");
-        let file = body.spool(&self.store).await?;
-        if Index(index) <= self.raft.committed() {
-            // No error: the leader goes on with its log only after a snapshot that has arrived.
-            info!(%from, index, "ignored a snapshot that is not ahead of this member's log");
-            return Ok(());
-        }
+        self.image = Some((body.spool(&self.receiver.store).await?, told));
+        Ok(Outcome::Spooled(Index(index)))
+    }
+
+    async fn begin_staging(&mut self) -> Result<&Rewrite, FetchError> {
+        let engines = self.receiver.engines.clone();
+        let staged = blocking(move || engines.begin_rewrite()).await?;
+        Ok(self.staged.insert(staged))
+    }
+
+    async fn stage_image(&mut self) -> Result<StateMachine, FetchError> {
+        let (file, told) = present(self.image.take())?;
         let mut known = WriteBatch::new();
-        write_incarnations(&shared.published.load().incarnations, &mut known);
-        let staged = self.begin_staging().await?;
-        let engine = staged.engine().clone();
-        let machine = blocking(move || {
+        let published = &self.receiver.peers.shared().published;
+        write_incarnations(&published.load().incarnations, &mut known);
+        let engine = self.begin_staging().await?.engine().clone();
+        blocking(move || {
             engine.write(&known)?;
             let machine = image::stage(&file, engine)?;
             image::check(&machine, told).map(|()| machine)
-        });
-        self.conclude(staged, machine.await).await
-    }
-
-    async fn fetch(
-        self: Arc<Self>,
-        from: MemberId,
-        mut source: Source,
-        least: Index,
-    ) -> Result<(), FetchError> {
-        let first = source.begin(least).await?;
-        let staged = self.begin_staging().await?;
-        let still_leads = || self.raft.leader().is_none_or(|leader| leader == from);
-        let into = (staged.engine().clone(), staged.dir());
-        let machine = source.stage(first, into, still_leads).await;
-        self.conclude(staged, machine).await
-    }
-
-    async fn begin_staging(&self) -> Result<Rewrite, FetchError> {
-        let engines = self.engines.clone();
-        blocking(move || engines.begin_rewrite()).await
-    }
-
-    /// Installs what is staged if it is whole and Raft wants it, and removes it otherwise.
-    async fn conclude(
-        &self,
-        staged: Rewrite,
-        machine: Result<StateMachine, FetchError>,
-    ) -> Result<(), FetchError> {
-        let offered = async {
-            let machine = machine?;
-            let ((index, term), members) = (machine.applied(), machine.members().list().to_vec());
-            let offer = |reply| OfferSnapshot {
-                index,
-                term,
-                members,
-                reply,
-            };
-            Ok(ask(&self.offer, offer).await?.then_some(machine))
-        };
-        match offered.await {
-            Ok(Some(machine)) => self.install(staged, machine).await,
-            unused => {
-                let removed = blocking(move || staged.abandon()).await;
-                unused.and(removed)
-            }
-        }
-    }
-
-    async fn install(&self, staged: Rewrite, machine: StateMachine) -> Result<(), FetchError> {
-        let ((index, term), machine) = (machine.applied(), Box::new(machine));
-        SNAPSHOT_APPLYING.set(1);
-        ask(&self.install, |reply| InstallState {
-            staged,
-            machine,
-            reply,
         })
-        .await?;
-        ask(&self.installed, |reply| SnapshotInstalled { reply }).await?;
-        SNAPSHOT_APPLYING.set(0);
-        info!(index = index.0, term = term.0, "applied snapshot");
-        Ok(())
+        .await
+    }
+
+    async fn offer(&mut self) -> Result<bool, FetchError> {
+        let machine = present(self.machine.as_ref())?;
+        self.applied = machine.applied();
+        let ((index, term), members) = (self.applied, machine.members().list().to_vec());
+        let offer = |reply| OfferSnapshot {
+            index,
+            term,
+            members,
+            reply,
+        };
+        ask(&self.receiver.offer, offer).await
     }
 }
 
-fn begin(
-    from: MemberId,
-    transfer: impl Future<Output = Result<(), FetchError>> + Send + 'static,
-) -> JoinHandle<Result<(), FetchError>> {
-    tokio::spawn(async move {
-        let outcome = Transfer::RECEIVED.count(from, transfer).await;
-        if let Err(error) = &outcome {
-            warn!(%from, %error, "cannot take the state of another member; going on with the old one");
+impl Worker for Incoming {
+    async fn perform(&mut self, step: Step) -> Result<Outcome, FetchError> {
+        match step {
+            Step::StageAndFetch => return present(self.pages.as_mut())?.stage_and_fetch().await,
+            Step::Refetch => return Ok(present(self.pages.as_mut())?.refetch().await),
+            Step::StageLast => self.machine = Some(present(self.pages.take())?.finish().await?),
+            Step::StageImage => self.machine = Some(self.stage_image().await?),
+            Step::Offer => {
+                if !self.offer().await? {
+                    return Ok(Outcome::Declined);
+                }
+            }
+            Step::Install => {
+                let machine = Box::new(present(self.machine.take())?);
+                let staged = present(self.staged.take())?;
+                SNAPSHOT_APPLYING.set(1);
+                let install = |reply| InstallState {
+                    staged,
+                    machine,
+                    reply,
+                };
+                ask(&self.receiver.install, install).await?;
+            }
+            Step::ResetLog => {
+                let installed = |reply| SnapshotInstalled { reply };
+                ask(&self.receiver.installed, installed).await?;
+                SNAPSHOT_APPLYING.set(0);
+                let (Index(index), Term(term)) = self.applied;
+                info!(index, term, "applied snapshot");
+            }
+            Step::Discard => {
+                if let Some((_, SnapshotMetadata { index, .. })) = self.image.take() {
+                    info!(from = %self.from, index, "ignored a snapshot that is not ahead of this member's log");
+                }
+                (self.pages, self.machine) = (None, None);
+                if let Some(staged) = self.staged.take() {
+                    blocking(move || staged.abandon()).await?;
+                }
+            }
+            Step::Replace | Step::End(_) => return Err(FetchError::OutOfOrder),
         }
-        outcome
-    })
+        Ok(Outcome::Done)
+    }
 }
 
-fn failed(error: &FetchError) -> Response<PeerBody> {
-    let status = match error {
-        FetchError::Engine(EngineError::Full { .. }) => StatusCode::INSUFFICIENT_STORAGE,
+/// Counts a transfer in the metrics, and logs its failure.
+async fn counted(
+    from: MemberId,
+    transfer: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let result = Transfer::RECEIVED.count(from, transfer).await;
+    if let Err(Failure { reason, .. }) = &result {
+        warn!(%from, error = %reason, "cannot take the state of another member; going on with the old one");
+    }
+    result
+}
+
+fn failed(failure: Failure) -> Response<PeerBody> {
+    let status = match failure.kind {
+        FailureKind::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    text(status, error.to_string())
-}
-
-async fn ask<M: Send + 'static, T: Send + 'static>(
-    port: &Port<M>,
-    message: impl FnOnce(Reply<T>) -> M,
-) -> Result<T, FetchError> {
-    let (reply, answer) = Reply::channel();
-    port.deliver(message(reply))
-        .map_err(|_| FetchError::Stopping)?;
-    answer.await.map_err(|_| FetchError::Stopping)
+    text(status, failure.reason)
 }

@@ -1,22 +1,19 @@
-//! A member whose storage is lost and whose log is whole gets the state of any other member, before it starts. It has
-//! forgotten no promise, as term, vote and entries are in the log; and it takes part in nothing meanwhile.
+//! A member with a lost store and an intact log fetches a snapshot from any other member before it starts. Its term,
+//! vote and entries are in the log, so it breaks no promise of Raft. It takes no part in the cluster meanwhile.
 
 use super::PAGE_TIMEOUT;
-use super::fetch::{FetchError, Source, blocking};
+use super::fetch::{FetchError, Pages, Source, blocking, present};
+use super::handle::{Handle, Worker, ask};
 use super::image::{self, Arriving};
 use crate::config::EtcdUrl;
 use crate::disk::Damaged;
 use crate::peer::handshake::Identity;
 use crate::peer::join;
-use http::StatusCode;
-use rusd_messages::MemberId;
-use rusd_state::StateMachine;
+use rusd_messages::snapshot::{FailureKind, Outcome, Rescue, RescueStep, Step};
+use rusd_messages::{MemberId, fatal};
 use rusd_storage::engine::Replacement;
-use std::time::Duration;
+use std::sync::Arc;
 use tracing::warn;
-
-/// Pause when nobody could help.
-const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
 /// There is nothing to rescue.
 #[derive(Debug, thiserror::Error)]
@@ -25,99 +22,125 @@ const ROUND_PAUSE: Duration = Duration::from_secs(2);
 )]
 pub struct Removed;
 
-/// Asks one member after the other until the damaged storage is replaced, as a founder waits for the others.
+/// Asks one member after the other until the damaged store is replaced.
 pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
     warn!(damage = %damaged.reason, "fetching the state of another member");
+    let actor = Handle::standalone(Arc::default(), None);
+    let (sources, takes_etcd) = (damaged.others.len(), identity.takes_etcd);
     loop {
-        for (member, url) in &damaged.others {
-            let source = Source::new(url.clone(), identity, *member);
-            let fetched = match fetch(source, damaged).await {
-                Err(FetchError::Refused {
-                    status: StatusCode::NOT_FOUND,
-                    ..
-                }) if identity.takes_etcd => fetch_image(identity, *member, url, damaged).await,
-                fetched => fetched,
-            };
-            match fetched {
-                Ok(()) => return Ok(()),
-                Err(FetchError::Refused {
-                    status: StatusCode::GONE,
-                    ..
-                }) => return Err(Removed),
-                Err(error) => {
-                    warn!(from = %member, %url, %error, "cannot fetch the state of this member")
-                }
+        let request = |reply| Rescue {
+            sources,
+            takes_etcd,
+            reply,
+        };
+        let position = match ask(&actor.ports.rescue, request).await {
+            Ok(RescueStep::Fetch(position)) => position,
+            Ok(RescueStep::Done) => return Ok(()),
+            Ok(RescueStep::Removed) => return Err(Removed),
+            Err(error) => fatal("replacing the damaged storage", &error),
+        };
+        let Some((from, url)) = damaged.others.get(position) else {
+            continue;
+        };
+        let mut attempt = Rescuing {
+            identity,
+            damaged,
+            from: *from,
+            url,
+            pages: None,
+            replacement: None,
+        };
+        let first = attempt.fetch_first().await;
+        if let Err(failure) = actor.run(attempt, first).await
+            && failure.kind != FailureKind::Removed
+        {
+            warn!(%from, %url, error = %failure.reason, "cannot fetch the state of this member");
+            if position + 1 == sources {
+                warn!(
+                    "the storage is damaged, and no other member could help; trying again. If none is left, restore a \
+                     backup; if they are well, remove this member and add it again"
+                );
             }
         }
-        warn!(
-            "the storage is damaged, and no other member could help; trying again. If none is left, restore a backup; \
-             if they are well, remove this member and add it again"
-        );
-        tokio::time::sleep(ROUND_PAUSE).await;
     }
 }
 
-async fn fetch(mut source: Source, damaged: &Damaged) -> Result<(), FetchError> {
-    let first = source.begin(damaged.log_begins_after).await?;
-    let replacement = damaged.begin_replacement()?;
-    let into = (replacement.engine().clone(), damaged.store.as_path());
-    let staged = source.stage(first, into, || true).await;
-    conclude(replacement, staged)
-}
-
-/// A member of etcd gives its state to clients, and to those whom its Raft finds behind, which this one is not (PP-69).
-async fn fetch_image(
-    identity: &Identity,
+/// The data of one transfer from one source.
+struct Rescuing<'a> {
+    identity: &'a Identity,
+    damaged: &'a Damaged,
     from: MemberId,
-    url: &EtcdUrl,
-    damaged: &Damaged,
-) -> Result<(), FetchError> {
-    let blobs = async {
-        let found = join::ask(&identity.connector, url, PAGE_TIMEOUT).await?;
-        let own = found.member(identity.cluster, identity.member);
-        own.ok_or("it does not list this member: if that was removed, delete its directory")?;
-        let member = found
-            .member(identity.cluster, from)
-            .ok_or("it is not of this cluster")?;
-        identity
-            .visitor
-            .visit(identity.cluster, &member.clone().into())
-            .await
-            .map_err(|why| why.to_string())?
-            .snapshot()
-            .await
-    };
-    let blobs = blobs.await.map_err(FetchError::ClientPort)?;
-    let file = Arriving::new(blobs).spool(&damaged.store).await?;
-    let replacement = damaged.begin_replacement()?;
-    let (engine, own, least) = (
-        replacement.engine().clone(),
-        identity.member,
-        damaged.log_begins_after,
-    );
-    let staged = blocking(move || {
-        rusd_backup::verify(&file)?;
-        let machine = image::stage(&file, engine)?;
-        let is_known = machine.members().get(own).is_some();
-        match is_known && machine.applied().0 >= least {
-            true => Ok(machine),
-            false => Err(FetchError::Unfit(
-                "it is older than this member's log, or without this member".to_owned(),
-            )),
-        }
-    });
-    conclude(replacement, staged.await)
+    url: &'a EtcdUrl,
+    pages: Option<Pages>,
+    replacement: Option<Replacement>,
 }
 
-fn conclude(
-    replacement: Replacement,
-    staged: Result<StateMachine, FetchError>,
-) -> Result<(), FetchError> {
-    match staged {
-        Ok(_machine) => Ok(Damaged::replace(replacement)?),
-        Err(error) => {
-            replacement.abandon()?;
-            Err(error)
+impl Rescuing<'_> {
+    async fn fetch_first(&mut self) -> Result<Outcome, FetchError> {
+        let mut source = Source::new(self.url.clone(), self.identity, self.from);
+        let first = source.begin(self.damaged.log_begins_after).await?;
+        let replacement = self.replacement.insert(self.damaged.begin_replacement()?);
+        let engine = replacement.engine().clone();
+        let pages = Pages::new(source, &first, engine, &self.damaged.store)?;
+        Ok(self.pages.insert(pages).keep(first))
+    }
+
+    /// etcd pushes snapshots only to members whose log is behind. So the image comes from its client port (PP-69).
+    async fn stage_image(&mut self) -> Result<(), FetchError> {
+        let (identity, damaged, from, url) = (self.identity, self.damaged, self.from, self.url);
+        let blobs = async {
+            let found = join::ask(&identity.connector, url, PAGE_TIMEOUT).await?;
+            let own = found.member(identity.cluster, identity.member);
+            own.ok_or("it does not list this member: if that was removed, delete its directory")?;
+            let member = found
+                .member(identity.cluster, from)
+                .ok_or("it is not of this cluster")?;
+            identity
+                .visitor
+                .visit(identity.cluster, &member.clone().into())
+                .await
+                .map_err(|why| why.to_string())?
+                .snapshot()
+                .await
+        };
+        let blobs = blobs.await.map_err(FetchError::ClientPort)?;
+        let file = Arriving::new(blobs).spool(&damaged.store).await?;
+        let replacement = self.replacement.insert(damaged.begin_replacement()?);
+        let engine = replacement.engine().clone();
+        let (own, least) = (identity.member, damaged.log_begins_after);
+        blocking(move || {
+            rusd_backup::verify(&file)?;
+            let machine = image::stage(&file, engine)?;
+            let is_known = machine.members().get(own).is_some();
+            match is_known && machine.applied().0 >= least {
+                true => Ok(()),
+                false => Err(FetchError::Unfit(
+                    "it is older than this member's log, or without this member".to_owned(),
+                )),
+            }
+        })
+        .await
+    }
+}
+
+impl Worker for Rescuing<'_> {
+    async fn perform(&mut self, step: Step) -> Result<Outcome, FetchError> {
+        match step {
+            Step::StageAndFetch => return present(self.pages.as_mut())?.stage_and_fetch().await,
+            Step::Refetch => return Ok(present(self.pages.as_mut())?.refetch().await),
+            Step::StageLast => drop(present(self.pages.take())?.finish().await?),
+            Step::StageImage => self.stage_image().await?,
+            Step::Replace => Damaged::replace(present(self.replacement.take())?)?,
+            Step::Discard => {
+                self.pages = None;
+                if let Some(replacement) = self.replacement.take() {
+                    replacement.abandon()?;
+                }
+            }
+            Step::Offer | Step::Install | Step::ResetLog | Step::End(_) => {
+                return Err(FetchError::OutOfOrder);
+            }
         }
+        Ok(Outcome::Done)
     }
 }

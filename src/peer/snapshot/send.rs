@@ -1,8 +1,9 @@
-//! The leader's side: it tells a member to catch up, and Raft what came of that.
+//! The leader's side: asks a member to catch up, or pushes an image to it, as often as the actor decides.
 
 use super::fetch::FetchError;
+use super::handle::{Handle, ask};
 use super::push::push;
-use super::{CATCH_UP_PATH, PATIENCE, Pins, RETRY_PAUSE};
+use super::{CATCH_UP_PATH, Pins};
 use crate::peer::dial::{self, DialError};
 use crate::peer::metrics::Transfer;
 use crate::peer::peers::Peers;
@@ -10,81 +11,83 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use rusd_messages::Delivery;
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::snapshot::{Attempt, Attempted, StartSend};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
-/// Pause if the receiver has no room: somebody has to make some first.
-const NO_ROOM_PAUSE: Duration = Duration::from_secs(30);
-
-/// Sees to whoever is named, to several at a time.
+/// Sends the requested snapshots, several at a time, with a snapshot actor of its own.
 pub async fn send_all(
     peers: Arc<Peers>,
     pins: Arc<Pins>,
     wanted: flume::Receiver<Delivery<SendSnapshot>>,
 ) {
-    while let Ok(wanted) = wanted.recv_async().await {
-        tokio::spawn(send(peers.clone(), pins.clone(), wanted.open()));
-    }
+    let actor = Handle::standalone(Arc::default(), Some(peers.shared().report.clone()));
+    while let Ok(wanted) = wanted.recv_async().await
+        && actor.ports.send.deliver(wanted.open()).is_ok()
+        && start_next(&peers, &pins, &actor).await
+    {}
 }
 
-async fn send(peers: Arc<Peers>, pins: Arc<Pins>, wanted: SendSnapshot) {
+/// Performs the outgoing transfers of an actor until it stops.
+pub(crate) async fn serve_sends(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle) {
+    while start_next(&peers, &pins, &actor).await {}
+}
+
+/// Spawns the actor's next transfer; false if the actor has stopped.
+async fn start_next(peers: &Arc<Peers>, pins: &Arc<Pins>, actor: &Handle) -> bool {
+    let Ok(start) = actor.sends.recv_async().await else {
+        return false;
+    };
+    let transfer = send(peers.clone(), pins.clone(), actor.clone(), start.open());
+    tokio::spawn(transfer);
+    true
+}
+
+async fn send(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle, start: StartSend) {
+    let StartSend { id, wanted } = start;
     let member = wanted.member;
     info!(to = %member, "sending database snapshot");
+    let etcd = peers.remote(member).filter(|remote| remote.is_etcd());
     let transfer = async {
-        match peers.remote(member).filter(|remote| remote.is_etcd()) {
-            Some(remote) => push(peers.shared(), &pins, &remote, wanted).await,
-            None => follow(&peers, wanted).await,
+        loop {
+            let (attempt, result) = match &etcd {
+                Some(remote) => ended(push(peers.shared(), &pins, remote, wanted).await),
+                None => request_catch_up(&peers, wanted).await,
+            };
+            let attempted = |reply| Attempted { id, attempt, reply };
+            if !ask(&actor.ports.attempted, attempted).await? {
+                return result;
+            }
         }
     };
-    let sent = Transfer::SENT.count(member, transfer).await;
-    match &sent {
+    match Transfer::SENT.count(member, transfer).await {
         Ok(()) => info!(to = %member, "sent database snapshot"),
-        Err(error) => {
-            warn!(to = %member, %error, "failed to send database snapshot");
-            let has_no_room = matches!(
-                error,
-                FetchError::Refused {
-                    status: StatusCode::INSUFFICIENT_STORAGE,
-                    ..
-                }
-            );
-            // Raft asks for the next one as soon as it hears of this one.
-            tokio::time::sleep(if has_no_room {
-                NO_ROOM_PAUSE
-            } else {
-                RETRY_PAUSE
-            })
-            .await;
-        }
+        Err(error) => warn!(to = %member, %error, "failed to send database snapshot"),
     }
-    let arrived = sent.is_ok();
-    let _stopped = peers
-        .shared()
-        .report
-        .deliver(PeerReport::Snapshot { member, arrived });
 }
 
-/// Asks until the member has caught up, cannot, or does not answer any more.
-async fn follow(peers: &Peers, wanted: SendSnapshot) -> Result<(), FetchError> {
+/// An attempt, and the result of the transfer if this attempt is its last.
+type Tried = (Attempt, Result<(), FetchError>);
+
+fn ended(result: Result<(), FetchError>) -> Tried {
+    match &result {
+        Ok(()) => (Attempt::Arrived, result),
+        Err(error) => (Attempt::Failed(error.kind()), result),
+    }
+}
+
+async fn request_catch_up(peers: &Peers, wanted: SendSnapshot) -> Tried {
     let path = format!("{CATCH_UP_PATH}{}", wanted.log_begins_after.0);
-    let mut heard = Instant::now();
-    loop {
-        let next_at = tokio::time::Instant::now() + RETRY_PAUSE;
-        let remote = peers.remote(wanted.member).ok_or(DialError::NoAddress)?;
-        match remote.ask(Method::POST, &path, Bytes::new()).await {
-            Ok((StatusCode::OK, _)) => return Ok(()),
-            Ok((StatusCode::ACCEPTED, _)) => heard = Instant::now(),
-            Ok((status, body)) => {
-                return Err(FetchError::Refused {
-                    status,
-                    body: dial::reason(&body),
-                });
-            }
-            Err(error) if heard.elapsed() > PATIENCE => return Err(error.into()),
-            Err(_cut) => {}
-        }
-        tokio::time::sleep_until(next_at).await;
+    let Some(remote) = peers.remote(wanted.member) else {
+        return ended(Err(DialError::NoAddress.into()));
+    };
+    match remote.ask(Method::POST, &path, Bytes::new()).await {
+        Ok((StatusCode::OK, _)) => ended(Ok(())),
+        Ok((StatusCode::ACCEPTED, _)) => (Attempt::InProgress, Err(FetchError::Stopping)),
+        Ok((status, body)) => ended(Err(FetchError::Refused {
+            status,
+            body: dial::reason(&body),
+        })),
+        Err(error) => (Attempt::Unanswered, Err(error.into())),
     }
 }

@@ -49,6 +49,14 @@ pub enum Planted {
     TruncatedWhatFollowersNeed,
     /// An engine that came from another member does not say so.
     InstallWithoutMarker,
+    /// The receiver's core takes its offer for accepted, though Raft was never asked.
+    InstallWithoutOffer,
+    /// The sender's core does not report a failed transfer to Raft.
+    UnreportedSnapshotFailure,
+    /// No pin expires.
+    PinNeverReleased,
+    /// The recovery decision takes the log's term at the installed index for the snapshot's.
+    RecoveryWithoutTermCheck,
     /// Hub, lease timer, members and compactor are not told of an install.
     ForgottenReset,
     /// A watch whose stream broke goes on one revision late.

@@ -112,6 +112,29 @@ fn an_install_without_its_marker() {
 }
 
 #[test]
+fn an_install_that_raft_has_not_accepted() {
+    is_found(InstallWithoutOffer, &["an install that was not accepted"]);
+}
+
+#[test]
+fn a_failed_snapshot_that_is_not_reported() {
+    is_found(UnreportedSnapshotFailure, &["is behind"]);
+}
+
+#[test]
+fn a_pin_that_is_never_released() {
+    is_found(PinNeverReleased, &["holds a pin"]);
+}
+
+#[test]
+fn a_recovery_that_does_not_compare_terms() {
+    is_found(
+        RecoveryWithoutTermCheck,
+        &["the log does not go on from the engine"],
+    );
+}
+
+#[test]
 fn an_install_that_nobody_is_told_of() {
     is_found(
         ForgottenReset,

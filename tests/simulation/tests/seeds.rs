@@ -31,6 +31,7 @@ const HAPPENS: &[&str] = &[
     "leases expired",
     "members joined",
     "members left",
+    "pages requested again",
     "pins shared",
     "renewals",
     "snapshots given up",

@@ -8,6 +8,7 @@ use crate::planted::Planted;
 use rusd_messages::{MemberId, fatal};
 use rusd_proto::Incarnation;
 use rusd_raft::log::{Append, Truncated};
+use rusd_snapshot::recovery::{self, Applied, CheckpointFit, LogRange, Recovery, Store};
 use rusd_state::StateMachine;
 use rusd_storage::{LogPosition, MvccStore};
 use std::sync::Arc;
@@ -124,8 +125,10 @@ impl Disks {
     /// The engine is lost. A start rebuilds it from the checkpoint, or from the beginning of the log; with neither, it
     /// is lost only if others can help.
     pub fn lose_engine(&mut self, others_can_help: bool, host: &mut Host) {
-        let goes_on =
-            |from: &&Checkpoint| self.log.term(from.applied.index) == Some(from.applied.term);
+        let goes_on = |from: &&Checkpoint| {
+            recovery::checkpoint_fit(self.log_range(), self.in_log(from.applied))
+                == CheckpointFit::Usable
+        };
         self.engine = Arc::new(match self.checkpoint.as_ref().filter(goes_on) {
             Some(checkpoint) => checkpoint.engine.copy(),
             None if self.log.truncated().index == 0 => VirtualEngine::empty(),
@@ -140,16 +143,40 @@ impl Disks {
         self.is_damaged = false;
     }
 
-    /// Opens the state as `src/disk` does: an install that a crash has cut short is finished.
+    fn log_range(&self) -> LogRange {
+        LogRange {
+            begins_after: self.log.truncated().index,
+            ends_at: self.log.durable_last(),
+        }
+    }
+
+    fn in_log(&self, LogPosition { index, term }: LogPosition) -> Applied {
+        Applied {
+            index,
+            term,
+            term_in_log: self.log.term(index),
+        }
+    }
+
+    /// Opens the state, and performs the product's recovery decision.
     pub fn open(&mut self, host: &mut Host) -> StateMachine {
         let store = MvccStore::open(self.engine.clone(), host.settings.store.clone()).unwrap();
         let LogPosition { index, term } = store.applied();
-        if store.is_as_installed().unwrap()
-            && index > self.log.truncated().index
-            && self.log.term(index) != Some(term)
-        {
-            host.mark("installs finished by a start");
-            self.log.reset(Truncated { index, term });
+        let mut found = Store {
+            applied: self.in_log(store.applied()),
+            is_installed: store.is_as_installed().unwrap(),
+            checkpoint: self.checkpoint.as_ref().map_or(0, |it| it.applied.index),
+        };
+        if host.has(Planted::RecoveryWithoutTermCheck) {
+            found.applied.term_in_log = Some(term);
+        }
+        match recovery::decide(self.log_range(), Some(found), false) {
+            Recovery::Resume => {}
+            Recovery::ResetLog { index, term } => {
+                host.mark("installs finished by a start");
+                self.log.reset(Truncated { index, term });
+            }
+            refusal => panic!("the log does not go on from the engine: {refusal:?}"),
         }
         assert_eq!(
             self.log.term(index),

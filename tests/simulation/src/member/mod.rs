@@ -14,6 +14,7 @@ pub mod message;
 mod mvcc;
 pub mod peers;
 mod raft;
+pub mod snapshots;
 pub mod stalls;
 
 use crate::checks::Checks;
@@ -37,6 +38,7 @@ use rusd_proto::ApplyResult;
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::request::{self, RequestIds};
 use rusd_storage::{At, Views};
+use snapshots::Snapshots;
 use stalls::Stalls;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -72,6 +74,7 @@ pub struct Process {
     hub: WatchHub,
     lease: Lease,
     compactor: Compactor,
+    pub snapshots: Snapshots,
     members: Members,
     pub peers: Peers,
     pub api: Api,
@@ -100,6 +103,7 @@ impl Process {
             hub: WatchHub::start(host),
             lease: Lease::start(&live_leases, host),
             compactor: Compactor::start(host),
+            snapshots: Snapshots::start(&status),
             members: Members::start(identity),
             peers: Peers::default(),
             api: Api::default(),
@@ -234,6 +238,7 @@ impl Process {
                 host.send(Party::Clock, to, Message::Tick(now_ms));
             }
         }
+        self.tick_snapshots(now_ms, host);
         let jitter_us = host.random.delay_us(ms(HEARTBEAT_MS) / 10);
         host.at(
             self.clock.when_us(now_ms + HEARTBEAT_MS) + jitter_us,

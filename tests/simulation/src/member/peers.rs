@@ -6,14 +6,12 @@ use crate::clock::{Micros, ms};
 use crate::host::{Event, Host};
 use crate::network::{Party, number};
 use crate::planted::Planted;
-use crate::world::snapshots::{CatchUp, Receiving};
 use raft::eraftpb::{Entry, MessageType};
-use rusd_messages::{Index, MemberId, Published};
+use rusd_messages::peers::SendSnapshot;
+use rusd_messages::{Index, MemberId, Published, Term};
 use rusd_proto::Incarnation;
 use rusd_raft::PeerMessage;
-use rusd_state::snapshot::Pin;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Weak;
 use std::sync::Arc;
 
 /// How long a member that was removed is still listened to.
@@ -33,9 +31,6 @@ pub struct Peers {
     /// Since when each removal is known.
     removed_us: BTreeMap<MemberId, Micros>,
     pub connected: BTreeSet<MemberId>,
-    /// The state that some of them are reading.
-    pub pin: Weak<Pin>,
-    pub receiving: Receiving,
     /// The name of the newest read round, for a planted bug.
     newest_round: Vec<Entry>,
 }
@@ -93,17 +88,12 @@ impl Process {
         self.tamper_with_sent(&message, host);
         let (from, to, kind) = (self.identity, MemberId(message.to), message.get_msg_type());
         if kind == MessageType::MsgSnapshot {
-            let least = Index(message.get_snapshot().get_metadata().index);
-            let call = CatchUp {
-                leader: from,
-                member: number(to),
-                least,
-                heard_us: host.now_us(),
+            let wanted = SendSnapshot {
+                member: to,
+                term: Term(message.term),
+                log_begins_after: Index(message.get_snapshot().get_metadata().index),
             };
-            return host.clock.after(
-                host.random.delay_us(host.weather.usual_us),
-                Event::CatchUp(call),
-            );
+            return self.send_snapshot(wanted, host);
         }
         let message = Box::new(message);
         // A forwarded proposal is delivered at most once.

@@ -216,6 +216,7 @@ impl World {
                 Some(process) if process.mvcc.shown.applied_index() < checks.last() => "is behind",
                 Some(process) if !process.serves => "does not serve",
                 Some(process) if process.counts_leases() => "has leases that do not end",
+                Some(process) if process.snapshots.pins.held().count() > 0 => "holds a pin",
                 Some(_) => continue,
             };
             return Some(format!("{} {wrong}", disks.id));

@@ -1,72 +1,114 @@
-//! What `src/peer/snapshot` does: a leader tells a member to catch up, which fetches its state, stages and installs it.
-//! A member whose engine is lost fetches that of any other before it starts. Power may be lost after every step.
+//! The transport of snapshots: it carries requests and pages between members, and performs the steps that the cores of
+//! the snapshot actor name. Power may be lost after every step.
 
 use super::World;
-use crate::clock::{Micros, ms};
+use crate::clock::ms;
 use crate::engine::VirtualEngine;
-use crate::host::{Event, Host};
+use crate::host::Event;
 use crate::member::Process;
 use crate::member::message::{Install, Message};
 use crate::member::peers::Identity;
+use crate::member::snapshots::TIMEOUTS;
 use crate::network::{MemberNumber, Party, id, number};
 use crate::planted::Planted;
 use rusd_messages::raft::OfferSnapshot;
-use rusd_messages::{Index, Pending};
+use rusd_messages::snapshot::{
+    self as messages, Attempt, Attempted, CatchUpStatus, Failure, FailureKind, FindPin, FoundPin,
+    Outcome, PageRead, Progress, Rescue, RescueStep, StartSend, Step,
+};
+use rusd_messages::{Index, Pending, Reply};
+use rusd_snapshot::Receiver;
 use rusd_state::StateMachine;
-use rusd_state::snapshot::{Cursor, Pin, Staging};
+use rusd_state::snapshot::{Cursor, Page, Pin, Staging};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};
-use std::ops::ControlFlow::{self, Break, Continue};
-use std::rc::Rc;
 use std::sync::Arc;
 
-/// For how long either side waits for the other. The product has more patience than any cut here lasts.
-const PATIENCE_MS: u64 = 3_000;
-/// Pause after an attempt that failed.
-const RETRY_PAUSE_MS: u64 = 500;
-/// How often an answer is looked for.
-const LOOK_MS: u64 = 20;
+/// How often a task checks for a reply.
+const POLL_MS: u64 = 20;
 
-/// A leader asks a member again and again whether it has come as far as `least`.
+/// The task of an outgoing transfer.
 pub struct CatchUp {
-    pub leader: Identity,
-    pub member: MemberNumber,
-    pub least: Index,
-    pub heard_us: Micros,
+    leader: Identity,
+    start: StartSend,
+    waits: Sending,
 }
 
-/// The one transfer that a process may be receiving.
-#[derive(Clone, Copy, Default)]
-pub enum Receiving {
-    #[default]
-    Nothing,
-    Running,
-    Over {
-        arrived: bool,
-    },
+/// What that task waits for.
+enum Sending {
+    Connection,
+    Response(Pending<CatchUpStatus>),
+    Actor(Pending<bool>),
 }
 
-/// A state on its way.
+impl CatchUp {
+    pub fn new(leader: Identity, start: StartSend) -> Self {
+        Self {
+            leader,
+            start,
+            waits: Sending::Connection,
+        }
+    }
+}
+
+/// The task of an incoming transfer.
 pub struct Fetch {
-    source: Identity,
     member: MemberNumber,
-    /// The process that it is for; None if it is for the next one.
-    receiver: Option<Identity>,
-    least: Index,
-    heard_us: Micros,
+    owner: Owner,
+    source: MemberNumber,
+    /// The next page request.
+    wanted: (Index, Option<Cursor>),
     engine: Arc<VirtualEngine>,
+    staging: Option<Staging>,
+    page: Option<Page>,
+    machine: Option<Box<StateMachine>>,
 }
 
-/// How far it is.
+/// Which core runs it.
+enum Owner {
+    Process(Identity),
+    Rescue(Box<Receiver>),
+}
+
+/// What that task waits for.
 pub enum Stage {
-    Pinning(Pending<Pin>),
-    Paging(Rc<Pin>, Cursor, Staging),
-    Offered(Pending<bool>, Box<StateMachine>),
-    Installing(Pending<()>),
-    Resetting(Pending<()>),
+    Source(Pending<RescueStep>),
+    Step(Pending<Step>),
+    Page,
+    Pin(Identity, Pending<Pin>),
+    Offer(Pending<bool>),
+    Done(Pending<()>),
 }
 
-/// The next stage, or whether it has arrived.
-type Step = ControlFlow<bool, Stage>;
+impl Fetch {
+    fn new(member: MemberNumber, owner: Owner, source: MemberNumber, least: Index) -> Self {
+        let engine = Arc::new(VirtualEngine::empty());
+        Self {
+            member,
+            owner,
+            source,
+            wanted: (least, None),
+            staging: Some(Staging::new(engine.clone())),
+            engine,
+            page: None,
+            machine: None,
+        }
+    }
+
+    fn failed(&self, kind: FailureKind) -> Outcome {
+        let reason = String::new();
+        match self.wanted {
+            (_, None) => Outcome::Failed(Failure { kind, reason }),
+            (_, Some(_)) => Outcome::FetchFailed(Failure { kind, reason }),
+        }
+    }
+}
+
+/// Gives a core a message that wants a reply.
+fn call<T>(core: impl FnOnce(Reply<T>)) -> Pending<T> {
+    let (reply, pending) = Reply::channel();
+    core(reply);
+    pending
+}
 
 impl World {
     /// A process, unless it has ended.
@@ -75,246 +117,305 @@ impl World {
         process.filter(|process| process.identity.incarnation == identity.incarnation)
     }
 
-    /// Whether a question comes to a member, and its answer back.
-    fn is_answered(&mut self, by: MemberNumber, to: MemberNumber) -> bool {
+    /// Whether a request reaches the snapshot actor of `server`, and its response comes back.
+    fn is_connected(&self, client: MemberNumber, server: MemberNumber) -> bool {
         let (weather, now_us) = (&self.host.weather, self.host.now_us());
-        self.process(by)
-            .is_some_and(|process| !process.stalls.holds(Party::Peers))
-            && !weather.is_cut(by, to, now_us)
-            && !weather.is_cut(to, by, now_us)
-            && !self.host.random.percent(weather.lost_percent)
+        self.process(server).is_some_and(Process::snapshots_run)
+            && !weather.is_cut(client, server, now_us)
+            && !weather.is_cut(server, client, now_us)
     }
 
-    pub(super) fn catch_up(&mut self, mut call: CatchUp) {
-        if self.running(call.leader).is_none() {
+    pub(super) fn catch_up(&mut self, mut task: CatchUp) {
+        let Some(leader) = self.running(task.leader) else {
+            return;
+        };
+        if leader.snapshots_run() && !self.attempt(&mut task) {
             return;
         }
-        let (leader, now_us) = (number(call.leader.member), self.host.now_us());
-        let arrived =
-            if self.is_answered(call.member, leader) && self.reaches(call.leader, call.member) {
-                call.heard_us = now_us;
-                self.answer(&call)
-            } else {
-                (now_us > call.heard_us + ms(PATIENCE_MS)).then_some(false)
-            };
-        let Some(arrived) = arrived else {
-            return self.host.clock.after(ms(LOOK_MS), Event::CatchUp(call));
+        self.host.clock.after(ms(POLL_MS), Event::CatchUp(task));
+    }
+
+    /// False when the transfer is over.
+    fn attempt(&mut self, task: &mut CatchUp) -> bool {
+        let (leader, member) = (number(task.leader.member), number(task.start.wanted.member));
+        let passes = self.is_connected(leader, member) && self.reaches(task.leader, member);
+        let attempt = match &mut task.waits {
+            Sending::Actor(pending) => {
+                let again = pending.now().map(Result::unwrap);
+                if again == Some(true) {
+                    task.waits = Sending::Connection;
+                }
+                return again != Some(false);
+            }
+            _ if !passes => Attempt::Unanswered,
+            Sending::Connection => {
+                task.waits = Sending::Response(self.request_catch_up(task, member));
+                return true;
+            }
+            Sending::Response(pending) => match pending.now() {
+                None => return true,
+                Some(Err(_)) => Attempt::Unanswered,
+                _ if self.host.random.percent(self.host.weather.lost_percent) => {
+                    Attempt::Unanswered
+                }
+                Some(Ok(CatchUpStatus::InProgress)) => Attempt::InProgress,
+                Some(Ok(CatchUpStatus::NotLeader)) => Attempt::Failed(FailureKind::Rejected),
+                Some(Ok(CatchUpStatus::Ended(Ok(())))) => Attempt::Arrived,
+                Some(Ok(CatchUpStatus::Ended(Err(failure)))) => Attempt::Failed(failure.kind),
+            },
         };
         self.host.member = leader;
-        self.host.send(
-            Party::Peers,
-            Party::Raft,
-            Message::SnapshotSent(id(call.member), arrived),
+        let (process, id) = (
+            self.members[leader].process.as_mut().unwrap(),
+            task.start.id,
         );
+        let sender = &mut process.snapshots.sender;
+        task.waits = Sending::Actor(call(|reply| {
+            sender.attempted(Attempted { id, attempt, reply })
+        }));
+        process.report_snapshots(&mut self.host);
+        true
     }
 
-    /// Whether the member has caught up; None while it is at it.
-    fn answer(&mut self, call: &CatchUp) -> Option<bool> {
-        let process = self.members[call.member].process.as_mut()?;
-        match process.peers.receiving {
-            _ if process.status.leader() != Some(call.leader.member) => Some(false),
-            Receiving::Nothing if process.status.committed() >= call.least => Some(true),
-            Receiving::Nothing => {
-                process.peers.receiving = Receiving::Running;
-                self.begin_fetch(number(call.leader.member), call.member, call.least);
-                None
+    fn request_catch_up(&mut self, task: &CatchUp, member: MemberNumber) -> Pending<CatchUpStatus> {
+        let (from, least) = (task.leader.member, task.start.wanted.log_begins_after);
+        let process = self.members[member].process.as_mut().unwrap();
+        call(|reply| {
+            let request = messages::CatchUp { from, least, reply };
+            if let Some(start) = process.snapshots.receiver.catch_up(request) {
+                let owner = Owner::Process(process.identity);
+                let fetch = Fetch::new(member, owner, number(start.from), start.least);
+                let event = Event::Fetch(Box::new((fetch, Stage::Page)));
+                self.host.clock.after(0, event);
             }
-            Receiving::Running => None,
-            Receiving::Over { arrived } => {
-                process.peers.receiving = Receiving::Nothing;
-                Some(arrived)
-            }
-        }
+        })
     }
 
-    /// A member that cannot start asks any other for its state.
+    /// A member that cannot start fetches the state of any other.
     pub(super) fn rescue(&mut self, member: MemberNumber) {
-        let least = Index(self.members[member].disks.log.truncated().index);
-        match self.turn_to_any(|_| true) {
-            Some(source) => self.begin_fetch(source, member, least),
-            None => self
-                .host
-                .clock
-                .after(ms(RETRY_PAUSE_MS), Event::Start(member)),
-        }
+        let mut core = Box::new(Receiver::new(TIMEOUTS, Arc::default()));
+        let stage = self.next_source(&mut core);
+        let fetch = Fetch::new(member, Owner::Rescue(core), member, Index(0));
+        let event = Event::Fetch(Box::new((fetch, stage)));
+        self.host.clock.after(0, event);
     }
 
-    fn begin_fetch(&mut self, source: MemberNumber, member: MemberNumber, least: Index) {
-        let process = self.process(source).unwrap();
-        let fetch = Fetch {
-            source: process.identity,
-            member,
-            receiver: self.process(member).map(|process| process.identity),
-            least,
-            heard_us: self.host.now_us(),
-            engine: Arc::new(VirtualEngine::empty()),
-        };
-        let shared = process
-            .peers
-            .pin
-            .upgrade()
-            .and_then(|pin| fetch.first_page_of(pin));
-        self.host.member = source;
-        self.host.mark(if shared.is_some() {
-            "pins shared"
-        } else {
-            "pins"
-        });
-        let stage = shared.unwrap_or_else(|| {
-            Stage::Pinning(self.host.call(Party::Peers, Party::Mvcc, Message::Pin))
-        });
-        self.host
-            .clock
-            .after(0, Event::Fetch(Box::new((fetch, stage))));
+    fn next_source(&self, core: &mut Receiver) -> Stage {
+        Stage::Source(call(|reply| {
+            core.rescue(Rescue {
+                sources: self.members.len(),
+                takes_etcd: false,
+                reply,
+            })
+        }))
     }
 
     pub(super) fn fetch(&mut self, (mut fetch, stage): (Fetch, Stage)) {
-        if fetch
-            .receiver
-            .is_some_and(|receiver| self.running(receiver).is_none())
-        {
-            return;
-        }
         self.host.member = fetch.member;
-        match (
-            self.go_on(&mut fetch, stage),
-            &mut self.members[fetch.member].process,
-        ) {
-            (Continue(stage), _) => {
-                let after_us = self.host.random.delay_us(ms(LOOK_MS));
-                self.host
-                    .clock
-                    .after(after_us, Event::Fetch(Box::new((fetch, stage))));
+        let runs = match &mut fetch.owner {
+            Owner::Process(identity) => self.running(*identity).map(|it| it.snapshots_run()),
+            Owner::Rescue(core) => {
+                core.tick(self.host.now_us() / 1_000);
+                Some(true)
             }
-            (Break(arrived), Some(process)) => {
-                process.peers.receiving = Receiving::Over { arrived }
-            }
-            (Break(_), None) => self
-                .host
-                .clock
-                .after(ms(RETRY_PAUSE_MS), Event::Start(fetch.member)),
-        }
-    }
-
-    fn go_on(&mut self, fetch: &mut Fetch, stage: Stage) -> Step {
-        let host = &mut self.host;
-        match stage {
-            Stage::Pinning(mut pending) => match (pending.now(), self.running(fetch.source)) {
-                (None, Some(_)) => Continue(Stage::Pinning(pending)),
-                (Some(Ok(pin)), Some(source)) => {
-                    let pin = Rc::new(pin);
-                    source.peers.pin = Rc::downgrade(&pin);
-                    fetch.first_page_of(pin).map_or(Break(false), Continue)
-                }
-                _ => Break(false),
-            },
-            Stage::Paging(pin, cursor, staging) => self.page(fetch, pin, cursor, staging),
-            Stage::Offered(mut pending, machine) => match pending.now().map(Result::unwrap) {
-                None => Continue(Stage::Offered(pending, machine)),
-                Some(false) => Break(true),
-                Some(true) => {
-                    host.may_crash("crashes in an install: held");
-                    let engine = fetch.engine.clone();
-                    let install = |reply| {
-                        Message::Install(Install {
-                            engine,
-                            machine,
-                            reply,
-                        })
-                    };
-                    Continue(Stage::Installing(host.call(
-                        Party::Peers,
-                        Party::Mvcc,
-                        install,
-                    )))
-                }
-            },
-            Stage::Installing(mut pending) => Continue(match pending.now() {
-                None => Stage::Installing(pending),
-                Some(_) => Stage::Resetting(host.call(
-                    Party::Peers,
-                    Party::Raft,
-                    Message::SnapshotInstalled,
-                )),
-            }),
-            Stage::Resetting(mut pending) => match pending.now() {
-                None => Continue(Stage::Resetting(pending)),
-                Some(_) => {
-                    host.mark("installs");
-                    host.may_crash("crashes in an install: done");
-                    Break(true)
-                }
-            },
-        }
-    }
-
-    fn page(
-        &mut self,
-        fetch: &mut Fetch,
-        pin: Rc<Pin>,
-        cursor: Cursor,
-        mut staging: Staging,
-    ) -> Step {
-        let is_late = self.host.now_us() > fetch.heard_us + ms(PATIENCE_MS);
-        if is_late
-            || self.running(fetch.source).is_none()
-            || self.members[fetch.member].disks.is_full()
-        {
-            self.host.mark("snapshots given up");
-            return Break(false);
-        }
-        if !self.is_answered(number(fetch.source.member), fetch.member) {
-            return Continue(Stage::Paging(pin, cursor, staging));
-        }
-        let host = &mut self.host;
-        fetch.heard_us = host.now_us();
-        let mut page = pin.page(&cursor, host.settings.page_bytes).unwrap();
-        let next = page.next.take();
-        staging.take(page).unwrap();
+        };
+        let next = match runs {
+            Some(true) => self.resume(fetch, stage),
+            Some(false) => Some((fetch, stage)),
+            None => None,
+        };
         if let Some(next) = next {
-            return Continue(Stage::Paging(pin, next, staging));
+            let after_us = self.host.random.delay_us(ms(POLL_MS));
+            let event = Event::Fetch(Box::new(next));
+            self.host.clock.after(after_us, event);
         }
-        let machine = fetch.finish(staging, host);
-        if fetch.receiver.is_none() {
-            host.mark("engines fetched");
-            self.members[fetch.member]
-                .disks
-                .replace_engine(fetch.engine.clone());
-            return Break(true);
+    }
+
+    /// Continues a task until it has to wait. None when it has ended.
+    fn resume(&mut self, mut fetch: Fetch, mut stage: Stage) -> Option<(Fetch, Stage)> {
+        let outcome = match &mut stage {
+            Stage::Source(pending) => match pending.now().map(Result::unwrap) {
+                None => None,
+                Some(RescueStep::Fetch(source)) => {
+                    let least = Index(self.members[fetch.member].disks.log.truncated().index);
+                    let fetch = Fetch::new(fetch.member, fetch.owner, source, least);
+                    return Some((fetch, Stage::Page));
+                }
+                Some(RescueStep::Done) => {
+                    self.host.clock.after(0, Event::Start(fetch.member));
+                    return None;
+                }
+                Some(RescueStep::Removed) => return None,
+            },
+            Stage::Step(pending) => match pending.now().map(Result::unwrap) {
+                None => None,
+                Some(step) => return self.perform(&mut fetch, step).map(|next| (fetch, next)),
+            },
+            // TCP resends what the network loses.
+            Stage::Page if self.host.random.percent(self.host.weather.lost_percent) => None,
+            Stage::Page => {
+                let next = self.request_page(&mut fetch, None);
+                return Some((fetch, next));
+            }
+            Stage::Pin(source, pending) => match (pending.now(), self.running(*source)) {
+                (None, Some(_)) => None,
+                (Some(Ok(pin)), Some(_)) => {
+                    let next = self.request_page(&mut fetch, Some(Arc::new(pin)));
+                    return Some((fetch, next));
+                }
+                _ => Some(fetch.failed(FailureKind::Other)),
+            },
+            Stage::Offer(pending) => pending.now().map(|accepted| match accepted.unwrap() {
+                true => Outcome::Done,
+                false => Outcome::Declined,
+            }),
+            Stage::Done(pending) => pending.now().map(|reply| {
+                reply.expect("an install that was not accepted");
+                Outcome::Done
+            }),
+        };
+        if let Some(outcome) = outcome {
+            stage = self.progress(&mut fetch, outcome);
         }
-        host.may_crash("crashes in an install: staged");
-        let ((index, term), members) = (machine.applied(), machine.members().list().to_vec());
-        let offer = |reply| {
-            Message::OfferSnapshot(OfferSnapshot {
+        Some((fetch, stage))
+    }
+
+    fn progress(&mut self, fetch: &mut Fetch, outcome: Outcome) -> Stage {
+        self.host.note(format_args!("snapshot: {outcome:?}"));
+        let core = match &mut fetch.owner {
+            Owner::Process(identity) => &mut self.running(*identity).unwrap().snapshots.receiver,
+            Owner::Rescue(core) => core,
+        };
+        Stage::Step(call(|reply| core.progress(Progress { outcome, reply })))
+    }
+
+    /// The source's side of a page request.
+    fn request_page(&mut self, fetch: &mut Fetch, fresh: Option<Arc<Pin>>) -> Stage {
+        let (member, (index, cursor)) = (id(fetch.member), fetch.wanted.clone());
+        if !self.is_connected(fetch.member, fetch.source) {
+            return self.progress(fetch, fetch.failed(FailureKind::Other));
+        }
+        let source = self.members[fetch.source].process.as_mut().unwrap();
+        if source.mvcc.core.machine().members().was_removed(member) {
+            return self.progress(fetch, fetch.failed(FailureKind::Removed));
+        }
+        let (is_first, is_fresh) = (cursor.is_none(), fresh.is_some());
+        let mut found = call(|reply| {
+            source.snapshots.pins.find(FindPin {
+                member,
                 index,
-                term,
-                members,
+                is_first,
+                fresh,
                 reply,
             })
+        });
+        let pin = match found.now().unwrap().unwrap() {
+            FoundPin::Use(pin) => pin,
+            FoundPin::Missing => return self.progress(fetch, fetch.failed(FailureKind::Rejected)),
+            FoundPin::PinNow => {
+                self.host.member = fetch.source;
+                self.host.mark("pins");
+                let pin = self.host.call(Party::Peers, Party::Mvcc, Message::Pin);
+                return Stage::Pin(source.identity, pin);
+            }
         };
-        Continue(Stage::Offered(
-            host.call(Party::Peers, Party::Raft, offer),
-            Box::new(machine),
-        ))
+        if is_first && !is_fresh {
+            self.host.mark("pins shared");
+        }
+        let page = pin.page(&cursor.unwrap_or_default(), self.host.settings.page_bytes);
+        let page = fetch.page.insert(page.unwrap());
+        let is_last = page.next.is_none();
+        fetch.wanted = (pin.index(), page.next.clone());
+        source.snapshots.pins.page_read(PageRead {
+            member,
+            pin,
+            is_last,
+        });
+        self.progress(fetch, Outcome::Fetched { is_last })
     }
-}
 
-impl Fetch {
-    /// None if the pin is of no use to the receiver.
-    fn first_page_of(&self, pin: Rc<Pin>) -> Option<Stage> {
-        let fits = pin.index() >= self.least && pin.has_member(id(self.member));
-        fits.then(|| Stage::Paging(pin, Cursor::default(), Staging::new(self.engine.clone())))
+    /// Starts a step. None when the task ends.
+    fn perform(&mut self, fetch: &mut Fetch, step: Step) -> Option<Stage> {
+        let (host, disks) = (&mut self.host, &mut self.members[fetch.member].disks);
+        match step {
+            Step::StageAndFetch | Step::StageLast if disks.is_full() => {
+                let (kind, reason) = (FailureKind::NoSpace, String::new());
+                return Some(self.progress(fetch, Outcome::Failed(Failure { kind, reason })));
+            }
+            Step::StageAndFetch => {
+                let staging = fetch.staging.as_mut().unwrap();
+                staging.take(fetch.page.take().unwrap()).unwrap();
+                return Some(Stage::Page);
+            }
+            Step::Refetch => {
+                host.mark("pages requested again");
+                return Some(Stage::Page);
+            }
+            Step::StageLast => self.stage_last(fetch),
+            Step::StageImage => panic!("no member of etcd is simulated"),
+            Step::Offer if host.has(Planted::InstallWithoutOffer) => {}
+            Step::Offer => {
+                host.may_crash("crashes in an install: staged");
+                let machine = fetch.machine.as_ref().unwrap();
+                let offer = |reply| {
+                    Message::OfferSnapshot(OfferSnapshot {
+                        index: machine.applied().0,
+                        term: machine.applied().1,
+                        members: machine.members().list().to_vec(),
+                        reply,
+                    })
+                };
+                return Some(Stage::Offer(host.call(Party::Peers, Party::Raft, offer)));
+            }
+            Step::Install => {
+                host.may_crash("crashes in an install: held");
+                let install = |reply| {
+                    Message::Install(Install {
+                        engine: fetch.engine.clone(),
+                        machine: fetch.machine.take().unwrap(),
+                        reply,
+                    })
+                };
+                return Some(Stage::Done(host.call(Party::Peers, Party::Mvcc, install)));
+            }
+            Step::ResetLog => {
+                let reset = host.call(Party::Peers, Party::Raft, Message::SnapshotInstalled);
+                return Some(Stage::Done(reset));
+            }
+            Step::Replace => {
+                host.mark("engines fetched");
+                disks.replace_engine(fetch.engine.clone());
+            }
+            Step::Discard => fetch.staging = None,
+            Step::End(result) => return self.end(fetch, result.is_ok()),
+        }
+        Some(self.progress(fetch, Outcome::Done))
     }
 
-    fn finish(&self, staging: Staging, host: &mut Host) -> StateMachine {
-        let machine = staging.finish(host.settings.store.clone()).unwrap();
-        host.checks.machine(&machine);
-        if host.has(Planted::InstallWithoutMarker) {
+    fn stage_last(&mut self, fetch: &mut Fetch) {
+        let mut staging = fetch.staging.take().unwrap();
+        staging.take(fetch.page.take().unwrap()).unwrap();
+        let machine = staging.finish(self.host.settings.store.clone()).unwrap();
+        self.host.checks.machine(&machine);
+        if self.host.has(Planted::InstallWithoutMarker) {
             let mut batch = WriteBatch::new();
             batch.delete(Tree::Meta.key(b"installed"));
-            self.engine.write(&batch).unwrap();
-            self.engine.persist().unwrap();
+            fetch.engine.write(&batch).unwrap();
+            fetch.engine.persist().unwrap();
         }
-        machine
+        fetch.machine = Some(Box::new(machine));
+    }
+
+    fn end(&mut self, fetch: &mut Fetch, succeeded: bool) -> Option<Stage> {
+        if !succeeded {
+            self.host.mark("snapshots given up");
+        } else if fetch.machine.is_none() {
+            self.host.mark("installs");
+            self.host.may_crash("crashes in an install: done");
+        }
+        match &mut fetch.owner {
+            Owner::Process(_) => None,
+            Owner::Rescue(core) => Some(self.next_source(core)),
+        }
     }
 }

@@ -1,0 +1,85 @@
+//! Which pinned state a page is read from, and how long each pin is kept. Compaction waits for pins.
+
+use crate::timing::Timeouts;
+use rusd_messages::snapshot::{FindPin, FoundPin, PageRead};
+use rusd_messages::{Index, MemberId};
+use rusd_state::snapshot::Pin;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A shared handle to a pinned state. Dropping the last handle releases the pin.
+pub trait Pinned: Clone {
+    /// The applied index of the state.
+    fn index(&self) -> Index;
+    /// Whether the state lists this member.
+    fn has_member(&self, member: MemberId) -> bool;
+}
+
+impl Pinned for Arc<Pin> {
+    fn index(&self) -> Index {
+        Pin::index(self)
+    }
+
+    fn has_member(&self, member: MemberId) -> bool {
+        Pin::has_member(self, member)
+    }
+}
+
+/// At most one pin per known member. Members share a pin where they can.
+pub struct Pins<P> {
+    timeouts: Timeouts,
+    now_ms: u64,
+    /// Each member's pin and its expiry time.
+    held: BTreeMap<MemberId, (P, u64)>,
+}
+
+impl<P: Pinned> Pins<P> {
+    /// No pins.
+    pub fn new(timeouts: Timeouts) -> Self {
+        Self {
+            timeouts,
+            now_ms: 0,
+            held: BTreeMap::new(),
+        }
+    }
+
+    /// Chooses the pin for a page request.
+    pub fn find(&mut self, request: FindPin<P>) {
+        let fits = |pin: &&P| match request.is_first {
+            true => pin.index() >= request.index && pin.has_member(request.member),
+            false => pin.index() == request.index,
+        };
+        if request.is_first {
+            // A member that keeps restarting its transfer must not hold an old pin forever.
+            self.held.remove(&request.member);
+        }
+        let held = self.held.values().map(|(pin, _)| pin);
+        let found = match request.fresh.iter().chain(held).find(fits) {
+            Some(pin) => FoundPin::Use(pin.clone()),
+            None if request.is_first && request.fresh.is_none() => FoundPin::PinNow,
+            None => FoundPin::Missing,
+        };
+        request.reply.send(found);
+    }
+
+    /// Keeps the pin for the member's next request.
+    pub fn page_read(&mut self, read: PageRead<P>) {
+        let keep_ms = match read.is_last {
+            true => self.timeouts.linger_ms,
+            false => self.timeouts.peer_ms,
+        };
+        let held = (read.pin, self.now_ms + keep_ms);
+        self.held.insert(read.member, held);
+    }
+
+    /// Releases the pins that have expired.
+    pub fn tick(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        self.held.retain(|_, (_, until_ms)| *until_ms > now_ms);
+    }
+
+    /// The pin held for each member.
+    pub fn held(&self) -> impl Iterator<Item = (MemberId, &P)> {
+        self.held.iter().map(|(member, (pin, _))| (*member, pin))
+    }
+}
