@@ -7,8 +7,10 @@ import (
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
+	"crypto/hmac"
 	"crypto/rand"
 	"crypto/rsa"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
 	"fmt"
@@ -21,6 +23,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
 	"rusd/tests/harness"
 )
@@ -50,6 +53,7 @@ func TestSignedTokens_A05(t *testing.T) {
 	r := harness.Must(rsa.GenerateKey(rand.Reader, 2048))
 	p256 := harness.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	p384 := harness.Must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	p521 := harness.Must(ecdsa.GenerateKey(elliptic.P521(), rand.Reader))
 	_, ed, _ := ed25519.GenerateKey(rand.Reader)
 	certificate := harness.SelfSigned(t, "issuer", func(c *harness.Certificate) { c.Key = r })
 	for _, c := range []struct{ method, signs, verifies string }{
@@ -58,6 +62,8 @@ func TestSignedTokens_A05(t *testing.T) {
 		{"PS384", pkcs8(r) + public(r), ""},
 		{"ES256", private("EC PRIVATE KEY", harness.Must(x509.MarshalECPrivateKey(p256))), ""},
 		{"ES384", pkcs8(p384) + public(p384), ""},
+		{"ES512", private("EC PRIVATE KEY", harness.Must(x509.MarshalECPrivateKey(p521))), public(p521)},
+		{"ES512", pkcs8(p521) + public(p521), ""},
 		{"EdDSA", pkcs8(ed), public(ed)},
 	} {
 		t.Run(c.method, func(t *testing.T) {
@@ -92,6 +98,48 @@ func TestSignedTokens_A05(t *testing.T) {
 		defer srv.Close()
 		if code, err := srv.AwaitEnd(harness.Patience); err != nil || code != 1 || !strings.Contains(srv.LogTail(10), "token") {
 			t.Errorf("%s: exit code %d, %v\n%s", keys, code, err, srv.LogTail(10))
+		}
+	}
+}
+
+func TestOddClaims_A05(t *testing.T) {
+	t.Parallel()
+	secret, encode := []byte(rand.Text()), base64.RawURLEncoding.EncodeToString
+	for _, side := range authPair(t, nil, "--auth-token=jwt,sign-method=HS256,priv-key="+harness.File(t, secret)).Sides() {
+		nobody := user{T: t, side: side}
+		nobody.enableAuth(exact)
+		with := func(claims string) user {
+			message := encode([]byte(`{"alg":"HS256","kid":5}`)) + "." + encode([]byte(claims))
+			mac := hmac.New(sha256.New, secret)
+			mac.Write([]byte(message))
+			return user{t, side, message + "." + encode(mac.Sum(nil))}
+		}
+		// enableAuth makes six changes.
+		const root = `{"username":"root","revision":7,`
+		for _, claim := range []string{`"exp":4e9`, `"exp":1,"exp":4e9`, `"sub":{"a":1},"iss":[1],"iat":"x"`} {
+			with(root + claim + "}").must("get a")
+		}
+		for _, claim := range []string{`"exp":null`, `"exp":"4e9"`, `"nbf":null`, `"nbf":4e9`, `"revision":null`} {
+			with(root+claim+"}").expect("get a", "invalid auth token")
+		}
+		with(`["root",7,1,4e9]`).expect("get a", "invalid auth token")
+	}
+}
+
+func TestOddHashes_A16(t *testing.T) {
+	t.Parallel()
+	const hash = "$2a$04$abcdefghijklmnopqrstuuges0.lCvw6dVHoVkOV0ih0Cvqc9/S82"
+	for _, side := range authPair(t, nil).Sides() {
+		nobody := user{T: t, side: side}
+		nobody.enableAuth(exact)
+		root := nobody.logIn("root")
+		for stored, want := range map[string]string{
+			hash + "\n": "token", "$2" + hash[3:]: "token", strings.Replace(hash, "uu", "uv", 1): "token",
+			hash[:59]: "authentication failed", "$3" + hash[2:]: "authentication failed", "": "authentication failed",
+		} {
+			root.must(`UserChangePassword name:"ann" hashedPassword:"` + base64.StdEncoding.EncodeToString([]byte(stored)) + `"`)
+			nobody.expect(`Authenticate name:"ann" password:"known"`, want)
+			nobody.expect(`Authenticate name:"ann"`, "authentication failed")
 		}
 	}
 }
@@ -131,6 +179,16 @@ func TestCommonName_A06(t *testing.T) {
 			named("").expect("get a", "permission denied")
 			named("").must("Status")
 			root.logIn("ann").expect("get z", "permission denied")
+			// A proxy's certificate does not stand for the clients behind it.
+			forwarded := metadata.AppendToOutgoingContext(t.Context(), "grpcgateway-accept", "*/*")
+			get := func(ctx context.Context) error {
+				_, err := pb.NewKVClient(root.side.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("a")})
+				return err
+			}
+			if err := get(forwarded); !strings.Contains(fmt.Sprint(err), "user name is empty") {
+				t.Errorf("%s: a forwarded call without a token: %v", side.Label, err)
+			}
+			harness.Check(t, get(metadata.AppendToOutgoingContext(forwarded, "token", root.logIn("ann").token)))
 			root.token = "wrong.1"
 			root.expect("get a", "invalid auth token")
 		}

@@ -2,6 +2,8 @@ package differential
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -45,5 +47,24 @@ func TestWhoCallsThroughTheGateway_A06_P08_P09(t *testing.T) {
 				t.Errorf("%s, row %d: got %s, want %s", side.Label, i, c.got, c.want)
 			}
 		}
+	}
+}
+
+func TestTheAuditLogNamesTheCertificateOfAGatewayCall(t *testing.T) {
+	if harness.SelfCheck() {
+		t.Skip("etcd has no audit log")
+	}
+	t.Parallel()
+	authority, path := harness.NewAuthority(t, "authority"), filepath.Join(t.TempDir(), "audit.log")
+	flags := []string{"--client-cert-auth", "--audit-log=" + path}
+	srv := harness.Must(harness.Start(harness.Options{Bin: harness.SubjectBin(), TLS: authority.Issue(t, ""), Flags: flags}))
+	defer srv.Close()
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: authority.Issue(t, "ann").Client()}}
+	b := browser{ctx: t.Context(), url: srv.ClientURL, client: client}
+	b.answer(`POST /v3/kv/put {"key":"YQ=="}`)
+	client.CloseIdleConnections()
+	harness.Check(t, srv.Terminate(harness.Patience))
+	if records := string(harness.Must(os.ReadFile(path))); !strings.Contains(records, `"certificate":"ann"`) {
+		t.Fatal(records)
 	}
 }
