@@ -7,9 +7,11 @@
 //!   raft         consensus               log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
-//!   timers       lease, compactor, members               password-*
+//!   timers       lease, compactor, members
+//!   auth         logins, signing keys    password-*
 //! ```
 
+mod auth;
 mod bootstrap;
 mod clock;
 mod embedded;
@@ -20,7 +22,7 @@ mod supervision;
 mod threads;
 mod tuner;
 
-use crate::api::auth::{Credentials, Guard};
+use crate::api::auth::Guard;
 use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
@@ -149,7 +151,7 @@ impl Node {
             heartbeat_interval,
             peers,
         } = parts;
-        let credentials = Credentials::start(auth).map_err(NodeError::Credentials)?;
+        let auth = auth::AuthParts::load(auth).map_err(NodeError::Credentials)?;
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
@@ -161,7 +163,7 @@ impl Node {
         let threads = Threads::start()?;
         let clock = Clock::start();
         let participation = supervision::participation(&disk, &requests, clock);
-        let actors = Unlinked::start(actors, disk, &threads, clock)?;
+        let actors = Unlinked::start(actors, auth, disk, &threads, clock)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests);
         let graph = actors.link()?;
         if has_grown {
@@ -180,7 +182,7 @@ impl Node {
             (data_dir, engines),
         );
         let ask_leader = peering.ask_leader.clone();
-        let (context, joined) = context(requests, credentials, identity, graph, clock, ask_leader)?;
+        let (context, joined) = context(requests, identity, graph, clock, ask_leader)?;
         let api = Arc::new(Api::new(context));
         Ok(Self {
             tuner: Tuner {
@@ -311,7 +313,6 @@ fn rewrite(graph: &Graph) {
 /// What requests share of the graph, and when it has joined its cluster.
 fn context(
     parts: RequestParts,
-    credentials: Credentials,
     identity: Identity,
     graph: Graph,
     clock: Clock,
@@ -338,7 +339,7 @@ fn context(
         connections: graph.connections,
         strict_reconfig_check,
         learners_max,
-        guard: Guard::new(credentials, publications.auth, publications.tokens),
+        guard: Guard::new(graph.credentials, publications.auth, publications.tokens),
         renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive),
         limits,
         stalls: Stalls::watch(clock, graph.status.clone(), publications.ticked),

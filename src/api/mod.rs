@@ -69,7 +69,8 @@ pub struct Api {
 
 impl Api {
     /// Over what requests share.
-    pub fn new(context: Context) -> Self {
+    pub fn new(mut context: Context) -> Self {
+        context.connect_auth();
         Self {
             context: Arc::new(context),
             streams: watch::Streams::default(),

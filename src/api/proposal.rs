@@ -112,18 +112,6 @@ impl Context {
         self.reply::<P>(timed, self.in_time(applied).await)
     }
 
-    /// Puts an entry into the log that is no client's request as it came.
-    pub(super) async fn propose_entry(
-        &self,
-        kind: RequestKind,
-        entry: InternalRaftRequest,
-    ) -> ApplyResult {
-        let timed = Timed::proposal(kind);
-        let answer = self.in_time(answered(self.proposer.propose(entry)?)).await;
-        timed.applied(&answer);
-        answer
-    }
-
     /// Compacts, and waits until what was superseded is removed: that may take long.
     pub(super) async fn compact_physically(
         &self,

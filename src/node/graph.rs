@@ -2,9 +2,11 @@
 //! made.
 
 use super::NodeError;
+use super::auth::{self, AuthParts};
 use super::clock::{self, COARSE_TICK, FINE_TICK};
 use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
+use crate::api::auth::Credentials;
 use crate::disk::Disk;
 use crate::peer::snapshot;
 use rusd_compactor as compactor;
@@ -32,6 +34,8 @@ const CHANGES_QUEUE: usize = 4_096;
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
     pub(super) raft: raft::Started,
+    auth: auth::Started,
+    credentials: Credentials,
     mvcc: mvcc::Started,
     watch: watch::Started,
     lease: lease::Started,
@@ -52,6 +56,10 @@ pub struct Unlinked {
 
 /// The graph at work: its ports, and what it publishes.
 pub struct Graph {
+    /// The auth actor.
+    pub auth: rusd_auth::Ports,
+    /// The handle that requests have on it.
+    pub credentials: Credentials,
     /// What Raft receives.
     pub raft: raft::Ports,
     /// The state machine.
@@ -88,6 +96,7 @@ impl Unlinked {
     /// Starts every actor over what is on disk.
     pub fn start(
         parts: ActorParts,
+        auth: AuthParts,
         disk: Disk,
         threads: &Threads,
         clock: Clock,
@@ -114,7 +123,10 @@ impl Unlinked {
         let (joined_reply, joined) = Reply::channel();
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
+        let (auth, credentials) = auth.start(&threads.auth);
         Ok(Self {
+            auth,
+            credentials,
             raft,
             mvcc,
             watch: watch::start(&threads.watch, watch),
@@ -149,6 +161,8 @@ impl Unlinked {
         let raft = &self.raft.ports;
         let mvcc = &self.mvcc.ports;
         let proposer = Proposer::new(raft.propose.clone(), self.request_ids.clone());
+        let Publications { auth, tokens, .. } = self.publications.clone();
+        let auth = self.auth.connect(proposer.clone(), auth, tokens);
         let demand = self.watch.demand.clone();
         let watch = self.watch.connect(watch::Links {
             history: readers::spawn_history(&self.publications.views)?,
@@ -193,6 +207,8 @@ impl Unlinked {
             outbox: self.outbox.clone(),
         });
         Ok(Graph {
+            auth,
+            credentials: self.credentials,
             raft,
             mvcc,
             watch,
@@ -222,6 +238,7 @@ impl Graph {
             ),
             (FINE_TICK, self.compactor.tick.clone()),
             (FINE_TICK, self.mvcc.tick.clone()),
+            (COARSE_TICK, self.auth.tick.clone()),
             (COARSE_TICK, self.watch.tick.clone()),
             (COARSE_TICK, self.lease.tick.clone()),
             (COARSE_TICK, self.snapshot.ports.tick.clone()),
@@ -233,6 +250,7 @@ impl Graph {
     /// In which order they stop. From the edge inwards: what still answers clients goes last.
     pub fn stops(&self) -> Vec<Port<Stop>> {
         vec![
+            self.auth.stop.clone(),
             self.watch.stop.clone(),
             self.compactor.stop.clone(),
             self.lease.stop.clone(),

@@ -16,6 +16,8 @@ pub struct Threads {
     pub watch: ArbiterHandle,
     /// Lease timer, compactor, members.
     pub timers: ArbiterHandle,
+    /// The auth actor, which reads key files and signs tokens.
+    pub auth: ArbiterHandle,
 }
 
 impl Threads {
@@ -27,7 +29,7 @@ impl Threads {
             .spawn(move || {
                 let runner = System::new();
                 runner.block_on(async {
-                    let handles = ["raft", "mvcc", "watch", "timers"].map(arbiter);
+                    let handles = ["raft", "mvcc", "watch", "timers", "auth"].map(arbiter);
                     // Only a starter that has given up does not receive.
                     let _gone = sender.send((System::current(), handles));
                 });
@@ -35,7 +37,8 @@ impl Threads {
                     tracing::warn!(%error, "the actor system ended with an error");
                 }
             })?;
-        let (system, [raft, mvcc, watch, timers]) = started.recv().map_err(io::Error::other)?;
+        let (system, [raft, mvcc, watch, timers, auth]) =
+            started.recv().map_err(io::Error::other)?;
         Ok(Self {
             system,
             system_thread,
@@ -43,6 +46,7 @@ impl Threads {
             mvcc,
             watch,
             timers,
+            auth,
         })
     }
 

@@ -82,6 +82,7 @@ const BORDERS: &[Border] = &[
         home: &["src/node/", "src/disk/", "src/peer/snapshot/handle.rs"],
         why: "only the node knows concrete actors",
     },
+    Border { name: "rusd_auth", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_raft", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_mvcc", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
@@ -106,6 +107,7 @@ const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
 /// File, a part of the finding, why.
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
     ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
     ("storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
     ("storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
@@ -174,6 +176,7 @@ fn a_crossing_is_reported() {
             "src/rpc/kv.rs",
             "fn metrics() { rusd_raft::start(a, b) } // metrics",
         ),
+        ("src/api/auth/login.rs", "use rusd_auth::Passwords;"),
         ("src/rpc/kv.rs", "use rusd_watch::{hub, wire};"),
         ("actors/lease/src/timer.rs", "use actix::{Actor, Addr};"),
         ("actors/watch/src/hub.rs", "use actix::*;"),

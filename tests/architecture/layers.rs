@@ -201,19 +201,23 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-auth",
-        ours: &["rusd-messages", "rusd-proto"],
+        ours: &["rusd-messages", "rusd-proto", "rusd-state"],
         foreign: &[
+            "actix",
+            "arc-swap",
             "aws-lc-rs",
             "base64",
             "bcrypt",
             "bytes",
             "jsonwebtoken",
             "parking_lot",
+            "prometheus",
             "rand",
             "rustls",
             "serde_json",
+            "tracing",
         ],
-        ours_for_tests: &[],
+        ours_for_tests: &["rusd-kit", "rusd-storage"],
     },
     Room {
         name: "rusd",
@@ -236,7 +240,6 @@ const ROOMS: &[Room] = &[
             "actix-rt",
             "arc-swap",
             "aws-lc-rs",
-            "base64",
             "bytes",
             "clap",
             "clap_complete",
@@ -316,6 +319,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-simulation",
         ours: &[
+            "rusd-auth",
             "rusd-compactor",
             "rusd-history",
             "rusd-lease",
@@ -330,7 +334,7 @@ const ROOMS: &[Room] = &[
             "rusd-storage",
             "rusd-watch",
         ],
-        foreign: &["bytes", "proptest", "prost", "raft", "rand"],
+        foreign: &["base64", "bytes", "proptest", "prost", "raft", "rand"],
         ours_for_tests: &[],
     },
 ];

@@ -61,8 +61,10 @@ const CORES: &[&str] = &[
     "actors/members/src/reconciler.rs",
     "actors/members/src/version.rs",
     "actors/members/src/waiting.rs",
+    "actors/auth/src/core.rs",
     "actors/auth/src/fair_queue.rs",
     "actors/auth/src/jwt.rs",
+    "actors/auth/src/scheduler.rs",
     "actors/auth/src/sign_method.rs",
     "actors/auth/src/stored_hash.rs",
 ];
@@ -120,8 +122,12 @@ const SHELLS: &[&str] = &[
     "actors/members/src/report.rs",
     "actors/members/src/start.rs",
     "actors/members/src/supervision.rs",
+    "actors/auth/src/actor.rs",
+    "actors/auth/src/keys.rs",
     "actors/auth/src/lib.rs",
     "actors/auth/src/passwords.rs",
+    "actors/auth/src/start.rs",
+    "actors/auth/src/workers.rs",
 ];
 
 /// In these folders every file is a core or a shell. (Messages are letters and the ways that they travel.)

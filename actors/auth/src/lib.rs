@@ -1,17 +1,38 @@
-//! How callers prove who they are: passwords and signed tokens. What they may do then is a rule of the state machine.
+//! The auth actor: logins, password hashes, and the tokens that callers prove their identity with. What a user may do
+//! is a rule of the state machine.
 //!
-//! A password takes tens of milliseconds on purpose, so [`Passwords`] has threads of its own and answers by a reply. A
-//! token comes with every request, so [`Jwt`] is asked in place.
+//! ```text
+//!   Login, HashPassword --> +------+ --Work--> bcrypt workers
+//!   ReloadKeys, Tick    --> | Auth | --Propose--> Raft --> state machine: enters the simple token
+//!                           +------+ --publishes--> the key for signed tokens
+//!                              ^---- reads the published users and roles
+//! ```
+//!
+//! A request that carries a token sends no message. It reads the published key or the table of simple tokens.
+//!
+//! `core` decides, and `scheduler` orders the work for the `workers`. `keys` publishes the key that `jwt` signs and
+//! verifies with. `start` is how the actor is started, and `actor` is the shell.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
+mod actor;
+pub mod core;
 mod fair_queue;
 mod jwt;
+mod keys;
 mod passwords;
+mod scheduler;
 mod sign_method;
+mod start;
 mod stored_hash;
+mod workers;
 
+pub use self::core::{AuthConfig, TokenKind};
 pub use jwt::{Claims, Jwt};
-pub use passwords::{Passwords, Source};
+pub use keys::SigningKeys;
+pub use passwords::Passwords;
+pub use rusd_messages::auth::Source;
 pub use sign_method::SignMethod;
+pub use start::{Links, Ports, Started, start};
+pub use workers::{Work, spawn_workers};

@@ -6,7 +6,7 @@
 //! ```text
 //!   transport/   port, reply, receive, probe: how a message travels
 //!   cells/       what is published instead of asked for, and who writes it
-//!   raft, mvcc, reader, watch, lease, compactor, members, snapshot, peers: the messages to each; common: to several
+//!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers: messages to each; common: to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
 //!   clock, metrics, seldom, fatal: the time, the counters, lines for the log that could be too many, and the end of a
 //!   process, each in one place
@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod auth;
 pub mod cells;
 pub mod clock;
 mod common;

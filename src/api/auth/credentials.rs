@@ -2,20 +2,13 @@
 
 use crate::api::Caller;
 use crate::api::caller::NO_CREDENTIALS;
-use crate::config::{self, AuthToken, JwtOptions};
-use crate::reload::Reloading;
-use arc_swap::ArcSwap;
-use rusd_auth::{Claims, Jwt, Passwords};
+use rusd_messages::auth::{HashPassword, Login, ReloadKeys, TokenVerifier};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::{Clock, Port, Proposer};
 use rusd_proto::EtcdError;
-use rusd_state::auth::Identity;
-use std::path::PathBuf;
+use rusd_state::auth::{AuthViews, Identity};
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
-
-/// Passwords get half of the processors, and no more threads than this.
-const PASSWORD_THREADS_MAX: usize = 8;
 
 /// Who calls, as of an auth revision. There is no user while auth is off; without credentials the name is empty and
 /// the revision 0.
@@ -34,38 +27,40 @@ impl Principal {
     }
 }
 
-/// What this member takes as proof.
-#[derive(Debug)]
+/// What this member accepts as proof, and the ports of the auth actor that issues it.
 pub struct Credentials {
-    pub(super) tokens: Tokens,
-    pub(super) passwords: Passwords,
+    pub(crate) tokens: Tokens,
+    pub(crate) login: Port<Login>,
+    pub(crate) hash_password: Port<HashPassword>,
+    pub(crate) reload_keys: Port<ReloadKeys>,
+    /// Set only by [`Credentials::start`], whose actor belongs to no node.
+    pub(crate) connect: Option<Connect>,
+    /// What `connect` returned.
+    pub(crate) running: Option<Running>,
 }
 
+/// Connects an auth actor that belongs to no node.
+pub(crate) type Connect =
+    Box<dyn FnOnce(Proposer, AuthViews, Arc<SimpleTokens>, Clock) -> Running + Send + Sync>;
+
+/// Keeps the threads of such an actor running.
+type Running = Box<dyn Send + Sync>;
+
+/// How a token is checked.
 #[derive(Debug)]
-pub(super) enum Tokens {
+pub(crate) enum Tokens {
     None,
     Simple { ttl_ms: u64 },
-    Signed(Signed),
+    Signed(Arc<dyn TokenVerifier>),
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Credentials").field(&self.tokens).finish()
+    }
 }
 
 impl Credentials {
-    /// Reads the keys, and starts the threads for passwords.
-    pub fn start(config: config::Auth) -> Result<Self, String> {
-        let config::Auth { token, bcrypt_cost } = config;
-        let tokens = match token {
-            AuthToken::None => Tokens::None,
-            AuthToken::Simple(ttl) => Tokens::Simple {
-                ttl_ms: ttl.as_secs() * 1000,
-            },
-            AuthToken::Jwt(options) => Tokens::Signed(Signed::load(options)?),
-        };
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let passwords =
-            Passwords::start((processors / 2).clamp(1, PASSWORD_THREADS_MAX), bcrypt_cost)
-                .map_err(|error| format!("cannot start the threads for passwords: {error}"))?;
-        Ok(Self { tokens, passwords })
-    }
-
     /// Who calls at this auth revision. A token counts before a certificate, even a bad one.
     pub(super) fn identify(
         &self,
@@ -98,79 +93,8 @@ impl Credentials {
                 .map(|user| principal(user, revision)),
             Tokens::Signed(signed) => signed
                 .verify(token)
-                .map(|claims| principal(claims.user, claims.revision)),
+                .map(|(user, revision)| principal(user, revision)),
         };
         known.ok_or(EtcdError::InvalidAuthToken)
     }
-}
-
-/// Signed tokens, by the keys that are in the files now.
-#[derive(Debug)]
-pub(super) struct Signed {
-    files: Reloading<Jwt>,
-    /// A look at the files costs system calls. Requests with a good token take one a second between them.
-    recent: ArcSwap<Jwt>,
-    looked_s: AtomicI64,
-    ttl: Duration,
-}
-
-impl Signed {
-    fn load(options: JwtOptions) -> Result<Self, String> {
-        let JwtOptions {
-            method,
-            private_key,
-            public_key,
-            ttl,
-        } = options;
-        let paths: Vec<_> = private_key.iter().chain(&public_key).cloned().collect();
-        let parse = move || {
-            Jwt::new(
-                method,
-                read(&private_key)?.as_deref(),
-                read(&public_key)?.as_deref(),
-            )
-        };
-        let files = Reloading::load("the keys of --auth-token", paths.clone(), parse)
-            .map_err(|error| format!("--auth-token with {paths:?}: {error}"))?;
-        Ok(Self {
-            recent: files.current().into(),
-            files,
-            looked_s: AtomicI64::new(0),
-            ttl,
-        })
-    }
-
-    pub(super) fn sign(&self, user: &str, revision: u64) -> Result<String, EtcdError> {
-        let expires = jiff::Timestamp::now().checked_add(self.ttl);
-        let expires_s = expires.unwrap_or(jiff::Timestamp::MAX).as_second();
-        self.look()
-            .sign(user, revision, expires_s)
-            .ok_or(EtcdError::VerifyOnly)
-    }
-
-    fn verify(&self, token: &[u8]) -> Option<Claims> {
-        let now_s = jiff::Timestamp::now().as_second();
-        if self.looked_s.load(Ordering::Relaxed) != now_s {
-            self.look();
-            self.looked_s.store(now_s, Ordering::Relaxed);
-        }
-        let recent = self.recent.load();
-        recent.verify(token, now_s).or_else(|| {
-            let newer = Some(self.look()).filter(|current| !Arc::ptr_eq(current, &recent));
-            newer?.verify(token, now_s)
-        })
-    }
-
-    fn look(&self) -> Arc<Jwt> {
-        let current = self.files.current();
-        self.recent.store(current.clone());
-        current
-    }
-}
-
-fn read(path: &Option<PathBuf>) -> Result<Option<Vec<u8>>, String> {
-    let read = |path: &PathBuf| {
-        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
-    };
-    path.as_ref().map(read).transpose()
 }

@@ -2,8 +2,8 @@
 
 use super::{Credentials, Principal};
 use crate::api::{Caller, Context, Rpc};
+use rusd_messages::LeaseId;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::{LeaseId, Seldom};
 use rusd_proto::EtcdError;
 use rusd_state::auth::{Access, Auth, AuthViews, Rights};
 use std::sync::Arc;
@@ -17,7 +17,6 @@ const LEASE_CHECKS_MAX: usize = 64;
 pub struct Guard {
     pub(super) credentials: Credentials,
     pub(super) views: AuthViews,
-    pub(super) failed_logins: Seldom,
     issued: Arc<SimpleTokens>,
     lease_checks: Semaphore,
 }
@@ -25,11 +24,9 @@ pub struct Guard {
 impl Guard {
     /// Over what the state machine publishes.
     pub fn new(credentials: Credentials, views: AuthViews, issued: Arc<SimpleTokens>) -> Self {
-        super::login::init_metrics();
         Self {
             credentials,
             views,
-            failed_logins: Seldom::default(),
             issued,
             lease_checks: Semaphore::new(LEASE_CHECKS_MAX),
         }
@@ -59,6 +56,16 @@ fn rule_of(rpc: Rpc) -> Option<Rule> {
 }
 
 impl Context {
+    /// Connects the actor of [`Credentials::start`]. A node has connected its own.
+    pub(in crate::api) fn connect_auth(&mut self) {
+        let guard = &mut self.guard;
+        if let Some(connect) = guard.credentials.connect.take() {
+            let (views, issued) = (guard.views.clone(), guard.issued.clone());
+            let running = connect(self.proposer.clone(), views, issued, self.clock);
+            guard.credentials.running = Some(running);
+        }
+    }
+
     /// Users and roles, as of what this member has applied.
     pub fn auth(&self) -> Arc<Auth> {
         self.guard.views.load_full()
@@ -91,13 +98,25 @@ impl Context {
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<Principal, EtcdError> {
-        let verdict = self.authorize_here(caller, &rule);
-        if verdict.is_ok() || self.raft.reads_are_local() || self.raft.leader().is_none() {
-            return verdict;
-        }
+        let refusal = match self.authorize_here(caller, &rule) {
+            Ok(who) => return Ok(who),
+            Err(refusal) => refusal,
+        };
         // Boxed, or every call would carry room for it.
-        let _as_far_as_possible = Box::pin(self.linearize()).await;
-        self.authorize_here(caller, rule)
+        match Box::pin(self.catches_up_after(&refusal)).await {
+            true => self.authorize_here(caller, rule),
+            false => Err(refusal),
+        }
+    }
+
+    /// Catches up with the key files and the leader. False if neither can change the verdict.
+    async fn catches_up_after(&self, refusal: &EtcdError) -> bool {
+        let has_reloaded = self.reloads_keys_after(refusal).await;
+        if self.raft.reads_are_local() || self.raft.leader().is_none() {
+            return has_reloaded;
+        }
+        let _as_far_as_possible = self.linearize().await;
+        true
     }
 
     fn authorize_here(

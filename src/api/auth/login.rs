@@ -1,35 +1,12 @@
-//! Passwords end here: what goes on into the log is a hash, or the word that one was verified.
+//! The requests to the auth actor. A call with a valid token makes none.
 
-use super::credentials::Tokens;
-use crate::api::context::answered;
+use super::Tokens;
+use crate::api::context::ask;
 use crate::api::reading::reader;
 use crate::api::{Caller, Context, PeerAddress};
-use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
-use prometheus::IntCounter;
-use rand::distr::{Alphabetic, SampleString};
-use rusd_auth::Source;
-use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::metrics::counter;
-use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
-use rusd_proto::{ApplyReply, EtcdError, RequestKind};
-use std::sync::LazyLock;
-
-/// The random part of a simple token: 91 bits.
-const SECRET_LETTERS: usize = 16;
-/// How often a password is verified that is set anew each time meanwhile.
-const ATTEMPTS_MAX: usize = 3;
-
-static FAILED: LazyLock<IntCounter> = LazyLock::new(|| {
-    counter(
-        "rusd_auth_failed_logins_total",
-        "Logins with a wrong password or an unknown user.",
-    )
-});
-
-pub(super) fn init_metrics() {
-    LazyLock::force(&FAILED);
-}
+use rusd_messages::Reply;
+use rusd_messages::auth::{HashPassword, Login, Password, ReloadKeys, Source};
+use rusd_proto::EtcdError;
 
 impl Context {
     /// A token for a name and its password.
@@ -40,55 +17,19 @@ impl Context {
         password: &str,
     ) -> Result<String, EtcdError> {
         self.linearize().await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let verified = self.verify_password(caller, name, password).await?;
-            let token = match &self.guard.credentials.tokens {
-                Tokens::None => return Err(EtcdError::AuthFailed),
-                Tokens::Simple { .. } => self.issue_simple_token(name).await?,
-                Tokens::Signed(signed) => signed.sign(name, self.guard.views.load().revision())?,
-            };
-            // A token that is younger than a change of the password would outlive it, so nobody is told such a one.
-            if self.guard.views.load().password_hash(name)? == Some(verified) {
-                return Ok(token);
-            }
-        }
-        Err(EtcdError::AuthOldRevision)
-    }
-
-    /// The hash that the password has matched.
-    async fn verify_password(
-        &self,
-        caller: &Caller,
-        name: &str,
-        password: &str,
-    ) -> Result<Bytes, EtcdError> {
-        let hash = self.guard.views.load().password_hash(name)?;
-        // A name that is nobody's may be a password in the wrong field.
-        let user = hash.is_some().then_some(name);
-        let passwords = &self.guard.credentials.passwords;
-        let verified = answered(passwords.verify(source(caller), password, hash)).await;
-        if verified == Err(EtcdError::AuthFailed) {
-            FAILED.inc();
-            if let Some(times) = self.guard.failed_logins.due("login", 1) {
-                tracing::warn!(user, remote = %caller.peer.address, times, "a login has failed");
-            }
-        }
-        verified
-    }
-
-    async fn issue_simple_token(&self, name: &str) -> Result<String, EtcdError> {
-        let secret = Alphabetic.sample_string(&mut rand::rng(), SECRET_LETTERS);
-        let login = InternalRaftRequest {
-            authenticate: Some(pb::InternalAuthenticateRequest {
-                name: name.to_owned(),
-                password: String::new(),
-                simple_token: secret.clone(),
-            }),
-            ..InternalRaftRequest::default()
+        // An unknown name can be as large as a request, so it is not queued. No user has the empty name.
+        let is_user = self.guard.views.load().roles_of(name).is_ok();
+        let login = |reply| Login {
+            source: source(caller),
+            remote: caller.peer.address.to_string(),
+            user: if is_user { name } else { "" }.to_owned(),
+            password: Password::new(password),
+            timeout_ms: u64::try_from(self.limits.request_timeout.as_millis()).unwrap_or(u64::MAX),
+            reply,
         };
-        match self.propose_entry(RequestKind::Authenticate, login).await? {
-            ApplyReply::LoggedIn(index) => Ok(SimpleTokens::text(&secret, index)),
-            _ => Err(EtcdError::AuthFailed),
+        match ask(&self.guard.credentials.login, login).await {
+            Err(EtcdError::Timeout) => Err(self.timed_out()),
+            answer => answer,
         }
     }
 
@@ -98,12 +39,26 @@ impl Context {
         caller: &Caller,
         password: &str,
     ) -> Result<String, EtcdError> {
-        let hash = self
-            .guard
-            .credentials
-            .passwords
-            .hash(source(caller), password)?;
-        Ok(BASE64_STANDARD.encode(answered(hash).await?))
+        let request = |reply| HashPassword {
+            source: source(caller),
+            password: Password::new(password),
+            reply,
+        };
+        ask(&self.guard.credentials.hash_password, request).await
+    }
+
+    /// After a signed token was rejected, has the key files checked. True if the token is worth another try.
+    pub(super) async fn reloads_keys_after(&self, refusal: &EtcdError) -> bool {
+        let credentials = &self.guard.credentials;
+        let is_signed = matches!(credentials.tokens, Tokens::Signed(_));
+        if !is_signed || *refusal != EtcdError::InvalidAuthToken {
+            return false;
+        }
+        let (reply, reloaded) = Reply::channel();
+        credentials.reload_keys.tell(ReloadKeys { reply }).is_ok()
+            && tokio::time::timeout(self.limits.request_timeout, reloaded)
+                .await
+                .is_ok()
     }
 }
 

@@ -11,6 +11,7 @@ mod tests;
 
 pub use credentials::Credentials;
 pub(super) use credentials::Principal;
+pub(crate) use credentials::{Connect, Tokens};
 pub use guard::Guard;
 
 use super::slow::Described;
@@ -187,11 +188,16 @@ impl Context {
     async fn read_auth(
         &self,
         caller: &Caller,
-        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<Arc<Auth>, EtcdError> {
         self.linearize().await?;
         let auth = self.guard.views.load_full();
-        self.authorize_by(&auth, caller, rule)?;
+        match self.authorize_by(&auth, caller, &rule) {
+            Err(refusal) if self.reloads_keys_after(&refusal).await => {
+                self.authorize_by(&auth, caller, rule)
+            }
+            verdict => verdict,
+        }?;
         Ok(auth)
     }
 

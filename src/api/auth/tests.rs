@@ -99,3 +99,24 @@ async fn kv_s09_a_stream_ends_when_the_auth_revision_moves() {
     assert_eq!(chunks.next().await, Some(Err(EtcdError::AuthOldRevision)));
     assert_eq!(chunks.next().await, None);
 }
+
+/// The test world has no node, so this also shows that `Credentials::start` serves on its own.
+#[tokio::test]
+async fn a_16_the_auth_actor_hashes_a_password_before_it_is_proposed() {
+    let (world, root) = (with_auth(), certified("root"));
+    let add = pb::AuthUserAddRequest {
+        name: "ann".into(),
+        password: "secret".into(),
+        ..Default::default()
+    };
+    let proposals = world.propose;
+    let wait = move || proposals.wait(std::time::Duration::from_secs(30));
+    let (added, proposed) = tokio::join!(
+        world.api.user_add(&root, add),
+        tokio::task::spawn_blocking(move || wait().map(|proposal| proposal.data))
+    );
+    assert_eq!(added, Err(EtcdError::Stopped), "the proposal was dropped");
+    let proposed = InternalRaftRequest::decode(proposed.unwrap().unwrap());
+    let add = proposed.unwrap().auth_user_add.unwrap();
+    assert_eq!((add.password.len(), add.hashed_password.len()), (0, 80));
+}

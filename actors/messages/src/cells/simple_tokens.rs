@@ -1,5 +1,6 @@
 //! The simple tokens that this member knows. The state machine enters and removes them as it applies the log,
-//! before it publishes the same entries; handlers look them up, which keeps them alive.
+//! before it publishes the same entries; handlers look them up, which keeps them alive. The auth actor
+//! removes those that have expired.
 //!
 //! A token reads `<secret>.<number>`, the number being the index before its login in the log, as in etcd (PP-62). It is
 //! found by the number, so that nothing but a comparison in constant time looks at the secret.
@@ -51,6 +52,18 @@ impl SimpleTokens {
     /// Ends those of a user.
     pub fn end_for(&self, user: &str) {
         self.write().retain(|_, token| *token.user != *user);
+    }
+
+    /// Frees the tokens whose last use was before this time. Lookups continue while it searches for them.
+    pub fn remove_unused_since(&self, before_ms: u64) {
+        let is_used = |token: &Token| token.used_ms.load(Relaxed) >= before_ms;
+        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let unused = tokens.iter().filter(|(_, token)| !is_used(token));
+        let unused: Vec<u64> = unused.map(|(number, _)| *number).collect();
+        drop(tokens);
+        for number in unused {
+            self.write().remove(&number);
+        }
     }
 
     /// Ends all.

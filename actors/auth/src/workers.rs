@@ -1,0 +1,57 @@
+//! The threads that run bcrypt. However many passwords are tried, they take these threads and no others.
+#![allow(clippy::disallowed_methods)]
+
+use crate::core::{Outcome, Task};
+use crate::stored_hash;
+use bytes::Bytes;
+use rusd_messages::{Port, Reply, fatal};
+use rusd_proto::EtcdError;
+use std::{io, thread};
+
+/// A task for the next idle worker.
+#[derive(Debug)]
+pub struct Work {
+    /// What to compute.
+    pub task: Task,
+    /// Gets the result.
+    pub reply: Reply<Outcome>,
+}
+
+/// Starts the threads, which end when the port is dropped. `cost` is that of new hashes, from 4 to 31.
+pub fn spawn_workers(threads: usize, cost: u32) -> io::Result<Port<Work>> {
+    let (port, queue) = Port::<Work>::to_thread("auth_workers", threads);
+    for number in 0..threads {
+        let queue = queue.clone();
+        let thread = thread::Builder::new().name(format!("password-{number}"));
+        thread.spawn(move || {
+            for delivery in queue.iter() {
+                let Work { task, reply } = delivery.open();
+                reply.send(match task {
+                    Task::Hash(password) => Ok(hash(password.as_bytes(), cost)),
+                    Task::Verify(password, stored) => {
+                        verify(password.as_bytes(), stored.unwrap_or_default(), cost)
+                    }
+                });
+            }
+        })?;
+    }
+    Ok(port)
+}
+
+fn hash(password: &[u8], cost: u32) -> Bytes {
+    match bcrypt::hash_with_salt(password, cost, rand::random()) {
+        // The version that Go writes.
+        Ok(hash) => hash.format_for_version(bcrypt::Version::TwoA).into(),
+        Err(error) => fatal("hashing a password", &error),
+    }
+}
+
+fn verify(password: &[u8], stored: Bytes, cost: u32) -> Outcome {
+    let text = stored_hash::normalize(&stored).unwrap_or_default();
+    let matches = bcrypt::verify(password, &text).unwrap_or_else(|_no_hash| {
+        // The time must not reveal which users exist.
+        std::hint::black_box(hash(password, cost));
+        false
+    });
+    matches.then_some(stored).ok_or(EtcdError::AuthFailed)
+}

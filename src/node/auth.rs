@@ -1,0 +1,147 @@
+//! Starts the auth actor from the configuration, and gives the requests their handle on it.
+
+use super::clock::{self, COARSE_TICK};
+use crate::api::auth::{Connect, Credentials, Tokens};
+use crate::config::{self, AuthToken, JwtOptions};
+use crate::reload::Reloading;
+use actix_rt::{Arbiter, ArbiterHandle, System};
+use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
+use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::{Port, Proposer, fatal};
+use rusd_state::auth::AuthViews;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// bcrypt gets half of the CPUs, and no more threads than this.
+const WORKERS_MAX: usize = 8;
+
+/// The keys and the workers. They come first, so that a bad key file ends a start before the disk is touched.
+pub struct AuthParts {
+    config: AuthConfig,
+    keys: Option<Arc<SigningKeys>>,
+    tokens: Tokens,
+    workers: Port<Work>,
+}
+
+/// The actor, started and not linked.
+pub struct Started {
+    actor: rusd_auth::Started,
+    workers: Port<Work>,
+}
+
+impl AuthParts {
+    /// Reads the keys and starts the workers.
+    pub fn load(config: config::Auth) -> Result<Self, String> {
+        let config::Auth { token, bcrypt_cost } = config;
+        let (kind, tokens, keys) = match token {
+            AuthToken::None => (TokenKind::None, Tokens::None, None),
+            AuthToken::Simple(ttl) => {
+                let ttl_ms = ttl.as_secs() * 1000;
+                (
+                    TokenKind::Simple { ttl_ms },
+                    Tokens::Simple { ttl_ms },
+                    None,
+                )
+            }
+            AuthToken::Jwt(options) => {
+                let keys = Arc::new(signing_keys(options)?);
+                (TokenKind::Signed, Tokens::Signed(keys.clone()), Some(keys))
+            }
+        };
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let config = AuthConfig {
+            tokens: kind,
+            workers: (cpus / 2).clamp(1, WORKERS_MAX),
+        };
+        let workers = rusd_auth::spawn_workers(config.workers, bcrypt_cost)
+            .map_err(|error| format!("cannot start the threads for passwords: {error}"))?;
+        Ok(Self {
+            config,
+            keys,
+            tokens,
+            workers,
+        })
+    }
+
+    /// Starts the actor.
+    pub fn start(self, arbiter: &ArbiterHandle) -> (Started, Credentials) {
+        let actor = rusd_auth::start(arbiter, self.config, self.keys);
+        let credentials = Credentials {
+            tokens: self.tokens,
+            login: actor.ports.login.clone(),
+            hash_password: actor.ports.hash_password.clone(),
+            reload_keys: actor.ports.reload_keys.clone(),
+            connect: None,
+            running: None,
+        };
+        let workers = self.workers;
+        (Started { actor, workers }, credentials)
+    }
+}
+
+impl Started {
+    /// Links it to Raft and to what the state machine publishes.
+    pub fn connect(self, proposer: Proposer, auth: AuthViews, tokens: Arc<SimpleTokens>) -> Ports {
+        self.actor.connect(Links {
+            proposer,
+            workers: self.workers,
+            auth,
+            tokens,
+        })
+    }
+}
+
+impl Credentials {
+    /// For a program that builds its own [`Context`](crate::api::Context): reads the keys, and starts an auth actor on
+    /// threads that end when this is dropped. [`Api::new`](crate::api::Api::new) connects the actor.
+    pub fn start(config: config::Auth) -> Result<Self, String> {
+        let parts = AuthParts::load(config)?;
+        let (running, dropped) = tokio::sync::oneshot::channel::<()>();
+        let (sender, started) = std::sync::mpsc::channel();
+        let run = async move {
+            let _starter_gone = sender.send(parts.start(&Arbiter::current()));
+            let _dropped = dropped.await;
+        };
+        let thread = std::thread::Builder::new().name("auth".to_owned());
+        let (actor, mut credentials) = thread
+            .spawn(move || System::new().block_on(run))
+            .and_then(|_| started.recv().map_err(std::io::Error::other))
+            .map_err(|error| format!("cannot start the thread of the auth actor: {error}"))?;
+        let connect: Connect = Box::new(move |proposer, auth, tokens, clock| {
+            let tick = actor.connect(proposer, auth, tokens).tick;
+            match clock::start(clock, vec![(COARSE_TICK, tick)]) {
+                Ok(ticking) => Box::new((running, ticking)),
+                Err(error) => fatal("starting the clock of the auth actor", &error),
+            }
+        });
+        credentials.connect = Some(connect);
+        Ok(credentials)
+    }
+}
+
+fn signing_keys(options: JwtOptions) -> Result<SigningKeys, String> {
+    let JwtOptions {
+        method,
+        private_key,
+        public_key,
+        ttl,
+    } = options;
+    let paths: Vec<_> = private_key.iter().chain(&public_key).cloned().collect();
+    let parse = move || {
+        Jwt::new(
+            method,
+            read(&private_key)?.as_deref(),
+            read(&public_key)?.as_deref(),
+        )
+    };
+    let files = Reloading::load("the keys of --auth-token", paths.clone(), parse)
+        .map_err(|error| format!("--auth-token with {paths:?}: {error}"))?;
+    Ok(SigningKeys::new(move || files.current(), ttl))
+}
+
+fn read(path: &Option<PathBuf>) -> Result<Option<Vec<u8>>, String> {
+    let read = |path: &PathBuf| {
+        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    };
+    path.as_ref().map(read).transpose()
+}
