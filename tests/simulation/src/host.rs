@@ -1,6 +1,7 @@
 //! What a member finds around it: time, chance, the way to others, and whoever checks what it does.
 
 use crate::checks::Checks;
+use crate::clients::logins;
 use crate::clients::registers::Registers;
 use crate::clock::{Clock, Micros};
 use crate::member::api::{Ask, Caller};
@@ -59,6 +60,8 @@ pub struct Host {
     pub tally: Tally,
     pub settings: Settings,
     pub planted: Option<Planted>,
+    /// None if auth stays off.
+    pub tokens: Option<rusd_auth::TokenKind>,
     /// Whether things still go wrong.
     pub in_trouble: bool,
     /// Whose turn it is.
@@ -80,6 +83,7 @@ impl Host {
             registers: Registers::default(),
             trace: Trace::new(tracing),
             tally: Tally::default(),
+            tokens: logins::tokens_of(seed),
             in_trouble: true,
             member: 0,
             boots: Default::default(),
@@ -145,7 +149,10 @@ impl Host {
     }
 
     /// Sends it a request, which may have a place in the history of the registers.
-    pub fn ask(&mut self, ask: Ask, operation: Option<usize>) {
+    pub fn ask(&mut self, mut ask: Ask, operation: Option<usize>) {
+        if let (Ask::Write(request), Some(_)) = (&mut ask, self.tokens) {
+            logins::sign_as_root(request);
+        }
         let caller = Caller {
             known: self.checks.known(),
             operation,

@@ -29,6 +29,8 @@ pub enum Party {
     Compactor,
     /// The members' reconciler.
     Members,
+    /// The auth actor.
+    Auth,
     /// Where the time comes from.
     Clock,
     /// The connections with other members.

@@ -21,6 +21,8 @@ pub enum Planted {
     ForgottenCompaction,
     /// The lease timer's clock runs fast.
     EarlyExpiry,
+    /// When a login is applied, the auth core compares with the password as it was when the login was proposed.
+    LoginMissesPasswordChange,
     /// Only the thread of Raft looks whether a request has waited too long.
     DeadlineKeptByRaft,
     /// A defragmentation that is under way misses the batches that come meanwhile.

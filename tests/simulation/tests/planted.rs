@@ -173,6 +173,11 @@ fn a_compaction_that_a_crash_takes_back() {
 }
 
 #[test]
+fn a_login_that_misses_a_change_of_its_password() {
+    is_found(LoginMissesPasswordChange, &["issued for an old password"]);
+}
+
+#[test]
 fn a_lease_that_ends_early() {
     is_found(EarlyExpiry, &["us early"]);
 }

@@ -29,6 +29,8 @@ const HAPPENS: &[&str] = &[
     "installs",
     "installs finished by a start",
     "leases expired",
+    "logins",
+    "logins refused",
     "members joined",
     "members left",
     "pages requested again",
@@ -36,6 +38,8 @@ const HAPPENS: &[&str] = &[
     "renewals",
     "snapshots given up",
     "stalls",
+    "tokens accepted",
+    "tokens signed",
     "watches resumed",
 ];
 

@@ -1,5 +1,6 @@
 //! What must hold, compared with a model of etcd at every step. A check that fails panics, which ends the seed.
 
+pub mod accounts;
 pub mod consensus;
 pub mod leases;
 pub mod roster;
@@ -68,6 +69,7 @@ struct Entry {
 /// See the module.
 #[derive(Default)]
 pub struct Checks {
+    pub accounts: accounts::Accounts,
     pub consensus: Consensus,
     pub leases: Promises,
     founders: u64,
@@ -186,6 +188,9 @@ impl Checks {
         let request = InternalRaftRequest::decode(entry.data.clone()).unwrap();
         if request.cluster_member_attr_set.is_some() || request.cluster_version_set.is_some() {
             return None;
+        }
+        if let Some(succeeds) = self.accounts.apply(entry.index.0, &request) {
+            return Some(Expected::Success(succeeds));
         }
         let reply = self.model.apply(&request);
         if let (Some(grant), Ok(_)) = (&request.lease_grant, &reply) {

@@ -1,5 +1,6 @@
 //! The clients: what they ask, whom, and when.
 
+pub mod logins;
 pub mod registers;
 mod requests;
 mod streams;
@@ -34,6 +35,9 @@ impl Clients {
 
     /// They do something at the member whose turn it is.
     pub fn act(&mut self, process: &Process, host: &mut Host) {
+        if logins::act(process, host) {
+            return;
+        }
         let ask = match host.random.within(0..100) {
             0..42 => {
                 let request = self.requests.write(host);

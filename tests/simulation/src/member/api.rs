@@ -1,7 +1,7 @@
 //! What `src/api` does with a request: whom it asks, what it waits for, and for how long. Answers go to the checks.
 
 use super::message::Message;
-use super::{Process, REQUEST_TIMEOUT_MS};
+use super::{Process, REQUEST_TIMEOUT_MS, auth};
 use crate::clock::{Micros, ms};
 use crate::host::Host;
 use crate::network::{self, Party};
@@ -33,6 +33,8 @@ pub enum Read {
     Range(RangeRequest),
     KeepAlive(LeaseId),
     TimeToLive(LeaseId),
+    /// With this password.
+    Login(&'static str),
 }
 
 /// Who asks.
@@ -63,6 +65,8 @@ enum Stage {
     Applying(Index, Read),
     Renewing(LeaseId, Pending<Result<i64, EtcdError>>),
     Asking(Pending<Result<Option<Remaining>, EtcdError>>),
+    /// The auth actor keeps the deadline.
+    LoggingIn(&'static str, auth::Token),
     Defragmenting(Pending<Result<(), EtcdError>>),
 }
 
@@ -150,7 +154,10 @@ impl Process {
     /// still.
     fn gives_up(&self, call: Call, stage: &Stage, host: &Host) -> bool {
         let waited_us = host.now_us() - call.asked_us;
-        let is_long = matches!(stage, Stage::Removing(..) | Stage::Defragmenting(_));
+        let is_long = matches!(
+            stage,
+            Stage::Removing(..) | Stage::Defragmenting(_) | Stage::LoggingIn(..)
+        );
         if is_long || waited_us < ms(REQUEST_TIMEOUT_MS) {
             return false;
         }
@@ -197,6 +204,9 @@ impl Process {
                 }
                 answer.is_none()
             }
+            Stage::LoggingIn(password, token) => {
+                auth::waits(token, password, call.caller.known, host)
+            }
             Stage::Defragmenting(pending) => pending.now().is_none(),
             Stage::Confirming(pending, read) => match pending.now() {
                 Some(Ok(Ok(index))) => {
@@ -220,6 +230,9 @@ impl Process {
             self.status.leader() == Some(self.identity.member) && self.status.term() == call.term;
         match *read {
             Read::Range(ref request) => self.range(request, call.caller, host),
+            Read::Login(password) => {
+                return Some(Stage::LoggingIn(password, auth::log_in(password, host)));
+            }
             _ if !leads && !host.has(Planted::RenewalByDeposedLeader) => {}
             Read::KeepAlive(id) => match self.live_leases.renew(id, at_ms) {
                 InPlace::Renewed(ttl_s) => {

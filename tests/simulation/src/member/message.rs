@@ -83,6 +83,7 @@ pub enum Message {
     CompactionPending(CompactionPending),
     Stepped(CompactStepped),
     Members(Arc<Published>),
+    Auth(super::auth::AuthMessage),
 }
 
 impl Message {
@@ -140,6 +141,7 @@ impl Message {
             Self::Revision(revision) => format!("{revision:?}"),
             Self::CompactionPending(pending) => format!("{pending:?}"),
             Self::Stepped(stepped) => format!("{stepped:?}"),
+            Self::Auth(message) => format!("{message:?}"),
             Self::Members(published) => format!("{published:?}"),
         }
     }

@@ -6,6 +6,7 @@
 //! ```
 
 pub mod api;
+mod auth;
 pub mod disks;
 mod duties;
 mod engine_writer;
@@ -72,6 +73,7 @@ pub struct Process {
     pub mvcc: Mvcc,
     writer: EngineWriter,
     hub: WatchHub,
+    auth: auth::Auth,
     lease: Lease,
     compactor: Compactor,
     pub snapshots: Snapshots,
@@ -92,6 +94,7 @@ impl Process {
         };
         let (live_leases, demand, status) = (Arc::default(), Arc::default(), Arc::default());
         let views = machine.views();
+        let tokens = Arc::default();
         host.checks.hashed(views.hash_kv(At::Newest).unwrap());
         let mut process = Self {
             identity,
@@ -99,7 +102,8 @@ impl Process {
             ids: RequestIds::new(disks.id, host.boot() * 1_000_000),
             raft: Raft::start(disks, &machine, &status, host),
             writer: EngineWriter::start(disks, &machine, host),
-            mvcc: Mvcc::start(machine, &live_leases, &demand),
+            mvcc: Mvcc::start(machine, &live_leases, &demand, Arc::clone(&tokens)),
+            auth: auth::Auth::start(tokens, host),
             hub: WatchHub::start(host),
             lease: Lease::start(&live_leases, host),
             compactor: Compactor::start(host),
@@ -202,6 +206,7 @@ impl Process {
             Party::EngineWriter => self.engine_work(message, host),
             Party::Hub => self.hub_message(message, host),
             Party::History => self.history_message(message, host),
+            Party::Auth => self.auth_message(message, host),
             Party::Lease => self.lease_message(message, host),
             Party::Compactor => self.compactor_message(message, host),
             Party::Members => self.members_message(message, host),
@@ -233,7 +238,10 @@ impl Process {
             Party::Lease,
             Party::Compactor,
             Party::Members,
-        ] {
+        ]
+        .into_iter()
+        .chain(host.tokens.map(|_| Party::Auth))
+        {
             if !std::mem::replace(&mut self.ticking[to as usize], true) {
                 host.send(Party::Clock, to, Message::Tick(now_ms));
             }

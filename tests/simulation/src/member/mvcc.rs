@@ -7,6 +7,7 @@ use crate::network::Party;
 use crate::planted::Planted;
 use bytes::Bytes;
 use prost::Message as _;
+use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::watch::WatchDemand;
@@ -33,10 +34,11 @@ impl Mvcc {
         machine: StateMachine,
         leases: &Arc<LiveLeases>,
         demand: &Arc<WatchDemand>,
+        tokens: Arc<SimpleTokens>,
     ) -> Self {
         Self {
             shown: machine.views().load(),
-            core: Core::new(machine, leases.clone(), demand.clone()),
+            core: Core::new(machine, leases.clone(), demand.clone()).sharing_tokens(tokens),
             committed_queued: 0,
             lagged_queued: 0,
             revisions_queued: 0,
