@@ -185,6 +185,17 @@ impl LogDisk {
         self.durable.vote
     }
 
+    /// The entries that no crash can take away.
+    pub fn durable_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.durable.entries.values()
+    }
+
+    /// The voters and learners of the durable configuration.
+    pub fn durable_members(&self) -> impl Iterator<Item = u64> {
+        let state = &self.durable.conf.state;
+        state.voters.iter().chain(&state.learners).copied()
+    }
+
     /// Lets reads fail, or succeed again.
     pub fn set_unreadable(&self, fails: bool) {
         self.visible.lock().is_unreadable = fails;

@@ -61,6 +61,8 @@ pub enum Planted {
     RecoveryWithoutTermCheck,
     /// Hub, lease timer, members and compactor are not told of an install.
     ForgottenReset,
+    /// A member ignores the report of its removal while some other member still lists it.
+    ContradictedRemoval,
     /// A watch whose stream broke goes on one revision late.
     ResumedOneOff,
 }

@@ -48,6 +48,11 @@ fn a_vote_before_it_is_written() {
 }
 
 #[test]
+fn old_members_that_vouch_for_each_other_after_a_forced_recovery() {
+    is_found(ContradictedRemoval, &["was forced out, and may vote"]);
+}
+
+#[test]
 fn a_read_that_asks_nobody() {
     is_found(ReadWithoutReadIndex, &["a stale read"]);
 }

@@ -31,6 +31,7 @@ const HAPPENS: &[&str] = &[
     "leases expired",
     "logins",
     "logins refused",
+    "members forced",
     "members joined",
     "members left",
     "pages requested again",

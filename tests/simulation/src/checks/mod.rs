@@ -86,6 +86,8 @@ pub struct Checks {
     /// A compaction's own counts a key that is deleted at its revision as kept, so it is another hash.
     compaction_hashes: BTreeMap<(i64, i64), u32>,
     known: u64,
+    /// The member that `--force-new-cluster` has kept.
+    forced: Option<MemberId>,
 }
 
 impl Checks {
@@ -181,6 +183,29 @@ impl Checks {
             changes: None,
             digest: None,
         });
+    }
+
+    /// A member was forced. The empty entry at `index` stands for that.
+    pub fn forced(&mut self, kept: MemberId, index: Index, term: Term) {
+        assert_eq!(index.0, self.last() + 1, "forcing keeps every entry");
+        let mut state = self.states[self.log.len()].clone();
+        state.roster = Rc::new(state.roster.forced(index.0, kept));
+        self.states.push(state);
+        self.log.push(Entry {
+            term,
+            data: Bytes::new(),
+            expected: None,
+            changed_keys: 0,
+            changes: None,
+            digest: None,
+        });
+        self.forced = Some(kept);
+    }
+
+    /// A member may vote from now on. The forced member is always reachable, so no other one may.
+    pub fn admitted(&self, member: MemberId) {
+        let may_vote = self.forced.is_none_or(|kept| kept == member);
+        assert!(may_vote, "{member} was forced out, and may vote");
     }
 
     fn apply_to_model(&mut self, entry: &CommittedEntry, now_us: Micros) -> Option<Expected> {

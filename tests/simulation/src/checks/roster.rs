@@ -41,6 +41,19 @@ impl Roster {
         (next, stands)
     }
 
+    /// What is left after a member is forced at an entry.
+    pub fn forced(&self, index: u64, kept: MemberId) -> Self {
+        let mut next = Self {
+            index,
+            former_voters: Vec::new(),
+            ..self.clone()
+        };
+        let others = next.members.extract_if(.., |id, _| *id != kept.0);
+        next.removed.extend(others.map(|(id, _)| id));
+        next.members.get_mut(&kept.0).unwrap().is_learner = false;
+        next
+    }
+
     fn allows(&self, ConfChange { id, change }: &ConfChange) -> bool {
         let known = self.members.get(&id.0);
         let has_own_urls = |member: &Member| {

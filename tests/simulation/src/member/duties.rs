@@ -145,7 +145,7 @@ impl Members {
     }
 
     /// True once: when this member can serve.
-    fn settle(&mut self) -> bool {
+    fn settle(&mut self, may_serve: bool) -> bool {
         let reconciler = &mut self.reconciler;
         self.proposed.retain_mut(|(proposal, pending)| {
             let answer = pending.now();
@@ -154,7 +154,7 @@ impl Members {
             }
             answer.is_none()
         });
-        reconciler.just_joined()
+        may_serve && reconciler.just_joined()
     }
 }
 
@@ -261,6 +261,7 @@ impl Process {
     }
 
     pub(super) fn members_message(&mut self, message: Message, host: &mut Host) {
+        let may_serve = self.supervise(&message, host);
         let members = &mut self.members;
         match message {
             Message::Tick(now_ms) => {
@@ -282,7 +283,7 @@ impl Process {
             }
             _ => {}
         }
-        self.serves |= members.settle();
+        self.serves |= members.settle(may_serve);
         for proposal in self.members.reconciler.proposals() {
             let request = proposal.request(&self.members.config);
             let is_leaders = matches!(proposal, rusd_members::Proposal::Version(_));

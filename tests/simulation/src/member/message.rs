@@ -7,6 +7,7 @@ use crate::network::Party;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::{KeepAlive, LeasesChanged, TimeToLive};
 use rusd_messages::mvcc::Apply;
+use rusd_messages::participation::{PeerVerdict, Ruling};
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, OfferSnapshot, Propose, ProposeChange, ReadIndex,
 };
@@ -43,8 +44,8 @@ pub enum Message {
     Step(Box<PeerMessage>),
     Connection(MemberId, bool),
     Unreachable(MemberId),
-    /// Another member knows this one by data that it does not have.
-    KnowsMore,
+    Verdict(PeerVerdict),
+    Ruling(Ruling),
     Change(ProposeChange),
     MoveLeader(MemberId),
     Propose(Propose),
@@ -96,7 +97,8 @@ impl Message {
             Self::Step(message) => text_of(message),
             Self::Connection(member, stands) => format!("connected with {member}: {stands}"),
             Self::Unreachable(member) => format!("{member} is unreachable"),
-            Self::KnowsMore => "others know more of this member".to_owned(),
+            Self::Verdict(verdict) => format!("{verdict:?}"),
+            Self::Ruling(ruling) => format!("{ruling:?}"),
             Self::Change(propose) => format!("propose {}, {:?}", propose.id, propose.change),
             Self::MoveLeader(target) => format!("let {target} lead"),
             Self::Propose(propose) => {

@@ -13,6 +13,7 @@ mod engine_writer;
 mod hub;
 pub mod message;
 mod mvcc;
+mod participation;
 pub mod peers;
 mod raft;
 pub mod snapshots;
@@ -30,6 +31,7 @@ use engine_writer::EngineWriter;
 use hub::WatchHub;
 use message::{Input, Message};
 use mvcc::Mvcc;
+use participation::Supervision;
 use peers::{Identity, Peers};
 use raft::Raft;
 use rusd_messages::raft::Propose;
@@ -78,6 +80,7 @@ pub struct Process {
     compactor: Compactor,
     pub snapshots: Snapshots,
     members: Members,
+    pub supervision: Supervision,
     pub peers: Peers,
     pub api: Api,
 }
@@ -96,9 +99,11 @@ impl Process {
         let views = machine.views();
         let tokens = Arc::default();
         host.checks.hashed(views.hash_kv(At::Newest).unwrap());
+        let clock = LocalClock::start(host.now_us(), &mut host.random);
         let mut process = Self {
             identity,
-            clock: LocalClock::start(host.now_us(), &mut host.random),
+            supervision: Supervision::start(disks, &machine, clock.shows_ms(host.now_us())),
+            clock,
             ids: RequestIds::new(disks.id, host.boot() * 1_000_000),
             raft: Raft::start(disks, &machine, &status, host),
             writer: EngineWriter::start(disks, &machine, host),

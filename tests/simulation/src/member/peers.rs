@@ -7,6 +7,7 @@ use crate::host::{Event, Host};
 use crate::network::{Party, number};
 use crate::planted::Planted;
 use raft::eraftpb::{Entry, MessageType};
+use rusd_messages::participation::Verdict;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Published, Term};
 use rusd_proto::Incarnation;
@@ -45,15 +46,32 @@ impl Peers {
     }
 
     /// Whether a member was removed, and has had its last words.
-    pub fn is_gone(&self, member: MemberId, now_us: Micros) -> bool {
+    fn is_gone(&self, member: MemberId, now_us: Micros) -> bool {
         let removed_us = self.removed_us.get(&member);
         removed_us.is_some_and(|removed_us| now_us > removed_us + ms(LAST_WORDS_MS))
     }
 
     /// Whether a process has less data than its member is known to have had.
-    pub fn has_lost_data(&self, other: Identity) -> bool {
+    fn has_lost_data(&self, other: Identity) -> bool {
         let known = self.published.incarnations.get(&other.member);
         known.is_some_and(|known| other.incarnation.has_lost(*known))
+    }
+
+    /// Whether the applied state has a member.
+    pub fn lists(&self, member: MemberId) -> bool {
+        let mut members = self.published.members.iter();
+        members.any(|listed| listed.id == member.0)
+    }
+
+    /// What a process is told when it dials.
+    pub fn verdict_on(&self, other: Identity) -> Verdict {
+        if self.published.removed.contains(&other.member) {
+            Verdict::Removed
+        } else if self.has_lost_data(other) {
+            Verdict::LostData
+        } else {
+            Verdict::NoObjection
+        }
     }
 
     /// Whether some start of a member is known.

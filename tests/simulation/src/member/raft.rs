@@ -9,7 +9,7 @@ use crate::planted::Planted;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::{RaftStatus, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
-use rusd_raft::core::{Effect, LostData};
+use rusd_raft::core::Effect;
 use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
@@ -44,8 +44,10 @@ impl Raft {
             catch_up_entries: host.settings.catch_up_entries,
             priority_requests: false,
         };
+        let mut core = Core::new(config, disks.log.open(), status.clone()).unwrap();
+        core.await_admission();
         Self {
-            core: Core::new(config, disks.log.open(), status.clone()).unwrap(),
+            core,
             writing: None,
             driving: false,
             conf_index: 0,
@@ -76,7 +78,7 @@ impl Process {
             Message::Step(message) => core.step(*message),
             Message::Connection(member, stands) => core.connection(member, stands),
             Message::Unreachable(member) => core.unreachable(member),
-            Message::KnowsMore => core.lost_data(LostData::Incarnation),
+            Message::Ruling(ruling) => core.ruled(ruling),
             Message::Change(change) => core.propose_change(change),
             Message::MoveLeader(target) => core.transfer_leader(TransferLeader {
                 target,

@@ -6,7 +6,9 @@ use crate::host::Event;
 use crate::member::message::{Input, Message};
 use crate::member::peers::Identity;
 use crate::network::{MemberNumber, Party, id, number};
+use crate::planted::Planted;
 use rusd_messages::MemberId;
+use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_raft::PeerMessage;
 
 const DIAL_INTERVAL_MS: u64 = 200;
@@ -45,21 +47,49 @@ impl World {
                     .is_some_and(|other| self.reaches(other.identity, member));
                 let process = self.members[member].process.as_mut().unwrap();
                 process.connection(id(other), stands, &mut self.host);
+                self.report_verdict(identity, other);
             }
-            self.hear_of_itself(identity);
+            self.exit_if_removed(member);
         }
     }
 
-    /// A process learns that it has lost data or was removed, from its own state or from whom it can reach.
-    fn hear_of_itself(&mut self, own: Identity) {
+    /// Tells the members actor the outcome of dialling another member. A partition gives no answer.
+    fn report_verdict(&mut self, own: Identity, other: MemberNumber) {
         let (member, now_us) = (number(own.member), self.host.now_us());
-        let reached = (0..self.members.len())
-            .filter(|other| !self.host.weather.is_cut(*other, member, now_us));
-        let mut reached = reached.filter_map(|other| self.process(other));
-        if reached.clone().any(|other| other.peers.has_lost_data(own)) {
-            self.host
-                .send(Party::Peers, Party::Raft, Message::KnowsMore);
-        } else if reached.any(|other| other.peers.is_gone(own.member, now_us)) && self.may_leave() {
+        let process = self.process(member).unwrap();
+        let is_dialled = process.peers.lists(id(other)) || !process.peers.lists(own.member);
+        if !is_dialled || self.host.weather.is_cut(other, member, now_us) {
+            return;
+        }
+        let verdict = match self.process(other).map(|other| other.peers.verdict_on(own)) {
+            Some(Verdict::Removed) if !self.may_leave() || self.is_contradicted(own) => {
+                Verdict::NoObjection
+            }
+            verdict => verdict.unwrap_or(Verdict::NoObjection),
+        };
+        if verdict != Verdict::NoObjection || !process.supervision.core.is_admitted() {
+            let peer = id(other);
+            let message = Message::Verdict(PeerVerdict { peer, verdict });
+            self.host.send(Party::Peers, Party::Members, message);
+        }
+    }
+
+    /// With a planted bug: whether another member still lists one that is told of its removal.
+    fn is_contradicted(&self, own: Identity) -> bool {
+        let others = (0..self.members.len()).filter(|other| id(*other) != own.member);
+        let mut others = others.filter_map(|other| self.process(other));
+        self.host.has(Planted::ContradictedRemoval)
+            && others.any(|other| other.peers.lists(own.member))
+    }
+
+    /// A removed member exits by itself. If all peers that it knows have left too, the operator has to stop it.
+    fn exit_if_removed(&mut self, member: MemberNumber) {
+        let (process, roster) = (self.process(member).unwrap(), self.host.checks.roster());
+        let mut current = (0..self.members.len()).map(id).filter(|id| roster.has(*id));
+        let is_stranded = roster.has_removed(id(member))
+            && process.supervision.core.is_admitted()
+            && !current.any(|peer| process.peers.lists(peer));
+        if (process.supervision.may_exit || is_stranded) && self.may_leave() {
             self.host.mark("members left");
             self.members[member].is_retired = true;
             self.crash(member);

@@ -1,6 +1,8 @@
 //! All members, their clients, and the course of a seed: trouble, then rest, then a power loss of all, and rest again.
+//! Some seeds then end with a forced recovery.
 
 mod connections;
+mod forced;
 mod operator;
 pub mod snapshots;
 mod trouble;
@@ -64,6 +66,10 @@ impl World {
         self.settle();
         (0..self.members.len()).for_each(|member| self.crash(member));
         self.settle();
+        if self.host.checks.roster().voters().len() > 1 && self.host.random.percent(30) {
+            self.force_a_member();
+            self.settle();
+        }
 
         let Host {
             checks, mut tally, ..

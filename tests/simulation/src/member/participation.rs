@@ -1,0 +1,68 @@
+//! What the members actor's shell does with the core that decides on admission, removal and lost data.
+
+use super::disks::Disks;
+use super::message::Message;
+use super::{ELECTION_MS, Process};
+use crate::host::Host;
+use crate::network::Party;
+use rusd_members::participation::{Effect, Participation, ParticipationConfig};
+use rusd_messages::MemberId;
+use rusd_messages::participation::Ruling;
+use rusd_state::StateMachine;
+
+pub struct Supervision {
+    pub core: Participation,
+    /// It was removed, and has waited for its peers to learn of that.
+    pub may_exit: bool,
+}
+
+impl Supervision {
+    pub fn start(disks: &Disks, machine: &StateMachine, now_ms: u64) -> Self {
+        let stored = machine.members().list().iter().map(|member| member.id);
+        let peers = stored.chain(disks.log.durable_members());
+        let config = ParticipationConfig {
+            member: disks.id,
+            incarnation: disks.incarnation,
+            peers: peers.map(MemberId).collect(),
+            // Only one member is forced here, so a poll would tell it nothing.
+            former_peers: Vec::new(),
+            timeout_ms: 1_000 + ELECTION_MS,
+        };
+        Self {
+            core: Participation::new(config, now_ms),
+            may_exit: false,
+        }
+    }
+}
+
+impl Process {
+    /// Gives the core what concerns it of a message to the members actor. True if this member may serve.
+    pub(super) fn supervise(&mut self, message: &Message, host: &mut Host) -> bool {
+        let core = &mut self.supervision.core;
+        match message {
+            Message::Tick(now_ms) => core.tick(*now_ms),
+            Message::Members(published) => core.changed(published.clone()),
+            Message::Verdict(verdict) => core.heard(*verdict),
+            _ => {}
+        }
+        for effect in core.effects() {
+            match effect {
+                Effect::Rule(ruling) => {
+                    if ruling == Ruling::Admitted {
+                        host.checks.admitted(self.identity.member);
+                    }
+                    host.send(Party::Members, Party::Raft, Message::Ruling(ruling));
+                }
+                Effect::Removed(_) => {
+                    let member = self.identity.member;
+                    let was_removed = host.checks.roster().has_removed(member);
+                    assert!(was_removed, "{member} stops, and was not removed");
+                    self.serves = false;
+                }
+                Effect::Exit => self.supervision.may_exit = true,
+                Effect::Poll(_) => {}
+            }
+        }
+        self.supervision.core.is_admitted()
+    }
+}
