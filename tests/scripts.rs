@@ -15,9 +15,6 @@ use std::path::Path;
 use goldenscript::{Argument, Command, Runner};
 use rusd::config::{Action, Config, ConfigError, load_with};
 
-#[path = "scripts/blame.rs"]
-mod blame;
-
 #[derive(Default)]
 struct Loader {
     files: BTreeMap<String, String>,

@@ -10,10 +10,12 @@ use crate::api::auth::Credentials;
 use crate::disk::Disk;
 use crate::peer::snapshot;
 use rusd_compactor as compactor;
+use rusd_consistency::{self as consistency, Checker, ConsistencyConfig};
 use rusd_lease as lease;
 use rusd_members::{self as members, MembersConfig};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
+use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::reader::Read;
 use rusd_messages::{
@@ -31,6 +33,9 @@ use std::time::Duration;
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
 
+/// Each of the three corruption checks collects one thing at a time.
+const COLLECT_QUEUE: usize = 3;
+
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
     pub(super) raft: raft::Started,
@@ -40,6 +45,7 @@ pub struct Unlinked {
     watch: watch::Started,
     lease: lease::Started,
     compactor: compactor::Started,
+    consistency: consistency::Started,
     pub(super) members: members::Started,
     read: Port<Read>,
     pub(super) publications: Publications,
@@ -70,6 +76,10 @@ pub struct Graph {
     pub lease: lease::Ports,
     /// The compactor.
     pub compactor: compactor::Ports,
+    /// The corruption checks.
+    pub consistency: consistency::Ports,
+    /// The hashes that they want from the transport.
+    pub collections: flume::Receiver<Delivery<Collect>>,
     /// Membership.
     pub members: members::Ports,
     /// The readers.
@@ -108,6 +118,7 @@ impl Unlinked {
             watch,
             lease,
             compactor,
+            checks_ms: intervals_ms,
             members,
         } = parts;
         let (member, incarnation) = (disk.identity.member, disk.incarnation);
@@ -124,6 +135,13 @@ impl Unlinked {
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         let (auth, credentials) = auth.start(&threads.auth);
+        let checker = Checker::new(
+            ConsistencyConfig {
+                member,
+                intervals_ms,
+            },
+            clock.now_ms(),
+        );
         Ok(Self {
             auth,
             credentials,
@@ -137,6 +155,7 @@ impl Unlinked {
                 clock,
             ),
             compactor: compactor::start(&threads.timers, compactor, request_ids.clone()),
+            consistency: consistency::start(&threads.timers, checker),
             members: members::start(
                 &threads.timers,
                 members_config(members, member, incarnation),
@@ -170,6 +189,11 @@ impl Unlinked {
         let lease = self.lease.connect(lease::Links {
             proposer: proposer.clone(),
         });
+        let (collect, collections) = Port::to_thread("collect_hashes", COLLECT_QUEUE);
+        let consistency = self.consistency.connect(consistency::Links {
+            collect,
+            proposer: proposer.clone(),
+        });
         let members = self.members.connect(members::Links {
             proposer,
             connections: self.connections.clone(),
@@ -190,7 +214,11 @@ impl Unlinked {
             revision: compactor.revision.clone(),
             compaction: compactor.pending.clone(),
             stepped: compactor.stepped.clone(),
-            members: vec![members.changed.clone(), self.membership],
+            members: vec![
+                members.changed.clone(),
+                consistency.changed.clone(),
+                self.membership,
+            ],
             read: self.read.clone(),
             demand,
             clock: self.clock,
@@ -202,6 +230,7 @@ impl Unlinked {
                 lease.role.clone(),
                 compactor.role.clone(),
                 members.role.clone(),
+                consistency.role.clone(),
             ],
             send_snapshot: snapshot.ports.send.clone(),
             outbox: self.outbox.clone(),
@@ -214,6 +243,8 @@ impl Unlinked {
             watch,
             lease,
             compactor,
+            consistency,
+            collections,
             members,
             read: self.read,
             publications: self.publications,
@@ -242,6 +273,7 @@ impl Graph {
             (COARSE_TICK, self.watch.tick.clone()),
             (COARSE_TICK, self.lease.tick.clone()),
             (COARSE_TICK, self.snapshot.ports.tick.clone()),
+            (COARSE_TICK, self.consistency.tick.clone()),
             // Its first proposal is what a start waits for.
             (FINE_TICK, self.members.tick.clone()),
         ]
@@ -253,6 +285,7 @@ impl Graph {
             self.auth.stop.clone(),
             self.watch.stop.clone(),
             self.compactor.stop.clone(),
+            self.consistency.stop.clone(),
             self.lease.stop.clone(),
             self.members.stop.clone(),
             self.raft.stop.clone(),

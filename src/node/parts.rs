@@ -17,10 +17,12 @@ use crate::peer::mixed::Visitor;
 use crate::process_metrics::Facts;
 use arc_swap::ArcSwap;
 use rusd_compactor::{AutoMode, CompactorConfig};
+use rusd_consistency::Check;
 use rusd_lease::LeaseConfig;
 use rusd_members::version::ClusterVersion;
 use rusd_mvcc::MvccConfig;
 use rusd_watch::WatchConfig;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,10 +65,6 @@ pub(super) struct PeerParts {
     pub(super) takes_etcd: bool,
     /// As whom it comes to their client ports.
     pub(super) visitor: Visitor,
-    /// How often the leader compares the members' data.
-    pub(super) compare_interval: Option<Duration>,
-    /// How often it compares the hashes of their compactions.
-    pub(super) compare_compactions_interval: Option<Duration>,
     /// Whether this member compares its data with that of the others before it serves.
     pub(super) compares_at_start: bool,
 }
@@ -79,6 +77,8 @@ pub(super) struct ActorParts {
     pub(super) watch: WatchConfig,
     pub(super) lease: LeaseConfig,
     pub(super) compactor: CompactorConfig,
+    /// The corruption checks that are enabled, and their intervals.
+    pub(super) checks_ms: BTreeMap<Check, u64>,
     pub(super) members: MembersParts,
 }
 
@@ -149,6 +149,7 @@ impl Parts {
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),
             compactor: compactor_config(compaction),
+            checks_ms: checks_ms(&cluster, &gates),
             members: members_parts(&name, &cluster, reported_version),
         };
         let requests = request_parts(reported_version, limits, &cluster, &gates);
@@ -232,7 +233,6 @@ fn request_parts(
 }
 
 fn peer_parts(cluster: &config::Cluster, tls: &config::Tls, gates: &FeatureGates) -> PeerParts {
-    let compares_compactions = gates.enabled(Gate::CompactHashCheck);
     PeerParts {
         urls: cluster.advertise_peer_urls.to_strings(),
         takes_etcd: gates.enabled(Gate::MixedCluster),
@@ -240,11 +240,20 @@ fn peer_parts(cluster: &config::Cluster, tls: &config::Tls, gates: &FeatureGates
             security: tls.client.clone(),
             user: cluster.compare_user.clone(),
         },
-        compare_interval: cluster.corrupt_check_interval,
-        compare_compactions_interval: compares_compactions
-            .then_some(cluster.compact_hash_check_interval),
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
     }
+}
+
+fn checks_ms(cluster: &config::Cluster, gates: &FeatureGates) -> BTreeMap<Check, u64> {
+    let is_enabled = gates.enabled(Gate::CompactHashCheck);
+    let compactions = is_enabled.then_some(cluster.compact_hash_check_interval);
+    let checks = [
+        (Check::Keys, cluster.corrupt_check_interval),
+        (Check::Compactions, compactions),
+        (Check::Etcd, compactions),
+    ];
+    let enabled = |(check, interval): (_, Option<_>)| Some((check, millis(interval?)));
+    checks.into_iter().filter_map(enabled).collect()
 }
 
 fn raft_parts(raft: config::Raft, gates: &FeatureGates) -> RaftParts {

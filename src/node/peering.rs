@@ -9,8 +9,9 @@ use crate::peer::mixed::Agreement;
 use crate::peer::snapshot::{self, Pins, Receiver};
 use crate::peer::{self, PeerServer, Peers, Shared};
 use crate::tls::Connector;
+use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
-use rusd_messages::{Clock, Port};
+use rusd_messages::{Clock, Delivery, Port};
 use rusd_proto::Incarnation;
 use rusd_raft::Identity;
 use rusd_storage::engine::EngineDir;
@@ -29,8 +30,7 @@ pub struct Peering {
     peers: Arc<Peers>,
     pins: Arc<Pins>,
     receiver: Arc<Receiver>,
-    compare_interval: Option<Duration>,
-    compare_compactions_interval: Option<Duration>,
+    collections: flume::Receiver<Delivery<Collect>>,
     /// Whether the data is to be compared before clients are served.
     pub compares_at_start: bool,
     /// Takes what only the leader can answer.
@@ -87,8 +87,6 @@ impl Peering {
             urls: _,
             takes_etcd: _,
             visitor: _,
-            compare_interval,
-            compare_compactions_interval,
             compares_at_start,
         } = parts;
         let shared = Shared {
@@ -117,8 +115,7 @@ impl Peering {
             pins,
             receiver: receiver(peers.clone(), engines, store, graph),
             peers,
-            compare_interval,
-            compare_compactions_interval,
+            collections: graph.collections.clone(),
             compares_at_start,
             ask_leader,
             removed,
@@ -128,29 +125,10 @@ impl Peering {
     /// What answers other members. Those that are known already are connected from here on.
     pub fn server(&self, api: Arc<Api>) -> PeerServer {
         self.peers.follow(&api.context().published.load());
-        let (peers, compared) = (&self.peers, &api);
-        if let Some(interval) = self.compare_interval {
-            tokio::spawn(peer::watch_newest(
-                peers.clone(),
-                compared.clone(),
-                interval,
-            ));
-        }
-        let agreement = Arc::new(Agreement::new(
-            peers.clone(),
-            api.clone(),
-            self.pins.clone(),
-        ));
-        if let Some(interval) = self.compare_compactions_interval {
-            tokio::spawn(agreement.clone().watch(interval));
-            tokio::spawn(peer::watch_compactions(
-                peers.clone(),
-                compared.clone(),
-                interval,
-            ));
-        }
+        let agreement = Agreement::new(self.peers.clone(), api.clone(), self.pins.clone());
+        let agreement = Arc::new(agreement);
         let shared = self.peers.shared();
-        PeerServer {
+        let server = PeerServer {
             identity: shared.identity.clone(),
             step: shared.step.clone(),
             peers: self.peers.clone(),
@@ -160,7 +138,9 @@ impl Peering {
             agreement,
             api,
             told: Arc::default(),
-        }
+        };
+        tokio::spawn(server.clone().collect_hashes(self.collections.clone()));
+        server
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whether members have the same data (O-07): each says what it comes to, and `blame` says who is wrong.
+//! Collects the hashes of all members for the corruption checks (O-07). The consistency actor judges them.
 //!
 //! ```text
 //!   what is compared                      by                       when
@@ -9,30 +9,31 @@
 //!
 //! The digest is rusd's own, and asked of members that showed that they know it (PP-83).
 
-use super::blame::{Said, Tie, Verdict, judge};
 use super::peers::Peers;
 use super::remote::Remote;
-use crate::api::{Api, Caller, Context};
+use crate::api::{Caller, Context};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use rusd_messages::MemberId;
+use rusd_messages::consistency::{Collected, Subject};
 use rusd_messages::mvcc::Digest;
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::{AlarmType, HashKvResponse};
+use rusd_proto::etcdserverpb::HashKvResponse;
 use rusd_storage::HashKv;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fmt::Display;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
 use thiserror::Error;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// Where a member answers with its hash (PP-39).
 pub const HASH_PATH: &str = "/members/hashkv";
 /// Where a member of rusd answers with its digest, before the index.
 pub const DIGEST_PATH: &str = "/rusd/digest/";
+
+/// Each member's hash; None if it did not respond, or if its hash covers another history.
+type Said<T> = BTreeMap<MemberId, Option<T>>;
 
 /// What a member is asked for its hash.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -98,15 +99,6 @@ fn listed<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> String {
     members.join(", ")
 }
 
-/// What each member has, for operators.
-fn told<T: Display>(said: &Said<T>) -> String {
-    let told = said.iter().map(|(member, has)| match has {
-        Some(has) => format!("{member}: {has}"),
-        None => format!("{member}: not known"),
-    });
-    told.collect::<Vec<_>>().join("; ")
-}
-
 /// Compares the keys of this member with those of the others before it serves clients.
 pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
     info!("local-member-id" = %context.member, "starting initial corruption check");
@@ -129,29 +121,33 @@ pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
     Err(Differs { members })
 }
 
-/// Compares the newest revision now and then, as long as this member leads.
-pub async fn watch_newest(peers: Arc<Peers>, api: Arc<Api>, interval: Duration) {
-    loop {
-        let comparison = Comparison::when_due(&peers, &api, interval).await;
-        comparison.newest().await;
-        comparison.digests().await;
+/// Asks all members. The result has no parts if this member has no hash of the subject.
+pub(super) async fn collect(peers: &Peers, context: &Context, subject: Subject) -> Collected {
+    let (comparison, mut collected) = (Comparison { peers, context }, Collected::default());
+    match subject {
+        Subject::Keys => match comparison.newest_hashes().await {
+            Ok(said) => collected.parts = [("the keys".to_owned(), as_text(said))].into(),
+            Err(error) => warn!(%error, "cannot compare the data with that of other members"),
+        },
+        Subject::Compaction { after, before } => {
+            let mut kept = context.views.compaction_hashes().into_iter();
+            if let Some(kept) =
+                kept.find(|kept| after < kept.revision.0 && kept.revision.0 < before)
+            {
+                collected.revision = kept.revision.0;
+                let said = as_text(comparison.hashes_beside(kept.into(), true).await);
+                collected.parts = [("the keys at a compaction".to_owned(), said)].into();
+            }
+        }
+        Subject::Digest => collected.parts = comparison.digests().await,
+        Subject::Etcd => {}
     }
+    collected
 }
 
-/// Compares the last compactions now and then, as long as this member leads.
-pub async fn watch_compactions(peers: Arc<Peers>, api: Arc<Api>, interval: Duration) {
-    let mut checked = 0;
-    loop {
-        let comparison = Comparison::when_due(&peers, &api, interval).await;
-        // Scripts wait for these two lines of etcd's.
-        info!("local-member-id" = %comparison.context.member, "starting compact hash check");
-        let hashes = comparison.compactions(&mut checked).await;
-        info!(
-            "number-of-hashes-checked" = hashes,
-            "finished compaction hash check"
-        );
-        comparison.digests().await;
-    }
+fn as_text(said: Said<u32>) -> Said<String> {
+    let text = |(member, hash): (_, Option<u32>)| (member, hash.map(|hash| hash.to_string()));
+    said.into_iter().map(text).collect()
 }
 
 /// This member, which asks, and the others.
@@ -160,69 +156,11 @@ struct Comparison<'a> {
     context: &'a Context,
 }
 
-impl<'a> Comparison<'a> {
-    /// After an interval in which this member has come to lead others, or still does.
-    async fn when_due(peers: &'a Peers, api: &'a Api, interval: Duration) -> Self {
-        let context = api.context();
-        loop {
-            tokio::time::sleep(interval).await;
-            let leads = context.raft.leader() == Some(context.member);
-            if leads && context.members().len() > 1 {
-                return Self { peers, context };
-            }
-        }
-    }
-
-    async fn newest(&self) {
-        match self.newest_hashes().await {
-            Ok(said) => {
-                let tie = Tie::AgainstLeader(self.context.member);
-                self.settle("the keys", &said, tie).await;
-                let peers = said.values().flatten().count().saturating_sub(1);
-                info!(
-                    "number-of-peers-checked" = peers,
-                    "finished peer corruption check"
-                );
-            }
-            Err(error) => warn!(%error, "cannot compare the data with that of other members"),
-        }
-    }
-
+impl Comparison<'_> {
     /// The hashes of all members at the newest revision of this one.
     async fn newest_hashes(&self) -> Result<Said<u32>, EtcdError> {
         let own: Hashed = self.context.hash_at(&Caller::member(), 0).await?.into();
         Ok(self.hashes_beside(own, false).await)
-    }
-
-    /// Goes back from the newest compaction until one is found that all members have kept the hash of. Those through
-    /// `checked` are known to be the same everywhere. Returns the number of hashes compared.
-    async fn compactions(&self, checked: &mut i64) -> usize {
-        let mut hashes = 0;
-        for kept in self.context.views.compaction_hashes() {
-            let revision = kept.revision.0;
-            if revision <= *checked {
-                break;
-            }
-            hashes += 1;
-            let said = self.hashes_beside(kept.into(), true).await;
-            match self
-                .settle("the keys at a compaction", &said, Tie::All)
-                .await
-            {
-                Verdict::Same => {
-                    let peers = said.len() - 1;
-                    info!(
-                        "number-of-peers-checked" = peers,
-                        revision, "successfully checked hash on whole cluster"
-                    );
-                    *checked = revision;
-                    break;
-                }
-                Verdict::SameSoFar => {}
-                Verdict::Blamed(_) => break,
-            }
-        }
-        hashes
     }
 
     /// The hashes of all members, as far as they cover what this member's own covers.
@@ -242,12 +180,13 @@ impl<'a> Comparison<'a> {
         said
     }
 
-    /// Compares what each part of the state beside the keys adds up to at the entry that this member has applied last.
-    async fn digests(&self) {
+    /// The digests of all members at the entry that this member has applied last, by part.
+    async fn digests(&self) -> BTreeMap<String, Said<String>> {
+        let mut parts = BTreeMap::new();
         let index = *self.context.applied.borrow();
         // None if it is stopping, or if more has changed meanwhile than it keeps.
         let Ok(Some(own)) = self.context.digest_at(index).await else {
-            return;
+            return parts;
         };
         let path = format!("{DIGEST_PATH}{index}");
         let theirs: Said<Digest> = self.ask(&path, Bytes::new(), Remote::is_rusd).await;
@@ -258,8 +197,9 @@ impl<'a> Comparison<'a> {
                 .map(|(member, digest)| (*member, of(digest)))
                 .collect();
             said.insert(self.context.member, Some(own));
-            self.settle(&part, &said, Tie::All).await;
+            parts.insert(part, said);
         }
+        parts
     }
 
     /// Asks all other members of a kind at once.
@@ -284,24 +224,6 @@ impl<'a> Comparison<'a> {
             (member, said)
         });
         join_all(answers).await.into_iter().collect()
-    }
-
-    /// Raises the alarm for whoever is wrong.
-    async fn settle<T: Ord + Display>(&self, what: &str, said: &Said<T>, tie: Tie) -> Verdict {
-        let verdict = judge(said, tie);
-        if let Verdict::Blamed(members) = &verdict {
-            let (said, blamed) = (told(said), listed(members));
-            error!(what, said, blamed, "members have different data");
-            for member in members {
-                let published = self.context.published.load();
-                if !published.has_alarm_of(*member, AlarmType::Corrupt)
-                    && let Err(error) = self.context.report_corruption(*member).await
-                {
-                    warn!(%error, %member, "cannot raise the alarm for that");
-                }
-            }
-        }
-        verdict
     }
 }
 

@@ -16,14 +16,13 @@
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |
 //! | `snapshot` | the whole state, for a member that is too far behind |
-//! | `comparison`, `blame` | whether members have the same data, and who is wrong if they do not |
+//! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
 //! | `mixed` | whether this member has what members of etcd have |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
 mod appends;
-pub mod blame;
 mod comparison;
 mod dial;
 mod events;
@@ -39,12 +38,13 @@ mod questions;
 mod remote;
 mod server;
 pub mod snapshot;
+mod standalone;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
 
-pub use comparison::{Differs, check as check_data, watch_compactions, watch_newest};
+pub use comparison::{Differs, check as check_data};
 pub use frame::Frame;
 pub use handshake::Identity;
 pub use join::{JoinError, join};
@@ -53,5 +53,6 @@ pub use peers::Peers;
 pub use questions::ask_leader;
 pub use remote::Shared;
 pub use server::{MESSAGES_BYTES_MAX, PeerBody, PeerServer};
+pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
 pub(crate) use trust::poll_former_peers;

@@ -13,8 +13,9 @@ use http_body::Body;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use prost::Message as _;
+use rusd_messages::consistency::{Collect, Subject};
 use rusd_messages::raft::Step;
-use rusd_messages::{MemberId, Port, Seldom};
+use rusd_messages::{Delivery, MemberId, Port, Seldom};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::member_json::MemberJson;
 use rusd_proto::raftpb::{Message, MessageType};
@@ -87,6 +88,19 @@ impl PeerServer {
     pub fn knows(&self, headers: &HeaderMap) -> bool {
         let is_known = |from| self.peers.remote(from).is_some();
         self.identity.accepts(headers).is_ok() && handshake::sender(headers).is_some_and(is_known)
+    }
+
+    /// Collects hashes for the consistency actor, which has one request in flight for each check.
+    pub(crate) async fn collect_hashes(self, requests: flume::Receiver<Delivery<Collect>>) {
+        while let Ok(request) = requests.recv_async().await {
+            let (Collect { subject, reply }, server) = (request.open(), self.clone());
+            tokio::spawn(async move {
+                if subject == Subject::Etcd {
+                    server.agreement.compare_metadata().await;
+                }
+                reply.send(comparison::collect(&server.peers, server.api.context(), subject).await);
+            });
+        }
     }
 
     fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {

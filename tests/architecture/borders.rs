@@ -88,6 +88,13 @@ const BORDERS: &[Border] = &[
     Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_lease", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_compactor", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border {
+        name: "rusd_consistency",
+        outside: &["src/"],
+        // The second one keeps public items of earlier releases.
+        home: &["src/node/", "src/peer/standalone.rs"],
+        why: "only the node knows concrete actors",
+    },
     Border { name: "rusd_members", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
 ];
 

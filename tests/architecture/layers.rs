@@ -188,6 +188,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit"],
     },
     Room {
+        name: "rusd-consistency",
+        ours: &["rusd-messages", "rusd-proto"],
+        foreign: &["actix", "tracing"],
+        ours_for_tests: &["rusd-kit"],
+    },
+    Room {
         name: "rusd-members",
         ours: &["rusd-messages", "rusd-proto"],
         foreign: &["actix", "prometheus", "tracing"],
@@ -225,6 +231,7 @@ const ROOMS: &[Room] = &[
             "rusd-auth",
             "rusd-backup",
             "rusd-compactor",
+            "rusd-consistency",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",

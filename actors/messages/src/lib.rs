@@ -19,6 +19,7 @@ pub mod cells;
 pub mod clock;
 mod common;
 pub mod compactor;
+pub mod consistency;
 pub mod fatal;
 pub mod lease;
 pub mod members;

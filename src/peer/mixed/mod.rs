@@ -115,13 +115,10 @@ impl Agreement {
         Ok(())
     }
 
-    /// Compares what costs little, now and then.
-    pub async fn watch(self: Arc<Self>, interval: Duration) {
-        loop {
-            tokio::time::sleep(interval).await;
-            self.compare_all(&[Part::Members, Part::Leases, Part::Auth])
-                .await;
-        }
+    /// Compares the parts that are cheap to read.
+    pub(super) async fn compare_metadata(&self) {
+        self.compare_all(&[Part::Members, Part::Leases, Part::Auth])
+            .await;
     }
 
     /// Compares everything now, and says it in lines, the worst first.

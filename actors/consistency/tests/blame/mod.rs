@@ -4,7 +4,7 @@
 //! revision, where the first one leads. `none` is a member that does not say it.
 
 use goldenscript::{Command, Context};
-use rusd::peer::blame::{Said, Tie, Verdict, judge};
+use rusd_consistency::blame::{Said, Tie, Verdict, judge};
 use rusd_kit::Args;
 use rusd_messages::MemberId;
 use std::error::Error;
@@ -39,7 +39,7 @@ impl goldenscript::Runner for Judge {
     }
 }
 
-rusd_kit::run_dir!("tests/scripts/blame", Judge, [
+rusd_kit::run_dir!("tests/blame/scripts", Judge, [
     o_07_the_majority_is_right
     o_07_without_a_majority
 ]);

@@ -1,0 +1,226 @@
+//! The core: when each check runs, what it collects next, and who gets the alarm.
+//!
+//! ```text
+//!   check        runs on            collects
+//!   Keys         a leader of others the keys, then the digest
+//!   Compactions  a leader of others compactions from the newest back, until one is conclusive; then the digest
+//!   Etcd         every member       the comparison with etcd members
+//! ```
+//!
+//! A check starts one interval after its previous run has ended, so runs never overlap.
+
+use crate::blame::{Said, Tie, Verdict, judge};
+use rusd_messages::consistency::{Collected, Subject};
+use rusd_messages::{MemberId, Published};
+use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
+use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tracing::{error, info};
+
+/// A periodic check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// `--corrupt-check-time`.
+    Keys,
+    /// `--compact-hash-check-time`.
+    Compactions,
+    /// The comparison with etcd members.
+    Etcd,
+}
+
+/// Settings of the consistency actor.
+#[derive(Clone, Debug)]
+pub struct ConsistencyConfig {
+    /// This member.
+    pub member: MemberId,
+    /// The checks that are enabled, with their intervals.
+    pub intervals_ms: BTreeMap<Check, u64>,
+}
+
+/// What the shell is to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Collect these hashes, and pass them to [`Checker::collected`].
+    Collect(Check, Subject),
+    /// Propose [`alarm_request`] for this member.
+    Alarm(MemberId),
+}
+
+/// The request that raises the CORRUPT alarm for a member.
+pub fn alarm_request(member: MemberId) -> InternalRaftRequest {
+    InternalRaftRequest {
+        alarm: Some(AlarmRequest {
+            action: AlarmAction::Activate as i32,
+            member_id: member.0,
+            alarm: AlarmType::Corrupt as i32,
+        }),
+        ..InternalRaftRequest::default()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Run {
+    DueAt(u64),
+    Collecting(Subject),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Checker {
+    config: ConsistencyConfig,
+    runs: BTreeMap<Check, Run>,
+    published: Arc<Published>,
+    leads: bool,
+    now_ms: u64,
+    /// The newest compaction at which all members had the same hash.
+    verified: i64,
+    /// Compactions compared in the current run.
+    compactions: usize,
+    effects: Vec<Effect>,
+}
+
+impl Checker {
+    /// Each check is first due one interval after `now_ms`.
+    pub fn new(config: ConsistencyConfig, now_ms: u64) -> Self {
+        let first = |(check, ms): (&Check, &u64)| (*check, Run::DueAt(now_ms.saturating_add(*ms)));
+        Self {
+            runs: config.intervals_ms.iter().map(first).collect(),
+            config,
+            published: Arc::default(),
+            leads: false,
+            now_ms,
+            verified: 0,
+            compactions: 0,
+            effects: Vec::new(),
+        }
+    }
+
+    /// The replicated state changed.
+    pub fn changed(&mut self, published: Arc<Published>) {
+        self.published = published;
+    }
+
+    /// The leader changed.
+    pub fn leader(&mut self, leader: Option<MemberId>) {
+        self.leads = leader == Some(self.config.member);
+    }
+
+    /// Time has passed.
+    pub fn tick(&mut self, now_ms: u64) {
+        self.now_ms = self.now_ms.max(now_ms);
+        let leads_others = self.leads && self.published.members.len() > 1;
+        for check in [Check::Keys, Check::Compactions, Check::Etcd] {
+            if !matches!(self.runs.get(&check), Some(Run::DueAt(at_ms)) if *at_ms <= self.now_ms) {
+                continue;
+            }
+            let first = match check {
+                Check::Etcd => Some(Subject::Etcd),
+                _ if !leads_others => None,
+                Check::Keys => Some(Subject::Keys),
+                Check::Compactions => {
+                    // Scripts wait for etcd's lines, here and below.
+                    info!("local-member-id" = %self.config.member, "starting compact hash check");
+                    self.compactions = 0;
+                    Some(self.compaction_before(i64::MAX))
+                }
+            };
+            self.continue_with(check, first);
+        }
+    }
+
+    /// The hashes for a check have arrived. Pass the default if collecting failed.
+    pub fn collected(&mut self, check: Check, collected: &Collected) {
+        let Some(&Run::Collecting(subject)) = self.runs.get(&check) else {
+            return;
+        };
+        let tie = match subject {
+            Subject::Keys => Tie::AgainstLeader(self.config.member),
+            _ => Tie::All,
+        };
+        let mut last = None;
+        for (what, said) in &collected.parts {
+            let peers = said.values().flatten().count().saturating_sub(1);
+            last = Some((self.settle(what, said, tie), peers));
+        }
+        let next = match subject {
+            Subject::Keys => {
+                if let Some((_, peers)) = last {
+                    info!(
+                        "number-of-peers-checked" = peers,
+                        "finished peer corruption check"
+                    );
+                }
+                Some(Subject::Digest)
+            }
+            Subject::Compaction { .. } => Some(self.after_compaction(collected.revision, last)),
+            Subject::Digest | Subject::Etcd => None,
+        };
+        self.continue_with(check, next);
+    }
+
+    /// What to do now. Ask after each of the other calls.
+    pub fn effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn compaction_before(&self, before: i64) -> Subject {
+        let after = self.verified;
+        Subject::Compaction { after, before }
+    }
+
+    fn after_compaction(&mut self, revision: i64, judged: Option<(Verdict, usize)>) -> Subject {
+        self.compactions += usize::from(judged.is_some());
+        match judged {
+            // A member has not kept this hash, but may have an older one.
+            Some((Verdict::SameSoFar, _)) => return self.compaction_before(revision),
+            Some((Verdict::Same, peers)) => {
+                info!(
+                    "number-of-peers-checked" = peers,
+                    revision, "successfully checked hash on whole cluster"
+                );
+                self.verified = revision;
+            }
+            Some((Verdict::Blamed(_), _)) | None => {}
+        }
+        info!(
+            "number-of-hashes-checked" = self.compactions,
+            "finished compaction hash check"
+        );
+        Subject::Digest
+    }
+
+    /// Collects the next subject, or ends the run.
+    fn continue_with(&mut self, check: Check, next: Option<Subject>) {
+        let interval_ms = self.config.intervals_ms.get(&check).copied();
+        let due = Run::DueAt(self.now_ms.saturating_add(interval_ms.unwrap_or(u64::MAX)));
+        self.runs.insert(check, next.map_or(due, Run::Collecting));
+        let collect = next.map(|subject| Effect::Collect(check, subject));
+        self.effects.extend(collect);
+    }
+
+    /// Judges one set of hashes, and raises the alarm for each blamed member that does not have it yet.
+    fn settle(&mut self, what: &str, said: &Said<String>, tie: Tie) -> Verdict {
+        let verdict = judge(said, tie);
+        let Verdict::Blamed(members) = &verdict else {
+            return verdict;
+        };
+        let describe = |(member, hash): (&MemberId, &Option<String>)| {
+            format!("{member}: {}", hash.as_deref().unwrap_or("not known"))
+        };
+        let said = said.iter().map(describe).collect::<Vec<_>>().join("; ");
+        let blamed: Vec<String> = members.iter().map(MemberId::to_string).collect();
+        error!(
+            what,
+            said,
+            blamed = blamed.join(", "),
+            "members have different data"
+        );
+        for member in members {
+            if !self.published.has_alarm_of(*member, AlarmType::Corrupt) {
+                self.effects.push(Effect::Alarm(*member));
+            }
+        }
+        verdict
+    }
+}

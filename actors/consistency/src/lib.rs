@@ -1,0 +1,20 @@
+//! The consistency actor: schedules the corruption checks, judges their results and raises the CORRUPT alarm (O-07).
+//!
+//! ```text
+//!   Tick, RoleChanged, MembersChanged --> +-------------+ --Collect--> transport: asks each member for its hash
+//!                                         | Consistency |
+//!                          Collected ---> +-------------+ --Propose--> Raft: the alarm
+//! ```
+//!
+//! `checker` is the core, `blame` decides which members are corrupt, and `actor` and `start` are the shell.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::disallowed_methods)]
+
+mod actor;
+pub mod blame;
+mod checker;
+mod start;
+
+pub use checker::{Check, Checker, ConsistencyConfig, Effect, alarm_request};
+pub use start::{Links, Ports, Started, start};
