@@ -150,12 +150,15 @@ fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
         verdicts,
         polls,
         removed,
+        was_forced,
     } = ends;
     let is_removed = shared.removed.clone();
     tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
     let polling = peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
     tokio::spawn(polling);
-    Peers::new(shared, graph.outbox.clone()).reporting_to(verdicts)
+    Peers::new(shared, graph.outbox.clone())
+        .reporting_to(verdicts)
+        .forced(was_forced)
 }
 
 fn receiver(

@@ -18,6 +18,7 @@ pub struct PeerEnds {
     pub polls: flume::Receiver<Delivery<FormerPeer>>,
     /// Resolves when this member learns of its removal.
     pub removed: Pending<()>,
+    pub was_forced: bool,
 }
 
 /// The core, with the peers that the disk knows of.
@@ -61,6 +62,7 @@ pub fn link(
         space: Box::new(space),
     };
     let ends = PeerEnds {
+        was_forced: participation.was_forced(),
         verdicts: actors.members.supervise(participation, links),
         polls,
         removed,

@@ -82,7 +82,7 @@ pub const LOST_DATA: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "the member has lost its data: remove it from the cluster, delete its data directory, and add it again",
 );
-/// It asked for a stream only to say that it has forced this member out.
+/// It says that it has forced this member out. It may be a copy of a member, so only a dial of this member counts.
 pub const FORCED: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "the sender has forced a new cluster",

@@ -28,6 +28,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub struct Peers {
     shared: Shared,
     verdicts: Verdicts,
+    was_forced: bool,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -47,6 +48,7 @@ impl Peers {
         Self {
             shared,
             verdicts: Verdicts::default(),
+            was_forced: false,
             outbox,
             peers: Mutex::default(),
         }
@@ -58,12 +60,19 @@ impl Peers {
         self
     }
 
-    /// A caller says that it is `peer` and has forced this member out. Like a Raft message in a request of its own,
-    /// that counts only while this member has no stream from `peer`.
+    /// Says whether this member has ever forced others out.
+    pub fn forced(mut self, was_forced: bool) -> Self {
+        self.was_forced = was_forced;
+        self
+    }
+
+    pub(super) fn was_forced(&self) -> bool {
+        self.was_forced
+    }
+
+    /// A caller that this member has removed says that it has forced this member out too.
     pub(super) fn forced_out_by(&self, peer: MemberId) {
-        if !self.shared.hears_streams_of(peer) {
-            self.verdicts.forced_out_by(peer);
-        }
+        self.verdicts.forced_out_by(peer);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Peer>> {

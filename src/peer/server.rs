@@ -32,6 +32,8 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub const MESSAGES_BYTES_MAX: usize = 128 << 20;
 /// How long a body may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the check of an unknown sender may take: less than the sender waits for the response.
+const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest question about a lease (PP-38).
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 
@@ -159,7 +161,7 @@ impl PeerServer {
                 answers::digest(self.api.context(), index).await
             }
             _ => match path.strip_prefix("/raft/stream/") {
-                Some(stream) => self.stream(stream, request.headers()),
+                Some(stream) => self.stream(stream, request.headers()).await,
                 None => Ok(text(
                     StatusCode::NOT_FOUND,
                     "404 page not found\n".to_owned(),
@@ -169,16 +171,16 @@ impl PeerServer {
     }
 
     /// A stream that the other member reads for as long as it likes.
-    fn stream(&self, path: &str, headers: &HeaderMap) -> Answer {
+    async fn stream(&self, path: &str, headers: &HeaderMap) -> Answer {
         self.identity.accepts(headers)?;
         let (kind, from) = path.split_once('/').ok_or(handshake::BAD_PATH)?;
         let kind = Kind::named(kind).ok_or(handshake::BAD_PATH)?;
         let from = handshake::parse_id(from).ok_or(handshake::BAD_FROM)?;
         let has_forced_out = handshake::has_forced_out(headers);
-        if has_forced_out && self.identity.is_addressee(headers) {
-            self.peers.forced_out_by(from);
-        }
-        if self.was_removed(from) {
+        if self.was_removed(from) || self.is_of_old_cluster(from).await {
+            if has_forced_out && self.identity.is_addressee(headers) {
+                self.peers.forced_out_by(from);
+            }
             return Err(handshake::REMOVED);
         }
         if has_forced_out {
@@ -256,6 +258,9 @@ impl PeerServer {
     async fn message(&self, request: Request<impl RequestBody>) -> Answer {
         let (head, body) = request.into_parts();
         let from = self.raft_sender(&head.headers)?;
+        if self.is_of_old_cluster(from).await {
+            return Err(UNPROCESSED);
+        }
         if self.peers.shared().has_lost_data(from, &head.headers) {
             return Err(handshake::LOST_DATA);
         }
@@ -286,6 +291,22 @@ impl PeerServer {
     fn was_removed(&self, member: MemberId) -> bool {
         let published = self.api.context().published.load();
         published.removed.contains(&member)
+    }
+
+    /// Whether this member was forced, and the sender joined the old cluster without this member learning of it. Every
+    /// member of the new cluster is listed after a linearizable read. Without a leader the sender is given the benefit
+    /// of the doubt, because it may be the new leader.
+    async fn is_of_old_cluster(&self, sender: MemberId) -> bool {
+        let context = self.api.context();
+        let is_unknown = || {
+            let members = &context.published.load().members;
+            members.iter().all(|member| member.id != sender.0)
+        };
+        if !self.peers.was_forced() || !is_unknown() {
+            return false;
+        }
+        let read = tokio::time::timeout(OLD_CLUSTER_TIMEOUT, context.linearize()).await;
+        matches!(read, Ok(Ok(()))) && is_unknown()
     }
 
     /// The members of the applied state.

@@ -6,10 +6,12 @@ use super::{dial, handshake};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
 use rusd_messages::raft::PeerReport;
-use rusd_messages::{Delivery, MemberId, Port};
+use rusd_messages::{Delivery, MemberId, Port, Seldom};
+use std::sync::Arc;
+use tracing::warn;
 
 /// A message may be under way by itself when the first stream stands.
 const OVERLAP_MS: u64 = 1_000;
@@ -84,14 +86,16 @@ pub(crate) async fn poll_former_peers(
     polls: flume::Receiver<Delivery<FormerPeer>>,
     verdicts: Port<PeerVerdict>,
 ) {
+    let logged = Arc::<Seldom>::default();
     while let Ok(delivery) = polls.recv_async().await {
         let (former, shared, verdicts) = (delivery.open(), shared.clone(), verdicts.clone());
+        let logged = logged.clone();
         tokio::spawn(async move {
             let peer = former.id;
             let answers = former
                 .urls
                 .iter()
-                .map(|url| has_removed_us(&shared, peer, url));
+                .map(|url| has_removed_us(&shared, peer, url, &logged));
             let verdict = match join_all(answers).await.contains(&Some(true)) {
                 true => Verdict::Removed,
                 false => Verdict::NoObjection,
@@ -102,12 +106,28 @@ pub(crate) async fn poll_former_peers(
 }
 
 /// Asks for a stream, because etcd and rusd both answer that with 410 to a member that they have removed.
-async fn has_removed_us(shared: &Shared, peer: MemberId, url: &str) -> Option<bool> {
+async fn has_removed_us(
+    shared: &Shared,
+    peer: MemberId,
+    url: &str,
+    logged: &Seldom,
+) -> Option<bool> {
     let (identity, url) = (&shared.identity, url.parse::<EtcdUrl>().ok()?);
     let path = format!("/raft/stream/{}/{}", Kind::Messages.name(), identity.member);
     let headers = identity.of_request_to_former(peer);
     let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new()).ok()?;
     let response = dial::request(&identity.connector, &url, request, shared.dial_timeout);
     let response = response.await.ok()?;
-    Some(identity.is_removed_by(response.status(), response.headers()))
+    let has_removed_us = identity.is_removed_by(response.status(), response.headers());
+    let is_running = handshake::cluster(response.headers()) == Some(identity.cluster)
+        && [StatusCode::OK, handshake::FORCED.status].contains(&response.status());
+    if is_running && logged.due("running", 1).is_some() {
+        warn!(
+            "remote-peer-id" = %peer,
+            %url,
+            "a member of the old cluster is still running; it exits once it reaches this member at the old peer URL, \
+             or else has to be stopped by hand"
+        );
+    }
+    Some(has_removed_us)
 }

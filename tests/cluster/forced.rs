@@ -2,9 +2,9 @@
 
 use crate::behaviour::{hash, insist, read};
 use crate::membership::{learner, members, once_possible};
-use crate::support::READY;
 use crate::support::cluster::{Cluster, connect};
 use crate::support::relay::Flow;
+use crate::support::{READY, free_port};
 
 const FORCE: &str = "--force-new-cluster";
 const REMOVED: &str = "the member has been permanently removed from the cluster";
@@ -88,19 +88,31 @@ async fn o_16_old_members_that_kept_running_exit_at_the_first_contact() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn o_16_old_members_exit_although_the_forced_member_has_a_new_address() {
+async fn o_16_a_member_forced_at_another_address_may_be_a_copy_and_stops_no_member() {
     let mut cluster = three(&[]).await;
     cluster.kill(1);
-    let moved = format!(
-        "--listen-peer-urls=http://127.0.0.2:{}",
-        cluster.peer_port(1)
-    );
-    cluster.launch_with(1, &[FORCE, &moved]);
-    cluster.server(1).wait_for_log(READY);
+    let elsewhere = format!("--listen-peer-urls=http://127.0.0.1:{}", free_port());
+    cluster.launch_with(1, &[FORCE, &elsewhere]);
+    cluster.server(1).wait_for_log("is still running");
     for old in [0, 2] {
-        exits(&mut cluster, old);
+        cluster.server(old).wait_for_log("has forced a new cluster");
     }
-    serves_alone(&cluster, 1, "old").await;
+    insist(&cluster, &[0, 2], "k", "new").await;
+    assert!(!cluster.server(0).has_ended() && !cluster.server(2).has_ended());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o_16_a_member_that_the_forced_one_never_knew_exits_too() {
+    let mut cluster = three(&["--strict-reconfig-check=false"]).await;
+    cluster.kill(0);
+    insist(&cluster, &[1, 2], "k", "lost").await;
+    let mut client = cluster.patient_client(1).await;
+    let (_, mut unknown) = learner(&cluster, &mut client, "m4").await;
+    [1, 2].into_iter().for_each(|old| cluster.kill(old));
+    force(&mut cluster, 0);
+    assert!(unknown.wait().success());
+    assert!(unknown.rest_of_log().join("\n").contains(REMOVED));
+    serves_alone(&cluster, 0, "old").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -314,7 +314,7 @@ fn requests(good: Head, removed: u64, vote: &[u8]) -> Vec<(String, Head, &[u8], 
     ]
 }
 
-/// Neither a stranger, a removed member nor the name of a connected member forces a member out.
+/// A request in the name of a stranger, a removed member or a member forces no member out.
 fn claim_to_have_forced(port: u16, good: Head, removed: u64) {
     for (from, status) in [(7, "412"), (removed, "410"), (good.from, "412")] {
         let headers = [

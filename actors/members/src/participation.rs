@@ -10,8 +10,8 @@
 //! One known peer that reports the removal is enough. No other member can contradict it: after `--force-new-cluster`
 //! the old members still list each other, and together they may be a quorum.
 //!
-//! A forced member polls the members that it forced out for as long as it is the only voter. That tells them of their
-//! removal, and tells it if one of them was forced too.
+//! A forced member polls the members that it forced out, to learn whether one of them was forced too. Neither of two
+//! forced members would dial the other otherwise.
 
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Ruling, Verdict};
 use rusd_messages::{MemberId, Published};
@@ -21,8 +21,10 @@ use std::sync::Arc;
 
 /// How long a removed member keeps answering its peers, so that they learn that the removal is committed (PP-52).
 pub const LINGER_MS: u64 = 1_000;
-/// The pause between two polls of a former peer.
+/// The pause between two polls of a former peer, while this member is the only voter.
 pub const POLL_MS: u64 = 1_000;
+/// The same once the cluster has more voters. The former peer is probably gone for good.
+pub const SLOW_POLL_MS: u64 = 30_000;
 /// How long the replay of the log may take to reveal the URLs of the peers.
 pub const REPLAY_TIMEOUT_MS: u64 = 60_000;
 
@@ -99,6 +101,11 @@ impl Participation {
         }
     }
 
+    /// Whether this member has ever forced others out.
+    pub fn was_forced(&self) -> bool {
+        !self.config.former_peers.is_empty()
+    }
+
     /// Whether this member may serve clients.
     pub fn is_admitted(&self) -> bool {
         matches!(self.phase, Phase::Admitted)
@@ -118,8 +125,13 @@ impl Participation {
 
     /// A peer has answered, or is unreachable.
     pub fn heard(&mut self, PeerVerdict { peer, verdict }: PeerVerdict) {
+        let pause_ms = if self.is_sole_voter() {
+            POLL_MS
+        } else {
+            SLOW_POLL_MS
+        };
         if let Some(next_ms) = self.polls.get_mut(&peer) {
-            *next_ms = Some(self.now_ms.saturating_add(POLL_MS));
+            *next_ms = Some(self.now_ms.saturating_add(pause_ms));
         }
         if let Phase::Asking { unanswered, .. } = &mut self.phase {
             unanswered.remove(&peer);
@@ -151,7 +163,13 @@ impl Participation {
     }
 
     fn advance(&mut self) {
-        let (watched, now_ms) = (self.watched(), self.now_ms);
+        // A host that was switched off long ago must not delay every start.
+        let watched = if self.is_sole_voter() {
+            self.watched()
+        } else {
+            Vec::new()
+        };
+        let now_ms = self.now_ms;
         match (&mut self.phase, &self.published) {
             (
                 Phase::Asking {
@@ -180,15 +198,20 @@ impl Participation {
         }
     }
 
-    /// The former peers that are polled: none once the cluster has a second voter, and none at a member's URL.
+    fn is_sole_voter(&self) -> bool {
+        let members = self
+            .published
+            .iter()
+            .flat_map(|published| &published.members);
+        let mut voters = members.filter(|member| !member.is_learner);
+        voters.all(|voter| voter.id == self.config.member.0)
+    }
+
+    /// The former peers that are polled: those whose URLs no member has taken.
     fn watched(&self) -> Vec<FormerPeer> {
         let Some(Published { members, .. }) = self.published.as_deref() else {
             return Vec::new();
         };
-        let mut voters = members.iter().filter(|member| !member.is_learner);
-        if !voters.all(|voter| voter.id == self.config.member.0) {
-            return Vec::new();
-        }
         let is_taken = |url: &String| members.iter().any(|member| member.peer_ur_ls.contains(url));
         let former = self.config.former_peers.iter();
         former
