@@ -44,7 +44,7 @@ func TestO16RunbookForQuorumLoss(t *testing.T) {
 	namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
 		namespace.IP(t, "link set lo up")
 		for _, n := range []string{"1", "2", "3"} {
-			namespace.IP(t, "address add 10.0.0."+n+"/32 dev lo")
+			namespace.IP(t, "address add 10.0.0.%s/32 dev lo", n)
 		}
 		_, page, _ := strings.Cut(read(filepath.Join(h.Root(), "docs", "cluster.md")), "\n## Recovering from quorum loss")
 		page, _, _ = strings.Cut(page, "\n## ")
