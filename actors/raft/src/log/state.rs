@@ -236,7 +236,7 @@ pub(crate) fn removal_note(peer: MemberId) -> String {
     format!("{REMOVAL_NOTE}{peer}")
 }
 
-/// The peer in a [`removal_note`].
+/// The peer that is named in the note of a removal.
 pub fn remover(note: &str) -> Option<MemberId> {
     parse_id(note.strip_prefix(REMOVAL_NOTE)?)
 }
