@@ -261,11 +261,27 @@ fn text(value: &Any<'_>) -> Option<String> {
 
 /// A star stands for the whole first label, and for nothing else.
 fn covers(pattern: &str, host: &str) -> bool {
+    if host.len() > 1 && pattern.eq_ignore_ascii_case(host) {
+        return true;
+    }
     let host = host.strip_suffix('.').unwrap_or(host);
     match (pattern.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((label, rest))) => {
             !label.is_empty() && domain.eq_ignore_ascii_case(rest)
         }
         _ => !host.is_empty() && pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::covers;
+
+    #[test]
+    fn a_name_with_a_final_dot_matches_as_in_go() {
+        assert!(covers("etcd-0.svc.", "etcd-0.svc."));
+        assert!(covers("etcd-0.svc", "etcd-0.svc."));
+        assert!(!covers("etcd-0.svc.", "etcd-0.svc"));
+        assert!(!covers(".", "."));
     }
 }
