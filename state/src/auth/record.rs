@@ -50,6 +50,13 @@ impl Auth {
             ([_, REVISION], _) => self.revision = u64::from_be_bytes(value.try_into()?).max(1),
             ([_, ROLE, name @ ..], _) => {
                 let role = Arc::new(authpb::Role::decode(value)?);
+                if role.key_permission.iter().any(|it| it.key.is_empty()) {
+                    tracing::warn!(
+                        role = %name.escape_ascii(),
+                        "a role has a permission with an empty key, which grants nothing; delete the role and \
+                         create it again with the ranges that it needs"
+                    );
+                }
                 self.roles.insert(str::from_utf8(name)?.into(), role);
             }
             // All roles have been read by now: their keys come first.
