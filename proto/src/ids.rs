@@ -92,12 +92,6 @@ impl PartialOrd<i64> for Revision {
     }
 }
 
-impl PartialOrd<Revision> for i64 {
-    fn partial_cmp(&self, other: &Revision) -> Option<Ordering> {
-        self.partial_cmp(&other.0)
-    }
-}
-
 impl Add<i64> for Revision {
     type Output = Self;
 

@@ -54,7 +54,8 @@ impl Node {
                 .worker_threads(1)
                 .enable_all()
                 .build()?;
-            let launch = Self::launch(parts.node, data_dir, tls.connector);
+            let connector = tls.connector.with_local_address(parts.local_address);
+            let launch = Self::launch(parts.node, data_dir, connector);
             let mut node = runtime.block_on(launch).map_err(flatten)?;
             node._runtime = Some(OwnRuntime(Some(runtime)));
             Ok(node)
