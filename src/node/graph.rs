@@ -10,7 +10,7 @@ use crate::api::auth::Credentials;
 use crate::disk::Disk;
 use crate::peer::snapshot;
 use rusd_compactor as compactor;
-use rusd_consistency::{self as consistency, Checker, ConsistencyConfig};
+use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
 use rusd_lease as lease;
 use rusd_members::{self as members, MembersConfig};
 use rusd_messages::cells::connections::Connections;
@@ -27,14 +27,17 @@ use rusd_proto::request::RequestIds;
 use rusd_raft::{self as raft, Core as RaftCore, CoreConfig, RaftConfig};
 use rusd_state::StateMachine;
 use rusd_watch as watch;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
 
-/// Each of the three corruption checks collects one thing at a time.
-const COLLECT_QUEUE: usize = 3;
+/// Each of the four corruption checks collects one thing at a time.
+const COLLECT_QUEUE: usize = 4;
+/// How often a restored member that has not joined compares itself with its leader.
+const RESTORE_CHECK_MS: u64 = 1_000;
 
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
@@ -118,12 +121,13 @@ impl Unlinked {
             watch,
             lease,
             compactor,
-            checks_ms: intervals_ms,
+            checks_ms,
             members,
         } = parts;
         let (member, incarnation) = (disk.identity.member, disk.incarnation);
         let status = Arc::new(RaftStatus::default());
         let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
+        let checker = checker(checks_ms, &disk, clock);
         let writer = disk.log.writer();
         let (config, raft_config) = raft_configs(raft, member, incarnation, &disk.machine);
         let mut core = RaftCore::new(config, disk.log.into_tail(), status.clone())?;
@@ -135,13 +139,6 @@ impl Unlinked {
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         let (auth, credentials) = auth.start(&threads.auth);
-        let checker = Checker::new(
-            ConsistencyConfig {
-                member,
-                intervals_ms,
-            },
-            clock.now_ms(),
-        );
         Ok(Self {
             auth,
             credentials,
@@ -192,6 +189,7 @@ impl Unlinked {
         let (collect, collections) = Port::to_thread("collect_hashes", COLLECT_QUEUE);
         let consistency = self.consistency.connect(consistency::Links {
             collect,
+            raft: self.raft.rulings(),
             proposer: proposer.clone(),
         });
         let members = self.members.connect(members::Links {
@@ -293,6 +291,22 @@ impl Graph {
             self.snapshot.ports.stop.clone(),
         ]
     }
+}
+
+fn checker(mut intervals_ms: BTreeMap<Check, u64>, disk: &Disk, clock: Clock) -> Checker {
+    // Only `rusdutl` truncates a log at term 1.
+    let truncated = disk.log.truncated();
+    if truncated.term == 1 && truncated.index == disk.machine.applied().0.0 {
+        intervals_ms.insert(Check::Restore, RESTORE_CHECK_MS);
+    }
+    let member = disk.identity.member;
+    Checker::new(
+        ConsistencyConfig {
+            member,
+            intervals_ms,
+        },
+        clock.now_ms(),
+    )
 }
 
 fn raft_configs(

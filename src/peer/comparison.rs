@@ -9,6 +9,7 @@
 //!
 //! The digest is rusd's own, and asked of members that showed that they know it (PP-83).
 
+use super::dial;
 use super::peers::Peers;
 use super::remote::Remote;
 use crate::api::{Caller, Context};
@@ -24,11 +25,14 @@ use rusd_storage::HashKv;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use thiserror::Error;
 use tracing::{info, warn};
 
 /// Where a member answers with its hash (PP-39).
 pub const HASH_PATH: &str = "/members/hashkv";
+/// How long it may take to hash all keys.
+pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Where a member of rusd answers with its digest, before the index.
 pub const DIGEST_PATH: &str = "/rusd/digest/";
 
@@ -129,6 +133,14 @@ pub(super) async fn collect(peers: &Peers, context: &Context, subject: Subject) 
             Ok(said) => collected.parts = [("the keys".to_owned(), as_text(said))].into(),
             Err(error) => warn!(%error, "cannot compare the data with that of other members"),
         },
+        Subject::KeysOf(other) => {
+            if let Ok(own) = context.hash_at(&Caller::member(), 0).await {
+                let own = Hashed::from(own);
+                let theirs = comparison.hash_of(other, own).await;
+                let said = [(context.member, Some(own.hash)), (other, theirs)].into();
+                collected.parts = [("the keys".to_owned(), as_text(said))].into();
+            }
+        }
         Subject::Compaction { after, before } => {
             let mut kept = context.views.compaction_hashes().into_iter();
             if let Some(kept) =
@@ -161,6 +173,30 @@ impl Comparison<'_> {
     async fn newest_hashes(&self) -> Result<Said<u32>, EtcdError> {
         let own: Hashed = self.context.hash_at(&Caller::member(), 0).await?.into();
         Ok(self.hashes_beside(own, false).await)
+    }
+
+    /// The hash of one member, if it covers what this member's own covers.
+    async fn hash_of(&self, member: MemberId, own: Hashed) -> Option<u32> {
+        let url = self.peers.remote(member)?.url()?;
+        let connector = &self.peers.shared().identity.connector;
+        let ask = async |revision| {
+            let request = HashRequest {
+                revision,
+                kept: false,
+            };
+            let request = serde_json::to_vec(&request).ok()?.into();
+            let answer = dial::get(connector, &url, HASH_PATH, request, HASH_TIMEOUT).await;
+            serde_json::from_slice::<Hashed>(&answer.ok()?.2)
+                .ok()?
+                .beside(&own)
+        };
+        match ask(own.hash_revision).await {
+            // By its number, a compacted revision is answered with the hash from before the compaction (PP-57).
+            hash if hash != Some(own.hash) && own.hash_revision == own.compact_revision => {
+                ask(0).await
+            }
+            hash => hash,
+        }
     }
 
     /// The hashes of all members, as far as they cover what this member's own covers.

@@ -51,6 +51,7 @@ async fn watch(check: Check, peers: &Peers, api: &Api, interval: Duration) {
                     checker.collected(check, &collect(peers, context, subject).await);
                     effects.extend(checker.effects().into_iter().rev());
                 }
+                Effect::SameSnapshotAs(_) => {}
                 Effect::Alarm(member) => {
                     if let Err(error) = context.report_corruption(member).await {
                         warn!(%error, %member, "cannot raise the CORRUPT alarm");

@@ -5,6 +5,7 @@ use crate::start::Links;
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::consistency::{Collect, Collected};
 use rusd_messages::members::MembersChanged;
+use rusd_messages::participation::Ruling;
 use rusd_messages::{Pending, Reply, RoleChanged, Stop, Tick, receive};
 use tracing::warn;
 
@@ -59,6 +60,9 @@ impl Consistency {
                     // A refused request drops its reply, which the next tick finds.
                     drop(links.collect.tell(Collect { subject, reply }));
                     self.collecting.push((check, pending));
+                }
+                Effect::SameSnapshotAs(leader) => {
+                    let _stopped = links.raft.deliver(Ruling::SameSnapshotAs(leader));
                 }
                 // If the proposal is lost, the next run finds the same difference.
                 Effect::Alarm(member) => match links.proposer.propose(alarm_request(member)) {

@@ -5,6 +5,7 @@
 //!   Keys         a leader of others the keys, then the digest
 //!   Compactions  a leader of others compactions from the newest back, until one is conclusive; then the digest
 //!   Etcd         every member       the comparison with etcd members
+//!   Restore      a restored member  the keys of each leader, until this member has joined
 //! ```
 //!
 //! A check starts one interval after its previous run has ended, so runs never overlap.
@@ -27,6 +28,8 @@ pub enum Check {
     Compactions,
     /// The comparison with etcd members.
     Etcd,
+    /// Whether the leader was restored from the same snapshot as this member. Their logs cannot show it.
+    Restore,
 }
 
 /// Settings of the consistency actor.
@@ -45,6 +48,8 @@ pub enum Effect {
     Collect(Check, Subject),
     /// Propose [`alarm_request`] for this member.
     Alarm(MemberId),
+    /// Tell Raft that this leader has the keys that this member was restored with.
+    SameSnapshotAs(MemberId),
 }
 
 /// The request that raises the CORRUPT alarm for a member.
@@ -71,7 +76,9 @@ pub struct Checker {
     config: ConsistencyConfig,
     runs: BTreeMap<Check, Run>,
     published: Arc<Published>,
-    leads: bool,
+    leader: Option<MemberId>,
+    /// The leader that was last compared for [`Check::Restore`], and whether that is settled.
+    compared: Option<(MemberId, bool)>,
     now_ms: u64,
     /// The newest compaction at which all members had the same hash.
     verified: i64,
@@ -88,7 +95,8 @@ impl Checker {
             runs: config.intervals_ms.iter().map(first).collect(),
             config,
             published: Arc::default(),
-            leads: false,
+            leader: None,
+            compared: None,
             now_ms,
             verified: 0,
             compactions: 0,
@@ -103,19 +111,21 @@ impl Checker {
 
     /// The leader changed.
     pub fn leader(&mut self, leader: Option<MemberId>) {
-        self.leads = leader == Some(self.config.member);
+        self.leader = leader;
     }
 
     /// Time has passed.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        let leads_others = self.leads && self.published.members.len() > 1;
-        for check in [Check::Keys, Check::Compactions, Check::Etcd] {
+        let leads_others =
+            self.leader == Some(self.config.member) && self.published.members.len() > 1;
+        for check in [Check::Keys, Check::Compactions, Check::Etcd, Check::Restore] {
             if !matches!(self.runs.get(&check), Some(Run::DueAt(at_ms)) if *at_ms <= self.now_ms) {
                 continue;
             }
             let first = match check {
                 Check::Etcd => Some(Subject::Etcd),
+                Check::Restore => self.leader_to_compare().map(Subject::KeysOf),
                 _ if !leads_others => None,
                 Check::Keys => Some(Subject::Keys),
                 Check::Compactions => {
@@ -134,6 +144,10 @@ impl Checker {
         let Some(&Run::Collecting(subject)) = self.runs.get(&check) else {
             return;
         };
+        if let Subject::KeysOf(leader) = subject {
+            self.judge_leader(leader, collected);
+            return self.continue_with(check, None);
+        }
         let tie = match subject {
             Subject::Keys => Tie::AgainstLeader(self.config.member),
             _ => Tie::All,
@@ -154,7 +168,7 @@ impl Checker {
                 Some(Subject::Digest)
             }
             Subject::Compaction { .. } => Some(self.after_compaction(collected.revision, last)),
-            Subject::Digest | Subject::Etcd => None,
+            Subject::Digest | Subject::Etcd | Subject::KeysOf(_) => None,
         };
         self.continue_with(check, next);
     }
@@ -162,6 +176,31 @@ impl Checker {
     /// What to do now. Ask after each of the other calls.
     pub fn effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
+    }
+
+    /// None once this member has published itself, which takes an entry after those of the restore.
+    fn leader_to_compare(&self) -> Option<MemberId> {
+        let own = self.config.member;
+        let mut members = self.published.members.iter();
+        let is_waiting = members.any(|member| member.id == own.0 && member.client_ur_ls.is_empty());
+        let is_open = |leader: &MemberId| *leader != own && self.compared != Some((*leader, true));
+        self.leader.filter(|leader| is_waiting && is_open(leader))
+    }
+
+    fn judge_leader(&mut self, leader: MemberId, collected: &Collected) {
+        let hash = |member| collected.parts.values().next()?.get(&member)?.as_ref();
+        let (own, theirs) = (hash(self.config.member), hash(leader));
+        let is_known = own.is_some() && theirs.is_some();
+        let was_reported = self.compared.replace((leader, is_known)) == Some((leader, false));
+        if is_known && own == theirs {
+            self.effects.push(Effect::SameSnapshotAs(leader));
+        } else if !was_reported {
+            error!(
+                %leader,
+                "this member was restored from a snapshot, and its leader does not report the same keys, so it does \
+                 not follow that leader; stop all members and restore each from the same file"
+            );
+        }
     }
 
     fn compaction_before(&self, before: i64) -> Subject {

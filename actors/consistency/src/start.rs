@@ -5,6 +5,7 @@ use crate::checker::Checker;
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
+use rusd_messages::participation::Ruling;
 use rusd_messages::{Port, Proposer, RoleChanged, Stop, Tick};
 
 /// Changes of members and alarms are rare; the credits of Apply bound them.
@@ -17,6 +18,8 @@ const ROLES_QUEUE: usize = 64;
 pub struct Links {
     /// The transport.
     pub collect: Port<Collect>,
+    /// Raft, for the result of the check after a restore.
+    pub raft: Port<Ruling>,
     /// Takes alarms to the log.
     pub proposer: Proposer,
 }

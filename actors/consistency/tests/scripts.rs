@@ -1,6 +1,6 @@
 //! Golden scripts of the consistency actor's core.
 //!
-//! The member is 1. Commands: `new [keys=MS] [compactions=MS] [etcd=MS]`, `changed members=N [corrupt=ID]`,
+//! The member is 1. Commands: `new [CHECK=MS]...`, `changed members=N [corrupt=ID] [url=CLIENT_URL]`,
 //! `leader ID`, `tick MS`, and `collected CHECK [revision=N] [ID=HASH]...`, where the hash `none` is a silent member.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -23,6 +23,7 @@ fn check(name: &str) -> Check {
     match name {
         "keys" => Check::Keys,
         "compactions" => Check::Compactions,
+        "restore" => Check::Restore,
         _ => Check::Etcd,
     }
 }
@@ -30,6 +31,7 @@ fn check(name: &str) -> Check {
 fn published(args: &Args) -> Published {
     let member = |id| Member {
         id,
+        client_ur_ls: args.text("url").map(str::to_owned).into_iter().collect(),
         ..Member::default()
     };
     let alarm = |id: &str| {
@@ -96,4 +98,5 @@ impl goldenscript::Runner for Runner {
 rusd_kit::run_dir!("tests/scripts", Runner(None), [
     o_07_compactions
     o_07_schedule
+    o_16_restore
 ]);

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 pub enum Subject {
     /// The keys at this member's newest revision.
     Keys,
+    /// The same, of this member and one other only, however long the hash takes.
+    KeysOf(MemberId),
     /// The keys at the newest compaction between two revisions of which this member has kept a hash.
     Compaction {
         /// Exclusive.

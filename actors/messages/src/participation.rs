@@ -33,13 +33,15 @@ pub struct FormerPeer {
     pub urls: Vec<String>,
 }
 
-/// From the members actor to Raft.
+/// From the members actor or the consistency actor to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
     /// No peer objects: Raft may vote, campaign and acknowledge entries.
     Admitted,
     /// This peer has removed this member: Raft records that in its log and stops.
     RemovedBy(MemberId),
+    /// This member was restored, and this leader has the same keys: Raft may follow it although `etcdutl` restored it.
+    SameSnapshotAs(MemberId),
     /// This member has lost data: Raft records that in its log and ends the process.
     LostData,
 }

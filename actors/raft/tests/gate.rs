@@ -8,6 +8,7 @@ mod disk;
 use disk::SharedDisk;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::mvcc::{Apply, EntryKind};
+use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Propose, ReadIndex};
 use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId};
 use rusd_proto::conf_change::{Change, ConfChange};
@@ -491,8 +492,8 @@ fn an_unknown_sender_is_a_violation_only_once_the_member_has_joined() {
 
 #[test]
 fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
-    // The leader's entry 4 has term 2. Only term 1 stands for any term.
-    for (term, is_accepted) in [(1, true), (2, false)] {
+    // The leader's entry 4 has term 2. Only term 1 stands for any term, and only with a leader that has the same keys.
+    for (term, same_keys, is_accepted) in [(1, 0xa2, true), (1, 0xa3, false), (2, 0xa2, false)] {
         let disk = SharedDisk::founded(vec![ME, 0xa2, 0xa3]);
         {
             let mut disk = disk.lock();
@@ -501,6 +502,7 @@ fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
             (disk.vote.term, disk.vote.commit, disk.conf.index) = (term, 4, 4);
         }
         let mut node = Node::on(disk, Index(4), 1);
+        node.core.ruled(Ruling::SameSnapshotAs(MemberId(same_keys)));
         let mut message = append(5, 1, 10, 4);
         (message.term, message.log_term) = (term + 1, term + 1);
         message.entries[0].term = term + 1;

@@ -14,6 +14,7 @@
 mod parts;
 mod visit;
 
+pub use super::comparison::HASH_TIMEOUT;
 pub use visit::Visitor;
 
 use super::server::{PeerBody, text};
@@ -26,15 +27,12 @@ use parts::{Doubt, Pair, Part};
 use rusd_messages::MemberId;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
 
 /// Where a member is asked to compare itself.
 pub const AGREEMENT_PATH: &str = "/rusd/agreement";
-/// How long it may take to hash all keys.
-pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// This member must not serve.
 #[derive(Debug, thiserror::Error)]

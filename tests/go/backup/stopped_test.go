@@ -134,3 +134,43 @@ func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 		})
 	}
 }
+
+// Members that start without data have the log of members that etcdutl restored.
+func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
+	source := etcd.start(t, "")
+	source.put(t, 2, 1)
+	file := source.save(t)
+	for n, empty := range []kind{etcd, rusd} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			c := &h.Cluster{}
+			defer c.Close()
+			var founders []string
+			for _, k := range []kind{empty, empty, rusd} {
+				m := h.Need(c.Reserve(h.Options{Bin: k.server}))(t)
+				founders = append(founders, m.Name+"="+m.PeerURL)
+			}
+			all, restored := c.Members, c.Members[2]
+			run(t, rusd.tool, "--data-dir", restored.DataDir(), "snapshot", "restore", file, "--name", restored.Name,
+				"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", restored.PeerURL)
+			c.Members = all[:2]
+			h.Check(t, c.Found(founders))
+			c.Members = all[2:]
+			ended := make(chan error, 1)
+			go func() { ended <- c.Found(founders) }()
+			refusal := h.Until(h.Patience, func() error {
+				if log, _ := os.ReadFile(restored.LogPath()); !strings.Contains(string(log), "does not report the same keys") {
+					return fmt.Errorf("it is not refused: %s", log)
+				}
+				return nil
+			})
+			restored.Kill()
+			err := <-ended
+			c.Members = all
+			h.Check(t, refusal)
+			if err == nil {
+				t.Error("the restored member serves")
+			}
+		})
+	}
+}

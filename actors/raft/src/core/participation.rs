@@ -15,6 +15,7 @@ impl Core {
     pub fn ruled(&mut self, ruling: Ruling) {
         match ruling {
             Ruling::Admitted => self.awaits_admission = false,
+            Ruling::SameSnapshotAs(leader) => self.gate.same_snapshot_as = Some(leader),
             Ruling::LostData => self.lost_data(LostData::Incarnation),
             Ruling::RemovedBy(_) if self.lost.is_some() => {}
             Ruling::RemovedBy(peer) => {

@@ -58,6 +58,8 @@ pub(crate) struct Gate {
     rounds: RoundNames,
     /// A call to lead that came before a committed membership change was applied.
     early_call: Option<Message>,
+    /// The leader that was found to have the keys that this member was restored with.
+    pub(crate) same_snapshot_as: Option<MemberId>,
     refusals: Refusals,
 }
 
@@ -82,6 +84,7 @@ impl Gate {
             flow: Flow::default(),
             rounds: RoundNames::default(),
             early_call: None,
+            same_snapshot_as: None,
             refusals: Refusals::default(),
         })
     }
@@ -132,8 +135,8 @@ impl Gate {
             MessageType::MsgReadIndex if self.leads() => self.rounds.wrap(message),
             // A log that rusdutl restored begins after one more entry of term 1 than the founders have. A leader that
             // etcdutl restored has its first entry there, with a later term. Both entries are empty, so they match.
-            // No other log differs from its leader's at a truncated entry of term 1.
-            MessageType::MsgAppend => {
+            // A leader that was not restored at all has the same log, and only its keys tell it apart.
+            MessageType::MsgAppend if self.same_snapshot_as == Some(MemberId(message.from)) => {
                 let truncated = self.node.store().truncated();
                 if (message.index, 1) == (truncated.index, truncated.term) {
                     message.log_term = 1;
