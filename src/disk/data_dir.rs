@@ -76,6 +76,12 @@ pub enum DataDirError {
         /// What to do, after a semicolon; empty if that is not known.
         remedy: &'static str,
     },
+    /// It is the `member` directory of a data directory.
+    #[error(
+        "{path} is the directory \"member\" of a data directory: give its parent as --data-dir, and name it \"member\" \
+         again if it was renamed"
+    )]
+    IsMember { path: PathBuf },
     /// Both servers have been started on it.
     #[error(
         "the data directory {path} holds data of both rusd and Go etcd, and each may have writes that the other lacks. \
@@ -332,6 +338,20 @@ mod tests {
         let error = DataDir::open(base.path(), None).unwrap_err();
         assert!(error.to_string().contains("Go etcd"), "{error}");
         assert_eq!(fs::read_dir(base.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_renamed_member_directory_is_no_data_directory_but_can_be_read() {
+        let base = tempfile::tempdir().unwrap();
+        drop(DataDir::open(base.path(), None).unwrap());
+        let moved = base.path().join("member.bak");
+        fs::rename(base.path().join("member"), &moved).unwrap();
+        let error = DataDir::open(&moved, None).unwrap_err();
+        assert!(matches!(error, DataDirError::IsMember { .. }), "{error}");
+        for path in [moved.clone(), moved.join("snap/db")] {
+            let stopped = crate::disk::Stopped::open(&path, None).unwrap().unwrap();
+            assert_eq!(stopped.log_dir(), moved.join("wal"));
+        }
     }
 
     #[test]

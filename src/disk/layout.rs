@@ -80,6 +80,10 @@ impl Layout {
     }
 
     fn find(&self) -> Result<Found, DataDirError> {
+        if is_member(&self.root) {
+            let path = self.root.clone();
+            return Err(DataDirError::IsMember { path });
+        }
         let top = match format_of(&self.root, &[FORMAT_1, MARK])? {
             None => Top::Absent,
             Some(FORMAT_1) => Top::Format1,
@@ -230,6 +234,11 @@ fn format_of(dir: &Path, known: &[&'static str]) -> Result<Option<&'static str>,
         found: found.trim().chars().take(80).collect(),
         expected: known.first().unwrap_or(&FORMAT).trim().to_owned(),
     })
+}
+
+/// Whether `dir` is the `member` directory of format 2, under any name.
+pub(super) fn is_member(dir: &Path) -> bool {
+    matches!(format_of(dir, &[FORMAT]), Ok(Some(_)))
 }
 
 /// The files of rusd's log in a directory.

@@ -171,10 +171,14 @@ impl Offline {
             "Start the member: it fetches the data from the others"
         };
         let entries = span.ends_at - span.begins_after;
+        let term = log.term(span.ends_at)?.unwrap_or_default();
         let mut findings = vec![
             (
                 "log",
-                Ok(format!("{entries} entries, through {}", span.ends_at)),
+                Ok(format!(
+                    "{entries} entries, through {} of term {term}",
+                    span.ends_at
+                )),
             ),
             (
                 "storage",

@@ -42,7 +42,7 @@ impl Stopped {
         if path.exists() && !path.is_dir() {
             return Ok(None);
         }
-        let layout = Layout::new(&root_of(path).map_err(OfflineError::at(path))?, log_dir);
+        let layout = layout_of(path, log_dir).map_err(OfflineError::at(path))?;
         let mut locks = Vec::new();
         for dir in [&layout.root, &layout.member] {
             locks.extend(lock_shared(&dir.join(LOCK_FILE), &layout.root)?);
@@ -74,10 +74,18 @@ impl Stopped {
         self.has_log
     }
 
+    /// Ignores the log, which may be damaged.
+    pub fn without_log(mut self) -> Self {
+        self.has_log = false;
+        self
+    }
+
     /// The state after the last entry of the log. It lives in `scratch`, an empty directory.
     pub fn read(&self, scratch: &Path) -> Result<StateMachine, OfflineError> {
         let copy = DataDir::unlocked(scratch.join("log"), scratch.join("store"));
-        copy_tree(&self.log, &copy.log, DEPTH_MAX)?;
+        if self.has_log {
+            copy_tree(&self.log, &copy.log, DEPTH_MAX)?;
+        }
         copy_tree(&self.store, &copy.store, DEPTH_MAX)?;
         let machine = recover(&copy, self.has_log).map_err(|error| {
             // The copy is gone by the time that the message is read.
@@ -103,15 +111,19 @@ impl Stopped {
     }
 }
 
-/// The data directory that `path` is, or is a part of.
-fn root_of(path: &Path) -> io::Result<PathBuf> {
+/// The data directory that `path` is, or is a part of. Scripts rename `member`, so its `FORMAT` identifies it.
+fn layout_of(path: &Path, log_dir: Option<&Path>) -> io::Result<Layout> {
     let path = std::path::absolute(path)?;
-    let levels = if path.ends_with("member/snap/db") {
-        3
-    } else {
-        usize::from(path.ends_with("member") && path.join("snap").is_dir())
-    };
-    Ok(path.ancestors().nth(levels).unwrap_or(&path).to_owned())
+    let levels = if path.ends_with("snap/db") { 2 } else { 0 };
+    let dir = path.ancestors().nth(levels).unwrap_or(&path);
+    let is_member = layout::is_member(dir) || dir.ends_with("member") && dir.join("snap").is_dir();
+    Ok(match dir.parent().filter(|_| is_member) {
+        Some(root) => Layout {
+            member: dir.to_owned(),
+            ..Layout::new(root, log_dir)
+        },
+        None => Layout::new(&path, log_dir),
+    })
 }
 
 /// Keeps a server from taking a lock file. A copy of a directory may lack the file.

@@ -117,12 +117,16 @@ fn target_version(help: &'static str) -> Arg {
     flag("target-version", help).value_parser(["3.4", "3.5", "3.6", "3.7"])
 }
 
-fn source(help: &'static str) -> [Arg; 3] {
+fn source(help: &'static str) -> [Arg; 4] {
     [
         file("SOURCE", help),
         dir(
             "source-wal-dir",
             "The log directory of the source member, if it ran with --wal-dir",
+        ),
+        switch(
+            "without-log",
+            "Read only the storage of a rusd member whose log is lost or damaged; the last writes may be missing",
         ),
         switch(
             "skip-hash-check",

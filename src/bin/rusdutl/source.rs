@@ -42,12 +42,20 @@ impl<'a> Source<'a> {
         let stopped = args.await_lock(open, |opened| {
             opened.as_ref().is_err_and(OfflineError::is_in_use)
         })?;
+        let without_log = args.is_set("without-log");
         let Some(stopped) = stopped else {
+            if without_log {
+                return Err(at(path)("--without-log is for a data directory of rusd").into());
+            }
             return Ok(Self::Etcd(Backend::open(args, check)?));
         };
+        if without_log {
+            eprintln!("Warning: reading the storage alone, which may lack the last writes");
+            return Ok(Self::Rusd(stopped.without_log()));
+        }
         if !stopped.has_log() {
             let missing = at(stopped.log_dir())(
-                "it has no log: if the member had a --wal-dir, give --source-wal-dir",
+                "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, --without-log",
             );
             // Commands that make a backup need all of the data.
             if check == HashCheck::Required || args.path("source-wal-dir").is_some() {

@@ -51,6 +51,7 @@ func TestAMemberWithAWalDirAndDamagedStorageIsRead(t *testing.T) {
 	refused(t, "--source-wal-dir", "snapshot", "export", m.DataDir(), filepath.Join(t.TempDir(), "db"))
 	hash, _, _ := strings.Cut(run(t, rusd.tool, "hashkv", m.DataDir()), ",")
 	equal(t, "hash of the storage alone", strings.Contains(want, "hash "+hash+" "), true)
+	equal(t, "state without the log", rusd.start(t, rusd.restore(t, m.DataDir(), "--without-log")).state(t), want)
 
 	file := h.Need(filepath.Glob(m.DataDir() + "/member/snap/db/engine-*/data.redb"))(t)[0]
 	h.Check(t, os.WriteFile(file, []byte(strings.Repeat("damage", 100)), 0o600))

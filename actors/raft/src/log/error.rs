@@ -7,7 +7,9 @@ use thiserror::Error;
 
 /// What to do about a member that has lost some of its data.
 pub const WAY_OUT: &str = "If the cluster has other members, remove this one (etcdctl member remove), delete its data \
-                           directory, and add it again; if not, put a backup of the whole data directory in its place";
+                           directory, and add it again; if not, move the directory aside and put a backup of the \
+                           whole data directory in its place. `rusdutl snapshot export --without-log` can still read \
+                           undamaged storage";
 
 /// A failure of the log. None of them leaves anything changed on disk.
 #[derive(Debug, Error)]
@@ -72,8 +74,8 @@ pub enum LogError {
     },
     /// Its end may be a write that a crash interrupted, or damage.
     #[error(
-        "the log file {} ends in a record that does not verify, and only the version of the program that wrote it can \
-         tell whether it is a write that a crash interrupted. Start that version once and stop it, then start this one",
+        "the log file {} ends in a record that does not verify, which may be damage or a write that a crash \
+         interrupted. {WAY_OUT}",
         path.display()
     )]
     Undecided {
