@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The long forms of the tests, the release build with LTO, other platforms and Kubernetes. Run it after .ci/run, which
-# has the linters, before an issue is resolved.
+# has the linters, before a release.
 #
 #   scripts/ci-full.sh            all steps
 #   scripts/ci-full.sh STEP...    only these, in this order; --help lists them
