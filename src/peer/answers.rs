@@ -2,7 +2,7 @@
 
 use super::comparison::{HashRequest, Hashed};
 use super::handshake::{BAD_PATH, Refusal, refusal};
-use super::server::{Answer, answer, json, text};
+use super::responses::{Answer, answer, json, text};
 use crate::api::{Caller, Context, Rpc};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header::AUTHORIZATION};
@@ -126,7 +126,7 @@ pub async fn promote(context: &Context, member: &str) -> Answer {
     let member = member.parse().map(MemberId).map_err(|_| NO_MEMBER)?;
     match context.promote_here(member).await {
         Ok(members) => {
-            let members = super::server::members(&members);
+            let members = super::responses::members(&members);
             Ok(answer(StatusCode::OK, "application/json", members))
         }
         Err(EtcdError::MemberNotFound) => Err(NO_MEMBER),
@@ -139,7 +139,7 @@ pub async fn promote(context: &Context, member: &str) -> Answer {
 }
 
 /// An error, in a status of its kind; a time-out says that another attempt may do.
-fn failed(status: StatusCode, error: &EtcdError) -> http::Response<super::PeerBody> {
+fn failed(status: StatusCode, error: &EtcdError) -> http::Response<super::responses::PeerBody> {
     let status = match error {
         EtcdError::Timeout | EtcdError::TimeoutLeaderFailure | EtcdError::TimeoutWaitApplied => {
             StatusCode::REQUEST_TIMEOUT

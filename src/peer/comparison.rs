@@ -9,7 +9,7 @@
 //!
 //! The digest is rusd's own, and asked of members that showed that they know it (PP-83).
 
-use super::dial;
+use super::dial::{self, HASH_TIMEOUT};
 use super::peers::Peers;
 use super::remote::Remote;
 use crate::api::{Caller, Context};
@@ -25,14 +25,11 @@ use rusd_storage::HashKv;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use thiserror::Error;
 use tracing::{info, warn};
 
 /// Where a member answers with its hash (PP-39).
 pub const HASH_PATH: &str = "/members/hashkv";
-/// How long it may take to hash all keys.
-pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Where a member of rusd answers with its digest, before the index.
 pub const DIGEST_PATH: &str = "/rusd/digest/";
 

@@ -14,6 +14,10 @@ use std::io;
 use std::time::Duration;
 use thiserror::Error;
 
+/// Where a member is asked to compare itself.
+pub const AGREEMENT_PATH: &str = "/rusd/agreement";
+/// How long it may take to hash all keys.
+pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The largest answer that is taken into memory, and how long it may take.
 const SMALL_BODY_BYTES_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 //! A header that etcd does not know says that more than etcd's protocol is understood, and by which rules the member
 //! goes (PP-83): `x-rusd-peer: 1; max-learners=1`.
 
-use super::mixed::Visitor;
+use super::visit::Visitor;
 use crate::tls::Connector;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use rusd_messages::{ClusterId, MemberId};

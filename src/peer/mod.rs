@@ -8,9 +8,9 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `server` | the peer port: what others ask |
+//! | `server`, `responses` | the peer port: what others ask |
 //! | `remote` | one other member: its streams are dialled, and dialled again |
-//! | `peers` | whom there is to dial |
+//! | `peers`, `shared` | the members to dial, and what their connections share |
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
@@ -18,7 +18,7 @@
 //! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
-//! | `mixed` | whether this member has what members of etcd have |
+//! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
@@ -36,13 +36,16 @@ mod neighbours;
 mod peers;
 mod questions;
 mod remote;
+mod responses;
 mod server;
+mod shared;
 pub mod snapshot;
 mod standalone;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod visit;
 
 pub use comparison::{Differs, check as check_data};
 pub use frame::Frame;
@@ -51,8 +54,9 @@ pub use join::{JoinError, join};
 pub use neighbours::Newcomer;
 pub use peers::Peers;
 pub use questions::ask_leader;
-pub use remote::Shared;
-pub use server::{MESSAGES_BYTES_MAX, PeerBody, PeerServer};
+pub use responses::PeerBody;
+pub use server::{MESSAGES_BYTES_MAX, PeerServer};
+pub use shared::Shared;
 pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
 pub(crate) use trust::poll_former_peers;

@@ -1,8 +1,8 @@
 //! Whether a member without data fits to those that are there: their releases, the version of their cluster (PP-43),
 //! and whether it is time for one more member of rusd among members of etcd. One that does not has written nothing yet.
 
+use super::dial;
 use super::handshake::{self, parse_version};
-use super::{dial, mixed};
 use crate::config::{EtcdUrl, ReportedVersion, Urls};
 use crate::tls::Connector;
 use bytes::Bytes;
@@ -167,9 +167,9 @@ async fn agrees(connector: &Connector, url: &EtcdUrl) -> Result<(), Misfit> {
         let asked = dial::get(
             connector,
             url,
-            mixed::AGREEMENT_PATH,
+            dial::AGREEMENT_PATH,
             Bytes::new(),
-            mixed::HASH_TIMEOUT,
+            dial::HASH_TIMEOUT,
         );
         let (is_final, findings) = match asked.await {
             Ok((StatusCode::OK, ..)) => return Ok(()),

@@ -1,7 +1,8 @@
 //! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
 //! yet.
 
-use super::remote::{Remote, Shared};
+use super::remote::Remote;
+use super::shared::Shared;
 use super::stream::Kind;
 use super::trust::Verdicts;
 use super::{events, metrics};

@@ -3,27 +3,27 @@
 
 use super::dial::{self, DialError};
 use super::frame::{Frame, FrameError};
-use super::handshake::{self, Identity, LOST_DATA};
+use super::handshake::{self, LOST_DATA};
+use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
 use super::{events, metrics};
 use crate::config::EtcdUrl;
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::BodyExt;
 use prost::Message as _;
-use rusd_messages::cells::connections::{Connection, Connections};
+use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, LinkReader, PeerQueue};
 use rusd_messages::participation::Verdict;
 use rusd_messages::raft::{PeerReport, Step};
-use rusd_messages::{Clock, MemberId, Port, Published, Refused};
+use rusd_messages::{MemberId, Refused};
 use rusd_proto::raftpb::{Message, MessageType};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -41,29 +41,6 @@ const DRIFT_MAX: Duration = Duration::from_secs(1);
 const IDLE_MAX: usize = 32;
 /// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
 const WAITING_BYTES_MAX: usize = 32 << 20;
-
-/// What all remotes share.
-#[derive(Clone, Debug)]
-pub struct Shared {
-    /// What this member says of itself.
-    pub identity: Arc<Identity>,
-    /// What the applied state says of all.
-    pub published: Arc<ArcSwap<Published>>,
-    /// Takes the messages that arrive.
-    pub step: Port<Step>,
-    /// Hears what did not reach a member.
-    pub report: Port<PeerReport>,
-    /// With whom this member is connected, for others to read.
-    pub connections: Arc<Connections>,
-    /// The clock that says since when.
-    pub clock: Clock,
-    /// Set once this member is known to have been removed from the cluster.
-    pub removed: Arc<watch::Sender<bool>>,
-    /// How long a connection may take to be made: a second and an election timeout.
-    pub dial_timeout: Duration,
-    /// How long a question may take to be answered: as long as any request.
-    pub answer_timeout: Duration,
-}
 
 /// One other member.
 #[derive(Debug)]

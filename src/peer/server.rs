@@ -2,24 +2,21 @@
 
 use super::handshake::{self, Identity, Refusal, refusal};
 use super::peers::Peers;
+use super::responses::{Answer, PeerBody, empty, json, members, text};
 use super::stream::{Kind, Outgoing};
 use super::{answers, comparison, events, metrics, mixed, snapshot};
 use crate::api::Api;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use http::header::{ALLOW, CONNECTION, CONTENT_TYPE};
+use http::header::{ALLOW, CONNECTION};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use prost::Message as _;
 use rusd_messages::consistency::{Collect, Subject};
 use rusd_messages::raft::Step;
 use rusd_messages::{Delivery, MemberId, Port, Seldom};
-use rusd_proto::etcdserverpb::Member;
-use rusd_proto::member_json::MemberJson;
 use rusd_proto::raftpb::{Message, MessageType};
-use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,9 +36,6 @@ const QUESTION_BYTES_MAX: usize = 64 << 10;
 
 /// The largest question for a page of the state: it may name a key.
 const CURSOR_BYTES_MAX: usize = 16 << 20;
-
-/// A body of an answer.
-pub type PeerBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// A body of a request.
 pub trait RequestBody:
@@ -73,8 +67,6 @@ pub struct PeerServer {
     /// What was refused.
     pub told: Arc<Seldom>,
 }
-
-pub(super) type Answer = Result<Response<PeerBody>, Refusal>;
 
 impl PeerServer {
     /// Answers a request.
@@ -328,16 +320,6 @@ impl PeerServer {
     }
 }
 
-/// Members as members tell each other (PP-36).
-pub(super) fn members(members: &[Member]) -> String {
-    let json = |member: &Member| {
-        let json = MemberJson::from(member.clone()).encode();
-        String::from_utf8_lossy(&json).into_owned()
-    };
-    let members: Vec<String> = members.iter().map(json).collect();
-    format!("[{}]\n", members.join(","))
-}
-
 /// The small body of a question.
 async fn read(request: Request<impl RequestBody>) -> Result<Bytes, Refusal> {
     collect(request.into_body(), QUESTION_BYTES_MAX).await
@@ -377,32 +359,5 @@ fn wrong_method(wanted: &Method) -> Response<PeerBody> {
     if let Ok(allow) = HeaderValue::from_str(wanted.as_str()) {
         response.headers_mut().insert(ALLOW, allow);
     }
-    response
-}
-
-pub(super) fn text(status: StatusCode, body: String) -> Response<PeerBody> {
-    answer(status, "text/plain; charset=utf-8", body)
-}
-
-pub(super) fn json(body: String) -> Response<PeerBody> {
-    answer(StatusCode::OK, "application/json", body)
-}
-
-pub(super) fn empty(status: StatusCode) -> Response<PeerBody> {
-    let mut response = Response::new(Full::default().boxed_unsync());
-    *response.status_mut() = status;
-    response
-}
-
-pub(super) fn answer(
-    status: StatusCode,
-    content_type: &'static str,
-    body: impl Into<Bytes>,
-) -> Response<PeerBody> {
-    let mut response = Response::new(Full::new(body.into()).boxed_unsync());
-    *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

@@ -1,59 +1,16 @@
 //! Carries what peers say about this member to the members actor, which decides what follows from it.
 
-use super::remote::Shared;
+use super::shared::Shared;
 use super::stream::Kind;
 use super::{dial, handshake};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
-use rusd_messages::raft::PeerReport;
 use rusd_messages::{Delivery, MemberId, Port, Seldom};
 use std::sync::Arc;
 use tracing::warn;
-
-/// A message may be under way by itself when the first stream stands.
-const OVERLAP_MS: u64 = 1_000;
-
-impl Shared {
-    /// Whether a member has started with less data than it has had: it may have voted for somebody else before, and
-    /// acknowledged what it does not have any more.
-    pub fn has_lost_data(&self, member: MemberId, headers: &HeaderMap) -> bool {
-        let published = self.published.load();
-        let known = published.incarnations.get(&member);
-        let now = handshake::incarnation(headers);
-        now.zip(known)
-            .is_some_and(|(now, known)| now.has_lost(*known))
-    }
-
-    /// For a program without the members actor: sets [`removed`](Self::removed) on the word of a member.
-    pub async fn is_told_of_removal(&self, by: MemberId) {
-        if self.lists(by) {
-            self.removed.send_replace(true);
-        }
-    }
-
-    /// For a program without the members actor: tells Raft that this member has lost data, on the word of a member.
-    pub fn is_told_of_loss(&self, by: MemberId) {
-        let published = self.published.load();
-        let known = published.incarnations.get(&self.identity.member);
-        if self.lists(by) && known != Some(&self.identity.incarnation) {
-            let _stopped = self.report.deliver(PeerReport::KnowsMore(by));
-        }
-    }
-
-    fn lists(&self, member: MemberId) -> bool {
-        let members = &self.published.load().members;
-        members.is_empty() || members.iter().any(|known| known.id == member.0)
-    }
-
-    /// Whether what a member says comes on streams that this one has dialled.
-    pub fn hears_streams_of(&self, member: MemberId) -> bool {
-        let connection = self.connections.get(member);
-        connection.is_some_and(|stands| stands.since_ms + OVERLAP_MS < self.clock.now_ms())
-    }
-}
 
 /// Where the verdicts of peers go.
 #[derive(Clone, Debug, Default)]

@@ -57,7 +57,7 @@ const BORDERS: &[Border] = &[
         outside: ALL,
         home: &[
             "src/rpc/", "src/server/dispatch.rs", "proto/src/lib.rs", "proto/src/codec.rs",
-            "src/client.rs", "src/discovery/service.rs", "src/peer/mixed/visit.rs",
+            "src/client.rs", "src/discovery/service.rs", "src/peer/visit.rs",
         ],
         why: "gRPC is one transport",
     },

@@ -12,14 +12,14 @@
 //! ```
 
 mod parts;
-mod visit;
 
-pub use super::comparison::HASH_TIMEOUT;
-pub use visit::Visitor;
+pub use super::dial::{AGREEMENT_PATH, HASH_TIMEOUT};
+pub use super::visit::Visitor;
 
-use super::server::{PeerBody, text};
+use super::metrics;
+use super::peers::Peers;
+use super::responses::{PeerBody, text};
 use super::snapshot::Pins;
-use super::{Peers, metrics};
 use crate::api::Api;
 use futures_util::future::join_all;
 use http::{Response, StatusCode};
@@ -30,9 +30,6 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
-
-/// Where a member is asked to compare itself.
-pub const AGREEMENT_PATH: &str = "/rusd/agreement";
 
 /// This member must not serve.
 #[derive(Debug, thiserror::Error)]

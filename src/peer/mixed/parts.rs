@@ -3,13 +3,13 @@
 //! etcd does not say at which entry of the log an answer holds. So this member looks at its own part, has the other one
 //! catch up and asks it, catches up itself, and looks again: what has not changed here meanwhile has to be so there.
 
-use super::HASH_TIMEOUT;
-use super::visit::{Accounts, NoVisit};
 use crate::api::{Caller, Context, Rpc};
 use crate::peer::comparison::{HASH_PATH, Hashed};
-use crate::peer::dial::{self, DialError};
-use crate::peer::remote::{Remote, Shared};
+use crate::peer::dial::{self, DialError, HASH_TIMEOUT};
+use crate::peer::remote::Remote;
+use crate::peer::shared::Shared;
 use crate::peer::snapshot::Pins;
+use crate::peer::visit::{Accounts, NoVisit};
 use crate::peer::{join, questions};
 use bytes::Bytes;
 use http::{Method, StatusCode};

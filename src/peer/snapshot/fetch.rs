@@ -2,8 +2,8 @@
 
 use super::{PAGE_PATH, PAGE_TIMEOUT, Wanted};
 use crate::config::EtcdUrl;
-use crate::peer::Identity;
 use crate::peer::dial::{self, Connection, DialError};
+use crate::peer::handshake::Identity;
 use crate::tls::Connector;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};

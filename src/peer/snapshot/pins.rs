@@ -4,7 +4,7 @@ use super::Wanted;
 use super::fetch::FetchError;
 use super::handle::{Handle, try_ask};
 use crate::peer::handshake::{Refusal, refusal};
-use crate::peer::server::{Answer, answer};
+use crate::peer::responses::{Answer, answer};
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;

@@ -6,7 +6,8 @@
 use super::fetch::FetchError;
 use super::{IMAGE_PATH, Pins};
 use crate::peer::dial::{self, DialError};
-use crate::peer::remote::{Remote, Shared};
+use crate::peer::remote::Remote;
+use crate::peer::shared::Shared;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};

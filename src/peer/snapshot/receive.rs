@@ -7,7 +7,7 @@ use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
 use crate::peer::metrics::{SNAPSHOT_APPLYING, Transfer};
 use crate::peer::peers::Peers;
-use crate::peer::server::{Answer, PeerBody, empty, text};
+use crate::peer::responses::{Answer, PeerBody, empty, text};
 use bytes::Bytes;
 use futures_util::Stream;
 use http::{Response, StatusCode};
