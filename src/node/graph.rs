@@ -172,14 +172,40 @@ impl Unlinked {
         })
     }
 
+    fn mvcc_links(&self) -> mvcc::Links {
+        let (raft, watch, lease) = (&self.raft.ports, &self.watch.ports, &self.lease.ports);
+        let (compactor, members) = (&self.compactor.ports, &self.members.ports);
+        let consistency = &self.consistency.ports;
+        mvcc::Links {
+            applied: raft.applied.clone(),
+            conf_applied: raft.conf_applied.clone(),
+            engine_persisted: raft.engine_persisted.clone(),
+            committed: watch.committed.clone(),
+            lagged: watch.lagged.clone(),
+            compacted: watch.compacted.clone(),
+            leases: lease.changes.clone(),
+            revision: compactor.revision.clone(),
+            compaction: compactor.pending.clone(),
+            stepped: compactor.stepped.clone(),
+            members: vec![
+                members.changed.clone(),
+                consistency.changed.clone(),
+                self.membership.clone(),
+            ],
+            read: self.read.clone(),
+            demand: self.watch.demand.clone(),
+            clock: self.clock,
+        }
+    }
+
     /// Links them. Raft comes last, as it sets everything in motion.
     pub fn link(self) -> Result<Graph, NodeError> {
+        let links = self.mvcc_links();
         let raft = &self.raft.ports;
         let mvcc = &self.mvcc.ports;
         let proposer = Proposer::new(raft.propose.clone(), self.request_ids.clone());
         let Publications { auth, tokens, .. } = self.publications.clone();
         let auth = self.auth.connect(proposer.clone(), auth, tokens);
-        let demand = self.watch.demand.clone();
         let watch = self.watch.connect(watch::Links {
             history: readers::spawn_history(&self.publications.views)?,
         });
@@ -201,26 +227,6 @@ impl Unlinked {
             compact_step: mvcc.compact_step.clone(),
         });
         let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
-        let links = mvcc::Links {
-            applied: raft.applied.clone(),
-            conf_applied: raft.conf_applied.clone(),
-            engine_persisted: raft.engine_persisted.clone(),
-            committed: watch.committed.clone(),
-            lagged: watch.lagged.clone(),
-            compacted: watch.compacted.clone(),
-            leases: lease.changes.clone(),
-            revision: compactor.revision.clone(),
-            compaction: compactor.pending.clone(),
-            stepped: compactor.stepped.clone(),
-            members: vec![
-                members.changed.clone(),
-                consistency.changed.clone(),
-                self.membership,
-            ],
-            read: self.read.clone(),
-            demand,
-            clock: self.clock,
-        };
         let mvcc = self.mvcc.connect(links);
         let raft = self.raft.connect(raft::Links {
             apply: mvcc.apply.clone(),
