@@ -30,6 +30,34 @@ const UNSAFE: &[(&str, &str, &str)] = &[
     ("storage/src/engine/store/lz4.rs", "unsafe", "lz4-sys has no safe form for dictionaries"),
 ];
 
+/// Where the server sleeps, and why that decides nothing about the cluster. A loop that does belongs in an actor's core.
+#[rustfmt::skip]
+const TIMERS: &[(&str, &str)] = &[
+    ("src/api/leader.rs", "one request waits for a leader, until its deadline"),
+    ("src/api/stalls.rs", "reports a stalled write path"),
+    ("src/api/watch.rs", "one stream that requires a leader checks for one"),
+    ("src/audit/writer.rs", "retries a write of the audit log"),
+    ("src/bin/rusdutl/cli.rs", "waits for a file lock"),
+    ("src/discovery/service.rs", "retries the discovery service before the member exists"),
+    ("src/http/health.rs", "one probe waits for a leader"),
+    ("src/http/pprof.rs", "the duration of a profile"),
+    ("src/listen/handshakes.rs", "timeouts of one connection"),
+    ("src/listen/keepalive.rs", "timeouts of one connection"),
+    ("src/listen/memory/mod.rs", "timeouts of one connection"),
+    ("src/listen/mod.rs", "pauses after a failed accept"),
+    ("src/listen/window/mod.rs", "timeouts of one connection"),
+    ("src/net/connect.rs", "staggers the addresses of one dial"),
+    ("src/net/names.rs", "retries a DNS lookup"),
+    ("src/peer/neighbours.rs", "retries a request before the member exists"),
+    ("src/peer/peers.rs", "closes the connections to a removed member"),
+    ("src/peer/remote.rs", "redials and probes a peer"),
+    ("src/peer/snapshot/pins.rs", "limits the rate of pages"),
+    ("src/peer/standalone.rs", "the clock of a core for programs without its actor"),
+    ("src/peer/stream.rs", "the heartbeats of one stream"),
+    ("src/rpc/otlp.rs", "batches spans"),
+    ("src/rpc/otlp/retry.rs", "retries an export of spans"),
+];
+
 /// Crates with unsafe code in some file: they cannot forbid it.
 const WITH_UNSAFE: &[&str] = &[
     "src/lib.rs",
@@ -82,6 +110,22 @@ pub fn sleeps(source: &Source) -> Vec<Violation> {
         .into_iter()
         .filter(|name| name.contains("thread::sleep") || name.contains("thread::park_timeout"))
         .map(|name| source.at(name.line, format!("{name} waits by sleeping")))
+        .collect()
+}
+
+/// Sleeps and intervals in the server.
+pub fn timers(source: &Source) -> Vec<Violation> {
+    const NAMES: &[&str] = &[
+        "thread::sleep",
+        "time::sleep",
+        "time::sleep_until",
+        "time::interval",
+        "time::interval_at",
+    ];
+    names(source.product())
+        .into_iter()
+        .filter(|name| source.path.starts_with("src/") && NAMES.iter().any(|it| name.contains(it)))
+        .map(|name| source.at(name.line, format!("{name} is a timer outside the actors")))
         .collect()
 }
 
@@ -150,6 +194,13 @@ fn nothing_is_unfinished() {
 fn nothing_waits_by_sleeping() {
     let found: Vec<Violation> = crate::sources().iter().flat_map(sleeps).collect();
     crate::assert_only(&found, []);
+}
+
+#[test]
+fn no_timer_in_the_server_decides_on_the_cluster() {
+    let sources = crate::sources();
+    let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(timers).collect();
+    crate::assert_only(&found, TIMERS.iter().map(|(path, _)| (*path, "timer")));
 }
 
 #[test]
@@ -224,6 +275,12 @@ fn bad_habits_are_reported() {
             "state/src/machine.rs",
             "use std::thread; fn f() { thread::sleep(d) }",
         ),
+        (
+            timers,
+            "src/x.rs",
+            "async fn f() { loop { tokio::time::sleep(d).await } }",
+        ),
+        (timers, "src/x.rs", "use tokio::time::{Instant, interval};"),
         (panics, "src/x.rs", "fn f() { panic!(\"no\") }"),
         (panics, "src/x.rs", "fn f() { g().unwrap() }"),
         (panics, "src/x.rs", "fn f() { g().expect(\"it is there\") }"),
