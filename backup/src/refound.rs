@@ -6,9 +6,9 @@ use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::Revision;
 use rusd_state::StateMachine;
 use rusd_state::members::Roster;
-use rusd_storage::LogPosition;
 use rusd_storage::engine::{Tree, WriteBatch};
 use rusd_storage::mvcc::Standing;
+use rusd_storage::{LogPosition, RecordRevision};
 
 use crate::{BackupError, snapshot_of};
 
@@ -29,6 +29,7 @@ pub fn refound(
     // so the member can also follow one that `etcdutl` restored.
     let index = members.len() as u64 + 1;
     standing.applied = LogPosition { index, term: 1 };
+    let mut batch = WriteBatch::new();
     if let Some(bump) = bump.map(NonZeroU64::get) {
         let bumped = standing.revision.0.saturating_add_unsigned(bump);
         if bumped > BUMPED_MAX {
@@ -36,8 +37,11 @@ pub fn refound(
         }
         standing.revision = Revision(bumped);
         standing.compacted = Some(standing.revision);
+        // `etcdutl` writes this empty record, and it counts in every hash.
+        let (main, sub) = (standing.revision, 0);
+        let (key, length) = RecordRevision { main, sub }.engine_key(false);
+        batch.put(key[..length].to_vec(), Vec::new());
     }
-    let mut batch = WriteBatch::new();
     for (key, _) in snapshot.small_tree(Tree::Member) {
         batch.delete(Tree::Member.key(key));
     }

@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tracing::{error, info};
 
+/// The interval of [`Check::Restore`] doubles after each failure, up to this.
+const RESTORE_INTERVAL_MAX_MS: u64 = 60_000;
+
 /// A periodic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
@@ -77,8 +80,8 @@ pub struct Checker {
     runs: BTreeMap<Check, Run>,
     published: Arc<Published>,
     leader: Option<MemberId>,
-    /// The leader that was last compared for [`Check::Restore`], and whether that is settled.
-    compared: Option<(MemberId, bool)>,
+    /// The leader whose hash [`Check::Restore`] has compared.
+    compared: Option<MemberId>,
     now_ms: u64,
     /// The newest compaction at which all members had the same hash.
     verified: i64,
@@ -178,28 +181,35 @@ impl Checker {
         std::mem::take(&mut self.effects)
     }
 
-    /// None once this member has published itself, which takes an entry after those of the restore.
+    /// None once this member follows a leader: the first entries after a restore publish the members' client URLs.
     fn leader_to_compare(&self) -> Option<MemberId> {
-        let own = self.config.member;
         let mut members = self.published.members.iter();
-        let is_waiting = members.any(|member| member.id == own.0 && member.client_ur_ls.is_empty());
-        let is_open = |leader: &MemberId| *leader != own && self.compared != Some((*leader, true));
+        let is_waiting = members.all(|member| member.client_ur_ls.is_empty());
+        let is_open =
+            |leader: &MemberId| ![Some(self.config.member), self.compared].contains(&Some(*leader));
         self.leader.filter(|leader| is_waiting && is_open(leader))
     }
 
     fn judge_leader(&mut self, leader: MemberId, collected: &Collected) {
+        if self.leader_to_compare() != Some(leader) {
+            return;
+        }
         let hash = |member| collected.parts.values().next()?.get(&member)?.as_ref();
-        let (own, theirs) = (hash(self.config.member), hash(leader));
-        let is_known = own.is_some() && theirs.is_some();
-        let was_reported = self.compared.replace((leader, is_known)) == Some((leader, false));
-        if is_known && own == theirs {
-            self.effects.push(Effect::SameSnapshotAs(leader));
-        } else if !was_reported {
-            error!(
-                %leader,
-                "this member was restored from a snapshot, and its leader does not report the same keys, so it does \
-                 not follow that leader; stop all members and restore each from the same file"
-            );
+        let hashes = hash(self.config.member).zip(hash(leader));
+        self.compared = hashes.map(|_| leader);
+        if hashes.is_some_and(|(own, theirs)| own == theirs) {
+            return self.effects.push(Effect::SameSnapshotAs(leader));
+        }
+        // A leader without data has no hash of this revision, and neither has one that has compacted since.
+        error!(
+            %leader,
+            "this member was restored from a snapshot, and its leader does not report the same keys, so it does not \
+             follow that leader. If the other members were not restored from this file, stop all and restore each. \
+             If they were, and have compacted since, remove this member and add it again"
+        );
+        // Each comparison reads all keys.
+        if let Some(interval_ms) = self.config.intervals_ms.get_mut(&Check::Restore) {
+            *interval_ms = interval_ms.saturating_mul(2).min(RESTORE_INTERVAL_MAX_MS);
         }
     }
 

@@ -96,7 +96,7 @@ func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 	source.liveAndCompact(t)
 	want, file := source.keys(t, 0), source.save(t)
 	// The first two start first, so one of them leads.
-	for n, kinds := range [][]kind{{etcd, etcd, rusd}, {etcd, rusd, etcd}, {rusd, rusd, etcd}} {
+	for n, kinds := range [][]kind{{etcd, etcd, rusd}, {etcd, rusd, etcd}, {rusd, rusd, etcd}, {etcd, etcd, rusd}} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			c := &h.Cluster{}
@@ -106,10 +106,11 @@ func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 				m := h.Need(c.Reserve(h.Options{Bin: k.server}))(t)
 				founders = append(founders, m.Name+"="+m.PeerURL)
 			}
-			all := c.Members
+			all, bumps := c.Members, n == 3
 			for i, m := range all {
 				run(t, kinds[i].tool, "--data-dir", m.DataDir(), "snapshot", "restore", file, "--name", m.Name,
-					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL)
+					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL,
+					fmt.Sprint("--bump-revision=", 1000*(n/3)), fmt.Sprint("--mark-compacted=", bumps))
 			}
 			for _, c.Members = range [][]*h.Member{all[:2], all[2:]} {
 				err := c.Found(founders)
