@@ -245,6 +245,10 @@ impl Participation {
         if matches!(self.phase, Phase::Leaving { .. } | Phase::Gone) {
             return;
         }
+        if by.is_none() && !self.is_admitted() {
+            // The last voter may need this member's vote to learn that the removal is committed.
+            self.effects.push(Effect::Rule(Ruling::Admitted));
+        }
         self.phase = Phase::Leaving {
             until_ms: self.now_ms.saturating_add(LINGER_MS),
         };

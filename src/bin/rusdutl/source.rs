@@ -55,7 +55,8 @@ impl<'a> Source<'a> {
         }
         if !stopped.has_log() {
             let missing = at(stopped.log_dir())(
-                "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, --without-log",
+                "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, give \
+                 --without-log",
             );
             // Commands that make a backup need all of the data.
             if check == HashCheck::Required || args.path("source-wal-dir").is_some() {

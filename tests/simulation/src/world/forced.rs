@@ -11,7 +11,7 @@ use rusd_state::{EntryKind, StateMachine};
 use rusd_storage::engine::Engine;
 
 impl World {
-    /// Forces a member of a cluster that is at rest. It is only killed if a log has an entry that the model has not seen.
+    /// Forces a member of a cluster that is at rest. If a log is ahead of the model, the members only restart.
     pub(super) fn force_a_member(&mut self) {
         let Some(kept) = self.turn_to_any(|process| process.serves) else {
             return;
