@@ -116,7 +116,9 @@ fn layout_of(path: &Path, log_dir: Option<&Path>) -> io::Result<Layout> {
     let path = std::path::absolute(path)?;
     let levels = if path.ends_with("snap/db") { 2 } else { 0 };
     let dir = path.ancestors().nth(levels).unwrap_or(&path);
-    let is_member = layout::is_member(dir) || dir.ends_with("member") && dir.join("snap").is_dir();
+    // A directory of format 1 has no `member`, and may be named by it all the same.
+    let is_named = dir.ends_with("member") && (levels > 0 || dir.join("snap").is_dir());
+    let is_member = is_named || layout::is_member(dir);
     Ok(match dir.parent().filter(|_| is_member) {
         Some(root) => Layout {
             member: dir.to_owned(),

@@ -30,7 +30,7 @@ const UNSAFE: &[(&str, &str, &str)] = &[
     ("storage/src/engine/store/lz4.rs", "unsafe", "lz4-sys has no safe form for dictionaries"),
 ];
 
-/// Where the server sleeps, and why that decides nothing about the cluster. A loop that does belongs in an actor's core.
+/// Where the server sleeps, and why that decides nothing about the cluster. A loop that does belongs in an actor.
 #[rustfmt::skip]
 const TIMERS: &[(&str, &str)] = &[
     ("src/api/leader.rs", "one request waits for a leader, until its deadline"),
