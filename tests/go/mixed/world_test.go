@@ -130,7 +130,8 @@ func (w *world) partition(m *h.Member) func() {
 func (w *world) fillDisk(m *h.Member) func() {
 	const reason = "o space left"
 	before := w.logged(m, reason)
-	h.Check(w.t, h.Until(h.Patience, func() error {
+	// Up to 64 MB have to pass through a member, which may be a debug build on a busy machine.
+	h.Check(w.t, h.Until(8*h.Patience, func() error {
 		if !m.Alive() {
 			return nil
 		}
