@@ -7,7 +7,7 @@
 //!   raft         consensus               log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
-//!   timers       lease, compactor, members
+//!   timers       lease, compactor, members, consistency, snapshot
 //!   auth         logins, signing keys    password-*
 //! ```
 

@@ -133,7 +133,7 @@ impl Gate {
                 }
             }
             MessageType::MsgReadIndex if self.leads() => self.rounds.wrap(message),
-            // A log that rusdutl restored begins after one more entry of term 1 than the founders have. A leader that
+            // A log that rusdutl restored begins after one more entry of term 1 than a bootstrap writes. A leader that
             // etcdutl restored has its first entry there, with a later term. Both entries are empty, so they match.
             // A leader that was not restored at all has the same log, and only its keys tell it apart.
             MessageType::MsgAppend if self.same_snapshot_as == Some(MemberId(message.from)) => {
