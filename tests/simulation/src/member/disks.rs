@@ -125,6 +125,11 @@ impl Disks {
     /// The engine is lost. A start rebuilds it from the checkpoint, or from the beginning of the log; with neither, it
     /// is lost only if others can help.
     pub fn lose_engine(&mut self, others_can_help: bool, host: &mut Host) {
+        // An interrupted install can leave a checkpoint beyond the log. Without the engine the start is then refused.
+        let checkpoint = self.checkpoint.as_ref();
+        if checkpoint.is_some_and(|it| it.applied.index > self.log.durable_last()) {
+            return;
+        }
         let goes_on = |from: &&Checkpoint| {
             recovery::checkpoint_fit(self.log_range(), self.in_log(from.applied))
                 == CheckpointFit::Usable

@@ -143,6 +143,11 @@ impl World {
                 .as_ref()
                 .is_some_and(|process| process.peers.remembers(id(victim)))
         };
+        // Two wiped initial members that reach only each other would bootstrap the cluster again.
+        let is_wiped = |other: &Member| other.disks.is_wiped && !other.is_retired;
+        if self.members.iter().any(is_wiped) {
+            return;
+        }
         if !self.can_be_spared(victim) || !self.other_voters(victim).all(can_tell) {
             return;
         }
