@@ -85,7 +85,7 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            error!(fatal = true, %error, "the server cannot serve");
+            error!(fatal = true, %error, "the server is exiting because of an error");
             ExitCode::FAILURE
         }
     }

@@ -254,7 +254,7 @@ impl Node {
             if stop.deliver(Stop { reply }).is_ok()
                 && tokio::time::timeout(STOP_TIMEOUT, stopped).await.is_err()
             {
-                warn!("an actor does not stop in time; what is acknowledged is on disk");
+                warn!("timed out waiting for an actor to stop; acknowledged writes are on disk");
             }
         }
         self.threads.stop().await;
@@ -273,7 +273,7 @@ async fn open_disk(
     let mut log = disk::open_log(config.clone(), data_dir)?;
     if settings.cluster.force_new {
         warn!(
-            "--force-new-cluster removes all other members at every start: remove the flag once this member serves"
+            "--force-new-cluster removes all other members at every start: remove the flag once this member is running"
         );
         // As in etcd, the flag does nothing without data.
         settings.cluster.force_new = log.last_index() > 0;
@@ -306,7 +306,7 @@ fn millis(duration: Duration) -> u64 {
 fn rewrite(graph: &Graph) {
     let reply = Reply::ignored();
     if graph.mvcc.defragment.tell(Defragment { reply }).is_err() {
-        warn!("cannot begin to rewrite the storage");
+        warn!("failed to start defragmentation at startup");
     }
 }
 

@@ -69,7 +69,7 @@ impl Operations {
             match tokio::task::spawn_blocking(config::load_again).await {
                 Ok(Ok(config)) => apply(&config, &mut self.in_force, &tuner),
                 Ok(Err(error)) => {
-                    error!(%error, "cannot reload the configuration; nothing is changed")
+                    error!(%error, "cannot reload the configuration; keeping the current settings")
                 }
                 Err(_stopping) => return,
             }

@@ -79,7 +79,7 @@ impl<T> Reloading<T> {
                 Err(error) => {
                     warn!(
                         error,
-                        "cannot reload {}; what was loaded before stays in use", self.what
+                        "cannot reload {}; the previous version stays in use", self.what
                     );
                     Some(Instant::now() + RETRY_INTERVAL)
                 }

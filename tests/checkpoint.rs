@@ -208,7 +208,7 @@ async fn a_damaged_engine_is_rebuilt(engine: &str, kinds: &[Damage]) {
             assert!(log.contains(&broken.display().to_string()), "{log}");
         } else {
             // An engine may take a cut as a crash: what is left is an older state, which the log goes on from.
-            let has_a_root = log.contains("going on from the other");
+            let has_a_root = log.contains("recovering from the other");
             assert!(matches!(kind, Damage::Cut) || has_a_root, "{kind:?}: {log}");
         }
         let mut client = server.client().await;
@@ -258,7 +258,7 @@ async fn store_needs_no_rebuild_for_one_root() {
         bytes[meta * PAGE_BYTES..][..PAGE_BYTES].fill(0xa5);
         fs::write(file, bytes).unwrap();
         let server = Server::start(directory.path(), &options);
-        assert!(server.log.join("\n").contains("going on from the other"));
+        assert!(server.log.join("\n").contains("recovering from the other"));
         assert!(damaged(directory.path()).is_empty());
         assert_complete(server.client().await, &acknowledged).await;
     }

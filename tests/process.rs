@@ -390,7 +390,7 @@ fn the_syncs_of_sled_are_real_ones() {
     let log = server.log.join("\n");
     let line = log
         .lines()
-        .find(|line| line.contains("the engine's syncs reach the disk"));
+        .find(|line| line.contains("configured durable writes"));
     assert!(
         line.is_some_and(|line| line.contains("\"writes_through\":false")),
         "{log}"

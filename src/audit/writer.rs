@@ -125,7 +125,7 @@ impl Output {
         while let Err(error) = self.write(bytes) {
             if !self.shared.is_failing.swap(true, Relaxed) {
                 FAILING.set(1);
-                error!(%error, "cannot write the audit log: make room for the file of --audit-log");
+                error!(%error, "cannot write the audit log: free disk space for the --audit-log file");
             }
             std::thread::sleep(RETRY_INTERVAL);
             // The remedy may be another file under the name.
@@ -133,7 +133,7 @@ impl Output {
         }
         if self.shared.is_failing.swap(false, Relaxed) {
             FAILING.set(0);
-            info!("the audit log is written again");
+            info!("audit log writes have resumed");
         }
     }
 
@@ -143,7 +143,7 @@ impl Output {
         }
         let rotated = self.file.make_room(bytes.len());
         if let (true, Err(error)) = (self.rotates, &rotated) {
-            warn!(%error, "cannot rotate the audit log; it grows on");
+            warn!(%error, "cannot rotate the audit log; the current file keeps growing");
         }
         self.rotates = rotated.is_ok();
         self.file.append(bytes)

@@ -82,7 +82,7 @@ impl InitialCluster {
             }
             let (known, url) = (urls.entry(name.to_owned()).or_default(), url.parse()?);
             if known.contains(&url) {
-                return Err(format!("{pair} is there more than once"));
+                return Err(format!("{pair} is listed more than once"));
             }
             known.push(url);
         }

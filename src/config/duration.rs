@@ -44,7 +44,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         total_nanos = total_nanos
             .checked_add(nanos)
             .filter(|&total| total <= MAX_NANOS)
-            .ok_or_else(|| format!("{text:?} is too long a time"))?;
+            .ok_or_else(|| format!("the duration {text:?} is too long"))?;
         rest = after;
     }
     Ok(Duration::from_nanos(total_nanos))

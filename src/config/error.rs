@@ -66,7 +66,7 @@ pub enum ConfigError {
         feature: String,
     },
     /// Several of them, so that one start tells of all.
-    #[error("{} settings ask for what this build does not have: {}", .0.len(), listed(.0))]
+    #[error("{} settings require features that this build does not have: {}", .0.len(), listed(.0))]
     Several(Vec<ConfigError>),
     /// A rule that several settings break together, or one that needs its own explanation.
     #[error("{0}")]

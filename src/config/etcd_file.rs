@@ -269,10 +269,10 @@ fn yaml_value(kind: Kind, value: &Yaml) -> Result<Option<Value>, String> {
             "durations in this file are integer nanoseconds: 600000000000 for ten minutes"
         }
         Kind::Uint(_) | Kind::Int => "it must be a whole number, without quotes",
-        Kind::List => "it must be a list of texts",
-        Kind::Urls | Kind::Origins => "it must be one text with commas between the URLs",
+        Kind::List => "it must be a list of strings",
+        Kind::Urls | Kind::Origins => "it must be one string of comma-separated URLs",
         Kind::Text | Kind::Choice(_) | Kind::Word(_) | Kind::Gates => {
-            "it must be a text: put it in quotes"
+            "it must be a string: put it in quotes"
         }
     };
     kind.parse(&text.ok_or(wanted)?).map(Some)

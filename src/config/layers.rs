@@ -104,7 +104,7 @@ fn warn_of_ignored(given: &[GivenFlag], settings: &mut Settings) {
         .collect();
     if !ignored.is_empty() {
         settings.warnings.push(Warning::new(format!(
-            "{} ignored: with --config-file every other flag and variable is",
+            "{} ignored: --config-file overrides all other flags and environment variables",
             ignored.join(", ")
         )));
     }

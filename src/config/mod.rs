@@ -95,7 +95,7 @@ pub fn load_again() -> Result<Config, ConfigError> {
     // A pipe is empty the second time, which would pass for the wish to have every default.
     let read = |path: &Path| match path.metadata()?.is_file() {
         true => read_file(path),
-        false => Err(io::Error::other("only a regular file can be read twice")),
+        false => Err(io::Error::other("only a regular file can be reloaded")),
     };
     match load_with(std::env::args_os().skip(1), process_env(), &read)? {
         Action::Serve(config, _) => Ok(*config),

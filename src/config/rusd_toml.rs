@@ -106,8 +106,8 @@ fn typed(kind: Kind, value: ValueKind) -> Result<Value, (String, String)> {
         Kind::Bool => "true or false, without quotes",
         Kind::Uint(_) | Kind::Int => "a whole number, without quotes",
         Kind::Duration => "a duration in quotes, such as \"5s\"",
-        Kind::List | Kind::Urls | Kind::Origins => "a list of texts in quotes",
-        Kind::Text | Kind::Choice(_) | Kind::Word(_) | Kind::Gates => "a text in quotes",
+        Kind::List | Kind::Urls | Kind::Origins => "a list of quoted strings",
+        Kind::Text | Kind::Choice(_) | Kind::Word(_) | Kind::Gates => "a quoted string",
     };
     match text {
         Some(text) => kind.parse(&text).map_err(|reason| (shown, reason)),

@@ -213,7 +213,7 @@ impl<'a> Reader<'a> {
             Some((_, earlier)) => {
                 *earlier = value;
                 self.oddities.push(format!(
-                    "the key {key} is there more than once: the last counts"
+                    "the key {key} appears more than once: the last value is used"
                 ));
             }
         }

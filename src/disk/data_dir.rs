@@ -54,7 +54,8 @@ pub enum DataDirError {
     /// Written by another version.
     #[error(
         "the data directory {path} has the format {found:?}, and this version of rusd reads {expected:?}: use the \
-         version that wrote it, or choose another --data-dir. If its file FORMAT was damaged, write the latter into it"
+         version that wrote it, or choose another --data-dir. If its FORMAT file was damaged, write the expected \
+         format into it"
     )]
     Format {
         path: PathBuf,
@@ -63,8 +64,8 @@ pub enum DataDirError {
     },
     /// The directory `member`, in which etcd keeps everything, holds something.
     #[error(
-        "the data directory {path} has a directory \"member\" which is not empty and not of rusd: whoever made it has \
-         data there. Choose another --data-dir"
+        "the data directory {path} has a directory \"member\" which is not empty and was not created by rusd. Choose \
+         another --data-dir"
     )]
     Foreign { path: PathBuf },
     /// The operating system refused.
@@ -228,7 +229,10 @@ pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
     if let Ok(metadata) = fs::metadata(path) {
         let mode = metadata.permissions().mode() & 0o777;
         if mode != MODE {
-            warn!(path = %path.display(), mode = format!("{mode:o}"), expected = "700", "directory is open to others");
+            warn!(
+                path = %path.display(), mode = format!("{mode:o}"), expected = "700",
+                "directory is accessible to other users"
+            );
         }
         return Ok(());
     }
@@ -301,7 +305,7 @@ fn warn_of_guests(dir: &Path) -> Result<(), DataDirError> {
     guests.truncate(GUESTS_SHOWN_MAX);
     if !guests.is_empty() {
         let guests = guests.join(", ");
-        warn!(path = %dir.display(), guests, "the data directory has other things in it, which are left alone");
+        warn!(path = %dir.display(), guests, "ignoring unrecognized files in the data directory");
     }
     Ok(())
 }

@@ -261,7 +261,7 @@ fn has_grown(threshold_bytes: Option<u64>, reclaimable_bytes: u64) -> bool {
     }
     info!(
         reclaimable_bytes,
-        threshold, "rewriting the storage, as it has grown"
+        threshold, "defragmenting at startup: reclaimable space exceeds the threshold"
     );
     true
 }
@@ -287,7 +287,7 @@ fn checkpoints(
             checkpoint = checkpoint.name(),
             index = checkpoint.index,
             log_begins_after = log.truncated().index,
-            "the log does not go on from the checkpoint any more; making another"
+            "the Raft log is truncated past the checkpoint; creating a new checkpoint"
         );
         engines.remove_checkpoint()?;
     }

@@ -28,14 +28,14 @@ pub enum OfflineError {
     )]
     NotEmpty(&'static str, PathBuf),
     /// There is nothing to work on.
-    #[error("{0} holds no data of rusd: is that the member's --data-dir?")]
+    #[error("{0} holds no data of rusd: check that it is the member's --data-dir")]
     NoData(PathBuf),
     /// The storage does not open.
     #[error("the storage is damaged ({0}): `rusdutl check` says what to do")]
     Damaged(String),
     /// A rewrite has failed its proof.
     #[error(
-        "the copy is not what was copied ({0}), and the storage is left as it was: have the disk checked"
+        "the copy failed verification ({0}); the storage is unchanged. Check the disk for faults"
     )]
     Miscopied(String),
     /// The system refused.

@@ -33,7 +33,7 @@ pub fn note_others(store: &Path, own: MemberId, members: &[Member]) {
         && lines != text(store)
         && let Err(error) = replace_file(store, OTHERS, lines.as_bytes())
     {
-        warn!(path = %store.join(OTHERS).display(), %error, "cannot note where the other members are");
+        warn!(path = %store.join(OTHERS).display(), %error, "failed to save the peer URLs of the other members");
     }
 }
 

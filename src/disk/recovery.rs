@@ -114,7 +114,7 @@ pub(super) fn open(
         warn!(
             path = %base.display(),
             damage,
-            "rebuilding the storage from the log and what the log goes on from"
+            "rebuilding the storage by replaying the Raft log, from a checkpoint if one is usable"
         );
     }
     for from in checkpoint.map(Some).into_iter().chain(from_beginning) {
@@ -129,7 +129,7 @@ pub(super) fn open(
     if let Some(old) = old {
         // Not damaged in itself: that it does not belong to the log is for the log to say.
         let reason = reasons.join("; ");
-        warn!(path = %base.display(), damage, reason, "the storage is older than the log, and nothing takes its place");
+        warn!(path = %base.display(), damage, reason, "the storage is older than the Raft log and cannot be rebuilt");
         return Ok(old);
     }
     if log.begins_after > 0 {
@@ -200,7 +200,7 @@ pub(super) fn open_live(
             let dir = engines.engine_dir();
             forget(engine);
             if let Err(error) = forget_damage(&dir) {
-                warn!(%error, "cannot take back the mark of damage");
+                warn!(%error, "failed to remove the storage damage marker");
             }
             Err(damage)
         }
@@ -247,7 +247,7 @@ fn rebuild(
     if let Some(checkpoint) = from.filter(|checkpoint| checkpoint.index != applied.0) {
         replacement.abandon()?;
         return Ok(Err(format!(
-            "{} is said to end with entry {} and ends with entry {applied}",
+            "{} should end at entry {} but ends at entry {applied}",
             checkpoint.name(),
             checkpoint.index
         )));
@@ -255,7 +255,7 @@ fn rebuild(
     let engines = switch(replacement)?;
     warn!(
         storage = %engines.engine_dir().display(),
-        checkpoint = from.map_or("none: the log has its beginning".to_owned(), Checkpoint::name),
+        checkpoint = from.map_or("none: the log is complete".to_owned(), Checkpoint::name),
         replaying_from = applied.0 + 1,
         through = log.ends_at,
         "rebuilt the storage; replaying the log"
@@ -267,7 +267,7 @@ fn rebuild(
 pub(super) fn switch(replacement: Replacement) -> Result<EngineDir, EngineError> {
     let (engines, moved) = replacement.switch()?;
     for path in moved {
-        warn!(path = %path.display(), "moved the damaged storage aside; it is not used any more, and yours to remove");
+        warn!(path = %path.display(), "moved the damaged storage aside; it is no longer used and can be deleted");
     }
     Ok(engines)
 }

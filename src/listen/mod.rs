@@ -176,7 +176,7 @@ fn tune(stream: &TcpStream) {
         .set_tcp_nodelay(true)
         .and(socket.set_tcp_keepalive(&keep_alive));
     if let Err(error) = tuned {
-        debug!(%error, "cannot set the options of a connection");
+        debug!(%error, "failed to set socket options on a connection");
     }
 }
 

@@ -24,7 +24,7 @@ impl Tuner {
         if let Err(error) = self.compactor.tell(compaction) {
             tracing::warn!(
                 ?error,
-                "the compactor keeps its settings: send SIGHUP again"
+                "failed to apply the new compaction settings: send SIGHUP again"
             );
         }
     }

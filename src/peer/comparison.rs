@@ -106,7 +106,7 @@ pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
     let said = match (Comparison { peers, context }).newest_hashes().await {
         Ok(said) => said,
         Err(error) => {
-            warn!(%error, "cannot compare the data with that of other members");
+            warn!(%error, "initial corruption check could not be completed");
             return Ok(());
         }
     };
@@ -128,7 +128,7 @@ pub(super) async fn collect(peers: &Peers, context: &Context, subject: Subject) 
     match subject {
         Subject::Keys => match comparison.newest_hashes().await {
             Ok(said) => collected.parts = [("the keys".to_owned(), as_text(said))].into(),
-            Err(error) => warn!(%error, "cannot compare the data with that of other members"),
+            Err(error) => warn!(%error, "corruption check could not be completed"),
         },
         Subject::KeysOf(other) => {
             if let Ok(own) = context.hash_at(&Caller::member(), 0).await {

@@ -126,8 +126,8 @@ impl Newcomer {
                     }
                     warn!(
                         cluster, %own,
-                        "the cluster is upgraded once its last older member is gone; --report-version keeps it where \
-                         it is"
+                        "the cluster version will be upgraded when the last older member leaves; set --report-version \
+                         to prevent the upgrade"
                     );
                 }
             }
@@ -163,7 +163,7 @@ async fn ask(connector: &Connector, urls: &Urls, timeout: Duration) -> Option<Ne
 async fn agrees(connector: &Connector, url: &EtcdUrl) -> Result<(), Misfit> {
     let since = Instant::now();
     loop {
-        info!(%url, "asking a member of rusd whether it has the same data as those of etcd");
+        info!(%url, "asking a rusd member to verify that its data matches the etcd members");
         let asked = dial::get(
             connector,
             url,

@@ -204,7 +204,7 @@ fn urls(id: MemberId, texts: &[String]) -> Vec<EtcdUrl> {
     let readable = |text: &String| match text.parse() {
         Ok(url) => Some(url),
         Err(reason) => {
-            warn!(peer = %id, url = text, reason, "a member has a peer URL that cannot be read");
+            warn!(peer = %id, url = text, reason, "a member has an invalid peer URL");
             None
         }
     };

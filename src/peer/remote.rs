@@ -191,8 +191,8 @@ impl Remote {
         if let Some(theirs) = handshake::learners_max(headers).filter(|theirs| *theirs != own) {
             warn!(
                 peer = %self.id,
-                "--max-learners is {own} here and {theirs} at this peer: who is asked to add a learner goes by his \
-                 own; start all members with the same"
+                "--max-learners is {own} here and {theirs} at this peer: each member applies its own limit when it \
+                 adds a learner; start all members with the same value"
             );
         }
     }

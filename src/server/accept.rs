@@ -120,7 +120,7 @@ impl Server {
         self.stop.send_replace(true);
         let drained = async { while self.served.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
-            info!("closing the streams that are still open");
+            info!("timed out draining client connections; closing the remaining streams");
         }
     }
 }

@@ -46,7 +46,7 @@ impl Authorities {
         static SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
             let found = rustls_native_certs::load_native_certs();
             if let Some(error) = found.errors.first() {
-                warn!(%error, "cannot read all authorities of the system");
+                warn!(%error, "failed to load some of the system's CA certificates");
             }
             Arc::new(Authorities::new(found.certs))
         });

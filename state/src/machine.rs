@@ -459,10 +459,7 @@ impl StateMachine {
     fn set_version(&mut self, request: membershippb::ClusterVersionSetRequest) -> Applied {
         let applied = Applied::reply(ApplyReply::Done);
         if !is_version(&request.ver) {
-            tracing::warn!(
-                version = request.ver,
-                "ignored a cluster version that is none"
-            );
+            tracing::warn!(version = request.ver, "ignored an invalid cluster version");
             return applied;
         }
         self.members.set_version(request.ver, self.store.batch());
@@ -477,7 +474,7 @@ impl StateMachine {
         }
         tracing::warn!(
             member = format!("{id:x}"),
-            "ignored the attributes of an id that is not a member, or has lost its data"
+            "ignored attributes published by an unknown member or by a member that lost its data"
         );
         applied
     }

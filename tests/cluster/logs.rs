@@ -98,7 +98,9 @@ async fn membership_changes_and_hash_checks_are_logged_and_a_join_is_no_violatio
         *hex
     );
     for log in [&joined.rest_of_log()[..], leader.log_so_far()] {
-        let violation = log.iter().find(|line| line.contains("no member should"));
+        let violation = log
+            .iter()
+            .find(|line| line.contains("invalid Raft messages"));
         assert_eq!(violation, None);
     }
 }

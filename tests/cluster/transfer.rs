@@ -180,7 +180,7 @@ async fn pp_84_a_transfer_goes_on_where_the_network_broke() {
     cluster.relay.isolate(member, Flow::Cut);
     cluster
         .server(member)
-        .wait_for_log("asking for a page of the snapshot again");
+        .wait_for_log("retrying a snapshot page request");
     cluster.relay.heal();
     cluster.server(member).wait_for_log(INSTALLED);
     assert_eq!(
@@ -205,7 +205,7 @@ async fn o_09_lost_storage_is_fetched_from_any_member_even_without_a_leader() {
         cluster.launch(member);
         cluster
             .server(member)
-            .wait_for_log("no other member could help");
+            .wait_for_log("no other member could provide a snapshot");
         cluster.relay.heal();
         cluster.server(member).wait_for_log(READY);
         assert_eq!(

@@ -100,7 +100,7 @@ impl AuthActor {
             Effect::LoginFailed { user, remote } => {
                 FAILED_LOGINS.inc();
                 if let Some(times) = self.failed_logins.due("login", 1) {
-                    tracing::warn!(user, remote, times, "a login has failed");
+                    tracing::warn!(user, remote, times, "login failed");
                 }
             }
             Effect::ReloadKeys => self.reload_keys(),

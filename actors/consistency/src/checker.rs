@@ -203,9 +203,9 @@ impl Checker {
         // A leader without data has no hash of this revision, and neither has one that has compacted since.
         error!(
             %leader,
-            "this member was restored from a snapshot, and its leader does not report the same keys, so it does not \
-             follow that leader. If the other members were not restored from this file, stop all and restore each. \
-             If they were, and have compacted since, remove this member and add it again"
+            "this member was restored from a snapshot, and its keys do not match the leader's; refusing to follow the \
+             leader. If the other members were not restored from this file, stop all and restore each. If they were, \
+             and have compacted since, remove this member and add it again"
         );
         // Each comparison reads all keys.
         if let Some(interval_ms) = self.config.intervals_ms.get_mut(&Check::Restore) {
@@ -263,7 +263,7 @@ impl Checker {
             what,
             said,
             blamed = blamed.join(", "),
-            "members have different data"
+            "corruption check failed: members have different data"
         );
         for member in members {
             if !self.published.has_alarm_of(*member, AlarmType::Corrupt) {

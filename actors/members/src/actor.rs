@@ -98,7 +98,7 @@ impl Members {
             return;
         };
         for proposal in self.reconciler.proposals() {
-            tracing::debug!(?proposal, "proposing");
+            tracing::debug!(?proposal, "proposing a cluster state change");
             let request = proposal.request(&self.config);
             let proposed = match proposal {
                 // The leader's business.
@@ -149,7 +149,7 @@ fn failed(reconciler: &mut Reconciler, proposal: &Proposal, error: &dyn std::fmt
         tracing::warn!(
             ?proposal,
             error,
-            "a proposal of this member failed, and will be repeated"
+            "failed to propose a cluster state change; retrying"
         );
     }
 }

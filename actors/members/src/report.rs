@@ -17,11 +17,11 @@ pub(crate) fn changes(before: &Published, now: &Published) {
     for member in &before.members {
         let id = MemberId(member.id);
         if before.looks_like_etcd(member) && now.incarnations.contains_key(&id) {
-            tracing::info!(member = %id, "a member that was taken for etcd has published itself as rusd");
+            tracing::info!(member = %id, "a member previously detected as etcd now reports that it runs rusd");
         }
     }
     if before.downgrade_target.is_some() && now.downgrade_target.is_none() {
-        tracing::info!("the downgrade has ended");
+        tracing::info!("cluster downgrade is no longer in progress");
     }
 }
 
@@ -40,7 +40,10 @@ pub(crate) fn alarm(change: &AlarmChange) {
 
 /// This member has disarmed its NOSPACE alarm.
 pub(crate) fn cleared(used_bytes: u64) {
-    tracing::info!("used-bytes" = used_bytes, "space is back; cleared NOSPACE");
+    tracing::info!(
+        "used-bytes" = used_bytes,
+        "space is available again; cleared NOSPACE"
+    );
 }
 
 /// That has failed, and is retried.

@@ -67,7 +67,10 @@ impl Connect {
                 }
             }
             Effect::Lagged(lagged) => {
-                tracing::debug!(lagged.through, "the watch hub is to read history");
+                tracing::debug!(
+                    lagged.through,
+                    "the watch hub is lagging and will catch up from history"
+                );
                 if links.lagged.tell(lagged).is_err() {
                     self.core.lagged_refused(lagged);
                 }
@@ -97,6 +100,6 @@ impl Connect {
 /// A closed port: the server is shutting down.
 pub(crate) fn expect_open<M>(sent: Result<(), Refused<M>>) {
     if let Err(refused) = sent {
-        tracing::debug!(?refused, "a message to an actor that has stopped");
+        tracing::debug!(?refused, "dropped a message to a stopped actor");
     }
 }

@@ -23,7 +23,7 @@ impl Report {
                 && let Some(times) = self.refused.due(refusal.name(), times)
             {
                 let reason = refusal.name();
-                tracing::warn!(reason, times, "refused messages that no member should send");
+                tracing::warn!(reason, times, "rejected invalid Raft messages from a peer");
             }
         }
         self.counts = now;

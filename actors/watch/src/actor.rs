@@ -127,7 +127,7 @@ impl Watch {
             reply: connected.page.clone(),
         });
         if let Err(refused) = told {
-            tracing::debug!(?refused, "history was not asked for");
+            tracing::debug!(?refused, "failed to request watch history");
             self.hub.history_refused(request.token);
         }
     }

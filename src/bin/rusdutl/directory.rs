@@ -62,7 +62,7 @@ fn rewrite(args: Args<'_>, engine: EngineKind, dir: Offline) -> Result {
         Field::bytes(["size", "size", "Size"], after),
     ];
     let said = format!(
-        "the data takes {} in {engine}, and took {}",
+        "the data now takes {} in {engine}; it took {} before",
         size(after),
         size(before)
     );

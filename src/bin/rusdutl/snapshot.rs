@@ -69,8 +69,8 @@ pub fn restore(args: Args<'_>) -> Result {
     let (members, cluster, own) = founders(args)?;
     let source = Source::open(args, HashCheck::Required)?;
     if source.is_directory() && members.len() > 1 {
-        return Err("all members have to begin with the same data, and the directories of two members may differ: \
-                    make a snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
+        return Err("all members must start with the same data, and the directories of two members may differ: make a \
+            snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
     let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
     let (path, wal_dir) = (

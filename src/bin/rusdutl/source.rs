@@ -50,7 +50,7 @@ impl<'a> Source<'a> {
             return Ok(Self::Etcd(Backend::open(args, check)?));
         };
         if without_log {
-            eprintln!("Warning: reading the storage alone, which may lack the last writes");
+            eprintln!("Warning: reading only the storage, which may lack the last writes");
             return Ok(Self::Rusd(stopped.without_log()));
         }
         if !stopped.has_log() {
@@ -63,7 +63,7 @@ impl<'a> Source<'a> {
                 return Err(missing.into());
             }
             eprintln!(
-                "Warning: {missing}. Reading the storage alone, which may lack the last writes"
+                "Warning: {missing}. Reading only the storage, which may lack the last writes"
             );
         }
         Ok(Self::Rusd(stopped))
@@ -161,7 +161,7 @@ impl<'a> Backend<'a> {
     pub fn status(&self) -> Result<Status> {
         if self.wal.is_some() {
             return Err(
-                "a data directory is no snapshot: `rusdutl snapshot export` makes one of it".into(),
+                "a data directory is not a snapshot: create one from it with `rusdutl snapshot export`".into(),
             );
         }
         self.read(Status::of)

@@ -139,7 +139,7 @@ pub(super) fn check_peers(settings: &mut Settings) -> Result<(), ConfigError> {
         return Err(rule("--compact-hash-check-time must be >0 (set to 0s)"));
     }
     if settings.get::<String>("discovery-fallback")? == "proxy" && !settings.from_etcd_file {
-        return Err(settings.bad("discovery-fallback", "the proxy of etcd 2 is gone"));
+        return Err(settings.bad("discovery-fallback", "the etcd v2 proxy has been removed"));
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ pub(super) fn discovery(settings: &Settings) -> Result<Option<Discovery>, Config
     } else if !records.service_name.is_empty() && !names_members {
         // Whoever meant to join others must not found a cluster alone.
         return Err(rule(
-            "--discovery-srv-name is of no use without --discovery-srv: give both",
+            "--discovery-srv-name requires --discovery-srv: set both",
         ));
     } else {
         None
@@ -74,7 +74,7 @@ fn service(
 ) -> Result<DiscoveryService, ConfigError> {
     // It becomes a part of the path of keys.
     if !token.is_empty() && token.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-        let reason = "between slashes there must be something other than one or two dots";
+        let reason = "its path segments must not be empty or consist of one or two dots";
         return Err(settings.bad("discovery-token", reason));
     }
     let timeout = |name| -> Result<Duration, ConfigError> {

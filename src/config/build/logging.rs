@@ -38,9 +38,10 @@ fn outputs(settings: &Settings) -> Result<Vec<LogOutput>, ConfigError> {
     for name in &names {
         let output = match name.as_str() {
             "default" if names.len() > 1 => {
-                return Err(
-                    settings.bad("log-outputs", "default stands alone: name stderr instead")
-                );
+                return Err(settings.bad(
+                    "log-outputs",
+                    "default cannot be combined with other outputs: use stderr instead",
+                ));
             }
             "default" | "stderr" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
@@ -82,7 +83,7 @@ pub(super) fn rotation(settings: &mut Settings, name: &str) -> Result<LogRotatio
     if json.localtime {
         let place = settings.place(name);
         settings.warnings.push(Warning::new(format!(
-            "{place} asks for something else, but times in the names of old log files are UTC"
+            "{place} sets localtime, but timestamps in the names of rotated log files are always UTC"
         )));
     }
     let megabytes = if json.maxsize == 0 { 100 } else { json.maxsize };

@@ -37,7 +37,7 @@ pub(super) fn compaction(settings: &mut Settings) -> Result<Compaction, ConfigEr
             let seconds = hours
                 .checked_mul(3600)
                 .filter(|&seconds| seconds <= duration::MAX_NANOS / 1_000_000_000);
-            let seconds = seconds.ok_or_else(|| bad("it is too long a time".to_owned()))?;
+            let seconds = seconds.ok_or_else(|| bad("the duration is too long".to_owned()))?;
             AutoCompaction::Periodic(Duration::from_secs(seconds))
         }
         (Ok(revisions), RetentionMode::Revision) => {
@@ -53,8 +53,8 @@ pub(super) fn compaction(settings: &mut Settings) -> Result<Compaction, ConfigEr
             let nanos = duration::parse(&retention).map_err(bad)?.as_nanos();
             let place = settings.place("auto-compaction-retention");
             settings.warnings.push(Warning::new(format!(
-                "{place} is a time, {retention:?}, though --auto-compaction-mode=revision wants a number of \
-                 revisions: as in etcd, its nanoseconds count, {nanos}"
+                "{place} is a duration, {retention:?}, but --auto-compaction-mode=revision expects a number of \
+                 revisions: as in etcd, its value in nanoseconds is used, {nanos}"
             )));
             match i64::try_from(nanos) {
                 Ok(0) => AutoCompaction::Off,

@@ -158,20 +158,19 @@ impl Port<'_> {
             ));
         } else if given.client_cert_auth && given.trusted_ca_file.is_none() {
             warnings.push(format!(
-                "without --{prefix}trusted-ca-file every authority of the system is trusted"
+                "without --{prefix}trusted-ca-file all of the system's CAs are trusted"
             ));
         }
         if restricts && !given.is_mutual() {
             warnings.push(format!(
-                "allowed names and revocation lists keep no {name} out without --{prefix}trusted-ca-file"
+                "allowed names and revocation lists do not reject any {name} without --{prefix}trusted-ca-file"
             ));
         }
         if is_automatic || given.key_pair.is_some() || given.is_mutual() {
             let plain = self.urls.iter().filter(|url| !url.scheme().is_tls());
-            warnings
-                .extend(plain.map(|url| {
-                    format!("{url} is served in plain text, to anybody who reaches it")
-                }));
+            warnings.extend(plain.map(|url| {
+                format!("{url} is served in plain text, so anyone who can reach it can connect")
+            }));
         }
         warnings
     }

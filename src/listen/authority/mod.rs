@@ -240,7 +240,7 @@ impl Frames {
         };
         let replaced = headers.and_then(|headers| {
             let block = self.blocks.replace(&headers.block)?;
-            tracing::debug!("a client's :authority that is no authority was replaced");
+            tracing::debug!("replaced an invalid :authority header from a client");
             Some(Headers { block, ..headers }.write())
         });
         match replaced {

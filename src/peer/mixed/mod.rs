@@ -96,7 +96,7 @@ impl Agreement {
         for part in parts {
             let compared = timeout_at(deadline, self.compare(leader, &[part])).await;
             let Ok(compared) = compared else {
-                warn!(%leader, part = part.name(), "cannot compare this member with etcd in time");
+                warn!(%leader, part = part.name(), "timed out comparing this member's data with an etcd member");
                 return Ok(());
             };
             if let Some(finding) = compared.iter().find(|finding| finding.differs()) {
@@ -105,7 +105,7 @@ impl Agreement {
             findings.extend(compared);
         }
         if !findings.is_empty() && findings.iter().all(|finding| finding.outcome.is_ok()) {
-            info!(%leader, "members, leases and auth are those of etcd");
+            info!(%leader, "membership, leases and auth data match the etcd members");
         }
         Ok(())
     }
@@ -171,9 +171,9 @@ impl Agreement {
                 metrics::ETCD_DIFFERENCES
                     .with_label_values(&[part.name()])
                     .inc();
-                error!(%finding, "this member differs from a member of etcd");
+                error!(%finding, "this member's data differs from an etcd member's");
             } else if finding.outcome.is_err() {
-                warn!(%finding, "cannot compare this member with a member of etcd");
+                warn!(%finding, "failed to compare this member's data with an etcd member");
             }
             findings.push(finding);
         }

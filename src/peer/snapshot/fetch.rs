@@ -235,7 +235,7 @@ impl Pages {
     }
 
     pub(super) async fn refetch(&mut self) -> Outcome {
-        info!(from = %self.source.url, error = %self.error, "asking for a page of the snapshot again");
+        info!(from = %self.source.url, error = %self.error, "retrying a snapshot page request");
         let response = self.source.ask(&self.wanted).await;
         self.fetched(response)
     }

@@ -271,7 +271,7 @@ async fn counted(
 ) -> Result<(), Failure> {
     let result = Transfer::RECEIVED.count(from, transfer).await;
     if let Err(Failure { reason, .. }) = &result {
-        warn!(%from, error = %reason, "cannot take the state of another member; going on with the old one");
+        warn!(%from, error = %reason, "failed to receive or install a snapshot; keeping the current data");
     }
     result
 }

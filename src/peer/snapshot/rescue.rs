@@ -24,7 +24,7 @@ pub struct Removed;
 
 /// Asks one member after the other until the damaged store is replaced.
 pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
-    warn!(damage = %damaged.reason, "fetching the state of another member");
+    warn!(damage = %damaged.reason, "fetching a snapshot from another member to replace the local storage");
     let actor = Handle::standalone(Arc::default(), None);
     let (sources, takes_etcd) = (damaged.others.len(), identity.takes_etcd);
     loop {
@@ -54,11 +54,11 @@ pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Remove
         if let Err(failure) = actor.run(attempt, first).await
             && failure.kind != FailureKind::Removed
         {
-            warn!(%from, %url, error = %failure.reason, "cannot fetch the state of this member");
+            warn!(%from, %url, error = %failure.reason, "failed to fetch a snapshot from a peer");
             if position + 1 == sources {
                 warn!(
-                    "the storage is damaged, and no other member could help; trying again. If none is left, restore a \
-                     backup; if they are well, remove this member and add it again"
+                    "the storage is damaged, and no other member could provide a snapshot; retrying. If no other \
+                     member is left, restore a backup. If the others are healthy, remove this member and add it again"
                 );
             }
         }

@@ -224,7 +224,7 @@ impl Members {
         {
             tracing::warn!(
                 learner = %id,
-                "a member of etcd has proposed a learner beyond --max-learners, which has to be the same on all members"
+                "an etcd member proposed a learner that exceeds --max-learners; set the same value on all members"
             );
         }
         verdict?;

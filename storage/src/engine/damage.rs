@@ -60,7 +60,7 @@ impl<E: Engine> Marking<E> {
             && !self.marked.swap(true, Ordering::Relaxed)
             && let Err(failed) = files::replace(&self.dir, FILE, format!("{error}\n").as_bytes())
         {
-            tracing::warn!(%failed, %error, "cannot note in its directory that the engine is damaged");
+            tracing::warn!(%failed, %error, "failed to write the storage damage marker");
         }
         result
     }

@@ -344,8 +344,8 @@ fn guarded<E: Engine>(
         Some(Layout::Uncounted) => {
             tracing::warn!(
                 directory = %dir.display(),
-                "the storage is of an earlier format: counting its records. That none is missing is known only from \
-                 now on"
+                "the storage has an earlier format without record counts; counting its records. Records lost before \
+                 this start cannot be detected"
             );
             Counted::taken(&*engine)
         }

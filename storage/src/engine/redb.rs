@@ -173,7 +173,7 @@ fn check(dir: &Path, db: &mut Database) -> Result<(), EngineError> {
     let checked = db.check_integrity();
     if !checked.map_err(|failed| open_error(dir, failed))? {
         let path = dir.display();
-        tracing::warn!(%path, "the storage engine has repaired itself; what it holds is checked next");
+        tracing::warn!(%path, "the storage engine repaired itself; verifying its data");
     }
     Ok(())
 }

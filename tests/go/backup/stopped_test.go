@@ -161,7 +161,7 @@ func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- c.Found(founders) }()
 			refusal := h.Until(h.Patience, func() error {
-				if log, _ := os.ReadFile(restored.LogPath()); !strings.Contains(string(log), "does not report the same keys") {
+				if log, _ := os.ReadFile(restored.LogPath()); !strings.Contains(string(log), "refusing to follow the leader") {
 					return fmt.Errorf("it is not refused: %s", log)
 				}
 				return nil

@@ -266,7 +266,7 @@ func TestSecretsAreNotShown_A16(t *testing.T) {
 	harness.Check(t, srv.Terminate(harness.Patience))
 	shown += string(harness.Must(os.ReadFile(srv.LogPath())))
 	for text, wanted := range map[string]bool{
-		"a login has failed": true, "AuthUserChangePassword": true, "rusd_auth_failed_logins_total 2": true,
+		"login failed": true, "AuthUserChangePassword": true, "rusd_auth_failed_logins_total 2": true,
 		"-secret": false, root.token[:16]: false, "$2a$": false, base64.StdEncoding.EncodeToString([]byte("$2a$04")): false,
 	} {
 		if strings.Contains(shown, text) != wanted {

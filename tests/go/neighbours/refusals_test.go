@@ -123,7 +123,7 @@ func TestKeysLeasesAndRolesThatDifferAreNamed_O07(t *testing.T) {
 	s.agrees(m)
 	s.tamper(s.leader, "the right", "the wrong")
 	s.tamper(s.leader, "\x08\xff\xff\xff\xff\xff\x7f", "\x08\xff\xff\xff\xff\xff\x7e")
-	s.logs(m, "this member differs from a member of etcd")
+	s.logs(m, "this member's data differs from an etcd member's")
 	s.mustSay(s.agreement(m), "409", "keys: DIFFERENT", `the role "reader"`, "no lease 000003ffffffffff", "members: same")
 	m.Kill()
 	h.Check(t, m.Relaunch())

@@ -167,7 +167,7 @@ func TestLostStorageIsFetchedFromEtcd_O09(t *testing.T) {
 	}
 	h.Check(t, os.Truncate(m.LogPath(), 0))
 	h.Check(t, m.Relaunch())
-	s.logs(m, "fetching the state of another member")
+	s.logs(m, "fetching a snapshot from another member")
 	s.logs(m, "ready to serve")
 	s.agrees(m)
 }
@@ -179,7 +179,7 @@ func TestWhoJoinsByAnImageLearnsOfTheRusdBeforeIt(t *testing.T) {
 	first, second := s.join(rusd("--max-learners=2")), s.join(rusd("--max-learners=2"))
 	s.agrees(first)
 	s.logs(second, fmt.Sprintf(`"stream-reader-type":"stream Message","remote-peer-id":"%x"}`, first.ID))
-	s.logs(second, fmt.Sprintf(`published itself as rusd","member":"%x"`, first.ID))
+	s.logs(second, fmt.Sprintf(`reports that it runs rusd","member":"%x"`, first.ID))
 	first.Kill()
 	s.logs(second, "the connection broke")
 	s.agrees(second)

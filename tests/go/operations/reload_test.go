@@ -28,7 +28,7 @@ func TestSighupChangesLimitsAndTheLogLevel(t *testing.T) {
 	contains(t, m.metrics(), "etcd_server_quota_backend_bytes 5000\n")
 	await(t, `"level":"debug"`, func() string { return read(m.LogPath()) })
 
-	contains(t, m.reload("member.max-txn-ops = 9\nrusd.nospace-clear-percent = 99"), "nothing is changed", "nospace-clear-percent")
+	contains(t, m.reload("member.max-txn-ops = 9\nrusd.nospace-clear-percent = 99"), "keeping the current settings", "nospace-clear-percent")
 	contains(t, twoOps(), "too many operations")
 	contains(t, m.reload(""), `"setting":"max-txn-ops","from":"1","to":"128"`)
 	h.Check(t, twoOps())

@@ -75,10 +75,10 @@ impl Writer {
             Err(error) => {
                 match purpose {
                     Purpose::Defragmentation => {
-                        tracing::warn!(%error, "cannot begin to defragment")
+                        tracing::warn!(%error, "failed to start defragmentation")
                     }
                     Purpose::Checkpoint => {
-                        tracing::warn!(%error, "cannot begin a checkpoint; trying again later")
+                        tracing::warn!(%error, "failed to start a checkpoint; retrying later")
                     }
                 }
                 self.core.copy_refused(error.to_string());
@@ -116,7 +116,7 @@ impl Writer {
         }
         match purpose {
             Purpose::Defragmentation => {
-                tracing::warn!(error = why, "gave up defragmentation");
+                tracing::warn!(error = why, "aborted defragmentation");
                 DEFRAG_INFLIGHT.set(0);
             }
             Purpose::Checkpoint => checkpoint_failed(why),
@@ -219,13 +219,15 @@ impl Writer {
     /// A bounded disk wins over a second copy of the data.
     pub(super) fn remove_checkpoint(&mut self, applied: Index, is_needless: bool) {
         if is_needless {
-            tracing::info!("keeping no checkpoint: other members have the data");
+            tracing::info!(
+                "removing the checkpoint: it is not needed in a multi-member cluster or after a Raft log reset"
+            );
         } else {
             tracing::warn!(
                 applied = applied.0,
-                "the log kept for the checkpoint has outgrown its bounds, and no new checkpoint could be made: giving \
-                 the old one up. Until the next one succeeds, only a backup helps against damage to the storage \
-                 engine. Is the disk full?"
+                "the Raft log retained for the checkpoint exceeds its limit, and no new checkpoint could be created; \
+                 removing the old checkpoint. Until a new one succeeds, damaged storage can be recovered only from a \
+                 backup. Check whether the disk is full"
             );
         }
         if let Err(error) = self.engines.remove_checkpoint() {
@@ -237,6 +239,6 @@ impl Writer {
 fn checkpoint_failed(why: &str) {
     tracing::warn!(
         error = why,
-        "gave up a checkpoint; the one before stays, and another is tried later"
+        "aborted a checkpoint; keeping the previous one and retrying later"
     );
 }

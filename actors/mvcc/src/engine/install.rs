@@ -50,6 +50,6 @@ impl Writer {
 
 pub(super) fn destroy(retired: Retired) {
     if let Err(error) = retired.destroy() {
-        tracing::warn!(%error, "cannot remove the engine that was replaced; the next start removes it");
+        tracing::warn!(%error, "cannot remove the old storage after snapshot install; the next start removes it");
     }
 }

@@ -11,7 +11,7 @@ pub(crate) fn lower_priority() {
     // SAFETY: the call involves no memory of this process. Linux takes 0 for the calling thread.
     if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) } != 0 {
         let error = io::Error::last_os_error();
-        tracing::debug!(%error, "a thread keeps its usual priority");
+        tracing::debug!(%error, "failed to lower the thread priority");
     }
 }
 

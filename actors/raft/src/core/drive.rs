@@ -236,7 +236,7 @@ impl Core {
         }
         if now.role != self.standing.role || now.leader != self.standing.leader {
             let leader = now.leader.unwrap_or_default();
-            tracing::info!(term = now.term.0, role = ?now.role, %leader, "raft state");
+            tracing::info!(term = now.term.0, role = ?now.role, %leader, "Raft state changed");
         }
         if let Some(leader) = now.leader.filter(|_| now.leader != self.standing.leader) {
             // Scripts wait for these lines of etcd's.

@@ -473,7 +473,7 @@ impl Core {
                 self.truncate_since_ms = self.now_ms;
                 self.truncate = Some(truncated);
             }
-            Err(error) => tracing::warn!(%error, index, "the log cannot be truncated"),
+            Err(error) => tracing::warn!(%error, index, "failed to truncate the Raft log"),
         }
     }
 

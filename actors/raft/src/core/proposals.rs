@@ -164,7 +164,7 @@ impl Proposals {
             .front()
             .filter(|held| held.proposed_ms < before_ms)
         {
-            tracing::debug!(id = %held.id, "a proposal found no leader in time");
+            tracing::debug!(id = %held.id, "proposal timed out waiting for a leader");
             self.held_bytes -= size_of(&held.entry);
             self.held.pop_front();
         }

@@ -66,7 +66,7 @@ impl Gate {
         let has_company = !self.membership.is_sole_voter();
         self.elections.disk_hangs = hangs && has_company;
         if self.elections.disk_hangs && self.leads() {
-            tracing::warn!("the log cannot be written in time: another member is to lead");
+            tracing::warn!("Raft log writes are stalled; stepping down as leader");
             self.resign();
         }
     }
@@ -78,7 +78,7 @@ impl Gate {
             && !self.membership.any_unapplied_through(self.committed())
             && self.may_campaign();
         if can && let Err(error) = self.node.campaign() {
-            tracing::warn!(%error, "cannot campaign");
+            tracing::warn!(%error, "failed to start a leader election");
         }
     }
 

@@ -157,7 +157,7 @@ impl Gate {
         message.set_entries(entries.into());
         // Every reason to drop them has been ruled out by `takes_proposals`; should one remain, the callers time out.
         if let Err(refusal) = self.submit(message) {
-            tracing::warn!(reason = refusal.name(), "proposals were dropped");
+            tracing::warn!(reason = refusal.name(), "dropped Raft proposals");
             self.refusals.count(refusal);
         }
     }
@@ -250,7 +250,7 @@ impl Gate {
         let state = change.and_then(|change| match self.node.apply_conf_change(&change) {
             Ok(state) => Some(state),
             Err(error) => {
-                tracing::error!(%error, index = index.0, "a membership change was not possible");
+                tracing::error!(%error, index = index.0, "failed to apply a membership change to Raft");
                 None
             }
         });

@@ -621,7 +621,7 @@ fn verify_queue(
                 path = %path.display(),
                 offset = found.valid_bytes,
                 bytes = found.torn_bytes,
-                "cutting off a write that a crash interrupted"
+                "truncating a torn write at the end of the Raft log"
             );
             torn = Some(path);
         }

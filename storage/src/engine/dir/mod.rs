@@ -205,7 +205,7 @@ fn clean(
         if !in_use(&found.name) {
             tracing::info!(
                 directory = found.text,
-                "removing an engine that is not in use"
+                "removing an unused storage engine directory"
             );
             super::destroy(&base.join(&found.text))?;
         }
@@ -260,7 +260,7 @@ impl EngineDir {
         };
         let (checkpoint, unusable) = match checkpoint::read(base) {
             Err(error) if error.is_rebuild() => {
-                tracing::warn!(%error, "the checkpoint cannot be used; another one is made when it is due");
+                tracing::warn!(%error, "the checkpoint is unusable; a new one will be created when the next is due");
                 (None, true)
             }
             checkpoint => (checkpoint?, false),

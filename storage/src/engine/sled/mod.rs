@@ -204,7 +204,7 @@ fn ensure_syncs(dir: &Path, db: &Db, config: &sled::Config) -> sled::Result<()> 
             io::Error::new(failed.kind(), reason)
         })?;
     }
-    tracing::debug!(dir = %dir.display(), writes_through, "the engine's syncs reach the disk");
+    tracing::debug!(dir = %dir.display(), writes_through, "configured durable writes for the storage engine");
     Ok(())
 }
 

@@ -114,7 +114,7 @@ impl Store {
         let (path, io) = (dir.display(), engine.partition.stats().backend);
         tracing::info!(%path, %io, "opened the storage engine");
         if engine.partition.recovery().fell_back {
-            tracing::warn!(%path, "one of the two roots of the storage is torn or damaged; going on from the other");
+            tracing::warn!(%path, "one of the two storage roots is torn or damaged; recovering from the other");
         }
         Ok(engine)
     }
@@ -191,7 +191,10 @@ impl Engine for Store {
         let stats = self.partition.stats();
         if stats.snapshot_alarm {
             let (path, held_bytes) = (self.dir.display(), stats.pending_pages * PAGE_BYTES as u64);
-            tracing::warn!(%path, held_bytes, "a long read keeps the storage from reusing its space");
+            tracing::warn!(
+                %path, held_bytes,
+                "a long-running read prevents the storage engine from reusing free space"
+            );
         }
         Ok(())
     }
