@@ -34,7 +34,7 @@ const BORDERS: &[Border] = &[
     Border {
         name: "redb",
         outside: ALL,
-        home: &["storage/src/engine/redb.rs"],
+        home: &["storage/src/engine/redb/"],
         why: "an engine is named by its adapter",
     },
     Border {
@@ -202,7 +202,7 @@ fn a_crossing_is_reported() {
 #[test]
 fn what_stands_at_home_is_not_reported() {
     for (path, text) in [
-        ("storage/src/engine/redb.rs", "use redb::Database;"),
+        ("storage/src/engine/redb/mod.rs", "use redb::Database;"),
         ("src/rpc/kv.rs", "use tonic::Status;"),
         ("src/node/graph.rs", "fn f() { rusd_raft::start(a, b) }"),
         (

@@ -14,6 +14,9 @@
 //! - Memory stays within the cache; the file is reused but never shrinks, which
 //!   a rewrite into a new directory ([`EngineDir`](super::EngineDir)) mends.
 
+mod file;
+
+use std::fs::OpenOptions;
 use std::mem::ManuallyDrop;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,11 +24,13 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use redb::backends::FileBackend;
 use redb::{
     Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, Table, TableDefinition,
     WriteTransaction,
 };
 
+use self::file::{LastError, Recording};
 use super::opening::caught;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, Op, Visit,
@@ -53,6 +58,7 @@ pub struct Redb {
     writer: Mutex<Option<Writer>>,
     /// The table as the last write left it; `None` once closed.
     view: ArcSwapOption<ReadTable>,
+    last_error: LastError,
 }
 
 struct Writer {
@@ -93,6 +99,19 @@ fn open_error(dir: &Path, failed: DatabaseError) -> EngineError {
     }
 }
 
+fn open_database(
+    path: &Path,
+    cache_bytes: usize,
+    last_error: LastError,
+) -> Result<Database, DatabaseError> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false);
+    let file = FileBackend::new(options.open(path)?)?;
+    Database::builder()
+        .set_cache_size(cache_bytes)
+        .create_with_backend(Recording { file, last_error })
+}
+
 fn read_table(db: &Database) -> Result<ReadTable, redb::Error> {
     Ok(db.begin_read()?.open_table(TABLE)?)
 }
@@ -106,10 +125,9 @@ impl Redb {
             return Err(EngineError::rebuild(NAME, dir, reason));
         }
         let cache_bytes = usize::try_from(options.cache_bytes).unwrap_or(usize::MAX);
+        let last_error = LastError::default();
         let opened = caught(|| {
-            let created = Database::builder()
-                .set_cache_size(cache_bytes)
-                .create(&path);
+            let created = open_database(&path, cache_bytes, last_error.clone());
             let created = created.map_err(|failed| open_error(dir, failed))?;
             // Dropped, a damaged one would write what it may have read wrong, or panic while it unwinds.
             let mut db = ManuallyDrop::new(created);
@@ -131,11 +149,12 @@ impl Redb {
                 unpersisted: false,
             })),
             view: ArcSwapOption::from_pointee(table),
+            last_error,
         })
     }
 
     fn error(&self, action: &str, failed: impl Into<redb::Error>) -> EngineError {
-        error(&self.dir, action, failed.into())
+        error(&self.dir, action, self.last_error.explain(failed.into()))
     }
 
     fn view(&self) -> Result<Arc<ReadTable>, EngineError> {

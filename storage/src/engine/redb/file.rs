@@ -1,0 +1,156 @@
+//! redb's file, with a record of its last I/O error.
+//!
+//! After an I/O error, redb fails every operation with `PreviousIo`, which does not name the cause. The thread that
+//! gets that error may report before the thread that got the cause. The cause is recorded here, before redb sees it.
+
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use redb::{BackendError, StorageBackend};
+
+/// The last I/O error of a [`Recording`] file. redb does no more I/O after an error that it does not recover from.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LastError(Arc<Mutex<Option<(io::ErrorKind, String)>>>);
+
+impl LastError {
+    fn record<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|failed| *self.0.lock() = Some((failed.kind(), failed.to_string())))
+    }
+
+    /// Replaces `PreviousIo` by its cause.
+    pub fn explain(&self, failed: redb::Error) -> redb::Error {
+        match (failed, self.0.lock().clone()) {
+            (redb::Error::PreviousIo, Some((kind, text))) => {
+                redb::Error::Io(io::Error::new(kind, text))
+            }
+            (failed, _) => failed,
+        }
+    }
+}
+
+/// Passes every call to `file`.
+#[derive(Debug)]
+pub(super) struct Recording<B> {
+    pub file: B,
+    pub last_error: LastError,
+}
+
+impl<B: StorageBackend> StorageBackend for Recording<B> {
+    fn len(&self) -> io::Result<u64> {
+        self.last_error.record(self.file.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.last_error.record(self.file.read(offset, out))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.last_error.record(self.file.set_len(len))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.last_error.record(self.file.sync_data())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.last_error.record(self.file.write(offset, data))
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.file.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(
+        &self,
+        start: Bound<u64>,
+        end: Bound<u64>,
+    ) -> Result<bool, BackendError> {
+        self.file.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.file.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.file.query_lock_range(start, end)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use redb::backends::InMemoryBackend;
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct Disk {
+        data: InMemoryBackend,
+        is_full: Arc<AtomicBool>,
+    }
+
+    impl StorageBackend for Disk {
+        fn len(&self) -> io::Result<u64> {
+            self.data.len()
+        }
+
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            self.data.read(offset, out)
+        }
+
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.data.set_len(len)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            if self.is_full.load(Ordering::Relaxed) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.data.write(offset, data)
+        }
+    }
+
+    #[test]
+    fn a_write_after_a_failed_commit_names_the_full_disk() {
+        let (is_full, last_error) = (Arc::<AtomicBool>::default(), LastError::default());
+        let backend = Recording {
+            file: Disk {
+                data: InMemoryBackend::new(),
+                is_full: is_full.clone(),
+            },
+            last_error: last_error.clone(),
+        };
+        let db = redb::Database::builder()
+            .create_with_backend(backend)
+            .unwrap();
+        is_full.store(true, Ordering::Relaxed);
+        assert!(db.begin_write().unwrap().commit().is_err());
+
+        let later = last_error.explain(db.begin_write().err().unwrap().into());
+        assert!(
+            matches!(&later, redb::Error::Io(cause) if cause.kind() == io::ErrorKind::StorageFull),
+            "{later}"
+        );
+    }
+}
