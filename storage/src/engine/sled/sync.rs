@@ -72,14 +72,20 @@ fn descriptor_of(path: &Path) -> io::Result<RawFd> {
 /// write returns once its data, and the length of the file if it grew, are on
 /// the disk. What was written before is synced, too.
 ///
-/// sled's lock goes away with the old description of the file, so it is taken
-/// again; the error kind is `WouldBlock` if another process was faster.
+/// sled's lock belongs to the old description of the file, so it is released and
+/// taken again; the error kind is `WouldBlock` if another process was faster.
 #[allow(unsafe_code)]
 pub fn write_through(path: &Path) -> io::Result<()> {
     let descriptor = descriptor_of(path)?;
     let mut options = OpenOptions::new();
     options.read(true).write(true).custom_flags(libc::O_DSYNC);
     let file = options.open(path)?;
+    // Closing the old description would not release the lock while a child process, forked by another thread, has
+    // not yet called exec.
+    // SAFETY: the caller holds the database that owns the descriptor, so it is open. `flock` touches no memory.
+    if unsafe { libc::flock(descriptor, libc::LOCK_UN) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
     // SAFETY: both are open: `file` is ours, and the caller holds the database
     // that owns the other. It stays open, under its number, on the same file
     // and position-free (sled reads and writes at offsets only); what changes
@@ -119,6 +125,22 @@ mod tests {
         );
         log.write_all(b"x").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"x");
+    }
+
+    #[test]
+    fn a_child_process_that_shares_the_descriptor_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let log = File::create(&path).unwrap();
+        log.try_lock().unwrap();
+        let mut child = std::process::Command::new("cat")
+            .stdin(std::process::Stdio::piped())
+            .stdout(log.try_clone().unwrap())
+            .spawn()
+            .unwrap();
+        let result = write_through(&path);
+        child.wait().unwrap();
+        result.unwrap();
     }
 
     #[test]
