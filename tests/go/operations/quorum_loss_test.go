@@ -15,10 +15,11 @@ import (
 )
 
 // hosts stands in for three machines: `on N` selects one, and each has its own /var/lib and service.
-// Two of the three members are killed.
+// Two of the three members are killed. `rusd` must run in the background: the server is then a child of the script,
+// which can wait for its exit.
 const hosts = `
 on() { N=$1 NAME=m$1 HOST=10.0.0.$1; mkdir -p "host$N"; }
-rusd() { "$RUSD" "$@" >>"host$N/log" 2>&1 & echo $! >"host$N/pid"; }
+rusd() { echo $BASHPID >"host$N/pid"; exec "$RUSD" "$@" >>"host$N/log" 2>&1; }
 signal() { kill "$1" "$(cat "host$N/pid")" && wait "$(cat "host$N/pid")" || true; rm "host$N/pid"; }
 systemctl() { [[ $1 == stop ]]; [[ ! -f host$N/pid ]] || signal -TERM; }
 for n in 1 2 3; do
@@ -26,8 +27,9 @@ for n in 1 2 3; do
 	rusd --name $NAME --data-dir host$N/rusd --initial-advertise-peer-urls http://$HOST:2380 \
 		--listen-peer-urls http://$HOST:2380 --listen-client-urls http://$HOST:2379 \
 		--advertise-client-urls http://$HOST:2379 \
-		--initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380
+		--initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380 &
 done
+until etcdctl --endpoints=10.0.0.1:2379 endpoint health --cluster; do sleep 1; done
 until etcdctl --endpoints=10.0.0.1:2379 put kept before-the-loss; do sleep 1; done
 for n in 2 3; do on $n; signal -KILL; done
 `
@@ -69,7 +71,7 @@ func TestO16RunbookForQuorumLoss(t *testing.T) {
 		h.Check(t, shell.Start())
 		defer syscall.Kill(-shell.Process.Pid, syscall.SIGKILL)
 		if err := shell.Wait(); err != nil {
-			t.Fatalf("%v\n%s", err, read(output.Name()))
+			t.Fatalf("%v\n%s\nthe log of m1:\n%s", err, read(output.Name()), read(filepath.Join(home, "host1", "log")))
 		}
 		if values := read(filepath.Join(home, "values")); values != "before-the-loss\nafter-the-loss\n" {
 			t.Errorf("the values are %q", values)
