@@ -22,7 +22,9 @@ import (
 func (r *recorder) authenticated(sub subject, kind string) error {
 	s := r.settings
 	get, put := "auth "+kind+", get, 64 clients", "auth "+kind+", put, 64 clients"
-	if !s.wants(get) && !s.wants(put) {
+	login := "auth " + kind + ", login, 16 clients"
+	logsIn := kind != "off" && s.wants(login)
+	if !s.wants(get) && !s.wants(put) && !logsIn {
 		return nil
 	}
 	dir, err := os.MkdirTemp(s.dir, "auth-")
@@ -51,9 +53,19 @@ func (r *recorder) authenticated(sub subject, kind string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(
+	err = errors.Join(
 		r.load(get, load{clients: 64, token: token, make: func(int) operation { return newGet(s.keys, false) }}),
 		r.load(put, load{clients: 64, token: token, make: func(int) operation { return newPut(s.keys, s.valueSize) }}))
+	if err != nil || !logsIn {
+		return err
+	}
+	// Last, because password checks that are still queued would slow the next load.
+	return r.load(login, load{clients: 16, make: func(int) operation { return newLogin("app") }})
+}
+
+// newLogin logs in as a user whose password is its name.
+func newLogin(user string) operation {
+	return &fixed{"/etcdserverpb.Auth/Authenticate", newTemplate(&pb.AuthenticateRequest{Name: user, Password: user}), 1}
 }
 
 // enableAuth returns the token of that user.
