@@ -110,6 +110,8 @@ suite_times() {
             close(dependencies)
             verdict = "FAILED"; seconds = 0
         }
+        # An example that runs as a test prints no result, so it gets no row.
+        $1 == "Running" && $(NF - 1) ~ /^examples\// { suite = "" }
         $1 == "Doc-tests" { flush(); suite = "doc tests of " $2; verdict = "FAILED"; seconds = 0 }
         /^test result: / { verdict = $3 == "ok." ? "ok" : "FAILED"; seconds = $NF + 0 }
         /^(ok  |FAIL)\t/ { flush(); suite = $2; verdict = $1 == "ok" ? "ok" : "FAILED"; seconds = $3 + 0; flush() }
