@@ -134,12 +134,22 @@ print_times() {
     printf '%-8s %7d  in all (%d:%02d); background steps overlap the others\n' "" $SECONDS $((SECONDS / 60)) $((SECONDS % 60))
 }
 
+# Repeats the failures of a step at the end of the output, which may be all that a CI system keeps.
+print_failures() {
+    printf '\n=== failures in %s; the whole output is in %s\n' "$1" "$logs/$1.log"
+    awk '
+        /^ *--- FAIL|^---- .* stdout ----$|^error/ { left = 20 }
+        /^ *(=== |[{]"level")/ || /^$/ { next }
+        left > 0 { left--; if (shown++ < 45) print substr($0, 1, 300) }
+    ' "$logs/$1.log"
+}
+
 # Usage: run_steps "PLAN" [STEP...]
 #
 # Runs the named steps in the order given, or else the whole plan. In a plan, "NAME&" starts a step in the background,
 # the next "NAME" waits for it, and "NAME!" is a step that the later ones need. Any other failure lets the run continue.
 run_steps() {
-    local plan all=() names=() entry name
+    local plan all=() names=() entry name failed=0
     read -rd '' -a plan <<<"$1" || true
     shift
     for entry in "${plan[@]}"; do
@@ -172,7 +182,10 @@ run_steps() {
 
     print_times "${names[@]}"
     for name in "${names[@]}"; do
-        passed "$name" || exit 1
+        passed "$name" && continue
+        failed=1
+        [[ ! -f $logs/$name.log ]] || print_failures "$name"
     done
+    ((failed == 0)) || exit 1
     echo "all passed"
 }

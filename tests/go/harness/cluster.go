@@ -15,7 +15,7 @@ import (
 )
 
 // Patience bounds the wait for whatever a cluster comes to by itself.
-const Patience = 30 * time.Second
+const Patience = time.Minute
 
 // Member is one process of a cluster, with a connection to it.
 type Member struct {

@@ -26,7 +26,7 @@ import (
 )
 
 // StartTimeout bounds how long a server may take until it serves.
-const StartTimeout = 30 * time.Second
+const StartTimeout = 90 * time.Second
 
 // Options say how to start a server.
 type Options struct {

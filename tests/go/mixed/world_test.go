@@ -131,7 +131,7 @@ func (w *world) fillDisk(m *h.Member) func() {
 	const reason = "o space left"
 	before := w.logged(m, reason)
 	// Up to 64 MB have to pass through a member, which may be a debug build on a busy machine.
-	h.Check(w.t, h.Until(8*h.Patience, func() error {
+	h.Check(w.t, h.Until(4*h.Patience, func() error {
 		if !m.Alive() {
 			return nil
 		}
@@ -142,7 +142,7 @@ func (w *world) fillDisk(m *h.Member) func() {
 		return errors.Join(w.traffic.ballast(w.without(m)[0]), fmt.Errorf("%s outlives its disk", m.Name))
 	}))
 	if w.logged(m, reason) == before {
-		w.t.Fatalf("%s has ended, but not of its disk", m.Name)
+		w.t.Fatalf("%s exited without naming the full disk:\n%s", m.Name, m.LogTail(3))
 	}
 	return func() {
 		w.volumes[m].Resize(volumeBytes)
