@@ -5,10 +5,10 @@ set -euo pipefail
 built=$1 etcdctl=$2 root=$3
 bin=$root/usr/local/bin
 
-install -D -t "$bin" "$built/rusd" "$built/rusdutl" "$etcdctl"
+install -D -t "$bin" "$built/rusd" "$built/rusdutl" "$built/rusdctl" "$etcdctl"
 ln -s rusd "$bin/etcd"
 ln -s rusdutl "$bin/etcdutl"
-ldd "$bin/rusd" "$bin/rusdutl" | grep -oP '/\S+(?= \(0x)' | sort -u | while read -r library; do
+ldd "$bin/rusd" "$bin/rusdutl" "$bin/rusdctl" | grep -oP '/\S+(?= \(0x)' | sort -u | while read -r library; do
     install -D "$library" "$root$library"
 done
 install -D -m 644 -t "$root/etc/ssl/certs" /etc/ssl/certs/ca-certificates.crt

@@ -40,6 +40,7 @@ mount --rbind /dev $image/dev
 eventually "${contained[@]}" etcdctl put k v
 "${contained[@]}" etcdctl snapshot save /tmp/backup 2>/dev/null
 "${contained[@]}" etcdutl snapshot status /tmp/backup
+"${contained[@]}" rusdctl doctor --command-timeout=30s
 kill $! && wait
 
 echo "the package: installs, and its unit, pages and completions are sound"
@@ -53,7 +54,7 @@ says_nothing systemd-analyze verify --man=no --recursive-errors=no rusd.service
 grep -qx 'SystemCallErrorNumber=EPERM' /lib/systemd/system/rusd.service
 allowed="$(systemd-analyze syscall-filter "$(grep -oP '^SystemCallFilter=\K.*' /lib/systemd/system/rusd.service)")"
 [[ $allowed == *@aio* && $(systemd-analyze syscall-filter @aio) == *io_uring_enter*io_uring_register*io_uring_setup* ]]
-for program in rusd rusdutl; do
+for program in rusd rusdutl rusdctl; do
     zcat /usr/share/man/man1/$program.1.gz | says_nothing groff -man -ww -z
     bash -n /usr/share/bash-completion/completions/$program
 done

@@ -16,7 +16,7 @@ profile="${PROFILE:-release}"
 built="target/${profile/#dev/debug}"
 share=target/share
 mkdir -p $share/{man,bash,zsh,fish}
-for program in rusd rusdutl; do
+for program in rusd rusdutl rusdctl; do
     "$built/$program" man | gzip -9n >$share/man/$program.1.gz
     "$built/$program" completion bash >$share/bash/$program
     "$built/$program" completion zsh >$share/zsh/_$program

@@ -7,6 +7,7 @@ use crate::tree::{Name, Source, Violation, names};
 
 /// A file, or a folder with everything below it.
 const CORES: &[&str] = &[
+    "ctl/src/doctor/checks/",
     "proto/src/",
     "state/src/",
     "src/disk/plan.rs",

@@ -82,6 +82,9 @@ func EtcdutlBin() string { return goBin("ETCDUTL_BIN", "etcdutl") }
 // RusdutlBin is the tool that was built with the server under test.
 func RusdutlBin() string { return filepath.Join(filepath.Dir(SubjectBin()), "rusdutl") }
 
+// RusdctlBin is the online tool that was built with the server under test.
+func RusdctlBin() string { return filepath.Join(filepath.Dir(SubjectBin()), "rusdctl") }
+
 // HistoryBin checks what clients have recorded. `cargo test --workspace` builds
 // it, as does `cargo build -p rusd-history`.
 func HistoryBin() string { return filepath.Join(target(), "debug", "rusd-history") }

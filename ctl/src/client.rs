@@ -1,0 +1,294 @@
+//! Connections to members: gRPC calls and HTTP GET, each with a timeout.
+
+use crate::Result;
+use crate::cli::Settings;
+use crate::tls::{Expiry, Presented, Purpose, Tls};
+use http_body_util::{BodyExt, Limited};
+use hyper_util::rt::TokioIo;
+use rusd_proto::etcdserverpb::auth_client::AuthClient;
+use rusd_proto::etcdserverpb::cluster_client::ClusterClient;
+use rusd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use rusd_proto::etcdserverpb::{self as pb};
+use rustls::pki_types::ServerName;
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
+
+const BODY_BYTES_MAX: usize = 16 << 20;
+const READ_ATTEMPTS: usize = 3;
+
+/// The address of a member.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Url {
+    pub tls: bool,
+    /// An IPv6 address keeps its brackets.
+    host: String,
+    port: u16,
+}
+
+impl Url {
+    /// `default_tls` applies to an address without a scheme.
+    pub fn parse(text: &str, default_tls: bool) -> Result<Self> {
+        let invalid =
+            || format!("{text:?} is not HOST:PORT, http://HOST:PORT or https://HOST:PORT");
+        let uri: http::Uri = text.parse().map_err(|_| invalid())?;
+        let tls = match uri.scheme_str() {
+            None => default_tls,
+            Some("http") => false,
+            Some("https") => true,
+            Some(_) => return Err(invalid()),
+        };
+        let host = uri.host().filter(|host| !host.is_empty());
+        let (host, port) = host.zip(uri.port_u16()).ok_or_else(invalid)?;
+        Ok(Self {
+            tls,
+            host: host.into(),
+            port,
+        })
+    }
+
+    fn authority(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls { "https" } else { "http" };
+        write!(f, "{scheme}://{}", self.authority())
+    }
+}
+
+/// The innermost error, which has the detail.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    chain.last().unwrap_or(error).to_string()
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn open(
+    url: Url,
+    tls: Arc<Tls>,
+    purpose: Purpose,
+    presented: Presented,
+) -> Result<TokioIo<Box<dyn Stream>>> {
+    let host = url.host.trim_matches(['[', ']']);
+    let tcp = TcpStream::connect((host, url.port)).await;
+    let tcp = tcp.map_err(|error| error.to_string())?;
+    tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+    if !url.tls {
+        return Ok(TokioIo::new(Box::new(tcp)));
+    }
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+    match tls.connector(purpose, presented)?.connect(name, tcp).await {
+        Ok(stream) => Ok(TokioIo::new(Box::new(stream))),
+        Err(error) => Err(format!("TLS handshake failed: {error}")),
+    }
+}
+
+/// Makes connections and requests.
+pub struct Client {
+    pub tls: Arc<Tls>,
+    dial_timeout: Duration,
+    command_timeout: Duration,
+    /// One login serves all members. An etcd learner accepts tokens, but no login.
+    token: Option<AsciiMetadataValue>,
+}
+
+/// A gRPC connection.
+#[derive(Clone)]
+pub struct Connection {
+    pub url: Url,
+    channel: Channel,
+    presented: Presented,
+}
+
+impl Connection {
+    /// The server's certificate chain.
+    pub fn certificates(&self) -> Vec<Expiry> {
+        self.presented.get().cloned().unwrap_or_default()
+    }
+}
+
+impl Client {
+    pub fn new(settings: &Settings) -> Result<Self> {
+        Ok(Self {
+            tls: Tls::load(settings)?,
+            dial_timeout: settings.dial_timeout,
+            command_timeout: settings.command_timeout,
+            token: None,
+        })
+    }
+
+    async fn dial<T>(&self, attempt: impl Future<Output = Result<T>>) -> Result<T> {
+        let expired = |_| {
+            format!(
+                "no connection within {:?} (--dial-timeout)",
+                self.dial_timeout
+            )
+        };
+        timeout(self.dial_timeout, attempt).await.map_err(expired)?
+    }
+
+    async fn wait<T>(&self, response: impl Future<Output = Result<T>>) -> Result<T> {
+        let expired = |_| {
+            format!(
+                "no response within {:?} (--command-timeout)",
+                self.command_timeout
+            )
+        };
+        timeout(self.command_timeout, response)
+            .await
+            .map_err(expired)?
+    }
+
+    async fn call<T>(
+        &self,
+        call: impl Future<Output = std::result::Result<Response<T>, Status>>,
+    ) -> Result<T> {
+        let reason = |status: Status| {
+            status
+                .source()
+                .map_or_else(|| status.message().into(), cause)
+        };
+        self.wait(async { call.await.map(Response::into_inner).map_err(reason) })
+            .await
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    pub async fn connect(&self, url: &Url) -> Result<Connection> {
+        let presented = Presented::default();
+        let (target, tls, seen) = (url.clone(), self.tls.clone(), presented.clone());
+        let connector = tower::service_fn(move |_| {
+            open(target.clone(), tls.clone(), Purpose::Grpc, seen.clone())
+        });
+        // TLS is below what tonic sees.
+        let endpoint = Endpoint::from_shared(format!("http://{}", url.authority()));
+        let endpoint = endpoint.map_err(|error| cause(&error))?;
+        let connect = endpoint.connect_with_connector(connector);
+        let channel = self
+            .dial(async { connect.await.map_err(|error| cause(&error)) })
+            .await?;
+        Ok(Connection {
+            url: url.clone(),
+            channel,
+            presented,
+        })
+    }
+
+    /// Gets a token for later requests, unless authentication is disabled.
+    pub async fn log_in(&mut self, to: &Connection, name: &str, password: &str) -> Result<()> {
+        let request = pb::AuthenticateRequest {
+            name: name.into(),
+            password: password.into(),
+        };
+        match self
+            .call(AuthClient::new(to.channel.clone()).authenticate(request))
+            .await
+        {
+            Ok(response) => {
+                let token = response
+                    .token
+                    .parse()
+                    .map_err(|_| "the token is not a valid header")?;
+                self.token = Some(token);
+                Ok(())
+            }
+            Err(error) if error == "etcdserver: authentication is not enabled" => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub async fn status(&self, to: &Connection) -> Result<pb::StatusResponse> {
+        let request = self.request(pb::StatusRequest {});
+        self.call(MaintenanceClient::new(to.channel.clone()).status(request))
+            .await
+    }
+
+    /// An election interrupts a linearizable read, so that error is retried.
+    pub async fn members(
+        &self,
+        to: &Connection,
+        linearizable: bool,
+    ) -> Result<pb::MemberListResponse> {
+        let mut client = ClusterClient::new(to.channel.clone());
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let request = self.request(pb::MemberListRequest { linearizable });
+            match self.call(client.member_list(request)).await {
+                Err(error) if error == "etcdserver: leader changed" && attempts < READ_ATTEMPTS => {
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    pub async fn hash(&self, to: &Connection, revision: i64) -> Result<pb::HashKvResponse> {
+        let request = self.request(pb::HashKvRequest { revision });
+        self.call(MaintenanceClient::new(to.channel.clone()).hash_kv(request))
+            .await
+    }
+
+    /// The body of an HTTP resource.
+    pub async fn get(&self, url: &Url, path: &str) -> Result<String> {
+        let stream = open(
+            url.clone(),
+            self.tls.clone(),
+            Purpose::Http,
+            Presented::default(),
+        );
+        let stream = self.dial(stream).await?;
+        let fetch = async {
+            let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+            tokio::spawn(connection);
+            let request = http::Request::get(path).header(http::header::HOST, url.authority());
+            let response = sender.send_request(request.body(String::new())?).await?;
+            if !response.status().is_success() {
+                return Err(format!("HTTP status {}", response.status()).into());
+            }
+            let body = Limited::new(response.into_body(), BODY_BYTES_MAX)
+                .collect()
+                .await?;
+            Ok::<_, Box<dyn Error + Send + Sync>>(
+                String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+            )
+        };
+        self.wait(async { fetch.await.map_err(|error| cause(&*error)) })
+            .await
+    }
+
+    /// The certificate chain of a port. The server may then reject the handshake, which has no client certificate.
+    pub async fn inspect(&self, url: &Url) -> Result<Vec<Expiry>> {
+        let presented = Presented::default();
+        let handshake = open(
+            url.clone(),
+            self.tls.clone(),
+            Purpose::Inspect,
+            presented.clone(),
+        );
+        let outcome = self.dial(handshake).await;
+        match presented.get().filter(|chain| !chain.is_empty()) {
+            Some(chain) => Ok(chain.clone()),
+            None => Err(outcome
+                .err()
+                .unwrap_or_else(|| "its certificate cannot be parsed".into())),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Reachability, health, the quorum, and whether a member can be restarted.
+
+use super::{Findings, names};
+use crate::doctor::observed::{Cluster, Member};
+use crate::doctor::report::{Finding, Level};
+
+/// A learner that is further behind the leader is reported.
+const LEARNER_LAG_MAX: u64 = 5000;
+
+/// The remedy for a failed connection or request, by a part of its error.
+#[rustfmt::skip]
+const REMEDIES: &[(&str, &str)] = &[
+    ("authentication failed", "Correct --user and --password."),
+    ("user name is empty", "Set --user to a user with the root role."),
+    ("permission denied", "Set --user to a user with the root role."),
+    ("invalid auth token", "Set the same --auth-token on all members."),
+    ("learner", "Add the client URL of a voter to --endpoints."),
+    ("login failed", "A login needs a quorum. Start the stopped members, or use the root user's client certificate."),
+    ("certificate expired", "Renew the member's certificate."),
+    ("invalid peer certificate", "Set --cacert to the member's CA, and use a host name that is in its certificate."),
+    ("fatal alert", "Set --cert and --key to a valid certificate that the member trusts."),
+    ("TLS handshake", "Check that the port serves TLS. If it does not, use an http:// URL."),
+    ("without TLS", "Advertise an https:// client URL, or add the member's URL to --endpoints."),
+    ("not started", "Start the member, or remove it with `etcdctl member remove`."),
+    ("Connection refused", "Start the member. If it runs at another address, add that address to --endpoints."),
+];
+
+fn remedy(error: &str) -> &'static str {
+    let known = REMEDIES.iter().find(|(part, _)| error.contains(part));
+    known.map_or(
+        "Check that the member runs. Check the URL and its scheme in --endpoints, and --cert and --key.",
+        |it| it.1,
+    )
+}
+
+pub fn endpoints(cluster: &Cluster, found: &mut Findings) {
+    let level = if cluster.members.is_empty() {
+        Level::Blocker
+    } else {
+        Level::Warning
+    };
+    for (url, error) in &cluster.failed_endpoints {
+        let is_reported = |it: &Member| it.probe.is_err() && it.listed.client_ur_ls.contains(url);
+        if !cluster.members.iter().any(is_reported) {
+            found.add(level, format!("Cannot use {url}: {error}."), remedy(error));
+        }
+    }
+    for url in &cluster.foreign_endpoints {
+        found.add(
+            Level::Blocker,
+            format!("{url} does not belong to cluster {:x}.", cluster.id),
+            "Correct --endpoints. If your clients use the same list, they write to two clusters.",
+        );
+    }
+}
+
+pub fn health(cluster: &Cluster, found: &mut Findings) {
+    let commit = cluster
+        .reachable()
+        .map(|it| it.1.status.raft_index)
+        .max()
+        .unwrap_or(0);
+    for member in &cluster.members {
+        let name = member.name();
+        let level = if member.listed.is_learner {
+            Level::Warning
+        } else {
+            Level::Blocker
+        };
+        let probe = match &member.probe {
+            Ok(probe) => probe,
+            Err(error) => {
+                let message =
+                    format!("{name} is unreachable, so the other checks omit it: {error}.");
+                found.add(level, message, remedy(error));
+                continue;
+            }
+        };
+        let lag = commit.saturating_sub(probe.status.raft_applied_index);
+        if let Err(error) = &probe.health {
+            let remedy = "Restore the quorum if it is lost. Otherwise check the member's log and its peer connections.";
+            found.add(level, format!("{name} is unhealthy: {error}."), remedy);
+        } else if member.listed.is_learner && lag > LEARNER_LAG_MAX {
+            let message = format!("The learner {name} is {lag} entries behind.");
+            found.add(
+                Level::Warning,
+                message,
+                "Wait until it has caught up before you promote it.",
+            );
+        }
+    }
+    found.otherwise_ok("Every member is healthy.");
+}
+
+pub fn quorum(cluster: &Cluster, found: &mut Findings) {
+    let (voters, quorum) = (cluster.voters().count(), cluster.quorum());
+    let healthy = cluster.voters().filter(|it| it.is_healthy()).count();
+    let counts = format!("Healthy voters: {healthy} of {voters}. The quorum is {quorum}.");
+    let repair = || {
+        format!(
+            "Start or reconnect {}.",
+            names(cluster.voters().filter(|it| !it.is_healthy()))
+        )
+    };
+    match healthy.checked_sub(quorum) {
+        None => found.add(Level::Blocker, counts, repair()),
+        Some(0) => {
+            let remedy = if healthy < voters {
+                repair()
+            } else {
+                "Run three or five voters.".into()
+            };
+            found.add(
+                Level::Warning,
+                format!("{counts} The next failure stops the cluster."),
+                remedy,
+            );
+        }
+        Some(margin) => found.ok(format!("{counts} {margin} can fail.")),
+    }
+    if !cluster.list_is_current {
+        let message = "No quorum confirmed the member list, so it may be stale.";
+        found.add(
+            Level::Unchecked,
+            message,
+            "Add a healthy voter to --endpoints.",
+        );
+    }
+}
+
+/// Whether the member can be restarted now, and why. An unreachable member may still be voting, so it gets the same
+/// test as the others: the remaining voters must be able to elect a leader.
+pub fn restart(cluster: &Cluster, member: &Member, findings: &[Finding]) -> (bool, String) {
+    let is_other = |it: &&Member| it.is_healthy() && it.listed.id != member.listed.id;
+    let others: Vec<&Member> = cluster.voters().filter(is_other).collect();
+    let (remaining, quorum) = (others.len(), cluster.quorum());
+    let can_lead = |candidate: &&Member| {
+        let is_linked = |it: &Member| {
+            !it.is_disconnected_from(candidate) && !candidate.is_disconnected_from(it)
+        };
+        others.iter().filter(|it| is_linked(it)).count() >= quorum
+    };
+    let blocks = |check| {
+        findings
+            .iter()
+            .any(|it| it.level == Level::Blocker && it.check == check)
+    };
+    let counts = format!("Healthy voters without it: {remaining}. The quorum is {quorum}.");
+    if remaining < quorum && member.probe.is_err() {
+        (false, format!("{counts} If it is stopped, start it."))
+    } else if remaining < quorum {
+        (false, counts)
+    } else if !cluster.list_is_current {
+        (false, "The member list may be stale.".into())
+    } else if !others.iter().any(can_lead) {
+        (
+            false,
+            "The other voters are not connected to each other.".into(),
+        )
+    } else if blocks("data") || super::data::is_corrupt(cluster) {
+        (
+            false,
+            "The members' data differs. Repair that first.".into(),
+        )
+    } else if blocks("certificates") {
+        (
+            false,
+            "A certificate has expired, so new connections may fail.".into(),
+        )
+    } else if member.is_leader() {
+        (true, format!("{counts} It is the leader: restart it last."))
+    } else {
+        (true, counts)
+    }
+}

@@ -1,0 +1,165 @@
+//! From observations to findings. Nothing here reads a clock, a file or the network.
+
+mod availability;
+mod data;
+mod resources;
+mod settings;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use super::observed::{Cluster, Member};
+use super::report::{Finding, Level, MemberReport, Report};
+use std::collections::BTreeMap;
+
+/// The findings of one check.
+struct Findings {
+    check: &'static str,
+    list: Vec<Finding>,
+}
+
+impl Findings {
+    fn add(&mut self, level: Level, message: impl Into<String>, remedy: impl Into<String>) {
+        let (message, remedy) = (message.into(), Some(remedy.into()));
+        self.list.push(Finding {
+            level,
+            check: self.check,
+            message,
+            remedy,
+        });
+    }
+
+    fn ok(&mut self, message: impl Into<String>) {
+        let (level, message) = (Level::Ok, message.into());
+        self.list.push(Finding {
+            level,
+            check: self.check,
+            message,
+            remedy: None,
+        });
+    }
+
+    /// Reports success, unless the check has found a problem or could not finish.
+    fn otherwise_ok(&mut self, message: impl Into<String>) {
+        if self.list.is_empty() {
+            self.ok(message);
+        }
+    }
+}
+
+type Check = fn(&Cluster, &mut Findings);
+
+const CHECKS: [(&str, Check); 11] = [
+    ("endpoints", availability::endpoints),
+    ("certificates", resources::certificates),
+    ("health", availability::health),
+    ("quorum", availability::quorum),
+    ("alarms", data::alarms),
+    ("data", data::agreement),
+    ("versions", settings::versions),
+    ("settings", settings::differences),
+    ("quota", resources::quota),
+    ("disk", resources::disk),
+    ("network", resources::network),
+];
+
+pub fn diagnose(cluster: &Cluster) -> Report {
+    let is_reachable = cluster.reachable().next().is_some();
+    let mut findings = Vec::new();
+    let mut skipped = Vec::new();
+    for (check, run) in CHECKS {
+        if is_reachable || check == "endpoints" {
+            let mut found = Findings {
+                check,
+                list: Vec::new(),
+            };
+            run(cluster, &mut found);
+            findings.extend(found.list);
+        } else {
+            skipped.push(check);
+        }
+    }
+    if !is_reachable {
+        findings.push(Finding {
+            level: Level::Blocker,
+            check: "endpoints",
+            message: format!(
+                "No member could be examined. Not checked: {}.",
+                skipped.join(", ")
+            ),
+            remedy: Some("Set --endpoints to the client URL of a running voter.".into()),
+        });
+    }
+    findings.sort_by_key(|finding| finding.level);
+    Report {
+        blocked: findings.iter().any(|it| it.level == Level::Blocker),
+        cluster_id: is_reachable.then(|| format!("{:x}", cluster.id)),
+        members: cluster
+            .members
+            .iter()
+            .map(|it| describe(cluster, it, &findings))
+            .collect(),
+        findings,
+    }
+}
+
+fn describe(cluster: &Cluster, member: &Member, findings: &[Finding]) -> MemberReport {
+    let (can_restart, restart_reason) = availability::restart(cluster, member, findings);
+    MemberReport {
+        name: member.name(),
+        id: format!("{:x}", member.listed.id),
+        endpoint: member.probe.as_ref().ok().map(|it| it.endpoint.clone()),
+        kind: member.kind(),
+        version: member.status().map(|it| it.version.clone()),
+        role: match (member.listed.is_learner, member.is_leader()) {
+            (true, _) => "learner",
+            (_, true) => "leader",
+            _ => "voter",
+        },
+        health: match (member.probe.is_ok(), member.is_healthy()) {
+            (false, _) => "unreachable",
+            (_, false) => "unhealthy",
+            _ => "healthy",
+        },
+        db_bytes: member.status().map(|it| it.db_size),
+        quota_bytes: member.quota(),
+        fsync_p99_seconds: member.fsync_p99(),
+        peer_round_trip_p99_seconds: cluster.round_trip_p99(member),
+        can_restart,
+        restart_reason,
+    }
+}
+
+fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
+    members
+        .into_iter()
+        .map(Member::name)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// Members by a value that they have.
+struct Groups<'a>(BTreeMap<String, Vec<&'a Member>>);
+
+impl<'a> Groups<'a> {
+    /// Leaves out the members whose value is unknown.
+    fn by(cluster: &'a Cluster, value: impl Fn(&Member) -> Option<String>) -> Self {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for member in &cluster.members {
+            if let Some(value) = value(member) {
+                groups.entry(value).or_default().push(member);
+            }
+        }
+        Self(groups)
+    }
+
+    fn differ(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    fn text(&self) -> String {
+        let group =
+            |(value, members): (_, &Vec<&Member>)| format!("{value} on {}", names(members.clone()));
+        self.0.iter().map(group).collect::<Vec<_>>().join("; ")
+    }
+}

@@ -1,0 +1,194 @@
+//! Quota headroom, latency and certificate expiry.
+
+use super::{Findings, names};
+use crate::doctor::observed::Cluster;
+use crate::doctor::report::Level;
+use crate::text::{bytes, millis};
+
+const QUOTA_WARNING_PERCENT: i128 = 80;
+const FSYNC_SECONDS_MAX: f64 = 0.010;
+const COMMIT_SECONDS_MAX: f64 = 0.025;
+const ROUND_TRIP_SECONDS_MAX: f64 = 0.050;
+const CERTIFICATE_WARNING_DAYS: i64 = 30;
+const DAY: i64 = 24 * 60 * 60;
+
+pub const SERVE_METRICS: &str = "Make /metrics available on the member's client URL.";
+
+pub fn quota(cluster: &Cluster, found: &mut Findings) {
+    let mut highest = None;
+    for (member, probe) in cluster.reachable() {
+        let (name, status) = (member.name(), &probe.status);
+        let Some(quota) = member.quota() else {
+            found.add(
+                Level::Unchecked,
+                format!("The quota of {name} is unknown."),
+                SERVE_METRICS,
+            );
+            continue;
+        };
+        if quota < 0 {
+            continue;
+        }
+        let percent = i128::from(status.db_size) * 100 / i128::from(quota);
+        highest = highest.max(Some(percent));
+        if percent >= QUOTA_WARNING_PERCENT {
+            let level = if percent >= 100 {
+                Level::Blocker
+            } else {
+                Level::Warning
+            };
+            let remedy = match status.db_size_in_use < status.db_size / 2 {
+                true => "Run `etcdctl defrag` on the member: most of its database is free space.",
+                false => {
+                    "Delete keys, compact, and defragment etcd members, or raise --quota-backend-bytes."
+                }
+            };
+            found.add(
+                level,
+                format!("{name} uses {percent}% of its quota of {}.", bytes(quota)),
+                remedy,
+            );
+        }
+    }
+    found.otherwise_ok(match highest {
+        Some(percent) => format!("The fullest member uses {percent}% of its quota."),
+        None => "The quota is disabled.".into(),
+    });
+}
+
+pub fn disk(cluster: &Cluster, found: &mut Findings) {
+    for (member, probe) in cluster.reachable() {
+        let name = member.name();
+        let metrics = match &probe.metrics {
+            Ok(metrics) => metrics,
+            Err(error) => {
+                found.add(
+                    Level::Unchecked,
+                    format!("Cannot read /metrics of {name}: {error}."),
+                    SERVE_METRICS,
+                );
+                continue;
+            }
+        };
+        let mut latencies = vec![("WAL fsync", member.fsync_p99(), FSYNC_SECONDS_MAX)];
+        // rusd's writes do not wait for its storage engine to sync.
+        if member.kind() != Some("rusd") {
+            let commit = metrics.p99("etcd_disk_backend_commit_duration_seconds", |_| true);
+            latencies.push(("backend commit", commit, COMMIT_SECONDS_MAX));
+        }
+        for (what, p99, limit) in latencies {
+            match p99 {
+                None => {
+                    let message = format!("{name} has not measured a {what} yet.");
+                    found.add(Level::Unchecked, message, "Run again after some writes.");
+                }
+                Some(p99) if p99 > limit => found.add(
+                    Level::Warning,
+                    format!(
+                        "The {what} p99 of {name} is {}, above {}.",
+                        millis(p99),
+                        millis(limit)
+                    ),
+                    "Give the member a faster disk, or one that nothing else uses.",
+                ),
+                Some(_) => {}
+            }
+        }
+    }
+    found.otherwise_ok(format!(
+        "The WAL fsync p99 is at most {}.",
+        millis(FSYNC_SECONDS_MAX)
+    ));
+}
+
+pub fn network(cluster: &Cluster, found: &mut Findings) {
+    if cluster.members.len() == 1 {
+        return found.ok("A single member has no peers.");
+    }
+    let (mut unmeasured, mut unknown) = (Vec::new(), Vec::new());
+    for (member, _) in cluster.reachable() {
+        let name = member.name();
+        let lost = names(
+            cluster
+                .reachable()
+                .map(|it| it.0)
+                .filter(|it| member.is_disconnected_from(it)),
+        );
+        if !lost.is_empty() {
+            let remedy = "Check the peer URLs, the peer certificates and the firewall.";
+            found.add(
+                Level::Warning,
+                format!("{name} has no peer connection to {lost}."),
+                remedy,
+            );
+        }
+        match cluster.round_trip_p99(member) {
+            None if member.metrics().is_none() => unknown.push(member),
+            None => unmeasured.push(member),
+            Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX => found.add(
+                Level::Warning,
+                format!("The peer round trip p99 of {name} is {}.", millis(p99)),
+                "Check the network and the CPU load. Keep --election-timeout above ten round trips.",
+            ),
+            Some(_) => {}
+        }
+    }
+    for (members, remedy) in [
+        (unmeasured, "Run again in a minute."),
+        (unknown, SERVE_METRICS),
+    ] {
+        if !members.is_empty() {
+            found.add(
+                Level::Unchecked,
+                format!("No peer round trip is known for {}.", names(members)),
+                remedy,
+            );
+        }
+    }
+    found.otherwise_ok(format!(
+        "The peer round trip p99 is at most {}.",
+        millis(ROUND_TRIP_SECONDS_MAX)
+    ));
+}
+
+pub fn certificates(cluster: &Cluster, found: &mut Findings) {
+    let mut first: Option<(i64, &str)> = None;
+    for chain in &cluster.certificates {
+        let place = chain.place.as_str();
+        if let Err(error) = &chain.certificates {
+            let message = format!("Cannot read the certificate of {place}: {error}.");
+            found.add(
+                Level::Unchecked,
+                message,
+                "Run from a host that can reach that port.",
+            );
+        }
+        for (position, certificate) in chain.certificates.iter().flatten().enumerate() {
+            let left = certificate.not_after.saturating_sub(cluster.now);
+            first = first.filter(|it| it.0 <= left).or(Some((left, place)));
+            let date = jiff::Timestamp::from_second(certificate.not_after).unwrap_or_default();
+            let (level, verb) = match left {
+                ..0 if chain.has_leaf && position == 0 => (Level::Blocker, "expired"),
+                ..0 => (Level::Warning, "expired"),
+                _ if left < CERTIFICATE_WARNING_DAYS * DAY => (Level::Warning, "expires"),
+                _ => continue,
+            };
+            let message = format!(
+                "The certificate \"{}\" of {place} {verb} at {date}.",
+                certificate.subject
+            );
+            found.add(
+                level,
+                message,
+                "Renew the certificate and replace its file.",
+            );
+        }
+    }
+    found.otherwise_ok(match first {
+        Some((left, place)) => format!(
+            "The first certificate expires in {} days: that of {place}.",
+            left / DAY
+        ),
+        None => "The examined URLs do not use TLS.".into(),
+    });
+}

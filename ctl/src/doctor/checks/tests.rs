@@ -1,0 +1,172 @@
+use super::diagnose;
+use crate::doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Probe};
+use crate::doctor::report::Level::{self, Blocker, Unchecked, Warning};
+use crate::metrics::Metrics;
+use crate::tls::Expiry;
+use rusd_proto::etcdserverpb as pb;
+
+const METRICS: &str = r#"rusd_port_depth 0
+etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 9
+etcd_network_peer_round_trip_time_seconds_bucket{To="1",le="0.001"} 9
+"#;
+const HASH: Hash = Hash::Value {
+    compacted: 2,
+    hash: 7,
+};
+
+fn healthy(size: u64) -> Cluster {
+    let member = |id| Member {
+        listed: pb::Member {
+            id,
+            name: format!("m{id}"),
+            ..Default::default()
+        },
+        probe: Ok(Probe {
+            endpoint: format!("http://m{id}:2379"),
+            status: pb::StatusResponse {
+                version: "3.7.1".into(),
+                leader: 1,
+                db_size: 10,
+                db_size_quota: 100,
+                ..Default::default()
+            },
+            health: Ok(()),
+            metrics: Ok(Metrics(METRICS.into())),
+            command_line: Ok(Vec::new()),
+        }),
+    };
+    Cluster {
+        members: (1..=size).map(member).collect(),
+        list_is_current: true,
+        hashes: Some(Hashes {
+            revision: 9,
+            by_member: (1..=size).map(|id| (id, HASH)).collect(),
+        }),
+        ..Cluster::default()
+    }
+}
+
+fn probe(cluster: &mut Cluster, id: usize) -> &mut Probe {
+    cluster.members[id - 1].probe.as_mut().unwrap()
+}
+
+fn add_metric(cluster: &mut Cluster, id: usize, line: &str) {
+    probe(cluster, id).metrics.as_mut().unwrap().0 += &format!("{line}\n");
+}
+
+fn set_hash(cluster: &mut Cluster, id: u64, hash: Hash) {
+    cluster.hashes.as_mut().unwrap().by_member.insert(id, hash);
+}
+
+fn stop(cluster: &mut Cluster, id: u64) {
+    cluster.members[id as usize - 1].probe = Err("Connection refused".into());
+    cluster.hashes.as_mut().unwrap().by_member.remove(&id);
+}
+
+fn add_certificate(cluster: &mut Cluster, has_leaf: bool, not_after: i64) {
+    let certificates = Ok(vec![Expiry {
+        subject: "CN=a".into(),
+        not_after,
+    }]);
+    cluster.certificates.push(Chain {
+        place: "a port".into(),
+        has_leaf,
+        certificates,
+    });
+}
+
+fn restartable(cluster: &Cluster) -> String {
+    let members = diagnose(cluster).members;
+    members
+        .iter()
+        .map(|it| if it.can_restart { 'y' } else { 'n' })
+        .collect()
+}
+
+/// A change to three healthy members; the level, check and text of its finding; which members can then restart.
+type Case = (
+    fn(&mut Cluster),
+    Level,
+    &'static str,
+    &'static str,
+    &'static str,
+);
+
+#[rustfmt::skip]
+const CASES: &[Case] = &[
+    (|c| stop(c, 3), Blocker, "health", "m3 is unreachable", "nny"),
+    (|c| probe(c, 3).health = Err("timeout".into()), Blocker, "health", "m3 is unhealthy", "nny"),
+    (|c| { stop(c, 2); stop(c, 3) }, Blocker, "quorum", "1 of 3", "nnn"),
+    (|c| c.list_is_current = false, Unchecked, "quorum", "stale", "nnn"),
+    (|c| c.members[2].listed.is_learner = true, Warning, "quorum", "2 of 2", "nny"),
+    (|c| { c.members[2].listed.is_learner = true; stop(c, 3) }, Warning, "health", "m3", "nny"),
+    (|c| c.members.clear(), Blocker, "endpoints", "Not checked: certificates, health", ""),
+    (|c| c.foreign_endpoints.push("http://x:1".into()), Blocker, "endpoints", "http://x:1", "yyy"),
+    (|c| probe(c, 1).status.errors.push("memberID:2  alarm:NOSPACE ".into()), Blocker, "alarms", "for m2", "yyy"),
+    (|c| probe(c, 1).status.errors.push("alarm:CORRUPT".into()), Blocker, "alarms", "member 0", "nnn"),
+    (|c| set_hash(c, 2, Hash::Value { compacted: 2, hash: 8 }), Blocker, "data", "7 on m1, m3; 8 on m2", "nnn"),
+    (|c| set_hash(c, 2, Hash::Value { compacted: 3, hash: 8 }), Unchecked, "data", "compacted", "yyy"),
+    (|c| set_hash(c, 2, Hash::MissingRevision), Blocker, "data", "lacks revision 9", "nnn"),
+    (|c| set_hash(c, 2, Hash::Failed("permission denied".into())), Unchecked, "data", "m2", "yyy"),
+    (|c| c.hashes = None, Unchecked, "data", "not compared", "yyy"),
+    (|c| probe(c, 2).status.db_size = 80, Warning, "quota", "m2 uses 80%", "yyy"),
+    (|c| probe(c, 2).status.db_size = i64::MAX, Blocker, "quota", "m2 uses", "yyy"),
+    (|c| probe(c, 2).status.db_size_quota = 0, Unchecked, "quota", "m2", "yyy"),
+    (|c| probe(c, 2).status.db_size_quota = -1, Warning, "settings", "none on m2", "yyy"),
+    (|c| probe(c, 2).command_line = Ok(vec!["-max-txn-ops".into(), "9".into()]), Warning, "settings", "9 on m2", "yyy"),
+    (|c| probe(c, 2).status.version = "3.6.5".into(), Warning, "versions", "rusd 3.6.5 on m2", "yyy"),
+    (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "disk", "m2: 404", "yyy"),
+    (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),
+    (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
+    (|c| add_metric(c, 2, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
+    (|c| add_certificate(c, true, 86_400), Warning, "certificates", "expires at 1970-01-02", "yyy"),
+    (|c| add_certificate(c, true, -1), Blocker, "certificates", "expired", "nnn"),
+    (|c| add_certificate(c, false, -1), Warning, "certificates", "expired", "yyy"),
+];
+
+#[test]
+fn each_problem_has_a_finding_with_a_remedy() {
+    for (change, level, check, text, restarts) in CASES {
+        let mut cluster = healthy(3);
+        change(&mut cluster);
+        let report = diagnose(&cluster);
+        let mut findings = report.findings.iter();
+        let finding = findings
+            .find(|it| (it.level, it.check) == (*level, *check) && it.message.contains(text));
+        assert!(
+            finding.is_some_and(|it| it.remedy.is_some()),
+            "{check} {text}: {report:#?}"
+        );
+        assert_eq!(
+            report.blocked,
+            *level == Blocker,
+            "{check} {text}: {report:#?}"
+        );
+        assert_eq!(restartable(&cluster), *restarts, "{check} {text}");
+    }
+}
+
+#[test]
+fn a_healthy_cluster_has_only_its_hidden_settings_unchecked() {
+    let report = diagnose(&healthy(3));
+    let open = report.findings.iter().filter(|it| it.level != Level::Ok);
+    assert_eq!(
+        open.map(|it| (it.level, it.check)).collect::<Vec<_>>(),
+        [(Unchecked, "settings")]
+    );
+}
+
+#[test]
+fn a_restart_must_leave_a_quorum() {
+    for (size, stopped, expected) in [
+        (1, 0, "n"),
+        (2, 0, "nn"),
+        (4, 1, "ynnn"),
+        (5, 1, "yyyyy"),
+        (5, 2, "yynnn"),
+    ] {
+        let mut cluster = healthy(size);
+        (1..=stopped).for_each(|id| stop(&mut cluster, id));
+        assert_eq!(restartable(&cluster), expected);
+    }
+}

@@ -1,0 +1,63 @@
+//! `rusdctl`: commands for running rusd, etcd and mixed clusters. It uses only their public client API.
+
+#![forbid(unsafe_code)]
+
+mod cli;
+mod client;
+mod doctor;
+mod metrics;
+mod text;
+mod tls;
+
+use clap::ArgMatches;
+use std::io::{ErrorKind, Write, stdout};
+use std::process::ExitCode;
+
+/// Every error is for a person to read.
+type Result<T> = std::result::Result<T, String>;
+
+/// The exit status of a command that could not run. clap uses it too.
+const USAGE_ERROR: u8 = 2;
+
+fn main() -> ExitCode {
+    run(&cli::command().get_matches()).unwrap_or_else(|error| {
+        eprintln!("Error: {}", text::printable(&error));
+        ExitCode::from(USAGE_ERROR)
+    })
+}
+
+fn run(matches: &ArgMatches) -> Result<ExitCode> {
+    let mut output = Vec::new();
+    let mut status = ExitCode::SUCCESS;
+    match matches.subcommand() {
+        Some(("doctor", args)) => {
+            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
+            let report = doctor::run(&settings, args.get_flag("skip-hash"))?;
+            output = match settings.json {
+                true => text::json(&report)?,
+                false => doctor::tables(&report),
+            }
+            .into_bytes();
+            if report.blocked {
+                status = ExitCode::FAILURE;
+            }
+        }
+        Some(("completion", args)) => {
+            let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
+            clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);
+        }
+        Some(("man", _)) => clap_mangen::Man::new(cli::command())
+            .render(&mut output)
+            .map_err(|error| error.to_string())?,
+        Some(("version", _)) => {
+            output = format!("rusdctl version: {}\n", env!("CARGO_PKG_VERSION")).into_bytes();
+        }
+        _ => return Err("a command is missing: see rusdctl --help".into()),
+    }
+    match stdout().write_all(&output) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write to standard output: {error}"))
+        }
+        _ => Ok(status),
+    }
+}

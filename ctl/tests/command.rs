@@ -1,0 +1,39 @@
+//! The program without a cluster. tests/go/ctl runs it against one.
+
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+/// The exit status, and standard output followed by standard error.
+fn run(args: &[&str]) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rusdctl"));
+    let output = command.env_clear().args(args).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+#[test]
+fn the_manual_and_the_completions_list_commands_and_flags() {
+    for args in [&["man"][..], &["completion", "bash"], &["--help"]] {
+        let (status, text) = run(args);
+        assert_eq!(status, 0);
+        assert!(text.contains("doctor") && text.contains("cacert"), "{text}");
+    }
+}
+
+#[test]
+fn a_server_that_never_responds_blocks() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints = format!("--endpoints={}", listener.local_addr().unwrap());
+    let (status, text) = run(&["doctor", &endpoints, "--command-timeout=50ms", "-w", "json"]);
+    let report: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((status, &report["blocked"]), (1, &true.into()), "{text}");
+    assert!(text.contains("Not checked"), "{text}");
+}
+
+#[test]
+fn an_unreadable_file_is_a_usage_error() {
+    let (status, text) = run(&["doctor", "--endpoints=127.0.0.1:0", "--cacert=missing.pem"]);
+    assert_eq!(status, 2);
+    assert!(text.contains("--cacert: cannot read missing.pem"), "{text}");
+}
