@@ -89,7 +89,7 @@ impl Context {
             tracing::warn!(
                 ?error,
                 alarm = alarm.as_str_name(),
-                "cannot raise the alarm"
+                "failed to request the alarm"
             );
             return;
         }
@@ -99,7 +99,7 @@ impl Context {
         {
             tracing::warn!(
                 alarm = alarm.as_str_name(),
-                "the alarm is not raised yet; it is proposed until it is"
+                "timed out waiting for the alarm to be raised; retrying in the background"
             );
         }
     }

@@ -85,9 +85,7 @@ fn check_txn(
     // Whether etcd permits one depends on the shape of a tree in its memory.
     let check_range =
         |key: &[u8], end: &[u8]| match with_auth && !matches!(end, b"" | b"\0") && end <= key {
-            true => {
-                Err("a range that ends before it begins, in a transaction that writes with auth on")
-            }
+            true => Err("a write transaction has range_end <= key while auth is enabled"),
             false => Ok(()),
         };
     for compare in &txn.compare {
@@ -113,7 +111,7 @@ fn check_txn(
                         && deleted.iter().any(|range| range.contains(&put.key))
                     {
                         return Err(
-                            "a put that keeps value or lease of a key which its transaction has deleted",
+                            "a transaction deletes a key, then puts it with ignore_value or ignore_lease",
                         );
                     }
                 }

@@ -219,7 +219,7 @@ impl Context {
         match tokio::time::timeout(self.limits.election_timeout, transferred).await {
             Ok(Ok(())) => tracing::info!(%successor, "leadership transferred"),
             Ok(Err(error)) => tracing::warn!(%successor, %error, "leadership transfer failed"),
-            Err(_) => tracing::warn!(%successor, "leadership transfer took too long"),
+            Err(_) => tracing::warn!(%successor, "leadership transfer timed out"),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Context {
         let Some(mut reply) = P::reply(applied) else {
             fatal(
                 "answering a request",
-                &"the state machine answered another kind of request",
+                &"the state machine returned a response of the wrong type",
             );
         };
         self.complete(P::header(&mut reply));

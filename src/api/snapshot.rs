@@ -67,7 +67,7 @@ impl Api {
                 };
                 drop(place);
                 last.send(
-                    end.inspect_err(|error| warn!(%error, "gave up a snapshot for a client")),
+                    end.inspect_err(|error| warn!(%error, "failed to send snapshot to client")),
                 );
             });
             Ok(Blobs::new(stream))

@@ -41,9 +41,9 @@ pub struct Stall {
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part = match self.part {
-            Part::Raft => "the Raft thread has not answered",
-            Part::Log => "a write to the log has not ended",
-            Part::StateMachine => "the state machine thread has not answered",
+            Part::Raft => "the Raft thread has not responded",
+            Part::Log => "a Raft log write has not completed",
+            Part::StateMachine => "the state machine thread has not responded",
             Part::Applying => "committed entries have not been applied",
         };
         write!(f, "{part} for {} s", self.age.as_secs())
@@ -118,8 +118,8 @@ async fn report(watched: Watched) {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let stall = watched.stall();
         match (stall, reported) {
-            (Some(stall), None) => tracing::warn!(reason = %stall, "the member stands still"),
-            (None, Some(_)) => tracing::info!("the member goes on"),
+            (Some(stall), None) => tracing::warn!(reason = %stall, "write path stalled"),
+            (None, Some(_)) => tracing::info!("write path resumed"),
             _ => {}
         }
         reported = stall;
@@ -159,7 +159,7 @@ mod tests {
         let text = watched.stall().map(|stall| stall.to_string());
         let text = text.unwrap_or_default();
         assert!(
-            text.starts_with("a write to the log has not ended for 6"),
+            text.starts_with("a Raft log write has not completed for 6"),
             "{text}"
         );
     }

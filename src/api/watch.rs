@@ -117,7 +117,10 @@ fn wake_streams_from_here(wake_through: &Port<WakeThrough>) {
         }
     });
     if let Err(refused) = wake_through.tell(WakeThrough { port }) {
-        tracing::debug!(?refused, "the watch hub wakes streams one by one");
+        tracing::debug!(
+            ?refused,
+            "failed to enable batched wake-ups of watch streams"
+        );
     }
 }
 

@@ -292,7 +292,7 @@ mod tests {
         world.raft.writing.set(Some(0));
         let (status, report) = asked(context, "/readyz").await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-        let line = "[-]linearizable_read failed: a write to the log has not ended for";
+        let line = "[-]linearizable_read failed: a Raft log write has not completed for";
         assert!(report.contains(line), "{report}");
         assert!(report.contains("[+]serializable_read ok\n"), "{report}");
         assert_eq!(asked(context, "/livez").await, alive);

@@ -31,7 +31,7 @@ macro_rules! changes {
                     let who = self.context.authorize(caller, |may| may.root()).await?;
                     $(let request = self.context.$prepare(caller, request).await?;)?
                     let response = self.context.propose_for(&who, request, None).await?;
-                    tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth has changed");
+                    tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth settings changed");
                     Ok(response)
                 })
                 .await

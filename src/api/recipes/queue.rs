@@ -149,7 +149,7 @@ impl Drop for Place {
         let (agent, key, created) = (self.agent.clone(), self.key.clone(), self.created);
         runtime.spawn(async move {
             if let Err(error) = agent.withdraw(&key, created).await {
-                debug!(%error, ?key, "the key of a waiter that left stays until its lease ends");
+                debug!(%error, ?key, "failed to delete a canceled waiter's key; it remains until its lease expires");
             }
         });
     }
