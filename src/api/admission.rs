@@ -1,9 +1,12 @@
 //! What requests cost before they are carried out: which writes the quota admits, the alarm that is raised when it does
 //! not, and how large a reply will be.
 
-use super::{Api, Caller, Context};
-use rusd_messages::Reply;
+use super::auth::Authorizer;
+use super::consensus::Consensus;
+use super::{Api, Caller};
+use arc_swap::ArcSwap;
 use rusd_messages::members::RaiseAlarm;
+use rusd_messages::{Port, Published, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::request_op::Request;
@@ -57,22 +60,33 @@ impl Api {
     }
 }
 
-impl Context {
+handles! {
+    /// The storage quota and its alarm.
+    Quota<'a>(context) {
+        auth: Authorizer<'a> = Authorizer::of(context),
+        consensus: Consensus<'a> = Consensus::of(context),
+        published: &'a ArcSwap<Published> = &context.published,
+        raise_alarm: &'a Port<RaiseAlarm> = &context.ports.raise_alarm,
+    }
+}
+
+impl Quota<'_> {
     /// Whether `cost_bytes` more fit the quota; if not, the alarm is raised before the caller is told (KV-P07). That
     /// stops everybody's writes, so it takes a caller whom `rule` allows this one.
     pub(super) async fn admit(
-        &self,
+        self,
         cost_bytes: u64,
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<(), EtcdError> {
-        let Some(quota) = self.limits.tunable.load().quota_bytes else {
+        let Some(quota) = self.consensus().limits().tunable.load().quota_bytes else {
             return Ok(());
         };
-        if quota::fits(cost_bytes, self.views.peek().sizes().used_bytes(), quota) {
+        let used_bytes = self.consensus().views().peek().sizes().used_bytes();
+        if quota::fits(cost_bytes, used_bytes, quota) {
             return Ok(());
         }
-        if self.authorize(caller, rule).await.is_ok() {
+        if self.auth().authorize(caller, rule).await.is_ok() {
             self.raise(pb::AlarmType::Nospace).await;
         }
         Err(EtcdError::NoSpace)
@@ -80,12 +94,13 @@ impl Context {
 
     /// Raises an alarm of this member. Returns when it is raised, so that whoever is told of the condition finds the
     /// alarm; or when that takes longer than a request may.
-    async fn raise(&self, alarm: pb::AlarmType) {
-        if self.published.load().has_alarm_of(self.member, alarm) {
+    async fn raise(self, alarm: pb::AlarmType) {
+        let member = self.consensus().member();
+        if self.published().load().has_alarm_of(member, alarm) {
             return;
         }
         let (reply, raised) = Reply::channel();
-        if let Err(error) = self.ports.raise_alarm.tell(RaiseAlarm { alarm, reply }) {
+        if let Err(error) = self.raise_alarm().tell(RaiseAlarm { alarm, reply }) {
             tracing::warn!(
                 ?error,
                 alarm = alarm.as_str_name(),
@@ -93,10 +108,8 @@ impl Context {
             );
             return;
         }
-        if tokio::time::timeout(self.limits.request_timeout, raised)
-            .await
-            .is_err()
-        {
+        let limit = self.consensus().limits().request_timeout;
+        if tokio::time::timeout(limit, raised).await.is_err() {
             tracing::warn!(
                 alarm = alarm.as_str_name(),
                 "timed out waiting for the alarm to be raised; retrying in the background"

@@ -1,7 +1,7 @@
 //! What is not proposed, or in another form, while the cluster has members of etcd: an entry that they die of kills
 //! them again at each start (PP-55), and one that they apply differently parts the cluster.
 
-use super::Context;
+use super::cluster::Cluster;
 use rusd_messages::MemberId;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
@@ -9,19 +9,19 @@ use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::response_op::Response;
 use rusd_storage::KeyRange;
 
-impl Context {
+impl Cluster<'_> {
     /// Whether a member is one of etcd: by its own word, or by the state while it is away.
-    pub fn is_etcd(&self, member: &pb::Member) -> bool {
-        let by_state = || self.published.load().looks_like_etcd(member);
-        member.id != self.member.0
+    pub(super) fn is_etcd(self, member: &pb::Member) -> bool {
+        let by_state = || self.published().load().looks_like_etcd(member);
+        member.id != self.consensus().member().0
             && self
-                .connections
+                .connections()
                 .is_etcd(MemberId(member.id))
                 .unwrap_or_else(by_state)
     }
 
-    fn is_mixed(&self) -> bool {
-        self.published
+    fn is_mixed(self) -> bool {
+        self.published()
             .load()
             .members
             .iter()
@@ -30,10 +30,10 @@ impl Context {
 
     /// Members of etcd go by their own `--max-learners` as they apply a change, which this one cannot know (PP-50). So
     /// beside them it proposes only what etcd's default and its own limit both allow.
-    pub(super) async fn may_add_learner(&self) -> Result<(), EtcdError> {
+    pub(super) async fn may_add_learner(self) -> Result<(), EtcdError> {
         if self.is_mixed() {
-            self.linearize().await?;
-            if self.learners_max == 0 || self.members().iter().any(|member| member.is_learner) {
+            self.consensus().linearize().await?;
+            if self.learners_max() == 0 || self.members().iter().any(|member| member.is_learner) {
                 return Err(EtcdError::TooManyLearners);
             }
         }
@@ -41,7 +41,7 @@ impl Context {
     }
 
     /// Peer URLs that Go certainly reads.
-    pub(super) fn may_be_at(&self, urls: &[String]) -> Result<(), EtcdError> {
+    pub(super) fn may_be_at(self, urls: &[String]) -> Result<(), EtcdError> {
         match urls.iter().all(|url| is_plain(url)) || !self.is_mixed() {
             true => Ok(()),
             false => Err(EtcdError::BadPeerUrls),
@@ -49,11 +49,12 @@ impl Context {
     }
 
     /// Makes a transaction that writes one that all members apply alike.
-    pub(super) fn fit_txn(&self, txn: &mut pb::TxnRequest) -> Result<Wrapped, EtcdError> {
+    pub(super) fn fit_txn(self, txn: &mut pb::TxnRequest) -> Result<Wrapped, EtcdError> {
         if !self.is_mixed() {
             return Ok(Wrapped::default());
         }
-        check_txn(txn, &mut Vec::new(), self.auth_enabled()).map_err(EtcdError::NotBesideEtcd)?;
+        let with_auth = self.guard().views.load().is_enabled();
+        check_txn(txn, &mut Vec::new(), with_auth).map_err(EtcdError::NotBesideEtcd)?;
         Ok(Wrapped {
             success: wrap(&mut txn.success),
             failure: wrap(&mut txn.failure),

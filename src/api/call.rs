@@ -1,12 +1,13 @@
 //! What every call goes through, whatever transport it came by: the leader requirement (G-04), the client's API version
 //! (G-05), who may make it, its deadline (G-13), the counters of calls, and the log of slow ones (G-12).
 
+use super::Api;
+use super::auth::Authorizer;
 use super::caller::{ApiVersion, Caller};
 use super::metrics::RpcCounters;
 use super::observed::Observed;
 use super::rpcs::Rpc;
 use super::slow::{Asked, Call};
-use super::{Api, Context};
 use futures_core::Stream;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
@@ -36,7 +37,7 @@ impl Api {
         };
         let mut observed = Observed::new(self.context(), caller);
         let admitted = match observed.begin(rpc, &call.asked) {
-            Ok(()) => self.context().lets_in(rpc, caller).await,
+            Ok(()) => self.lets_in(rpc, caller).await,
             refused => refused,
         };
         let answer = match (admitted, caller.deadline) {
@@ -74,7 +75,7 @@ impl Api {
         let started = Instant::now();
         let mut observed = Observed::new(self.context(), caller);
         let admitted = match observed.begin(rpc, &asked) {
-            Ok(()) => self.context().lets_in(rpc, caller).await,
+            Ok(()) => self.lets_in(rpc, caller).await,
             refused => refused,
         };
         let opened = match admitted {
@@ -95,24 +96,24 @@ impl Api {
             }
         }
     }
-}
 
-impl Context {
     async fn lets_in(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
         self.meets_needs(rpc, caller)?;
-        self.authorize_call(rpc, caller).await
+        let auth = Authorizer::of(&self.context);
+        auth.authorize_call(rpc, caller).await
     }
 
     /// Whether this member is one that the caller wants an answer from.
     fn meets_needs(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+        let raft = &self.context.raft;
         // Of ranges it answers those that say that they take what is here.
-        if self.raft.is_learner() && !matches!(rpc, Rpc::Status | Rpc::Range | Rpc::Snapshot) {
+        if raft.is_learner() && !matches!(rpc, Rpc::Status | Rpc::Range | Rpc::Snapshot) {
             return Err(EtcdError::LearnerUnsupported);
         }
         if caller.api_version == ApiVersion::NotText {
             return Err(EtcdError::InvalidClientApiVersion);
         }
-        if caller.requires_leader && self.raft.leader().is_none() {
+        if caller.requires_leader && raft.leader().is_none() {
             return Err(EtcdError::NoLeader);
         }
         Ok(())

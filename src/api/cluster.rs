@@ -3,14 +3,19 @@
 //! Whether a change is possible is decided where it is applied, in the order of the log. What is looked at here before
 //! is whether it would be wise: with `--strict-reconfig-check` none is made that may cost the cluster its quorum.
 
+use super::auth::Guard;
+use super::consensus::Consensus;
 use super::context::{answered, ask, refused};
-use super::{Api, Caller, Context, Rpc};
+use super::{Api, Caller, Rpc};
 use crate::config::{EtcdUrl, Urls};
+use arc_swap::ArcSwap;
+use rusd_messages::cells::connections::Connections;
 use rusd_messages::peers::LeaderQuestion;
-use rusd_messages::raft::{IsInSync, ProposeChange};
-use rusd_messages::{MemberId, Reply};
+use rusd_messages::raft::{IsInSync, ProposeChange, TransferLeader};
+use rusd_messages::{MemberId, Port, Published, Reply};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::request::RequestIds;
 use rusd_proto::{EtcdError, derived_ids};
 use rusd_state::members::quorum::View;
 
@@ -21,13 +26,14 @@ impl Api {
         caller: &Caller,
         request: pb::MemberListRequest,
     ) -> Result<pb::MemberListResponse, EtcdError> {
+        let cluster = Cluster::of(&self.context);
         self.unary(Rpc::MemberList, caller, (), async {
             if request.linearizable {
-                self.context.linearize().await?;
+                cluster.consensus().linearize().await?;
             }
             Ok(pb::MemberListResponse {
-                header: self.cluster_header(),
-                members: self.context.members(),
+                header: cluster.header(),
+                members: cluster.members(),
             })
         })
         .await
@@ -39,6 +45,7 @@ impl Api {
         caller: &Caller,
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, EtcdError> {
+        let cluster = Cluster::of(&self.context);
         self.unary(Rpc::MemberAdd, caller, request.clone(), async {
             let peer_ur_ls = peer_urls(&request.peer_ur_ls)?;
             // The time goes into the id: that of a member that was removed never comes back.
@@ -50,22 +57,21 @@ impl Api {
                 is_learner: request.is_learner,
                 ..pb::Member::default()
             };
-            self.context.may_be_at(&member.peer_ur_ls)?;
-            self.context
-                .check_quorum(|view| view.check_add(member.is_learner))?;
+            cluster.may_be_at(&member.peer_ur_ls)?;
+            cluster.check_quorum(|view| view.check_add(member.is_learner))?;
             if member.is_learner {
-                self.context.may_add_learner().await?;
+                cluster.may_add_learner().await?;
             }
-            let learners_max = member.is_learner.then_some(self.context.learners_max);
+            let learners_max = member.is_learner.then_some(cluster.learners_max());
             let change = Change::Add {
                 member: member.clone(),
                 learners_max,
             };
-            self.context.change(id, change).await?;
+            cluster.change(id, change).await?;
             Ok(pb::MemberAddResponse {
-                header: self.cluster_header(),
+                header: cluster.header(),
                 member: Some(member),
-                members: self.context.members(),
+                members: cluster.members(),
             })
         })
         .await
@@ -77,13 +83,14 @@ impl Api {
         caller: &Caller,
         request: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, EtcdError> {
+        let cluster = Cluster::of(&self.context);
         self.unary(Rpc::MemberRemove, caller, request, async {
             let id = MemberId(request.id);
-            self.context.check_quorum(|view| view.check_remove(id))?;
-            self.context.change(id, Change::Remove).await?;
+            cluster.check_quorum(|view| view.check_remove(id))?;
+            cluster.change(id, Change::Remove).await?;
             Ok(pb::MemberRemoveResponse {
-                header: self.cluster_header(),
-                members: self.context.members(),
+                header: cluster.header(),
+                members: cluster.members(),
             })
         })
         .await
@@ -95,18 +102,19 @@ impl Api {
         caller: &Caller,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, EtcdError> {
+        let cluster = Cluster::of(&self.context);
         self.unary(Rpc::MemberUpdate, caller, request.clone(), async {
             let member = pb::Member {
                 id: request.id,
                 peer_ur_ls: peer_urls(&request.peer_ur_ls)?,
                 ..pb::Member::default()
             };
-            self.context.may_be_at(&member.peer_ur_ls)?;
+            cluster.may_be_at(&member.peer_ur_ls)?;
             let id = MemberId(request.id);
-            self.context.change(id, Change::Update(member)).await?;
+            cluster.change(id, Change::Update(member)).await?;
             Ok(pb::MemberUpdateResponse {
-                header: self.cluster_header(),
-                members: self.context.members(),
+                header: cluster.header(),
+                members: cluster.members(),
             })
         })
         .await
@@ -118,26 +126,22 @@ impl Api {
         caller: &Caller,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, EtcdError> {
+        let cluster = Cluster::of(&self.context);
         self.unary(Rpc::MemberPromote, caller, request, async {
-            let (context, member) = (self.context(), MemberId(request.id));
+            let member = MemberId(request.id);
             let question = |reply| LeaderQuestion::Promote {
                 member,
                 token: caller.token.clone(),
                 reply,
             };
-            let promoted = context.at_leader(|| context.promote_here(member), question);
-            let members = promoted.await?;
+            let here = || cluster.promote_here(member);
+            let members = cluster.consensus().at_leader(here, question).await?;
             Ok(pb::MemberPromoteResponse {
-                header: self.cluster_header(),
+                header: cluster.header(),
                 members,
             })
         })
         .await
-    }
-
-    /// The Cluster service leaves the revision out (G-02).
-    fn cluster_header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.context.header_at(0))
     }
 }
 
@@ -151,53 +155,74 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, EtcdError> {
     Ok(urls.to_strings())
 }
 
-impl Context {
+handles! {
+    /// The handles of the Cluster service.
+    Cluster<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        published: &'a ArcSwap<Published> = &context.published,
+        connections: &'a Connections = &context.connections,
+        learners_max: u32 = context.learners_max,
+        strict_reconfig_check: bool = context.strict_reconfig_check,
+        guard: &'a Guard = &context.guard,
+        request_ids: &'a RequestIds = &context.request_ids,
+        propose_change: &'a Port<ProposeChange> = &context.ports.propose_change,
+        is_in_sync: &'a Port<IsInSync> = &context.ports.is_in_sync,
+        transfer_port: &'a Port<TransferLeader> = &context.ports.transfer_leader,
+    }
+}
+
+impl Cluster<'_> {
+    /// The Cluster service leaves the revision out (G-02).
+    fn header(self) -> Option<pb::ResponseHeader> {
+        Some(self.consensus().header_at(0))
+    }
+
     /// The members, as of what this one has applied.
-    pub fn members(&self) -> Vec<pb::Member> {
-        self.published.load().members.clone()
+    pub(super) fn members(self) -> Vec<pb::Member> {
+        self.published().load().members.clone()
     }
 
     /// Puts a change of the membership into the log, and waits until it is applied here.
-    async fn change(&self, id: MemberId, change: Change) -> Result<(), EtcdError> {
+    async fn change(self, id: MemberId, change: Change) -> Result<(), EtcdError> {
         let (reply, pending) = Reply::channel();
         let proposal = ProposeChange {
-            id: self.request_ids.next(),
+            id: self.request_ids().next(),
             change: ConfChange { id, change },
             reply,
         };
-        self.ports.propose_change.tell(proposal).map_err(refused)?;
-        self.in_time(answered(pending)).await.map(drop)
+        self.propose_change().tell(proposal).map_err(refused)?;
+        self.consensus().in_time(answered(pending)).await.map(drop)
     }
 
     /// Looks at the members and this member's connections to them.
-    fn with_view<T>(&self, look: impl FnOnce(&View<'_>) -> T) -> T {
+    fn with_view<T>(self, look: impl FnOnce(&View<'_>) -> T) -> T {
         look(&View {
-            own: self.member,
-            members: &self.published.load().members,
-            now_ms: self.clock.now_ms(),
-            connected_since_ms: &|id| Some(self.connections.get(id)?.since_ms),
+            own: self.consensus().member(),
+            members: &self.published().load().members,
+            now_ms: self.consensus().clock().now_ms(),
+            connected_since_ms: &|id| Some(self.connections().get(id)?.since_ms),
         })
     }
 
     /// Runs a check of `--strict-reconfig-check`, if that is on.
     fn check_quorum(
-        &self,
+        self,
         check: impl FnOnce(&View<'_>) -> Result<(), EtcdError>,
     ) -> Result<(), EtcdError> {
-        match self.strict_reconfig_check {
+        match self.strict_reconfig_check() {
             true => self.with_view(check),
             false => Ok(()),
         }
     }
 
     /// Gives a learner a vote, if this member leads. Returns the members then.
-    pub async fn promote_here(&self, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
+    pub(super) async fn promote_here(self, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
         let members = self.members();
         if !members.iter().any(|known| known.id == member.0) {
             return Err(EtcdError::MemberNotFound);
         }
-        let question = |reply| IsInSync { member, reply };
-        if !self.in_time(ask(&self.ports.is_in_sync, question)).await? {
+        let is_in_sync = ask(self.is_in_sync(), |reply| IsInSync { member, reply });
+        if !self.consensus().in_time(is_in_sync).await? {
             return Err(EtcdError::LearnerNotReady);
         }
         self.check_quorum(|view| view.check_promote())?;
@@ -206,17 +231,27 @@ impl Context {
         Ok(self.members())
     }
 
+    /// Hands leadership to another member, and waits until that one has it.
+    pub(super) async fn transfer_leader(self, target: MemberId) -> Result<(), EtcdError> {
+        let transfer = |reply| TransferLeader { target, reply };
+        let transferred = ask(self.transfer_port(), transfer);
+        let limit = self.consensus().limits().request_timeout;
+        let transferred = tokio::time::timeout(limit, transferred).await;
+        transferred.unwrap_or(Err(EtcdError::TimeoutLeaderTransfer))
+    }
+
     /// Hands leadership to another member, if this one has it and there is another.
-    pub async fn hand_over(&self) {
+    pub(super) async fn hand_over(self) {
         let Some(successor) = self.with_view(|view| view.successor()) else {
             return;
         };
-        if self.raft.leader() != Some(self.member) {
+        if !self.consensus().is_leader() {
             return;
         }
         // After that time the others elect a leader by themselves.
         let transferred = self.transfer_leader(successor);
-        match tokio::time::timeout(self.limits.election_timeout, transferred).await {
+        let limit = self.consensus().limits().election_timeout;
+        match tokio::time::timeout(limit, transferred).await {
             Ok(Ok(())) => tracing::info!(%successor, "leadership transferred"),
             Ok(Err(error)) => tracing::warn!(%successor, %error, "leadership transfer failed"),
             Err(_) => tracing::warn!(%successor, "leadership transfer timed out"),

@@ -1,13 +1,17 @@
 //! What the requests share: the published views, the ports, the ids and the limits.
 
-use super::auth::Guard;
+use super::auth::{Authorizer, Guard};
+use super::cluster::Cluster;
+use super::consensus::Consensus;
+use super::lease::{self, Leases};
+use super::maintenance::Maintenance;
 use super::stalls::Stalls;
+use super::{Caller, Rpc};
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
-use rusd_messages::mvcc::PinState;
-use rusd_messages::mvcc::{Defragment, DigestAt, LeaseKeys};
+use rusd_messages::mvcc::{Defragment, Digest, DigestAt, LeaseKeys, PinState};
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::{IsInSync, ProposeChange, ReadIndex, TransferLeader};
 use rusd_messages::reader::Read;
@@ -15,15 +19,17 @@ use rusd_messages::watch::{
     CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeThrough,
 };
 use rusd_messages::{
-    Clock, ClusterId, Index, MemberId, Pending, Port, Proposer, Published, RaftStatus, Refused,
-    Renewer, Reply, fatal,
+    Clock, ClusterId, Index, LeaseId, MemberId, Pending, Port, Proposer, Published, RaftStatus,
+    Refused, Renewer, Reply, fatal,
 };
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::RequestIds;
 use rusd_state::KvError;
+use rusd_state::auth::Auth;
+use rusd_state::kv::range;
 use rusd_state::snapshot::Pin;
-use rusd_storage::{ReadAt, Views};
+use rusd_storage::Views;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -121,7 +127,8 @@ pub struct Versions {
     pub storage: String,
 }
 
-/// Everything a request needs.
+/// The handles from which the [`Api`](super::Api) is built. Each service borrows the ones that it uses. The methods
+/// are for callers outside the services, such as the peer routes and the health checks.
 pub struct Context {
     /// This cluster.
     pub cluster: ClusterId,
@@ -176,80 +183,133 @@ impl std::fmt::Debug for Context {
 impl Context {
     /// A complete response header (G-01) at the newest revision of this member.
     pub fn header(&self) -> pb::ResponseHeader {
-        self.header_at(self.views.peek().revision().0)
+        Consensus::of(self).header()
     }
 
     /// A complete response header at a revision.
     pub fn header_at(&self, revision: i64) -> pb::ResponseHeader {
-        pb::ResponseHeader {
-            cluster_id: self.cluster.0,
-            member_id: self.member.0,
-            revision,
-            raft_term: self.raft.term().0,
-        }
+        Consensus::of(self).header_at(revision)
     }
 
-    /// Completes a header that has only its revision, or nothing, yet.
+    /// Completes a header that is absent or has only its revision.
     pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
-        let revision = header.as_ref().map_or(0, |header| header.revision);
-        *header = Some(if revision == 0 {
-            self.header()
-        } else {
-            self.header_at(revision)
-        });
+        Consensus::of(self).complete(header);
     }
 
     /// Returns once the newest view is at least as new as every write acknowledged before the call (P3).
     pub async fn linearize(&self) -> Result<(), EtcdError> {
-        if self.raft.reads_are_local() {
-            return Ok(());
-        }
-        self.in_time(async {
-            let index = ask(&self.ports.read_index, |reply| ReadIndex { reply }).await?;
-            let mut applied = self.applied.clone();
-            let waited = applied.wait_for(|applied| *applied >= index).await;
-            waited.map(drop).map_err(|_| EtcdError::Stopped)
-        })
-        .await
+        Consensus::of(self).linearize().await
     }
 
-    /// Waits for what consensus or an actor answers, but no longer than a request may (G-13). Whoever is asked may have
-    /// a deadline of his own, and cannot keep it when he stands still: this one is kept by the threads of the requests.
-    pub(super) async fn in_time<T>(
+    /// Whether auth is enabled.
+    pub fn auth_enabled(&self) -> bool {
+        self.guard.views.load().is_enabled()
+    }
+
+    /// The user that a caller's credentials name; None if they name none, or auth is off.
+    pub fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
+        Authorizer::of(self).user_of(caller)
+    }
+
+    /// Checks the permission that an RPC needs regardless of its request.
+    pub async fn authorize_call(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+        Authorizer::of(self).authorize_call(rpc, caller).await
+    }
+
+    /// The members, as of what this one has applied.
+    pub fn members(&self) -> Vec<pb::Member> {
+        Cluster::of(self).members()
+    }
+
+    /// Whether a member runs etcd.
+    pub fn is_etcd(&self, member: &pb::Member) -> bool {
+        Cluster::of(self).is_etcd(member)
+    }
+
+    /// Promotes a learner, if this member leads. Returns the new member list.
+    pub async fn promote_here(&self, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
+        Cluster::of(self).promote_here(member).await
+    }
+
+    /// Transfers leadership, if this member leads and there is a successor.
+    pub async fn hand_over(&self) {
+        Cluster::of(self).hand_over().await;
+    }
+
+    /// Whether a downgrade is in progress, read linearizably.
+    pub async fn is_downgrading(&self) -> Result<bool, EtcdError> {
+        Maintenance::of(self).is_downgrading().await
+    }
+
+    /// Waits until `index` is applied, and returns the digest of the non-key state at it; None if it is too old.
+    pub async fn digest_at(&self, index: Index) -> Result<Option<Digest>, EtcdError> {
+        Maintenance::of(self).digest_at(index).await
+    }
+
+    /// The hash of the keys at a revision; 0 is the newest.
+    pub async fn hash_at(
         &self,
-        answer: impl Future<Output = Result<T, EtcdError>>,
-    ) -> Result<T, EtcdError> {
-        let answered = tokio::time::timeout(self.limits.request_timeout, answer).await;
-        answered.unwrap_or_else(|_| Err(self.timed_out()))
+        caller: &Caller,
+        revision: i64,
+    ) -> Result<pb::HashKvResponse, EtcdError> {
+        Maintenance::of(self).hash_at(caller, revision).await
     }
 
-    /// Waits for work that may take long, as long as it has begun after the time of a request, and the member has not
-    /// stood still for that time.
-    pub(super) async fn at_length<T>(
+    /// Renews a lease, if this member leads. Returns its TTL in seconds, or 0 if it does not exist.
+    pub async fn renew_here(&self, lease: LeaseId) -> Result<i64, EtcdError> {
+        Leases::of(self).renew_here(lease).await
+    }
+
+    /// The remaining TTL of a lease, if this member leads; without a header.
+    pub async fn time_to_live_here(
         &self,
-        answer: impl Future<Output = Result<T, EtcdError>>,
-        has_begun: impl Fn() -> bool,
-    ) -> Result<T, EtcdError> {
-        let limit = self.limits.request_timeout;
-        let mut answer = std::pin::pin!(answer);
-        loop {
-            if let Ok(answered) = tokio::time::timeout(limit, &mut answer).await {
-                return answered;
-            }
-            let stands_still = self.stalls.stall().is_some_and(|stall| stall.age >= limit);
-            if stands_still || !has_begun() {
-                return Err(self.timed_out());
-            }
-        }
+        id: LeaseId,
+        keys: bool,
+    ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
+        Leases::of(self).time_to_live_here(id, keys).await
     }
 
-    /// The error of a request that was made as long ago as one may take.
-    pub(super) fn timed_out(&self) -> EtcdError {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let limit_ms = millis(self.limits.request_timeout);
-        let asked_ms = self.clock.now_ms().saturating_sub(limit_ms);
-        let election_ms = millis(self.limits.election_timeout);
-        self.raft.timeout_error(asked_ms, election_ms)
+    /// Reads one key of the newest view, as etcd's probes do.
+    pub fn serializable_read(&self) -> Result<(), EtcdError> {
+        let request = pb::RangeRequest {
+            key: bytes::Bytes::from_static(b"a"),
+            limit: 1,
+            serializable: true,
+            ..pb::RangeRequest::default()
+        };
+        range::range_on_newest(&self.views, &request)
+            .map(drop)
+            .map_err(reply_or_fatal)
+    }
+
+    /// Users and roles, as of what this member has applied.
+    pub fn auth(&self) -> Arc<Auth> {
+        self.guard.views.load_full()
+    }
+
+    /// Has a lease granted that each member raises to the shortest that it knows.
+    pub async fn grant_shortest(&self) -> Result<LeaseId, EtcdError> {
+        let request = pb::LeaseGrantRequest {
+            id: lease::choose_id(),
+            ttl: 1,
+        };
+        Ok(LeaseId(Consensus::of(self).propose(request).await?.id))
+    }
+
+    /// Ends a lease of this member's own.
+    pub async fn revoke(&self, LeaseId(id): LeaseId) -> Result<(), EtcdError> {
+        let request = pb::LeaseRevokeRequest { id };
+        Consensus::of(self).propose(request).await.map(drop)
+    }
+
+    /// Raises the alarm that a member's data differs from that of the others.
+    pub async fn report_corruption(&self, member: MemberId) -> Result<(), EtcdError> {
+        let alarm = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Activate as i32,
+            member_id: member.0,
+            alarm: pb::AlarmType::Corrupt as i32,
+        };
+        Consensus::of(self).propose(alarm).await.map(drop)
     }
 }
 

@@ -5,6 +5,7 @@
 //! turns with theirs.
 
 use super::auth::Principal;
+use super::consensus::Consensus;
 use super::proposal::Proposal;
 use super::reading::reader;
 use super::{Api, Caller};
@@ -77,6 +78,7 @@ impl Api {
         } else {
             None
         };
-        self.context.propose_for(who, request, turn).await
+        let consensus = Consensus::of(&self.context);
+        consensus.propose_for(who, request, turn).await
     }
 }

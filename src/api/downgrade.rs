@@ -2,7 +2,8 @@
 //! the version of the cluster, and ends the downgrade when all members have followed.
 
 use super::context::answered;
-use super::{Api, Caller, Context, Rpc};
+use super::maintenance::Maintenance;
+use super::{Api, Caller, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -18,25 +19,25 @@ impl Api {
         caller: &Caller,
         request: pb::DowngradeRequest,
     ) -> Result<pb::DowngradeResponse, EtcdError> {
-        let context = self.context();
+        let service = Maintenance::of(&self.context);
         self.unary(Rpc::Downgrade, caller, request.clone(), async {
             let action = DowngradeAction::try_from(request.action);
             // Read first: the leader may have changed it by the time that the request is answered.
-            let (major, minor) = context.cluster_version()?;
+            let (major, minor) = service.cluster_version()?;
             match action.map_err(|_| EtcdError::UnknownMethod)? {
-                DowngradeAction::Validate => drop(context.valid_target(&request.version).await?),
+                DowngradeAction::Validate => drop(service.valid_target(&request.version).await?),
                 DowngradeAction::Enable => {
-                    let target = context.valid_target(&request.version).await?;
-                    context.set_downgrade(Some(target)).await?;
+                    let target = service.valid_target(&request.version).await?;
+                    service.set_downgrade(Some(target)).await?;
                 }
                 DowngradeAction::Cancel => {
-                    if context.is_downgrading().await? {
-                        context.set_downgrade(None).await?;
+                    if service.is_downgrading().await? {
+                        service.set_downgrade(None).await?;
                     }
                 }
             }
             Ok(pb::DowngradeResponse {
-                header: Some(context.header()),
+                header: Some(service.consensus().header()),
                 version: format!("{major}.{minor}"),
             })
         })
@@ -44,28 +45,28 @@ impl Api {
     }
 }
 
-impl Context {
+impl Maintenance<'_> {
     /// Whether a downgrade is under way, read linearizably.
-    pub async fn is_downgrading(&self) -> Result<bool, EtcdError> {
-        self.linearize().await?;
-        Ok(self.published.load().downgrade_target.is_some())
+    pub(super) async fn is_downgrading(self) -> Result<bool, EtcdError> {
+        self.consensus().linearize().await?;
+        Ok(self.published().load().downgrade_target.is_some())
     }
 
     /// What is stored is the same under every version, so this follows the cluster at once.
-    pub(super) fn storage_version(&self) -> String {
-        let version = self.published.load().cluster_version.clone();
+    pub(super) fn storage_version(self) -> String {
+        let version = self.published().load().cluster_version.clone();
         let settled = version.filter(|version| version != UNSETTLED);
-        settled.unwrap_or_else(|| self.versions.storage.clone())
+        settled.unwrap_or_else(|| self.versions().storage.clone())
     }
 
-    fn cluster_version(&self) -> Result<(u64, u64), EtcdError> {
-        let published = self.published.load();
+    fn cluster_version(self) -> Result<(u64, u64), EtcdError> {
+        let published = self.published().load();
         let version = published.cluster_version.as_deref().and_then(major_minor);
         version.ok_or(EtcdError::ClusterVersionUnavailable)
     }
 
     /// The target as it is replicated, if the cluster can go there now.
-    async fn valid_target(&self, asked: &str) -> Result<String, EtcdError> {
+    async fn valid_target(self, asked: &str) -> Result<String, EtcdError> {
         let (major, minor) = major_minor(asked).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
         let is_downgrading = self.is_downgrading().await?;
         if (major, minor.saturating_add(1)) != self.cluster_version()? {
@@ -77,7 +78,7 @@ impl Context {
         Ok(format!("{major}.{minor}.0"))
     }
 
-    async fn set_downgrade(&self, target: Option<String>) -> Result<(), EtcdError> {
+    async fn set_downgrade(self, target: Option<String>) -> Result<(), EtcdError> {
         let request = InternalRaftRequest {
             downgrade_info_set: Some(DowngradeInfoSetRequest {
                 enabled: target.is_some(),
@@ -85,8 +86,8 @@ impl Context {
             }),
             ..InternalRaftRequest::default()
         };
-        let applied = answered(self.proposer.propose(request)?);
-        self.in_time(applied).await.map(drop)
+        let applied = answered(self.consensus().proposer().propose(request)?);
+        self.consensus().in_time(applied).await.map(drop)
     }
 }
 

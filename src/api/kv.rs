@@ -1,10 +1,14 @@
 //! The KV service.
 
+use super::admission::Quota;
+use super::auth::Authorizer;
+use super::cluster::Cluster;
+use super::consensus::Consensus;
 use super::context::reply_or_fatal;
 use super::range_stream::Chunks;
-use super::reading::Step;
+use super::reading::{Readers, Step};
 use super::slow::{self, Described};
-use super::{Answers, Api, Caller, Context, Rpc};
+use super::{Answers, Api, Caller, Rpc};
 use rusd_messages::{Timed, operations};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
@@ -28,7 +32,8 @@ impl Api {
             }
             validate::range(&request)?;
             let (timed, started) = (Timed::range_request(), Instant::now());
-            let answer = context.read_up_to_date(caller, request.clone()).await;
+            let kv = Kv::of(context);
+            let answer = kv.read_up_to_date(caller, request.clone()).await;
             slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
             timed.end(answer.is_ok());
             answer
@@ -45,16 +50,18 @@ impl Api {
         let context = self.context.clone();
         self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
+            let kv = Kv::of(&self.context);
             if !request.serializable {
-                context.linearize().await?;
+                kv.consensus().linearize().await?;
             }
-            let who = context
+            let who = kv
+                .auth()
                 .authorize(caller, |may| may_read(may, &request))
                 .await?;
             if range::is_plain(&request) {
                 return Ok(Chunks::paged(context, caller, who, request));
             }
-            let whole = context.read(caller, request).await?;
+            let whole = kv.read(caller, request).await?;
             Ok(Chunks::cut(context, caller, who, whole))
         })
         .await
@@ -68,15 +75,12 @@ impl Api {
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
         self.unary(Rpc::Put, caller, asked, async {
-            self.context
-                .admit(quota::put_cost(&request), caller, |may| may.put(&request))
-                .await?;
+            let (quota, cost) = (Quota::of(&self.context), quota::put_cost(&request));
+            quota.admit(cost, caller, |may| may.put(&request)).await?;
             validate::put(&request)?;
-            let who = self
-                .context
-                .authorize(caller, |may| may.put(&request))
-                .await?;
-            self.context.propose_for(&who, request, None).await
+            let auth = Authorizer::of(&self.context);
+            let who = auth.authorize(caller, |may| may.put(&request)).await?;
+            auth.consensus().propose_for(&who, request, None).await
         })
         .await
     }
@@ -89,10 +93,8 @@ impl Api {
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
         self.unary(Rpc::DeleteRange, caller, request.clone(), async {
             validate::delete_range(&request)?;
-            let who = self
-                .context
-                .authorize(caller, |may| may.delete(&request))
-                .await?;
+            let auth = Authorizer::of(&self.context);
+            let who = auth.authorize(caller, |may| may.delete(&request)).await?;
             let cost_ns = cost::delete_ns(&**self.context.views.peek(), &request);
             self.propose_costing(caller, &who, cost_ns, request).await
         })
@@ -108,19 +110,16 @@ impl Api {
         let compares = request.compare.len();
         let asked = Described::new(&request, request.success.len());
         self.unary(Rpc::Txn, caller, asked, async {
-            self.context
-                .admit(quota::txn_cost(&request), caller, |may| may.txn(&request))
-                .await?;
+            let (quota, cost) = (Quota::of(&self.context), quota::txn_cost(&request));
+            quota.admit(cost, caller, |may| may.txn(&request)).await?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
-                return self.context.read_only_txn(caller, &request).await;
+                return Kv::of(&self.context).read_only_txn(caller, &request).await;
             }
-            let who = self
-                .context
-                .authorize(caller, |may| may.txn(&request))
-                .await?;
+            let auth = Authorizer::of(&self.context);
+            let who = auth.authorize(caller, |may| may.txn(&request)).await?;
             let cost_ns = cost::txn_ns(&**self.context.views.peek(), &request)?;
-            let wrapped = self.context.fit_txn(&mut request)?;
+            let wrapped = Cluster::of(&self.context).fit_txn(&mut request)?;
             let mut response = self.propose_costing(caller, &who, cost_ns, request).await?;
             wrapped.undo(&mut response);
             operations::count_compares(compares, response.succeeded);
@@ -136,13 +135,14 @@ impl Api {
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, EtcdError> {
         self.unary(Rpc::Compact, caller, request, async {
+            let consensus = Consensus::of(&self.context);
             let mut response = if request.physical {
-                self.context.compact_physically(request).await?
+                consensus.compact_physically(request).await?
             } else {
-                self.context.propose(request).await?
+                consensus.propose(request).await?
             };
             // The revision of now, as the wait for the physical work may be long.
-            response.header = Some(self.context.header());
+            response.header = Some(consensus.header());
             Ok(response)
         })
         .await
@@ -153,42 +153,83 @@ fn may_read(may: &Rights<'_>, request: &pb::RangeRequest) -> Result<(), EtcdErro
     may.range(Access::Read, &request.key, &request.range_end)
 }
 
-impl Context {
+handles! {
+    /// The handles that reads of keys use.
+    Kv<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        auth: Authorizer<'a> = Authorizer::of(context),
+        readers: Readers<'a> = Readers::of(context),
+    }
+}
+
+impl Kv<'_> {
     /// Reads a validated range, once the view is as new as it asks.
     async fn read_up_to_date(
-        &self,
+        self,
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
         if !request.serializable {
-            self.linearize().await?;
+            self.consensus().linearize().await?;
         }
         let who = self
+            .auth()
             .authorize(caller, |may| may_read(may, &request))
             .await?;
         let response = self.read(caller, request).await?;
-        self.confirm(&who).map(|()| response)
+        self.auth().confirm(&who).map(|()| response)
     }
 
     /// Reads a validated range at the newest view; a large one in turns.
     async fn read(
-        &self,
+        self,
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
         let timed = Timed::range();
         operations::count_range();
-        let mut response = match range::at_once(&self.views, &request).map_err(reply_or_fatal)? {
+        let at_once = range::at_once(self.consensus().views(), &request).map_err(reply_or_fatal)?;
+        let mut response = match at_once {
             Some(response) => response,
-            None => self.read_large(caller, request).await?,
+            None => self.readers().read_large(caller, request).await?,
         };
         timed.end(true);
-        self.complete(&mut response.header);
+        self.consensus().complete(&mut response.header);
         Ok(response)
     }
 
+    /// Answers a transaction that writes nothing, without the log.
+    async fn read_only_txn(
+        self,
+        caller: &Caller,
+        request: &pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        if !txn::is_serializable(request) {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may.txn(request))
+            .await?;
+        let (timed, started) = (Timed::read_only_txn(), Instant::now());
+        let answer = match txn::at_once(self.consensus().views(), request).map_err(reply_or_fatal) {
+            Ok(None) => self.readers().read_large_txn(caller, request.clone()).await,
+            answer => answer.map(Option::unwrap_or_default),
+        };
+        let slow_after = self.consensus().limits().warning_apply;
+        slow::warn_if_slow_txn(slow_after, started, request, &answer);
+        let mut response = answer?;
+        self.auth().confirm(&who)?;
+        timed.end(true);
+        operations::count_read_only(request.compare.len(), &response);
+        self.consensus().complete(&mut response.header);
+        Ok(response)
+    }
+}
+
+impl Readers<'_> {
     async fn read_large(
-        &self,
+        self,
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
@@ -201,32 +242,8 @@ impl Context {
         .await
     }
 
-    /// Answers a transaction that writes nothing, without the log.
-    async fn read_only_txn(
-        &self,
-        caller: &Caller,
-        request: &pb::TxnRequest,
-    ) -> Result<pb::TxnResponse, EtcdError> {
-        if !txn::is_serializable(request) {
-            self.linearize().await?;
-        }
-        let who = self.authorize(caller, |may| may.txn(request)).await?;
-        let (timed, started) = (Timed::read_only_txn(), Instant::now());
-        let answer = match txn::at_once(&self.views, request).map_err(reply_or_fatal) {
-            Ok(None) => self.read_large_txn(caller, request.clone()).await,
-            answer => answer.map(Option::unwrap_or_default),
-        };
-        slow::warn_if_slow_txn(self.limits.warning_apply, started, request, &answer);
-        let mut response = answer?;
-        self.confirm(&who)?;
-        timed.end(true);
-        operations::count_read_only(request.compare.len(), &response);
-        self.complete(&mut response.header);
-        Ok(response)
-    }
-
     async fn read_large_txn(
-        &self,
+        self,
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, EtcdError> {

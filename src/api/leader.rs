@@ -1,6 +1,6 @@
 //! Requests that only the leader can answer (L-05, C-06). Another member asks it, and its clients do not notice.
 
-use super::Context;
+use super::consensus::Consensus;
 use super::context::ask;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
 use rusd_messages::{MemberId, Reply};
@@ -10,29 +10,33 @@ use std::time::Duration;
 /// How often a member that knows of no leader looks for one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Context {
+impl Consensus<'_> {
+    pub(super) fn is_leader(self) -> bool {
+        self.raft().leader() == Some(self.member())
+    }
+
     /// Answers by `here` if this member leads, and else with what the leader says to `question`.
     pub(super) async fn at_leader<T, F>(
-        &self,
+        self,
         here: impl Fn() -> F,
         question: impl Fn(Reply<Result<T, EtcdError>>) -> LeaderQuestion,
     ) -> Result<T, EtcdError>
     where
         F: Future<Output = Result<T, EtcdError>>,
     {
-        if self.raft.leader() == Some(self.member) {
+        if self.is_leader() {
             let answer = here().await;
-            if self.raft.leader() == Some(self.member) || answer.is_ok() {
+            if self.is_leader() || answer.is_ok() {
                 return answer;
             }
         }
         let answer = async {
             loop {
                 let leader = self.leader().await;
-                if leader == self.member {
+                if leader == self.member() {
                     return here().await;
                 }
-                let asked = ask(&self.ports.ask_leader, |reply| AskLeader {
+                let asked = ask(self.ask_leader(), |reply| AskLeader {
                     leader,
                     question: question(reply),
                 });
@@ -50,24 +54,24 @@ impl Context {
                 }
             }
         };
-        let answered = tokio::time::timeout(self.limits.request_timeout, answer).await;
-        answered.unwrap_or_else(|_| match self.raft.leader() {
+        let answered = tokio::time::timeout(self.limits().request_timeout, answer).await;
+        answered.unwrap_or_else(|_| match self.raft().leader() {
             None => Err(EtcdError::NoLeader),
             Some(_) => Err(self.timed_out()),
         })
     }
 
     /// Resolves when this member knows that another one does not lead any more.
-    async fn leader_is_not(&self, leader: MemberId) {
-        while self.raft.leader() == Some(leader) {
+    async fn leader_is_not(self, leader: MemberId) {
+        while self.raft().leader() == Some(leader) {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }
 
     /// Who leads, as soon as somebody does.
-    async fn leader(&self) -> MemberId {
+    async fn leader(self) -> MemberId {
         loop {
-            if let Some(leader) = self.raft.leader() {
+            if let Some(leader) = self.raft().leader() {
                 return leader;
             }
             tokio::time::sleep(LOOK_INTERVAL).await;

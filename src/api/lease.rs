@@ -1,14 +1,17 @@
 //! The Lease service.
 
+use super::admission::Quota;
+use super::auth::Authorizer;
+use super::consensus::Consensus;
 use super::context::{answered, ask, refused, unfailing};
 use super::metrics::Received;
-use super::{Answers, Api, Caller, Context, Rpc};
+use super::{Answers, Api, Caller, Rpc};
 use bytes::Bytes;
 use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::mvcc::{LEASE_KEYS_MAX, LeaseKeys};
 use rusd_messages::peers::LeaderQuestion;
-use rusd_messages::{LeaseId, Renewing, Reply};
+use rusd_messages::{LeaseId, Port, Renewer, Renewing, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::Access;
@@ -33,13 +36,10 @@ impl Api {
         mut request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
         self.unary(Rpc::LeaseGrant, caller, request, async {
-            self.context
-                .admit(quota::LEASE_COST_BYTES, caller, |may| may.authenticated())
-                .await?;
-            let who = self
-                .context
-                .authorize(caller, |may| may.authenticated())
-                .await?;
+            let (quota, cost) = (Quota::of(&self.context), quota::LEASE_COST_BYTES);
+            quota.admit(cost, caller, |may| may.authenticated()).await?;
+            let auth = Authorizer::of(&self.context);
+            let who = auth.authorize(caller, |may| may.authenticated()).await?;
             if request.ttl > MAX_TTL_S {
                 return Err(EtcdError::LeaseTtlTooLarge);
             }
@@ -48,7 +48,7 @@ impl Api {
             if request.id == 0 {
                 request.id = choose_id();
             }
-            self.context.propose_for(&who, request, None).await
+            auth.consensus().propose_for(&who, request, None).await
         })
         .await
     }
@@ -60,11 +60,9 @@ impl Api {
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, EtcdError> {
         self.unary(Rpc::LeaseRevoke, caller, request, async {
-            let who = self
-                .context
-                .authorize(caller, |may| may.authenticated())
-                .await?;
-            self.context.propose_for(&who, request, None).await
+            let auth = Authorizer::of(&self.context);
+            let who = auth.authorize(caller, |may| may.authenticated()).await?;
+            auth.consensus().propose_for(&who, request, None).await
         })
         .await
     }
@@ -87,7 +85,7 @@ impl Api {
                 if request.is_ok() {
                     received.message();
                 }
-                async move { context.renew(&caller, request?.id).await }
+                async move { Leases::of(&context).renew(&caller, request?.id).await }
             }));
             Ok(renewed)
         })
@@ -100,22 +98,22 @@ impl Api {
         caller: &Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, EtcdError> {
-        let context = self.context();
+        let leases = Leases::of(&self.context);
+        let (auth, consensus) = (leases.auth(), leases.consensus());
         self.unary(Rpc::LeaseTimeToLive, caller, request, async {
-            context.authorize(caller, |may| may.authenticated()).await?;
+            auth.authorize(caller, |may| may.authenticated()).await?;
             let (lease, keys) = (LeaseId(request.id), request.keys);
-            let here = || context.time_to_live_here(lease, keys);
+            let here = || leases.time_to_live_here(lease, keys);
             let question = |reply| LeaderQuestion::TimeToLive { lease, keys, reply };
-            let answer = context.at_leader(here, question).await?;
+            let answer = consensus.at_leader(here, question).await?;
             let mut response = answer.unwrap_or_else(|| pb::LeaseTimeToLiveResponse {
                 id: request.id,
                 ttl: NO_LEASE_TTL,
                 ..pb::LeaseTimeToLiveResponse::default()
             });
-            context
-                .authorize(caller, |may| may.leased(Access::Read, &response.keys))
+            auth.authorize(caller, |may| may.leased(Access::Read, &response.keys))
                 .await?;
-            response.header = Some(context.header());
+            response.header = Some(consensus.header());
             Ok(response)
         })
         .await
@@ -128,15 +126,17 @@ impl Api {
         _: pb::LeaseLeasesRequest,
     ) -> Result<pb::LeaseLeasesResponse, EtcdError> {
         self.unary(Rpc::LeaseLeases, caller, (), async {
+            let service = Leases::of(&self.context);
             let (reply, pending) = Reply::channel();
-            let asked = self.context.ports.list_leases.tell(ListLeases { reply });
+            let asked = service.list_leases().tell(ListLeases { reply });
             asked.map_err(refused)?;
-            let leases = self.context.in_time(unfailing(pending)).await?;
-            self.context
+            let leases = service.consensus().in_time(unfailing(pending)).await?;
+            service
+                .auth()
                 .authorize_leases(caller, Access::Read, &leases)
                 .await?;
             Ok(pb::LeaseLeasesResponse {
-                header: Some(self.context.header()),
+                header: Some(service.consensus().header()),
                 leases: leases
                     .into_iter()
                     .map(|id| pb::LeaseStatus { id: id.0 })
@@ -148,20 +148,33 @@ impl Api {
 }
 
 /// A positive id that nobody has chosen before, as far as chance goes; a collision is refused as any taken id.
-fn choose_id() -> i64 {
+pub(super) fn choose_id() -> i64 {
     let id = i64::from_ne_bytes(rand::random());
     (id & i64::MAX).max(1)
 }
 
-impl Context {
+handles! {
+    /// The handles of the Lease service.
+    Leases<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        auth: Authorizer<'a> = Authorizer::of(context),
+        renewer: &'a Renewer = &context.renewer,
+        time_to_live: &'a Port<TimeToLive> = &context.ports.time_to_live,
+        list_leases: &'a Port<ListLeases> = &context.ports.list_leases,
+        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
+    }
+}
+
+impl Leases<'_> {
     /// Makes sure that the lease timer of this member is the one that counts (L-05): it leads, and has applied every
     /// lease granted before the call. Costs nothing while nobody else has a vote.
-    async fn confirm_leadership(&self) -> Result<(), EtcdError> {
-        let term = self.raft.term();
-        let linearized = self.linearize().await;
+    async fn confirm_leadership(self) -> Result<(), EtcdError> {
+        let raft = self.consensus().raft();
+        let term = raft.term();
+        let linearized = self.consensus().linearize().await;
         // A follower's reads are confirmed too, and its timer may not have heard yet that it leads no more.
-        match (linearized, self.raft.leader() == Some(self.member)) {
-            (Ok(()), true) if self.raft.term() == term => Ok(()),
+        match (linearized, self.consensus().is_leader()) {
+            (Ok(()), true) if raft.term() == term => Ok(()),
             (Err(error), false) => Err(error),
             _ => Err(EtcdError::NotPrimary),
         }
@@ -169,15 +182,17 @@ impl Context {
 
     /// One renewal (L-04): 0 for a lease that does not exist (any more). The header is from before it.
     async fn renew(
-        &self,
+        self,
         caller: &Caller,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, EtcdError> {
-        let (header, lease) = (self.header(), LeaseId(id));
-        self.authorize_leases(caller, Access::Write, &[lease])
+        let (header, lease) = (self.consensus().header(), LeaseId(id));
+        self.auth()
+            .authorize_leases(caller, Access::Write, &[lease])
             .await?;
         let question = |reply| LeaderQuestion::Renew { lease, reply };
-        let ttl = self.at_leader(|| self.renew_here(lease), question).await?;
+        let here = || self.renew_here(lease);
+        let ttl = self.consensus().at_leader(here, question).await?;
         Ok(pb::LeaseKeepAliveResponse {
             header: Some(header),
             id,
@@ -185,45 +200,30 @@ impl Context {
         })
     }
 
-    /// Has a lease granted that each member raises to the shortest that it knows.
-    pub async fn grant_shortest(&self) -> Result<LeaseId, EtcdError> {
-        let request = pb::LeaseGrantRequest {
-            id: choose_id(),
-            ttl: 1,
-        };
-        Ok(LeaseId(self.propose(request).await?.id))
-    }
-
-    /// Ends a lease of this member's own.
-    pub async fn revoke(&self, LeaseId(id): LeaseId) -> Result<(), EtcdError> {
-        self.propose(pb::LeaseRevokeRequest { id }).await.map(drop)
-    }
-
     /// Renews a lease, if this member leads: the seconds it has again, or 0.
-    pub async fn renew_here(&self, lease: LeaseId) -> Result<i64, EtcdError> {
-        let at_ms = self.clock.now_ms();
+    pub(super) async fn renew_here(self, lease: LeaseId) -> Result<i64, EtcdError> {
+        let at_ms = self.consensus().clock().now_ms();
         self.confirm_leadership().await?;
-        match self.renewer.renew(lease, at_ms).map_err(refused)? {
+        match self.renewer().renew(lease, at_ms).map_err(refused)? {
             Renewing::Done(ttl) => Ok(ttl),
-            Renewing::Asked(pending) => self.in_time(answered(pending)).await,
+            Renewing::Asked(pending) => self.consensus().in_time(answered(pending)).await,
         }
     }
 
     /// What is left of a lease, if this member leads; without a header.
-    pub async fn time_to_live_here(
-        &self,
+    pub(super) async fn time_to_live_here(
+        self,
         id: LeaseId,
         keys: bool,
     ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
-        let at_ms = self.clock.now_ms();
+        let at_ms = self.consensus().clock().now_ms();
         self.confirm_leadership().await?;
-        let question = |reply| TimeToLive { id, at_ms, reply };
-        let remaining = self.in_time(ask(&self.ports.time_to_live, question));
-        let Some(remaining) = remaining.await? else {
+        let remaining = ask(self.time_to_live(), |reply| TimeToLive { id, at_ms, reply });
+        let Some(remaining) = self.consensus().in_time(remaining).await? else {
             return Ok(None);
         };
         let keys = match keys {
-            true => self.lease_keys(id).await?,
+            true => self::keys(self.consensus(), self.lease_keys(), id).await?,
             false => Vec::new(),
         };
         Ok(Some(pb::LeaseTimeToLiveResponse {
@@ -234,24 +234,29 @@ impl Context {
             keys,
         }))
     }
+}
 
-    /// All keys of a lease. They are asked for in parts: what is attached or detached meanwhile may be among them or
-    /// not.
-    pub(super) async fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Bytes>, EtcdError> {
-        let mut keys: Vec<Bytes> = Vec::new();
-        loop {
-            let from = keys
-                .last()
-                .map_or(Bytes::new(), |last| [&last[..], b"\0"].concat().into());
-            let (reply, pending) = Reply::channel();
-            let asked = self.ports.lease_keys.tell(LeaseKeys { lease, from, reply });
-            asked.map_err(refused)?;
-            let more = self.in_time(unfailing(pending)).await?.unwrap_or_default();
-            let is_last = more.len() < LEASE_KEYS_MAX;
-            keys.extend(more);
-            if is_last {
-                return Ok(keys);
-            }
+/// All keys of a lease. They are asked for in parts: what is attached or detached meanwhile may be among them or
+/// not.
+pub(super) async fn keys(
+    consensus: Consensus<'_>,
+    port: &Port<LeaseKeys>,
+    lease: LeaseId,
+) -> Result<Vec<Bytes>, EtcdError> {
+    let mut keys: Vec<Bytes> = Vec::new();
+    loop {
+        let from = keys
+            .last()
+            .map_or(Bytes::new(), |last| [&last[..], b"\0"].concat().into());
+        let (reply, pending) = Reply::channel();
+        let asked = port.tell(LeaseKeys { lease, from, reply });
+        asked.map_err(refused)?;
+        let more = consensus.in_time(unfailing(pending)).await?;
+        let more = more.unwrap_or_default();
+        let is_last = more.len() < LEASE_KEYS_MAX;
+        keys.extend(more);
+        if is_last {
+            return Ok(keys);
         }
     }
 }

@@ -10,12 +10,38 @@
 //!                          +- reading    large reads, in turns      \
 //!                          +- costly     costly writes, in turns     |
 //!                          +- proposal   through the log             > the actors
-//!                          +- context    published views, ports     /
+//!                          +- consensus  headers, linearization     /
 //! ```
 //!
 //! One file per service. A transport decodes a message, says who calls, calls the function, and puts the answer or
 //! the error into its own words; what a call must meet and how it is counted is the same for every transport. Where a
 //! call streams, requests come as a stream of messages and responses leave as one.
+
+/// Declares a type that borrows a [`Context`] and exposes only the listed handles. It is one pointer, passed by value,
+/// so it costs the same as `&Context`. The inner module hides that pointer from the service.
+macro_rules! handles {
+    ($(#[$doc:meta])* $name:ident<$a:lifetime>($context:ident) { $($handle:ident: $type:ty = $value:expr,)* }) => {
+        pub(in crate::api) use self::borrowed::$name;
+        mod borrowed {
+            use super::*;
+
+            $(#[$doc])*
+            #[derive(Clone, Copy)]
+            pub(in crate::api) struct $name<$a>(&$a $crate::api::Context);
+
+            impl<$a> $name<$a> {
+                pub(in crate::api) fn of(context: &$a $crate::api::Context) -> Self {
+                    Self(context)
+                }
+
+                $(pub(in crate::api) fn $handle(self) -> $type {
+                    let $context = self.0;
+                    $value
+                })*
+            }
+        }
+    };
+}
 
 mod admission;
 pub mod auth;
@@ -23,6 +49,7 @@ mod beside_etcd;
 pub mod call;
 pub mod caller;
 pub mod cluster;
+mod consensus;
 pub mod context;
 mod costly;
 mod downgrade;
@@ -36,7 +63,6 @@ pub mod metrics;
 mod observed;
 pub mod proposal;
 pub mod range_stream;
-mod readiness;
 mod reading;
 pub mod recipes;
 pub mod rpcs;
@@ -70,7 +96,7 @@ pub struct Api {
 impl Api {
     /// Over what requests share.
     pub fn new(mut context: Context) -> Self {
-        context.connect_auth();
+        context.guard.connect(&context.proposer, context.clock);
         Self {
             context: Arc::new(context),
             streams: watch::Streams::default(),

@@ -1,7 +1,7 @@
 //! Requests that go through the log: what each is wrapped in, and which reply it gets.
 
-use super::Context;
 use super::auth::Principal;
+use super::consensus::Consensus;
 use super::context::answered;
 use rusd_messages::{Timed, Turn, fatal};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -93,40 +93,40 @@ fn entry(who: &Principal, request: impl Proposal) -> InternalRaftRequest {
     entry
 }
 
-impl Context {
+impl Consensus<'_> {
     /// Puts a request into the log and waits until it is applied here. The reply has a complete header.
-    pub(super) async fn propose<P: Proposal>(&self, request: P) -> Result<P::Reply, EtcdError> {
+    pub(super) async fn propose<P: Proposal>(self, request: P) -> Result<P::Reply, EtcdError> {
         self.propose_for(&Principal::default(), request, None).await
     }
 
     /// As [`propose`](Self::propose), for a user whose permissions are checked again when the request is applied. A
     /// turn ends then.
     pub(super) async fn propose_for<P: Proposal>(
-        &self,
+        self,
         who: &Principal,
         request: P,
         turn: Option<Turn>,
     ) -> Result<P::Reply, EtcdError> {
         let timed = Timed::proposal(P::KIND);
-        let applied = answered(self.proposer.propose_in_turn(entry(who, request), turn)?);
+        let applied = answered(self.proposer().propose_in_turn(entry(who, request), turn)?);
         self.reply::<P>(timed, self.in_time(applied).await)
     }
 
     /// Compacts, and waits until what was superseded is removed: that may take long.
     pub(super) async fn compact_physically(
-        &self,
+        self,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, EtcdError> {
         let revision = request.revision;
-        let is_applied = || self.views.peek().compacted_revision().0 >= revision;
+        let is_applied = || self.views().peek().compacted_revision().0 >= revision;
         let timed = Timed::proposal(RequestKind::Compaction);
-        let removed = answered(self.proposer.propose(request.wrap())?);
+        let removed = answered(self.proposer().propose(request.wrap())?);
         let answer = self.at_length(removed, is_applied).await;
         self.reply::<pb::CompactionRequest>(timed, answer)
     }
 
     /// The complete reply for what applying a request came to.
-    fn reply<P: Proposal>(&self, timed: Timed, answer: ApplyResult) -> Result<P::Reply, EtcdError> {
+    fn reply<P: Proposal>(self, timed: Timed, answer: ApplyResult) -> Result<P::Reply, EtcdError> {
         timed.applied(&answer);
         let applied = answer?;
         // The state machine answers by the entry, and the entry is what was proposed.

@@ -3,8 +3,8 @@
 //! One kind of request cannot be answered page by page: a target without an order asks for what Range gives, which is
 //! sorted. It is read as Range reads it, and cut.
 
-use super::auth::Principal;
-use super::reading::Step;
+use super::auth::{Authorizer, Principal};
+use super::reading::{Readers, Step};
 use super::{Caller, Context};
 use bytes::Bytes;
 use rusd_proto::EtcdError;
@@ -85,7 +85,7 @@ impl Chunks {
         Box::pin(async move {
             let views = context.views.clone();
             let mut pager = Some(pager);
-            let read = context.in_turns(&caller, move |_| {
+            let read = Readers::of(&context).in_turns(&caller, move |_| {
                 let page = pager.as_mut().map(|pager| pager.next_on_newest(&views));
                 let page = page.transpose()?;
                 Ok(Step::of(page.zip(pager.take()), || 0))
@@ -156,7 +156,7 @@ impl futures_core::Stream for Chunks {
         let this = self.get_mut();
         let chunk = ready!(this.poll(task));
         if chunk.is_some()
-            && let Err(outdated) = this.context.confirm(&this.who)
+            && let Err(outdated) = Authorizer::of(&this.context).confirm(&this.who)
         {
             this.source = Source::End;
             return Poll::Ready(Some(Err(outdated)));

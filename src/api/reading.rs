@@ -1,12 +1,13 @@
 //! Reads that are more than a moment's work. The threads of the requests do not do them: readers do, a slice at a time,
 //! in turns with the reads of other connections, and only while somebody waits for the answer.
 
+use super::Caller;
 use super::context::{ask, reply_or_fatal};
-use super::{Caller, Context};
+use rusd_messages::Port;
 use rusd_messages::reader::{Read, ReaderId, Slice};
 use rusd_proto::EtcdError;
 use rusd_state::KvError;
-use rusd_storage::{At, Budget, ReadView};
+use rusd_storage::{At, Budget, ReadView, Views};
 use std::sync::Arc;
 
 /// What a slice of a read came to.
@@ -29,10 +30,18 @@ pub(super) fn reader(caller: &Caller) -> ReaderId {
     ReaderId(Arc::as_ptr(&caller.peer) as u64)
 }
 
-impl Context {
+handles! {
+    /// The reader threads, and the views that they read.
+    Readers<'a>(context) {
+        views: &'a Views = &context.views,
+        read: &'a Port<Read> = &context.ports.read,
+    }
+}
+
+impl Readers<'_> {
     /// Has something read in turns.
     pub(super) async fn in_turns<T: Send + 'static>(
-        &self,
+        self,
         caller: &Caller,
         mut step: impl FnMut(&Budget) -> Result<Step<T>, KvError> + Send + 'static,
     ) -> Result<T, EtcdError> {
@@ -42,18 +51,18 @@ impl Context {
             Ok(Step::More(held_bytes)) => Slice::More { held_bytes },
             Err(error) => Slice::Done(Err(reply_or_fatal(error))),
         };
-        ask(&self.ports.read, |reply| Read::new(reader, reply, slice)).await
+        ask(self.read(), |reply| Read::new(reader, reply, slice)).await
     }
 
     /// Has something read in turns from one view: the newest when the first turn comes. Compaction spares it from `at`
     /// on.
     pub(super) async fn on_a_view<T: Send + 'static>(
-        &self,
+        self,
         caller: &Caller,
         at: At,
         mut step: impl FnMut(&ReadView, &Budget) -> Result<Step<T>, KvError> + Send + 'static,
     ) -> Result<T, EtcdError> {
-        let views = self.views.clone();
+        let views = self.views().clone();
         let mut pinned = None;
         self.in_turns(caller, move |budget| {
             let view = match &pinned {

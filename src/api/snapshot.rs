@@ -4,8 +4,9 @@
 //! nothing while there is a pin, so a client that takes nothing is given up.
 
 use super::context::{refused, unfailing};
+use super::maintenance::Maintenance;
 use super::reading::Step;
-use super::{Answers, Api, Caller, Context, Rpc, durations};
+use super::{Answers, Api, Caller, Rpc, durations};
 use bytes::Bytes;
 use rusd_backup::{BackupError, Checksum, Export};
 use rusd_messages::Reply;
@@ -53,7 +54,7 @@ impl Api {
             let place = self.snapshots.0.clone().try_acquire_owned();
             let place = place.map_err(|_| EtcdError::TooManyRequests)?;
             let (context, caller) = (self.context.clone(), caller.clone());
-            let export = context.export().await?;
+            let export = Maintenance::of(&context).export().await?;
             let (blobs, stream) = mpsc::channel(BLOBS_AHEAD);
             // The checksum, or why there is none, never waits for room.
             let last = blobs
@@ -62,7 +63,7 @@ impl Api {
                 .map_err(|_| EtcdError::Stopped)?;
             tokio::spawn(async move {
                 let end = tokio::select! {
-                    end = context.send_image(&caller, export, &blobs) => end,
+                    end = Maintenance::of(&context).send_image(&caller, export, &blobs) => end,
                     () = blobs.closed() => return,
                 };
                 drop(place);
@@ -80,21 +81,16 @@ fn failed(error: BackupError) -> EtcdError {
     EtcdError::Snapshot(error.to_string())
 }
 
-impl Context {
-    async fn export(&self) -> Result<Export, EtcdError> {
+impl Maintenance<'_> {
+    async fn export(self) -> Result<Export, EtcdError> {
         let (reply, pin) = Reply::channel();
-        self.ports.pin.tell(PinState { reply }).map_err(refused)?;
-        let pin = self.at_length(unfailing(pin), || true).await?;
+        self.pin().tell(PinState { reply }).map_err(refused)?;
+        let pin = self.consensus().at_length(unfailing(pin), || true).await?;
         Export::new(pin.into_snapshot()).map_err(failed)
     }
 
     /// Returns the message that is to follow it.
-    async fn send_image(
-        &self,
-        caller: &Caller,
-        export: Export,
-        blobs: &mpsc::Sender<Blob>,
-    ) -> Blob {
+    async fn send_image(self, caller: &Caller, export: Export, blobs: &mpsc::Sender<Blob>) -> Blob {
         let (started, version) = (Instant::now(), export.storage_version().to_owned());
         let message = |blob, remaining_bytes| pb::SnapshotResponse {
             header: None,
@@ -126,20 +122,20 @@ impl Context {
 
     /// Lends the image to the readers until they have a piece that is not empty, or its end.
     async fn next_piece(
-        &self,
+        self,
         caller: &Caller,
         image: Making,
     ) -> Result<(Option<Bytes>, Making), EtcdError> {
         let mut lent = Some(image);
-        self.in_turns(caller, move |_| {
+        let piece = self.readers().in_turns(caller, move |_| {
             match lent.as_mut().and_then(Making::step).transpose() {
                 Ok(Some(piece)) if piece.is_empty() => Ok(Step::More(0)),
                 Ok(piece) => Ok(Step::of(lent.take().map(|image| (piece, image)), || 0)),
                 Err(BackupError::Storage(error)) => Err(error.into()),
                 Err(error) => Err(failed(error).into()),
             }
-        })
-        .await
+        });
+        piece.await
     }
 }
 

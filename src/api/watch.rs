@@ -5,6 +5,7 @@
 //! responses into pieces for those who want that, and tells the hub when there is room again. When either
 //! ends, so does the other.
 
+use super::auth::Authorizer;
 use super::context::{TRANSPORT_OVERHEAD_BYTES, refused};
 use super::durations::SendLoop;
 use super::metrics::Received;
@@ -255,7 +256,7 @@ async fn refusal(
     } else {
         &create.key
     };
-    let verdict = context.authorize(caller, |may| {
+    let verdict = Authorizer::of(context).authorize(caller, |may| {
         may.range(Access::Read, key, &create.range_end)
     });
     let verdict = verdict.await;

@@ -6,6 +6,7 @@
 //! purity   cores know no runtime, clock, file, thread, environment, network, metric
 //! layers   who may depend on whom, from all tables of dependencies
 //! borders  what is named in one place only: engines, actors, transports, unsafe
+//! context  api::Context gains no field, and has methods in one file only
 //! size     lines of functions, files and shells; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! ```
@@ -14,6 +15,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod borders;
+mod context;
 mod habits;
 mod layers;
 mod purity;

@@ -1,9 +1,11 @@
 //! Whether a caller may, by the users and roles that are published.
 
 use super::{Credentials, Principal};
-use crate::api::{Caller, Context, Rpc};
-use rusd_messages::LeaseId;
+use crate::api::consensus::Consensus;
+use crate::api::{Caller, Rpc, lease};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::mvcc::LeaseKeys;
+use rusd_messages::{Clock, LeaseId, Port, Proposer};
 use rusd_proto::EtcdError;
 use rusd_state::auth::{Access, Auth, AuthViews, Rights};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ const LEASE_CHECKS_MAX: usize = 64;
 /// What callers are checked against.
 pub struct Guard {
     pub(super) credentials: Credentials,
-    pub(super) views: AuthViews,
+    pub(in crate::api) views: AuthViews,
     issued: Arc<SimpleTokens>,
     lease_checks: Semaphore,
 }
@@ -29,6 +31,14 @@ impl Guard {
             views,
             issued,
             lease_checks: Semaphore::new(LEASE_CHECKS_MAX),
+        }
+    }
+
+    /// Connects the actor of [`Credentials::start`]. A node has connected its own.
+    pub(in crate::api) fn connect(&mut self, proposer: &Proposer, clock: Clock) {
+        if let Some(connect) = self.credentials.connect.take() {
+            let (views, issued) = (self.views.clone(), self.issued.clone());
+            self.credentials.running = Some(connect(proposer.clone(), views, issued, clock));
         }
     }
 }
@@ -55,36 +65,29 @@ fn rule_of(rpc: Rpc) -> Option<Rule> {
     }
 }
 
-impl Context {
-    /// Connects the actor of [`Credentials::start`]. A node has connected its own.
-    pub(in crate::api) fn connect_auth(&mut self) {
-        let guard = &mut self.guard;
-        if let Some(connect) = guard.credentials.connect.take() {
-            let (views, issued) = (guard.views.clone(), guard.issued.clone());
-            let running = connect(self.proposer.clone(), views, issued, self.clock);
-            guard.credentials.running = Some(running);
-        }
+handles! {
+    /// Permission checks, and the handles of the Auth service.
+    Authorizer<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        guard: &'a Guard = &context.guard,
+        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
     }
+}
 
-    /// Users and roles, as of what this member has applied.
-    pub fn auth(&self) -> Arc<Auth> {
-        self.guard.views.load_full()
-    }
-
-    /// Whether callers have to say who they are.
-    pub fn auth_enabled(&self) -> bool {
-        self.guard.views.load().is_enabled()
-    }
-
+impl Authorizer<'_> {
     /// The user that a caller's credentials name; None if they name none, or auth is off.
-    pub fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
+    pub(in crate::api) fn user_of(self, caller: &Caller) -> Option<Arc<str>> {
         self.authorize_here(caller, |may| may.authenticated())
             .ok()?
             .user
     }
 
     /// Checks what a call needs whatever its request says.
-    pub async fn authorize_call(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+    pub(in crate::api) async fn authorize_call(
+        self,
+        rpc: Rpc,
+        caller: &Caller,
+    ) -> Result<(), EtcdError> {
         match rule_of(rpc) {
             Some(rule) => self.authorize(caller, rule).await.map(drop),
             None => Ok(()),
@@ -94,7 +97,7 @@ impl Context {
     /// Who calls, if `rule` allows it. Before it refuses, a member catches up if it can: another one may just have
     /// acknowledged the login or the grant.
     pub(in crate::api) async fn authorize(
-        &self,
+        self,
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<Principal, EtcdError> {
@@ -110,25 +113,26 @@ impl Context {
     }
 
     /// Catches up with the key files and the leader. False if neither can change the verdict.
-    async fn catches_up_after(&self, refusal: &EtcdError) -> bool {
+    async fn catches_up_after(self, refusal: &EtcdError) -> bool {
         let has_reloaded = self.reloads_keys_after(refusal).await;
-        if self.raft.reads_are_local() || self.raft.leader().is_none() {
+        let raft = self.consensus().raft();
+        if raft.reads_are_local() || raft.leader().is_none() {
             return has_reloaded;
         }
-        let _as_far_as_possible = self.linearize().await;
+        let _as_far_as_possible = self.consensus().linearize().await;
         true
     }
 
     fn authorize_here(
-        &self,
+        self,
         caller: &Caller,
         rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<Principal, EtcdError> {
-        self.authorize_by(&self.guard.views.load(), caller, rule)
+        self.authorize_by(&self.guard().views.load(), caller, rule)
     }
 
     pub(super) fn authorize_by(
-        &self,
+        self,
         auth: &Auth,
         caller: &Caller,
         rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
@@ -140,16 +144,17 @@ impl Context {
             credentials,
             issued,
             ..
-        } = &self.guard;
-        let who = credentials.identify(caller, auth.revision(), issued, self.clock.now_ms())?;
+        } = self.guard();
+        let now_ms = self.consensus().clock().now_ms();
+        let who = credentials.identify(caller, auth.revision(), issued, now_ms)?;
         rule(&auth.rights(who.identity()))?;
         Ok(who)
     }
 
     /// After a read: it may have seen what was written behind a revocation, unless nothing has changed since `who` was
     /// authorized.
-    pub(in crate::api) fn confirm(&self, who: &Principal) -> Result<(), EtcdError> {
-        let auth = self.guard.views.load();
+    pub(in crate::api) fn confirm(self, who: &Principal) -> Result<(), EtcdError> {
+        let auth = self.guard().views.load();
         match who.user {
             None if auth.is_enabled() => Err(EtcdError::UserEmpty),
             Some(_) if ![0, auth.revision()].contains(&who.revision) => {
@@ -161,7 +166,7 @@ impl Context {
 
     /// Checks for access to all keys of these leases (L-04, L-08).
     pub(in crate::api) async fn authorize_leases(
-        &self,
+        self,
         caller: &Caller,
         access: Access,
         leases: &[LeaseId],
@@ -174,8 +179,8 @@ impl Context {
         Box::pin(async {
             self.authorize(caller, |may| may.authenticated()).await?;
             for lease in leases {
-                let turn = self.guard.lease_checks.acquire().await;
-                let keys = self.lease_keys(*lease).await?;
+                let turn = self.guard().lease_checks.acquire().await;
+                let keys = lease::keys(self.consensus(), self.lease_keys(), *lease).await?;
                 drop(turn);
                 self.authorize(caller, |may| may.leased(access, &keys))
                     .await?;

@@ -1,41 +1,42 @@
 //! The requests to the auth actor. A call with a valid token makes none.
 
-use super::Tokens;
+use super::{Authorizer, Tokens};
 use crate::api::context::ask;
 use crate::api::reading::reader;
-use crate::api::{Caller, Context, PeerAddress};
+use crate::api::{Caller, PeerAddress};
 use rusd_messages::Reply;
 use rusd_messages::auth::{HashPassword, Login, Password, ReloadKeys, Source};
 use rusd_proto::EtcdError;
 
-impl Context {
+impl Authorizer<'_> {
     /// A token for a name and its password.
     pub(super) async fn log_in(
-        &self,
+        self,
         caller: &Caller,
         name: &str,
         password: &str,
     ) -> Result<String, EtcdError> {
-        self.linearize().await?;
+        self.consensus().linearize().await?;
         // An unknown name can be as large as a request, so it is not queued. No user has the empty name.
-        let is_user = self.guard.views.load().roles_of(name).is_ok();
+        let is_user = self.guard().views.load().roles_of(name).is_ok();
+        let timeout = self.consensus().limits().request_timeout;
         let login = |reply| Login {
             source: source(caller),
             remote: caller.peer.address.to_string(),
             user: if is_user { name } else { "" }.to_owned(),
             password: Password::new(password),
-            timeout_ms: u64::try_from(self.limits.request_timeout.as_millis()).unwrap_or(u64::MAX),
+            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
             reply,
         };
-        match ask(&self.guard.credentials.login, login).await {
-            Err(EtcdError::Timeout) => Err(self.timed_out()),
+        match ask(&self.guard().credentials.login, login).await {
+            Err(EtcdError::Timeout) => Err(self.consensus().timed_out()),
             answer => answer,
         }
     }
 
     /// A new hash, as entries have it.
     pub(super) async fn hash_password(
-        &self,
+        self,
         caller: &Caller,
         password: &str,
     ) -> Result<String, EtcdError> {
@@ -44,19 +45,19 @@ impl Context {
             password: Password::new(password),
             reply,
         };
-        ask(&self.guard.credentials.hash_password, request).await
+        ask(&self.guard().credentials.hash_password, request).await
     }
 
     /// After a signed token was rejected, has the key files checked. True if the token is worth another try.
-    pub(super) async fn reloads_keys_after(&self, refusal: &EtcdError) -> bool {
-        let credentials = &self.guard.credentials;
+    pub(super) async fn reloads_keys_after(self, refusal: &EtcdError) -> bool {
+        let credentials = &self.guard().credentials;
         let is_signed = matches!(credentials.tokens, Tokens::Signed(_));
         if !is_signed || *refusal != EtcdError::InvalidAuthToken {
             return false;
         }
         let (reply, reloaded) = Reply::channel();
         credentials.reload_keys.tell(ReloadKeys { reply }).is_ok()
-            && tokio::time::timeout(self.limits.request_timeout, reloaded)
+            && tokio::time::timeout(self.consensus().limits().request_timeout, reloaded)
                 .await
                 .is_ok()
     }

@@ -12,10 +12,11 @@ mod tests;
 pub use credentials::Credentials;
 pub(super) use credentials::Principal;
 pub(crate) use credentials::{Connect, Tokens};
+pub(super) use guard::Authorizer;
 pub use guard::Guard;
 
 use super::slow::Described;
-use super::{Api, Caller, Context, Rpc};
+use super::{Api, Caller, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::{Auth, Rights};
@@ -28,9 +29,10 @@ macro_rules! changes {
             $($(#[$doc])*
             pub async fn $method(&self, caller: &Caller, request: pb::$request) -> Result<pb::$response, EtcdError> {
                 self.unary(Rpc::$rpc, caller, Described::without_size(&request), async {
-                    let who = self.context.authorize(caller, |may| may.root()).await?;
-                    $(let request = self.context.$prepare(caller, request).await?;)?
-                    let response = self.context.propose_for(&who, request, None).await?;
+                    let auth = Authorizer::of(&self.context);
+                    let who = auth.authorize(caller, |may| may.root()).await?;
+                    $(let request = auth.$prepare(caller, request).await?;)?
+                    let response = auth.consensus().propose_for(&who, request, None).await?;
                     tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth settings changed");
                     Ok(response)
                 })
@@ -74,19 +76,12 @@ impl Api {
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, EtcdError> {
         // A name that is nobody's may be a password in the wrong field.
-        let is_user = self
-            .context
-            .guard
-            .views
-            .load()
-            .roles_of(&request.name)
-            .is_ok();
+        let auth = Authorizer::of(&self.context);
+        let is_user = auth.guard().views.load().roles_of(&request.name).is_ok();
         let nameless = pb::AuthenticateRequest::default();
         let asked = Described::without_size(if is_user { &request } else { &nameless });
         self.unary(Rpc::Authenticate, caller, asked, async {
-            let login = self
-                .context
-                .log_in(caller, &request.name, &request.password);
+            let login = auth.log_in(caller, &request.name, &request.password);
             Ok(pb::AuthenticateResponse {
                 token: login.await?,
                 header: Some(self.context.header()),
@@ -102,7 +97,7 @@ impl Api {
         _: pb::AuthStatusRequest,
     ) -> Result<pb::AuthStatusResponse, EtcdError> {
         self.unary(Rpc::AuthStatus, caller, (), async {
-            let auth = self.context.read_auth(caller, |_| Ok(())).await?;
+            let auth = self.read_auth(caller, |_| Ok(())).await?;
             Ok(pb::AuthStatusResponse {
                 header: Some(self.context.header()),
                 enabled: auth.is_enabled(),
@@ -120,7 +115,6 @@ impl Api {
     ) -> Result<pb::AuthUserGetResponse, EtcdError> {
         self.unary(Rpc::UserGet, caller, request.clone(), async {
             let auth = self
-                .context
                 .read_auth(caller, |may| may.see_user(&request.name))
                 .await?;
             Ok(pb::AuthUserGetResponse {
@@ -138,7 +132,7 @@ impl Api {
         _: pb::AuthUserListRequest,
     ) -> Result<pb::AuthUserListResponse, EtcdError> {
         self.unary(Rpc::UserList, caller, (), async {
-            let auth = self.context.read_auth(caller, |may| may.root()).await?;
+            let auth = self.read_auth(caller, |may| may.root()).await?;
             Ok(pb::AuthUserListResponse {
                 header: Some(self.context.header()),
                 users: auth.users(),
@@ -155,7 +149,6 @@ impl Api {
     ) -> Result<pb::AuthRoleGetResponse, EtcdError> {
         self.unary(Rpc::RoleGet, caller, request.clone(), async {
             let auth = self
-                .context
                 .read_auth(caller, |may| may.see_role(&request.role))
                 .await?;
             Ok(pb::AuthRoleGetResponse {
@@ -173,7 +166,7 @@ impl Api {
         _: pb::AuthRoleListRequest,
     ) -> Result<pb::AuthRoleListResponse, EtcdError> {
         self.unary(Rpc::RoleList, caller, (), async {
-            let auth = self.context.read_auth(caller, |may| may.root()).await?;
+            let auth = self.read_auth(caller, |may| may.root()).await?;
             Ok(pb::AuthRoleListResponse {
                 header: Some(self.context.header()),
                 roles: auth.roles(),
@@ -181,29 +174,30 @@ impl Api {
         })
         .await
     }
-}
 
-impl Context {
     /// Users and roles with every change that was acknowledged, if they let the caller look.
     async fn read_auth(
         &self,
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<Arc<Auth>, EtcdError> {
-        self.linearize().await?;
-        let auth = self.guard.views.load_full();
-        match self.authorize_by(&auth, caller, &rule) {
-            Err(refusal) if self.reloads_keys_after(&refusal).await => {
-                self.authorize_by(&auth, caller, rule)
+        let checks = Authorizer::of(&self.context);
+        checks.consensus().linearize().await?;
+        let auth = checks.guard().views.load_full();
+        match checks.authorize_by(&auth, caller, &rule) {
+            Err(refusal) if checks.reloads_keys_after(&refusal).await => {
+                checks.authorize_by(&auth, caller, rule)
             }
             verdict => verdict,
         }?;
         Ok(auth)
     }
+}
 
+impl Authorizer<'_> {
     /// A hash that comes alone is kept. etcd drops it, and lets that user in by the empty password.
     async fn hash_first_password(
-        &self,
+        self,
         caller: &Caller,
         mut request: pb::AuthUserAddRequest,
     ) -> Result<pb::AuthUserAddRequest, EtcdError> {
@@ -217,7 +211,7 @@ impl Context {
     }
 
     async fn check_role(
-        &self,
+        self,
         _: &Caller,
         request: pb::AuthRoleAddRequest,
     ) -> Result<pb::AuthRoleAddRequest, EtcdError> {
@@ -225,7 +219,7 @@ impl Context {
     }
 
     async fn hash_next_password(
-        &self,
+        self,
         caller: &Caller,
         mut request: pb::AuthUserChangePasswordRequest,
     ) -> Result<pb::AuthUserChangePasswordRequest, EtcdError> {

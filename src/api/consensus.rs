@@ -1,0 +1,112 @@
+//! What every service needs from Raft: response headers, linearizable reads and request timeouts.
+
+use super::context::{Limits, ask};
+use super::stalls::Stalls;
+use rusd_messages::peers::AskLeader;
+use rusd_messages::raft::ReadIndex;
+use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use rusd_storage::{ReadAt, Views};
+use std::time::Duration;
+use tokio::sync::watch;
+
+handles! {
+    /// Access to the replicated state. `proposal.rs` adds writes, and `leader.rs` adds requests to the leader.
+    Consensus<'a>(context) {
+        cluster: ClusterId = context.cluster,
+        member: MemberId = context.member,
+        limits: &'a Limits = &context.limits,
+        clock: &'a Clock = &context.clock,
+        raft: &'a RaftStatus = &context.raft,
+        views: &'a Views = &context.views,
+        applied: &'a watch::Receiver<Index> = &context.applied,
+        proposer: &'a Proposer = &context.proposer,
+        ask_leader: &'a Port<AskLeader> = &context.ports.ask_leader,
+        read_index: &'a Port<ReadIndex> = &context.ports.read_index,
+        stalls: &'a Stalls = &context.stalls,
+    }
+}
+
+impl Consensus<'_> {
+    /// A complete response header (G-01) at the newest revision of this member.
+    pub(super) fn header(self) -> pb::ResponseHeader {
+        self.header_at(self.views().peek().revision().0)
+    }
+
+    /// A complete response header at a revision.
+    pub(super) fn header_at(self, revision: i64) -> pb::ResponseHeader {
+        pb::ResponseHeader {
+            cluster_id: self.cluster().0,
+            member_id: self.member().0,
+            revision,
+            raft_term: self.raft().term().0,
+        }
+    }
+
+    /// Completes a header that has only its revision, or nothing, yet.
+    pub(super) fn complete(self, header: &mut Option<pb::ResponseHeader>) {
+        let revision = header.as_ref().map_or(0, |header| header.revision);
+        *header = Some(if revision == 0 {
+            self.header()
+        } else {
+            self.header_at(revision)
+        });
+    }
+
+    /// Returns once the newest view is at least as new as every write acknowledged before the call (P3).
+    pub(super) async fn linearize(self) -> Result<(), EtcdError> {
+        if self.raft().reads_are_local() {
+            return Ok(());
+        }
+        self.in_time(async {
+            let index = ask(self.read_index(), |reply| ReadIndex { reply }).await?;
+            let mut applied = self.applied().clone();
+            let waited = applied.wait_for(|applied| *applied >= index).await;
+            waited.map(drop).map_err(|_| EtcdError::Stopped)
+        })
+        .await
+    }
+
+    /// Waits for what consensus or an actor answers, but no longer than a request may (G-13). Whoever is asked may have
+    /// a deadline of his own, and cannot keep it when he stands still: this one is kept by the threads of the requests.
+    pub(super) async fn in_time<T>(
+        self,
+        answer: impl Future<Output = Result<T, EtcdError>>,
+    ) -> Result<T, EtcdError> {
+        let answered = tokio::time::timeout(self.limits().request_timeout, answer).await;
+        answered.unwrap_or_else(|_| Err(self.timed_out()))
+    }
+
+    /// Waits for work that may take long, as long as it has begun after the time of a request, and the member has not
+    /// stood still for that time.
+    pub(super) async fn at_length<T>(
+        self,
+        answer: impl Future<Output = Result<T, EtcdError>>,
+        has_begun: impl Fn() -> bool,
+    ) -> Result<T, EtcdError> {
+        let limit = self.limits().request_timeout;
+        let mut answer = std::pin::pin!(answer);
+        loop {
+            if let Ok(answered) = tokio::time::timeout(limit, &mut answer).await {
+                return answered;
+            }
+            let stands_still = self
+                .stalls()
+                .stall()
+                .is_some_and(|stall| stall.age >= limit);
+            if stands_still || !has_begun() {
+                return Err(self.timed_out());
+            }
+        }
+    }
+
+    /// The error of a request that was made as long ago as one may take.
+    pub(super) fn timed_out(self) -> EtcdError {
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let limit_ms = millis(self.limits().request_timeout);
+        let asked_ms = self.clock().now_ms().saturating_sub(limit_ms);
+        let election_ms = millis(self.limits().election_timeout);
+        self.raft().timeout_error(asked_ms, election_ms)
+    }
+}
