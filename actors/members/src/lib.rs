@@ -37,7 +37,7 @@ mod supervision;
 pub mod version;
 mod waiting;
 
-pub use nospace::Space;
+pub use nospace::{Clearing, Space};
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;
 pub use report::removed as report_removal;

@@ -2,7 +2,7 @@
 //!
 //! The alarm is raised at the quota and cleared well below it, so that a store near its quota does not flap.
 
-use rusd_messages::MemberId;
+use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 
@@ -28,26 +28,35 @@ impl Space {
     }
 }
 
-/// See the module.
+/// Decides when a member disarms its own NOSPACE alarm.
 #[derive(Debug, Default)]
-pub(crate) struct Clearing {
+pub struct Clearing {
     next_ms: u64,
+    is_in_flight: bool,
 }
 
 impl Clearing {
-    /// The request that disarms the alarm of `member`, if it is due. Ask while that alarm is raised and no earlier
-    /// request is in flight.
-    pub(crate) fn check(
+    /// The last request has an answer, or could not be proposed.
+    pub fn finished(&mut self) {
+        self.is_in_flight = false;
+    }
+
+    /// The request that disarms the alarm of `member`, if it is due. No other follows until it is
+    /// [`finished`](Self::finished).
+    pub fn tick(
         &mut self,
         member: MemberId,
         now_ms: u64,
-        space: Space,
+        published: &Published,
+        space: impl FnOnce() -> Space,
     ) -> Option<InternalRaftRequest> {
-        if now_ms < self.next_ms {
+        let is_raised = published.has_alarm_of(member, AlarmType::Nospace);
+        if !is_raised || self.is_in_flight || now_ms < self.next_ms {
             return None;
         }
         self.next_ms = now_ms.saturating_add(CHECK_INTERVAL_MS);
-        space.is_back().then(|| InternalRaftRequest {
+        self.is_in_flight = space().is_back();
+        self.is_in_flight.then(|| InternalRaftRequest {
             alarm: Some(AlarmRequest {
                 action: AlarmAction::Deactivate as i32,
                 member_id: member.0,
@@ -61,17 +70,25 @@ impl Clearing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rusd_proto::etcdserverpb::AlarmMember;
 
     #[test]
     fn m_01_between_the_mark_and_the_quota_the_alarm_stays() {
         let mut clearing = Clearing::default();
+        let mut published = Published::default();
+        published.alarms.push(AlarmMember {
+            member_id: 1,
+            alarm: AlarmType::Nospace as i32,
+        });
         let mut clears = |now_ms, used_bytes, quota_bytes, clear_percent| {
             let space = Space {
                 used_bytes,
                 quota_bytes,
                 clear_percent,
             };
-            clearing.check(MemberId(1), now_ms, space).is_some()
+            clearing.finished();
+            let request = clearing.tick(MemberId(1), now_ms, &published, || space);
+            request.is_some()
         };
         assert!(clears(0, 800, Some(1000), Some(80)));
         assert!(!clears(499, 800, Some(1000), Some(80)));

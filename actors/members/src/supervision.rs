@@ -7,7 +7,6 @@ use crate::report;
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Ruling, Verdict};
 use rusd_messages::{MemberId, Pending, Port, Proposer, Published, Reply};
 use rusd_proto::ApplyResult;
-use rusd_proto::etcdserverpb::AlarmType;
 
 /// What the members actor needs to supervise this member.
 pub struct SupervisionLinks {
@@ -88,20 +87,24 @@ impl Supervision {
         self.participation.tick(now_ms);
         if let Some(answer) = self.disarming.as_mut().and_then(Pending::now) {
             self.disarming = None;
+            self.clearing.finished();
             match answer {
                 Ok(Ok(_)) => report::cleared((self.links.space)().used_bytes),
                 Ok(Err(error)) => report::not_cleared(&error),
                 Err(dropped) => report::not_cleared(&dropped),
             }
         }
-        if self.disarming.is_none()
-            && published.has_alarm_of(own, AlarmType::Nospace)
-            && let Some(request) = self.clearing.check(own, now_ms, (self.links.space)())
+        if let Some(request) = self
+            .clearing
+            .tick(own, now_ms, published, &self.links.space)
         {
-            let proposed = proposer.propose(request);
-            self.disarming = proposed
-                .inspect_err(|error| report::not_cleared(error))
-                .ok();
+            match proposer.propose(request) {
+                Ok(pending) => self.disarming = Some(pending),
+                Err(error) => {
+                    self.clearing.finished();
+                    report::not_cleared(&error);
+                }
+            }
         }
     }
 }
