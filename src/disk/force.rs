@@ -5,12 +5,9 @@
 use super::recovery::{Opened, RecoveryError};
 use super::{DiskError, note_others};
 use rusd_messages::MemberId;
-use rusd_messages::mvcc::EntryKind;
-use rusd_messages::participation::FormerPeer;
-use rusd_proto::etcdserverpb::Member;
+use rusd_mvcc::offline;
 use rusd_raft::{Identity, Log};
-use rusd_state::{Entry, StateMachine};
-use rusd_storage::engine::EngineError;
+use rusd_state::StateMachine;
 use std::path::Path;
 use tracing::info;
 
@@ -35,20 +32,9 @@ pub(super) fn run(
     let own = identity.member;
     log.begin_force()?;
     replay(log, &mut machine)?;
-    let others = machine.members().list().iter();
-    let others = others.filter(|member| member.id != own.0);
-    let former = |member: &Member| FormerPeer {
-        id: MemberId(member.id),
-        urls: member.peer_ur_ls.clone(),
-    };
-    let former: Vec<FormerPeer> = others.map(former).collect();
+    let former = offline::former_peers(&machine, own);
     log.note_former_peers(&former)?;
-    machine.force_sole_member(Member {
-        id: own.0,
-        peer_ur_ls: peer_urls,
-        ..Member::default()
-    });
-    write(&mut machine)?;
+    offline::keep_only(&mut machine, own, peer_urls)?;
     engines.engine().close()?;
     note_others(store, own, machine.members().list());
     log.finish_force(own)?;
@@ -74,31 +60,8 @@ pub(super) fn replay(log: &Log, machine: &mut StateMachine) -> Result<(), DiskEr
             through = log.last_index(),
             "replaying the log"
         );
-        for entry in log.entries_after(applied)? {
-            let entry = Entry {
-                index: entry.index,
-                term: entry.term,
-                kind: match entry.kind {
-                    EntryKind::Request => rusd_state::EntryKind::Request,
-                    EntryKind::ConfChange => rusd_state::EntryKind::ConfChange,
-                },
-                data: entry.data,
-                wanted: false,
-            };
-            machine.apply(entry).map_err(RecoveryError::State)?;
-        }
-        write(machine)?;
-    }
-    Ok(())
-}
-
-/// Gives the engine everything that was applied.
-fn write(machine: &mut StateMachine) -> Result<(), EngineError> {
-    machine.seal();
-    machine.publish();
-    if let Some(sealed) = machine.take_sealed() {
-        machine.engine().write(&sealed.batch)?;
-        machine.wrote(sealed.seq);
+        offline::replay(machine, log.entries_after(applied)?).map_err(RecoveryError::State)?;
+        offline::write(machine)?;
     }
     Ok(())
 }

@@ -24,6 +24,7 @@ pub mod core;
 pub mod engine;
 pub mod events;
 pub mod metrics;
+pub mod offline;
 pub mod readers;
 mod slow_applies;
 mod start;

@@ -18,6 +18,56 @@ use rusd_messages::{Index, MemberId, Term};
 /// Former peers that are remembered over repeated forcing. The oldest are dropped.
 const FORMER_PEERS_MAX: usize = 64;
 
+/// The write of step 1, for a log that ends at `last_index`.
+pub fn begin(last_index: u64, vote: Vote) -> Append {
+    // The forced membership belongs to an index of its own, so that no older checkpoint passes for it.
+    let entry = Entry {
+        term: vote.term.max(1),
+        index: last_index + 1,
+        ..Entry::default()
+    };
+    let vote = Vote {
+        term: entry.term,
+        commit: entry.index,
+        ..vote
+    };
+    Append {
+        entries: vec![entry],
+        vote: Some(vote),
+        lost: Some(FORCING_NOTE.to_owned()),
+        must_sync: true,
+        ..Append::default()
+    }
+}
+
+/// An entry of the log as step 2 applies it.
+pub fn committed(entry: Entry) -> CommittedEntry {
+    CommittedEntry {
+        index: Index(entry.index),
+        term: Term(entry.term),
+        kind: match is_conf_change(&entry) {
+            true => EntryKind::ConfChange,
+            false => EntryKind::Request,
+        },
+        data: entry.data,
+        reply: None,
+    }
+}
+
+/// The write of step 3, for the log that step 1 has left.
+pub fn finish(last_index: u64, vote: Vote, member: MemberId) -> Append {
+    let end = Truncated {
+        index: last_index,
+        term: vote.term,
+    };
+    let mut conf = Conf::default();
+    conf.state.voters = vec![member.0];
+    Append {
+        lost: Some(String::new()),
+        ..Append::reset(end, vote, conf)
+    }
+}
+
 impl Log {
     /// The peer that reported this member's removal, if one did.
     pub fn removed_by(&self) -> Option<MemberId> {
@@ -50,25 +100,7 @@ impl Log {
 
     /// Step 1. Every entry is kept: an acknowledged write may be among those not known to be committed here.
     pub fn begin_force(&mut self) -> Result<(), LogError> {
-        // The forced membership belongs to an index of its own, so that no older checkpoint passes for it.
-        let entry = Entry {
-            term: self.vote.term.max(1),
-            index: self.last_index + 1,
-            ..Entry::default()
-        };
-        let vote = Vote {
-            term: entry.term,
-            commit: entry.index,
-            ..self.vote
-        };
-        let append = Append {
-            entries: vec![entry],
-            vote: Some(vote),
-            lost: Some(FORCING_NOTE.to_owned()),
-            must_sync: true,
-            ..Append::default()
-        };
-        self.writer().write(&append)?;
+        self.writer().write(&begin(self.last_index, self.vote))?;
         self.load().map(|_version| ())
     }
 
@@ -79,16 +111,6 @@ impl Log {
         }
         let entries = self.entries();
         let entries = entries.entries(index.0 + 1, self.last_index + 1, Some(CHECK_BYTES))?;
-        let committed = |entry: Entry| CommittedEntry {
-            index: Index(entry.index),
-            term: Term(entry.term),
-            kind: match is_conf_change(&entry) {
-                true => EntryKind::ConfChange,
-                false => EntryKind::Request,
-            },
-            data: entry.data,
-            reply: None,
-        };
         Ok(entries.into_iter().map(committed).collect())
     }
 
@@ -108,16 +130,7 @@ impl Log {
 
     /// Step 3. The storage has durably applied the whole log, and has `member` as its only member.
     pub fn finish_force(&mut self, member: MemberId) -> Result<(), LogError> {
-        let end = Truncated {
-            index: self.last_index,
-            term: self.vote.term,
-        };
-        let mut conf = Conf::default();
-        conf.state.voters = vec![member.0];
-        let append = Append {
-            lost: Some(String::new()),
-            ..Append::reset(end, self.vote, conf)
-        };
+        let append = finish(self.last_index, self.vote, member);
         self.writer().write(&append)?;
         self.load().map(|_version| ())
     }

@@ -25,7 +25,7 @@
 
 pub mod error;
 mod files;
-mod force;
+pub mod force;
 pub mod segment;
 pub mod state;
 pub mod tail;
