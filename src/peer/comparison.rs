@@ -16,25 +16,23 @@ use crate::api::{Caller, Context};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
+use rusd_consistency::blame::Said;
+use rusd_consistency::hashes;
 use rusd_messages::MemberId;
 use rusd_messages::consistency::{Collected, Subject};
 use rusd_messages::mvcc::Digest;
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::HashKvResponse;
-use rusd_storage::HashKv;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use thiserror::Error;
 use tracing::{info, warn};
+
+pub use hashes::Hashed;
 
 /// Where a member answers with its hash (PP-39).
 pub const HASH_PATH: &str = "/members/hashkv";
 /// Where a member of rusd answers with its digest, before the index.
 pub const DIGEST_PATH: &str = "/rusd/digest/";
-
-/// Each member's hash; None if it did not respond, or if its hash covers another history.
-type Said<T> = BTreeMap<MemberId, Option<T>>;
 
 /// What a member is asked for its hash.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -45,43 +43,6 @@ pub struct HashRequest {
     /// Whether only a hash is wanted that was kept of a compaction: the member is not to read all its keys for it. etcd
     /// does not know this, and reads them.
     pub kept: bool,
-}
-
-/// What it answers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Hashed {
-    pub(super) hash: u32,
-    pub(super) compact_revision: i64,
-    pub(super) hash_revision: i64,
-}
-
-impl From<HashKvResponse> for Hashed {
-    fn from(response: HashKvResponse) -> Self {
-        Self {
-            hash: response.hash,
-            compact_revision: response.compact_revision,
-            hash_revision: response.hash_revision,
-        }
-    }
-}
-
-impl From<HashKv> for Hashed {
-    fn from(kept: HashKv) -> Self {
-        Self {
-            hash: kept.hash,
-            compact_revision: kept.compact_revision.0,
-            hash_revision: kept.revision.0,
-        }
-    }
-}
-
-impl Hashed {
-    /// The hash, if it covers the same history as another one: only then does a difference say anything.
-    pub(super) fn beside(&self, other: &Self) -> Option<u32> {
-        let covers = |hashed: &Self| (hashed.hash_revision, hashed.compact_revision);
-        (covers(self) == covers(other)).then_some(self.hash)
-    }
 }
 
 /// The data of this member is not that of the others.
@@ -110,11 +71,7 @@ pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
             return Ok(());
         }
     };
-    let own = said.get(&context.member).copied().flatten();
-    let others = said
-        .into_iter()
-        .filter(|(_, hash)| hash.is_some() && *hash != own);
-    let members: Vec<MemberId> = others.map(|(member, _)| member).collect();
+    let members = hashes::differing(context.member, &said);
     if members.is_empty() {
         info!("local-member-id" = %context.member, "initial corruption checking passed; no corruption");
         return Ok(());
@@ -124,39 +81,21 @@ pub async fn check(peers: &Peers, context: &Context) -> Result<(), Differs> {
 
 /// Asks all members. The result has no parts if this member has no hash of the subject.
 pub(super) async fn collect(peers: &Peers, context: &Context, subject: Subject) -> Collected {
-    let (comparison, mut collected) = (Comparison { peers, context }, Collected::default());
-    match subject {
-        Subject::Keys => match comparison.newest_hashes().await {
-            Ok(said) => collected.parts = [("the keys".to_owned(), as_text(said))].into(),
-            Err(error) => warn!(%error, "corruption check could not be completed"),
-        },
-        Subject::KeysOf(other) => {
-            if let Ok(own) = context.hash_at(&Caller::member(), 0).await {
-                let own = Hashed::from(own);
-                let theirs = comparison.hash_of(other, own).await;
-                let said = [(context.member, Some(own.hash)), (other, theirs)].into();
-                collected.parts = [("the keys".to_owned(), as_text(said))].into();
-            }
+    let comparison = Comparison { peers, context };
+    let collected = match subject {
+        Subject::Keys => {
+            let said = comparison
+                .newest_hashes()
+                .await
+                .inspect_err(|error| warn!(%error, "corruption check could not be completed"));
+            said.ok().map(hashes::of_keys)
         }
-        Subject::Compaction { after, before } => {
-            let mut kept = context.views.compaction_hashes().into_iter();
-            if let Some(kept) =
-                kept.find(|kept| after < kept.revision.0 && kept.revision.0 < before)
-            {
-                collected.revision = kept.revision.0;
-                let said = as_text(comparison.hashes_beside(kept.into(), true).await);
-                collected.parts = [("the keys at a compaction".to_owned(), said)].into();
-            }
-        }
-        Subject::Digest => collected.parts = comparison.digests().await,
-        Subject::Etcd => {}
-    }
-    collected
-}
-
-fn as_text(said: Said<u32>) -> Said<String> {
-    let text = |(member, hash): (_, Option<u32>)| (member, hash.map(|hash| hash.to_string()));
-    said.into_iter().map(text).collect()
+        Subject::KeysOf(other) => comparison.keys_with(other).await,
+        Subject::Compaction { after, before } => comparison.compaction(after, before).await,
+        Subject::Digest => comparison.digests().await,
+        Subject::Etcd => None,
+    };
+    collected.unwrap_or_default()
 }
 
 /// This member, which asks, and the others.
@@ -169,7 +108,34 @@ impl Comparison<'_> {
     /// The hashes of all members at the newest revision of this one.
     async fn newest_hashes(&self) -> Result<Said<u32>, EtcdError> {
         let own: Hashed = self.context.hash_at(&Caller::member(), 0).await?.into();
-        Ok(self.hashes_beside(own, false).await)
+        let mut theirs = self.hashes(self.others(), own.hash_revision, false).await;
+        let is_doubted = |member: &MemberId| theirs[member].is_some_and(|first| own.doubts(&first));
+        let doubted = theirs.keys().copied().filter(is_doubted).collect();
+        for (member, newest) in self.hashes(doubted, 0, false).await {
+            let both = theirs[&member].zip(newest);
+            theirs.insert(
+                member,
+                both.and_then(|(first, newest)| own.resolve(first, newest)),
+            );
+        }
+        Ok(hashes::comparable(self.context.member, own, &theirs))
+    }
+
+    /// The same, of this member and one other.
+    async fn keys_with(&self, other: MemberId) -> Option<Collected> {
+        let own = Hashed::from(self.context.hash_at(&Caller::member(), 0).await.ok()?);
+        let theirs = self.hash_of(other, own).await;
+        let said = [(self.context.member, Some(own.hash)), (other, theirs)];
+        Some(hashes::of_keys(said.into()))
+    }
+
+    /// The hashes of all members at this member's newest compaction between two revisions.
+    async fn compaction(&self, after: i64, before: i64) -> Option<Collected> {
+        let own =
+            hashes::compaction_between(self.context.views.compaction_hashes(), after, before)?;
+        let theirs = self.hashes(self.others(), own.hash_revision, true).await;
+        let said = hashes::comparable(self.context.member, own, &theirs);
+        Some(hashes::of_compaction(own.hash_revision, said))
     }
 
     /// The hash of one member, if it covers what this member's own covers.
@@ -196,57 +162,40 @@ impl Comparison<'_> {
         }
     }
 
-    /// The hashes of all members, as far as they cover what this member's own covers.
-    async fn hashes_beside(&self, own: Hashed, kept: bool) -> Said<u32> {
-        let question = HashRequest {
-            revision: own.hash_revision,
-            kept,
-        };
-        let question = Bytes::from(serde_json::to_vec(&question).unwrap_or_default());
-        let theirs: Said<Hashed> = self.ask(HASH_PATH, question, |_| true).await;
-        let beside = |hashed: Option<Hashed>| hashed?.beside(&own);
-        let mut said: Said<u32> = theirs
-            .into_iter()
-            .map(|(member, hashed)| (member, beside(hashed)))
-            .collect();
-        said.insert(self.context.member, Some(own.hash));
-        said
+    /// Asks members for their hashes. The arguments are those of [`HashRequest`].
+    async fn hashes(&self, members: Vec<MemberId>, revision: i64, kept: bool) -> Said<Hashed> {
+        let question = serde_json::to_vec(&HashRequest { revision, kept }).unwrap_or_default();
+        self.ask(members, HASH_PATH, question.into(), |_| true)
+            .await
     }
 
     /// The digests of all members at the entry that this member has applied last, by part.
-    async fn digests(&self) -> BTreeMap<String, Said<String>> {
-        let mut parts = BTreeMap::new();
+    async fn digests(&self) -> Option<Collected> {
         let index = *self.context.applied.borrow();
         // None if it is stopping, or if more has changed meanwhile than it keeps.
-        let Ok(Some(own)) = self.context.digest_at(index).await else {
-            return parts;
-        };
+        let own = self.context.digest_at(index).await.ok()??;
         let path = format!("{DIGEST_PATH}{index}");
-        let theirs: Said<Digest> = self.ask(&path, Bytes::new(), Remote::is_rusd).await;
-        for (part, own) in own {
-            let of = |digest: &Option<Digest>| digest.as_ref()?.get(&part).cloned();
-            let mut said: Said<String> = theirs
-                .iter()
-                .map(|(member, digest)| (*member, of(digest)))
-                .collect();
-            said.insert(self.context.member, Some(own));
-            parts.insert(part, said);
-        }
-        parts
+        let theirs: Said<Digest> = self
+            .ask(self.others(), &path, Bytes::new(), Remote::is_rusd)
+            .await;
+        Some(hashes::of_digests(self.context.member, own, &theirs))
     }
 
-    /// Asks all other members of a kind at once.
+    fn others(&self) -> Vec<MemberId> {
+        let members = self.context.members().into_iter();
+        let members = members.map(|member| MemberId(member.id));
+        members.filter(|id| *id != self.context.member).collect()
+    }
+
+    /// Asks those of `members` that are of a kind, all at once.
     async fn ask<T: DeserializeOwned>(
         &self,
+        members: Vec<MemberId>,
         path: &str,
         question: Bytes,
         is_asked: fn(&Remote) -> bool,
     ) -> Said<T> {
-        let members = self.context.members().into_iter();
-        let others = members
-            .map(|member| MemberId(member.id))
-            .filter(|member| *member != self.context.member);
-        let answers = others.map(async |member| {
+        let answers = members.into_iter().map(async |member| {
             let remote = self.peers.remote(member).filter(|remote| is_asked(remote));
             let answer = match remote {
                 Some(remote) => remote.ask(Method::GET, path, question.clone()).await.ok(),
@@ -257,21 +206,5 @@ impl Comparison<'_> {
             (member, said)
         });
         join_all(answers).await.into_iter().collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn o_07_only_hashes_of_the_same_history_are_compared() {
-        let hashed = |hash, compact_revision| Hashed {
-            hash,
-            compact_revision,
-            hash_revision: 9,
-        };
-        assert_eq!(hashed(1, 3).beside(&hashed(2, 3)), Some(1));
-        assert_eq!(hashed(1, 3).beside(&hashed(2, 4)), None);
     }
 }

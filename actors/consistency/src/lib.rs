@@ -6,7 +6,8 @@
 //!                          Collected ---> +-------------+ --Propose--> Raft: the alarm
 //! ```
 //!
-//! `checker` is the core, `blame` decides which members are corrupt, and `actor` and `start` are the shell.
+//! `checker` is the core, `hashes` decides which hashes can be compared, and `blame` which members are corrupt. `actor`
+//! and `start` are the shell.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
@@ -14,6 +15,7 @@
 mod actor;
 pub mod blame;
 mod checker;
+pub mod hashes;
 mod start;
 
 pub use checker::{Check, Checker, ConsistencyConfig, Effect, alarm_request};

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod blame;
+mod hashes;
 
 use goldenscript::{Command, Context};
 use rusd_consistency::{Check, Checker, ConsistencyConfig, alarm_request};
