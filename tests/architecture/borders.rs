@@ -91,8 +91,8 @@ const BORDERS: &[Border] = &[
     Border {
         name: "rusd_consistency",
         outside: &["src/"],
-        // The second one keeps public items of earlier releases.
-        home: &["src/node/", "src/peer/standalone.rs"],
+        // The second one keeps public items of earlier releases. The third calls pure functions only.
+        home: &["src/node/", "src/peer/standalone.rs", "src/peer/comparison.rs"],
         why: "only the node knows concrete actors",
     },
     Border { name: "rusd_members", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },

@@ -189,9 +189,9 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-consistency",
-        ours: &["rusd-messages", "rusd-proto"],
-        foreign: &["actix", "tracing"],
-        ours_for_tests: &["rusd-kit"],
+        ours: &["rusd-messages", "rusd-proto", "rusd-storage"],
+        foreign: &["actix", "serde", "tracing"],
+        ours_for_tests: &["rusd-kit", "rusd-state"],
     },
     Room {
         name: "rusd-members",
@@ -353,6 +353,7 @@ const ROOMS: &[Room] = &[
         ours: &[
             "rusd-auth",
             "rusd-compactor",
+            "rusd-consistency",
             "rusd-history",
             "rusd-lease",
             "rusd-members",

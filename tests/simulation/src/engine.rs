@@ -123,6 +123,19 @@ impl VirtualEngine {
         Self::over(self.lock().records.clone())
     }
 
+    /// A copy of what is durable, with some bytes in place of as many others. None if no record has those.
+    pub fn replacing(&self, old: &[u8], new: &[u8]) -> Option<Self> {
+        let mut records = self.lock().records.clone();
+        let (value, at) = records.values_mut().find_map(|value| {
+            let at = value.windows(old.len()).position(|bytes| bytes == old)?;
+            Some((value, at))
+        })?;
+        *value = [&value[..at], new, &value[at + old.len()..]]
+            .concat()
+            .into();
+        Some(Self::over(records))
+    }
+
     /// What a power loss leaves: everything through the last persist, and some of the batches after it, in order.
     pub fn crash(&self, left_out: LeftOut, random: &mut Random) -> Self {
         let mut durable = self.lock();

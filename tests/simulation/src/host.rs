@@ -14,6 +14,7 @@ use crate::settings::Settings;
 use crate::tally::Tally;
 use crate::trace::{Trace, Tracing};
 use crate::weather::Weather;
+use crate::world::comparisons::Comparison;
 use crate::world::snapshots::{CatchUp, Fetch, Stage};
 use rusd_messages::{Pending, Reply};
 use rusd_raft::PeerMessage;
@@ -33,6 +34,8 @@ pub enum Event {
     CatchUp(CatchUp),
     /// The transfer of a state goes on.
     Fetch(Box<(Fetch, Stage)>),
+    /// A corruption check asks the next member.
+    Compare(Box<Comparison>),
     /// Members try their connections.
     Dial,
     /// The clients do something.

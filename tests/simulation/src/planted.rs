@@ -65,4 +65,16 @@ pub enum Planted {
     ContradictedRemoval,
     /// A watch whose stream broke goes on one revision late.
     ResumedOneOff,
+    /// A hash passes for comparable, whatever compacted revision it was computed under.
+    HashOfAnotherCompaction,
+    /// The initial corruption check takes a member without a hash for one with other keys.
+    SilenceFailsInitialCheck,
+    /// The consistency core ignores what was collected, so that a check stays in its first run.
+    CheckThatNeverEnds,
+    /// The quorum check takes every member for connected.
+    QuorumCountsDisconnected,
+    /// NOSPACE is cleared as soon as the store is below its quota.
+    NospaceClearedAtQuota,
+    /// The core that clears NOSPACE takes its first request for in flight forever.
+    DisarmNeverFinished,
 }

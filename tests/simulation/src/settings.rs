@@ -47,6 +47,14 @@ pub struct Settings {
     pub large_value_bytes: usize,
     /// What a copy of the engine takes at a time.
     pub page_bytes: usize,
+    /// `--strict-reconfig-check`.
+    pub strict_reconfig_check: bool,
+    /// `InitialCorruptCheck`.
+    pub initial_corrupt_check: bool,
+    /// `--corrupt-check-time` and `--compact-hash-check-time`.
+    pub corrupt_checks_ms: [u64; 2],
+    /// Whether stores grow beyond their quota.
+    pub has_quota: bool,
 }
 
 impl Settings {
@@ -106,6 +114,10 @@ impl Settings {
             },
             large_value_bytes: if random.percent(3) { 300 << 10 } else { 200 },
             page_bytes: random.pick(&[100, 1_000, 1 << 20]),
+            strict_reconfig_check: random.percent(60),
+            initial_corrupt_check: random.percent(50),
+            corrupt_checks_ms: [(); 2].map(|()| random.within(1_000..8_000)),
+            has_quota: random.percent(25),
         }
     }
 }

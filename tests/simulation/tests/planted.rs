@@ -204,3 +204,33 @@ fn a_defragmentation_that_misses_batches() {
 fn a_deadline_kept_by_the_thread_that_it_guards() {
     is_found(DeadlineKeptByRaft, &["a request has no answer after"]);
 }
+
+#[test]
+fn a_hash_of_another_compaction_that_is_compared() {
+    is_found(HashOfAnotherCompaction, &["a false CORRUPT alarm"]);
+}
+
+#[test]
+fn an_initial_check_that_takes_silence_for_a_difference() {
+    is_found(SilenceFailsInitialCheck, &["refuses to serve"]);
+}
+
+#[test]
+fn a_corruption_check_that_never_ends() {
+    is_found(CheckThatNeverEnds, &["and is not blamed"]);
+}
+
+#[test]
+fn a_quorum_check_that_counts_disconnected_members() {
+    is_found(QuorumCountsDisconnected, &["leaves no quorum"]);
+}
+
+#[test]
+fn a_nospace_alarm_that_is_cleared_at_the_quota() {
+    is_found(NospaceClearedAtQuota, &["cleared above the mark"]);
+}
+
+#[test]
+fn a_nospace_alarm_that_is_cleared_only_once() {
+    is_found(DisarmNeverFinished, &["keeps its NOSPACE alarm"]);
+}

@@ -1,7 +1,9 @@
 //! What must hold, compared with a model of etcd at every step. A check that fails panics, which ends the seed.
 
 pub mod accounts;
+pub mod availability;
 pub mod consensus;
+pub mod corruption;
 pub mod leases;
 pub mod roster;
 
@@ -70,7 +72,9 @@ struct Entry {
 #[derive(Default)]
 pub struct Checks {
     pub accounts: accounts::Accounts,
+    pub availability: availability::Availability,
     pub consensus: Consensus,
+    pub corruption: corruption::Corruption,
     pub leases: Promises,
     founders: u64,
     model: Model,
@@ -216,6 +220,14 @@ impl Checks {
         }
         if let Some(succeeds) = self.accounts.apply(entry.index.0, &request) {
             return Some(Expected::Success(succeeds));
+        }
+        let is_corrupt = |alarm: &pb::AlarmRequest| alarm.alarm() == pb::AlarmType::Corrupt;
+        if let Some(alarm) = request.alarm.filter(is_corrupt) {
+            self.corruption.alarm(MemberId(alarm.member_id));
+            return Some(Expected::Success(true));
+        }
+        if self.corruption.has_alarm && request.compaction.is_some() {
+            return Some(Expected::Reply(Err(EtcdError::Corrupt)));
         }
         let reply = self.model.apply(&request);
         if let (Some(grant), Ok(_)) = (&request.lease_grant, &reply) {
@@ -380,7 +392,9 @@ impl Checks {
             .model
             .range_as_of(revision, compacted, &everything)
             .ok();
-        assert_eq!(found, expected, "the keys at entry {applied}");
+        if self.corruption.victim.is_none() {
+            assert_eq!(found, expected, "the keys at entry {applied}");
+        }
         let leases = machine.leases().iter();
         let found: Leases = leases
             .map(|(id, lease)| (id.0, (lease.ttl_s, lease.remaining_ttl_s)))
@@ -399,12 +413,16 @@ impl Checks {
 
     /// Members agree to the byte, and so does one with itself after a restart or a rewrite.
     pub fn hashed(&mut self, hash: HashKv) {
-        agrees(&mut self.hashes, hash);
+        if self.corruption.victim.is_none() {
+            agrees(&mut self.hashes, hash);
+        }
     }
 
     /// The same of a compaction's hash, which is made before anything of it is removed.
     pub fn compaction_hashed(&mut self, hash: HashKv) {
-        agrees(&mut self.compaction_hashes, hash);
+        if self.corruption.victim.is_none() {
+            agrees(&mut self.compaction_hashes, hash);
+        }
     }
 }
 

@@ -111,6 +111,7 @@ impl Process {
                     (id, pending) => Stage::Writing(id, pending),
                 }
             }
+            Ask::Change(change) if !self.admits_change(&change, host) => return,
             Ask::Change(change) => {
                 let id = self.ids.next();
                 let message = |reply| Message::Change(ProposeChange { id, change, reply });

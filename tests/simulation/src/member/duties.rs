@@ -16,7 +16,7 @@ use rusd_members::reconciler::Reconciler;
 use rusd_members::version::ClusterVersion;
 use rusd_messages::lease::{KeepAlive, LeaseChange};
 use rusd_messages::{LeaseId, LiveLeases, Pending, Reply, Role, Term};
-use rusd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
+use rusd_proto::etcdserverpb::{AlarmType, CompactionRequest, InternalRaftRequest};
 use rusd_proto::{ApplyResult, EtcdError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -262,10 +262,16 @@ impl Process {
 
     pub(super) fn members_message(&mut self, message: Message, host: &mut Host) {
         let may_serve = self.supervise(&message, host);
+        self.check_consistency(&message, host);
+        if let Message::Tick(now_ms) = message
+            && self.tick_quota(now_ms, host)
+        {
+            self.members.reconciler.raise(AlarmType::Nospace);
+        }
         let members = &mut self.members;
         match message {
             Message::Tick(now_ms) => {
-                let others = self.peers.connected.iter();
+                let others = self.peers.connected.keys();
                 let versions = others.map(|id| (*id, members.config.cluster_version));
                 members.reconciler.connected(versions.collect());
                 members.reconciler.tick(now_ms);
@@ -283,7 +289,9 @@ impl Process {
             }
             _ => {}
         }
-        self.serves |= members.settle(may_serve);
+        if members.settle(may_serve) {
+            self.joined(host);
+        }
         for proposal in self.members.reconciler.proposals() {
             let request = proposal.request(&self.members.config);
             let is_leaders = matches!(proposal, rusd_members::Proposal::Version(_));

@@ -4,7 +4,9 @@ use super::api::{Ask, Caller};
 use super::stalls::Stall;
 use crate::engine::VirtualEngine;
 use crate::network::Party;
+use rusd_consistency::Check;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
+use rusd_messages::consistency::Collected;
 use rusd_messages::lease::{KeepAlive, LeasesChanged, TimeToLive};
 use rusd_messages::mvcc::Apply;
 use rusd_messages::participation::{PeerVerdict, Ruling};
@@ -84,6 +86,7 @@ pub enum Message {
     CompactionPending(CompactionPending),
     Stepped(CompactStepped),
     Members(Arc<Published>),
+    Collected(Check, Collected),
     Auth(super::auth::AuthMessage),
 }
 
@@ -143,6 +146,7 @@ impl Message {
             Self::Revision(revision) => format!("{revision:?}"),
             Self::CompactionPending(pending) => format!("{pending:?}"),
             Self::Stepped(stepped) => format!("{stepped:?}"),
+            Self::Collected(check, collected) => format!("{check:?}: {collected:?}"),
             Self::Auth(message) => format!("{message:?}"),
             Self::Members(published) => format!("{published:?}"),
         }

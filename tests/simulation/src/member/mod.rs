@@ -7,6 +7,7 @@
 
 pub mod api;
 mod auth;
+mod consistency;
 pub mod disks;
 mod duties;
 mod engine_writer;
@@ -16,7 +17,9 @@ mod mvcc;
 mod participation;
 pub mod peers;
 mod raft;
+mod reconfiguration;
 pub mod snapshots;
+mod space;
 pub mod stalls;
 
 use crate::checks::Checks;
@@ -80,6 +83,8 @@ pub struct Process {
     compactor: Compactor,
     pub snapshots: Snapshots,
     members: Members,
+    consistency: consistency::Consistency,
+    quota: space::Quota,
     pub supervision: Supervision,
     pub peers: Peers,
     pub api: Api,
@@ -103,6 +108,12 @@ impl Process {
         let mut process = Self {
             identity,
             supervision: Supervision::start(disks, &machine, clock.shows_ms(host.now_us())),
+            consistency: consistency::Consistency::start(
+                disks.id,
+                clock.shows_ms(host.now_us()),
+                host,
+            ),
+            quota: space::Quota::default(),
             clock,
             ids: RequestIds::new(disks.id, host.boot() * 1_000_000),
             raft: Raft::start(disks, &machine, &status, host),
@@ -282,12 +293,15 @@ impl Member {
     pub fn start(&mut self, host: &mut Host) {
         host.reboot();
         host.mark("starts");
+        host.checks.availability.started(self.disks.id);
         self.process = Some(Process::start(&mut self.disks, host));
     }
 
     /// Ends the process, if there is one.
     pub fn crash(&mut self, host: &mut Host) {
         if let Some(process) = self.process.take() {
+            let now_us = host.now_us();
+            host.checks.availability.ended(self.disks.id, now_us);
             self.disks.crash(process.raft.writing, host);
         }
     }

@@ -14,6 +14,8 @@ pub struct Supervision {
     pub core: Participation,
     /// It was removed, and has waited for its peers to learn of that.
     pub may_exit: bool,
+    /// It knows of its removal.
+    pub is_removed: bool,
 }
 
 impl Supervision {
@@ -31,6 +33,7 @@ impl Supervision {
         Self {
             core: Participation::new(config, now_ms),
             may_exit: false,
+            is_removed: false,
         }
     }
 }
@@ -57,7 +60,7 @@ impl Process {
                     let member = self.identity.member;
                     let was_removed = host.checks.roster().has_removed(member);
                     assert!(was_removed, "{member} stops, and was not removed");
-                    self.serves = false;
+                    (self.serves, self.supervision.is_removed) = (false, true);
                 }
                 Effect::Exit => self.supervision.may_exit = true,
                 Effect::Poll(_) => {}

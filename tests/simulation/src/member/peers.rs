@@ -12,7 +12,7 @@ use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Published, Term};
 use rusd_proto::Incarnation;
 use rusd_raft::PeerMessage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How long a member that was removed is still listened to.
@@ -28,10 +28,11 @@ pub struct Identity {
 /// The other members, as one knows them.
 #[derive(Default)]
 pub struct Peers {
-    published: Arc<Published>,
+    pub published: Arc<Published>,
     /// Since when each removal is known.
     removed_us: BTreeMap<MemberId, Micros>,
-    pub connected: BTreeSet<MemberId>,
+    /// Since when each connection stands, by the clock of this process.
+    pub connected: BTreeMap<MemberId, u64>,
     /// The name of the newest read round, for a planted bug.
     newest_round: Vec<Entry>,
 }
@@ -88,11 +89,12 @@ impl Peers {
 impl Process {
     /// Tells Raft of a connection that has begun or ended.
     pub fn connection(&mut self, member: MemberId, stands: bool, host: &mut Host) {
-        let is_news = match stands {
-            true => self.peers.connected.insert(member),
-            false => self.peers.connected.remove(&member),
-        };
-        if is_news {
+        if stands != self.peers.connected.contains_key(&member) {
+            let now_ms = self.now_ms(host);
+            match stands {
+                true => self.peers.connected.insert(member, now_ms),
+                false => self.peers.connected.remove(&member),
+            };
             host.send(
                 Party::Peers,
                 Party::Raft,

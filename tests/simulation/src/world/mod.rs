@@ -1,6 +1,8 @@
 //! All members, their clients, and the course of a seed: trouble, then rest, then a power loss of all, and rest again.
-//! Some seeds then end with a forced recovery.
+//! Some seeds then end with a forced recovery, and some with a corrupted member.
 
+mod bit_rot;
+pub mod comparisons;
 mod connections;
 mod forced;
 mod operator;
@@ -70,16 +72,16 @@ impl World {
             self.force_a_member();
             self.settle();
         }
+        let (checks, settings) = (&self.host.checks, &self.host.settings);
+        let changes = settings.only_registers.then(|| checks.model().events());
+        std::mem::take(&mut self.host.registers).check(changes);
+        if checks.roster().voters().len() > 2 && self.host.random.percent(50) {
+            self.corrupt_a_member();
+        }
 
         let Host {
             checks, mut tally, ..
         } = self.host;
-        let changes = self
-            .host
-            .settings
-            .only_registers
-            .then(|| checks.model().events());
-        self.host.registers.check(changes);
         tally.add("steps", self.events);
         tally.add("simulated seconds", self.host.clock.now_us() / 1_000_000);
         tally.add("entries", checks.last());
@@ -111,6 +113,7 @@ impl World {
                 Event::Peer(from, message) => self.deliver(from, message),
                 Event::CatchUp(call) => self.catch_up(call),
                 Event::Fetch(fetch) => self.fetch(*fetch),
+                Event::Compare(comparison) => self.compare(comparison),
                 Event::Dial => self.dial(),
                 Event::Clients => self.serve_clients(),
                 Event::Operator => self.operate(),
@@ -223,6 +226,7 @@ impl World {
                 Some(process) if !process.serves => "does not serve",
                 Some(process) if process.counts_leases() => "has leases that do not end",
                 Some(process) if process.snapshots.pins.held().count() > 0 => "holds a pin",
+                Some(process) if process.has_own_nospace_alarm() => "keeps its NOSPACE alarm",
                 Some(_) => continue,
             };
             return Some(format!("{} {wrong}", disks.id));

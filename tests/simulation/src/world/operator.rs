@@ -1,5 +1,5 @@
 //! The operator, who adds, promotes, removes, wipes and replaces members. Changes are asked of any member, several at
-//! once, some that cannot stand, and without `--strict-reconfig-check`.
+//! once, and some that cannot stand.
 
 use super::World;
 use crate::clock::ms;
@@ -78,7 +78,14 @@ impl World {
     }
 
     fn ask_for(&mut self, member: MemberNumber, change: Change) {
-        if self.turn_to_any(|process| process.serves).is_some() {
+        // The Cluster service forwards a promotion to the leader.
+        let asked = match change {
+            Change::Promote if self.host.settings.strict_reconfig_check => {
+                self.turn_to_any(|it| it.serves && it.status.leader() == Some(it.identity.member))
+            }
+            _ => self.turn_to_any(|process| process.serves),
+        };
+        if asked.is_some() {
             self.host.ask(
                 Ask::Change(ConfChange {
                     id: id(member),

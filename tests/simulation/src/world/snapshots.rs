@@ -112,13 +112,13 @@ fn call<T>(core: impl FnOnce(Reply<T>)) -> Pending<T> {
 
 impl World {
     /// A process, unless it has ended.
-    fn running(&mut self, identity: Identity) -> Option<&mut Process> {
+    pub(super) fn running(&mut self, identity: Identity) -> Option<&mut Process> {
         let process = self.members[number(identity.member)].process.as_mut();
         process.filter(|process| process.identity.incarnation == identity.incarnation)
     }
 
     /// Whether a request reaches the snapshot actor of `server`, and its response comes back.
-    fn is_connected(&self, client: MemberNumber, server: MemberNumber) -> bool {
+    pub(super) fn is_connected(&self, client: MemberNumber, server: MemberNumber) -> bool {
         let (weather, now_us) = (&self.host.weather, self.host.now_us());
         self.process(server).is_some_and(Process::snapshots_run)
             && !weather.is_cut(client, server, now_us)
