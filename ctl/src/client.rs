@@ -23,6 +23,9 @@ use tonic::{Request, Response, Status};
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const READ_ATTEMPTS: usize = 3;
+/// How often, and at what interval, a new token is presented to a member that has not applied the login yet.
+const TOKEN_ATTEMPTS: usize = 20;
+const TOKEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// The address of a member.
 #[derive(Clone, Debug, PartialEq)]
@@ -192,16 +195,32 @@ impl Client {
         })
     }
 
+    /// An election interrupts a login, so that error is retried.
+    async fn authenticate(
+        &self,
+        to: &Connection,
+        name: &str,
+        password: &str,
+    ) -> Result<pb::AuthenticateResponse> {
+        let mut client = AuthClient::new(to.channel.clone());
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let request = pb::AuthenticateRequest {
+                name: name.into(),
+                password: password.into(),
+            };
+            match self.call(client.authenticate(request)).await {
+                Err(error) if error == "etcdserver: leader changed" && attempts < READ_ATTEMPTS => {
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Gets a token for later requests, unless authentication is disabled.
     pub async fn log_in(&mut self, to: &Connection, name: &str, password: &str) -> Result<()> {
-        let request = pb::AuthenticateRequest {
-            name: name.into(),
-            password: password.into(),
-        };
-        match self
-            .call(AuthClient::new(to.channel.clone()).authenticate(request))
-            .await
-        {
+        match self.authenticate(to, name, password).await {
             Ok(response) => {
                 let token = response
                     .token
@@ -215,10 +234,35 @@ impl Client {
         }
     }
 
+    pub fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
+    /// The cluster of a member that rejects the token. A login there reveals it.
+    pub async fn cluster_at(&self, to: &Connection, name: &str, password: &str) -> Option<u64> {
+        let response = self.authenticate(to, name, password).await.ok()?;
+        Some(response.header?.cluster_id).filter(|id| *id != 0)
+    }
+
+    /// An etcd member rejects a simple token until it has applied the login.
     pub async fn status(&self, to: &Connection) -> Result<pb::StatusResponse> {
-        let request = self.request(pb::StatusRequest {});
-        self.call(MaintenanceClient::new(to.channel.clone()).status(request))
-            .await
+        let mut client = MaintenanceClient::new(to.channel.clone());
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            match self
+                .call(client.status(self.request(pb::StatusRequest {})))
+                .await
+            {
+                Err(error) if error.contains("invalid auth token") && attempts < TOKEN_ATTEMPTS => {
+                }
+                outcome => return outcome,
+            }
+            // A voter has applied the login after a linearizable read. A learner serves none.
+            if attempts > 1 || self.members(to, true).await.is_err() {
+                tokio::time::sleep(TOKEN_PAUSE).await;
+            }
+        }
     }
 
     /// An election interrupts a linearizable read, so that error is retried.

@@ -37,7 +37,7 @@ pub async fn cluster(mut client: Client, settings: &Settings, skip_hash: bool) -
     let mut listed = member_list(&client, &seeds, &mut cluster).await;
     listed.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     // A token must not leave TLS because of a URL that the user never gave.
-    let needs_tls = settings.user.is_some() && settings.endpoints.iter().all(|url| url.tls);
+    let needs_tls = client.has_token() && settings.endpoints.iter().any(|url| url.tls);
     let (client, id) = (&client, cluster.id);
     let found = join_all(
         listed
@@ -120,19 +120,36 @@ async fn contact_endpoints(
     };
     let contacts = join_all(
         connections
-            .into_iter()
-            .map(|it| identify(client, logged_in(it))),
+            .iter()
+            .map(|it| identify(client, logged_in(it.clone()))),
     )
     .await;
-    let mut seeds = Vec::new();
-    for (url, contact) in settings.endpoints.iter().zip(contacts) {
+    let (mut seeds, mut failed) = (Vec::new(), Vec::new());
+    for ((url, connection), contact) in settings.endpoints.iter().zip(connections).zip(contacts) {
         match contact {
-            Err(error) => cluster.failed_endpoints.push((url.to_string(), error)),
+            Err(error) => failed.push((url.to_string(), connection, error)),
             Ok(contact) if seeds.is_empty() || header(&contact.status).cluster_id == cluster.id => {
                 cluster.id = header(&contact.status).cluster_id;
                 seeds.push(contact);
             }
             Ok(_) => cluster.foreign_endpoints.push(url.to_string()),
+        }
+    }
+    // Another cluster rejects the token of this one.
+    let user = settings
+        .user
+        .as_ref()
+        .filter(|_| client.has_token() && !seeds.is_empty());
+    for (url, connection, error) in failed {
+        let id = match user.zip(connection.ok()) {
+            Some(((name, password), connection)) => {
+                client.cluster_at(&connection, name, password).await
+            }
+            None => None,
+        };
+        match id {
+            Some(id) if id != cluster.id => cluster.foreign_endpoints.push(url),
+            _ => cluster.failed_endpoints.push((url, error)),
         }
     }
     seeds
@@ -221,22 +238,26 @@ async fn observe(
             certificates,
         });
     };
-    if let Ok(Contact { connection, .. }) = found {
-        if connection.url.tls {
-            add("client", Ok(connection.certificates()));
+    let mut ports = vec![("peer", &member.listed.peer_ur_ls)];
+    match found {
+        Ok(contact) if contact.connection.url.tls => {
+            add("client", Ok(contact.connection.certificates()))
         }
-        let urls = member.listed.peer_ur_ls.iter().take(URLS_MAX);
-        for url in urls
-            .filter_map(|url| Url::parse(url, false).ok())
-            .filter(|url| url.tls)
-        {
-            add(
-                "peer",
-                client
-                    .inspect(&url)
-                    .await
-                    .map_err(|error| format!("{url}: {error}")),
-            );
+        Ok(_) => {}
+        // An expired certificate may be the reason.
+        Err(_) => ports.insert(0, ("client", &member.listed.client_ur_ls)),
+    }
+    for (port, urls) in ports {
+        let urls = urls
+            .iter()
+            .take(URLS_MAX)
+            .filter_map(|url| Url::parse(url, false).ok());
+        for url in urls.filter(|url| url.tls) {
+            let chain = client.inspect(&url).await;
+            // An unreachable member has its own finding.
+            if chain.is_ok() || found.is_ok() {
+                add(port, chain.map_err(|error| format!("{url}: {error}")));
+            }
         }
     }
     (member, chains)

@@ -42,7 +42,7 @@ pub struct Probe {
 /// The certificates of a port or a file.
 pub struct Chain {
     pub place: String,
-    /// Whether the first certificate is in use. A CA file may also contain unused ones.
+    /// Whether this is a leaf certificate with its chain. A CA file may also contain unused ones.
     pub has_leaf: bool,
     pub certificates: Result<Vec<Expiry>>,
 }
@@ -126,12 +126,14 @@ impl Member {
         self.metrics()?.p99(name, |it| it.label("To") == Some(&id))
     }
 
+    /// etcd has no series for a peer that it has never been connected to.
     pub fn is_disconnected_from(&self, peer: &Member) -> bool {
         let id = format!("{:x}", peer.listed.id);
-        self.metrics().is_some_and(|metrics| {
+        let lacks_link = |metrics: &Metrics| {
             let mut links = metrics.samples("etcd_network_active_peers");
-            links.any(|it| it.label("Remote") == Some(&id) && it.value == 0.0)
-        })
+            !links.any(|it| it.label("Remote") == Some(&id) && it.value > 0.0)
+        };
+        self.listed.id != peer.listed.id && self.metrics().is_some_and(lacks_link)
     }
 }
 

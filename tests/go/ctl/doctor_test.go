@@ -88,29 +88,42 @@ func TestDoctor(t *testing.T) {
 	harness.Need(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))(t)
 	// Two members form a quorum before the third has connected to both.
 	harness.Check(t, harness.Until(harness.Patience, func() error { return doctor(env, 0, healthy) }))
+	// A run during an election may rightly find a member unhealthy. Only such a run is repeated.
+	term := func() uint64 { return harness.Need(etcd.Status())(t).RaftTerm }
+	expect := func(env []string, status int, members string, findings ...string) {
+		t.Helper()
+		var err error
+		for range 3 {
+			before := term()
+			if err = doctor(env, status, members, findings...); err == nil || term() == before {
+				break
+			}
+		}
+		harness.Check(t, err)
+	}
 
-	harness.Check(t, doctor(env, 0, healthy,
+	expect(env, 0, healthy,
 		"warning settings: 2147483648 (2.0 GiB) on m2, m3; 8589934592 (8.0 GiB) on m1",
 		"ok settings: --max-txn-ops",
 		"warning certificates: the client port of m2 expires",
 		"warning certificates: the peer port of m1 expires",
 		"ok data: m1, m2, m3 have the same keys at revision 2",
-		"ok alarms: No alarm"))
-	harness.Check(t, doctor(with("ETCDCTL_USER=guest:guest"), 0, healthy, "unchecked data: permission denied"))
-	harness.Check(t, doctor(with("ETCDCTL_USER=root:wrong"), 1, "", "blocker endpoints: authentication failed"))
+		"ok alarms: No alarm")
+	expect(with("ETCDCTL_USER=guest:guest"), 0, healthy, "unchecked data: permission denied")
+	expect(with("ETCDCTL_USER=root:wrong"), 1, "", "blocker endpoints: authentication failed")
 	stranger := "ETCDCTL_CACERT=" + harness.NewAuthority(t, "stranger").CertFile
-	harness.Check(t, doctor(with(stranger), 1, "", "blocker endpoints: invalid peer certificate"))
-	harness.Check(t, doctor(with(stranger, "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true"), 0, healthy))
+	expect(with(stranger), 1, "", "blocker endpoints: invalid peer certificate")
+	expect(with(stranger, "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true"), 0, healthy)
 
 	harness.Check(t, cluster.Lead(etcd))
 	harness.Need(pb.NewMaintenanceClient(etcd.Conn).Alarm(ctx, &pb.AlarmRequest{
 		Action: pb.AlarmRequest_ACTIVATE, MemberID: etcd.ID, Alarm: pb.AlarmType_NOSPACE,
 	}))(t)
 	cluster.Members[2].Kill()
-	harness.Check(t, doctor(env, 1, "m1 etcd healthy false, m2 rusd healthy false, m3  unreachable true",
+	expect(env, 1, "m1 etcd healthy false, m2 rusd healthy false, m3  unreachable true",
 		"blocker health: m3 is unreachable",
 		"blocker alarms: NOSPACE alarm is raised for m1",
 		"warning quorum: 2 of 3",
 		"unchecked data: m3",
-		"ok data: m1, m2 have the same keys"))
+		"ok data: m1, m2 have the same keys")
 }

@@ -163,12 +163,14 @@ pub fn certificates(cluster: &Cluster, found: &mut Findings) {
                 "Run from a host that can reach that port.",
             );
         }
-        for (position, certificate) in chain.certificates.iter().flatten().enumerate() {
+        let all = || chain.certificates.iter().flatten();
+        let is_needed = chain.has_leaf || all().all(|it| it.not_after < cluster.now);
+        for certificate in all() {
             let left = certificate.not_after.saturating_sub(cluster.now);
             first = first.filter(|it| it.0 <= left).or(Some((left, place)));
             let date = jiff::Timestamp::from_second(certificate.not_after).unwrap_or_default();
             let (level, verb) = match left {
-                ..0 if chain.has_leaf && position == 0 => (Level::Blocker, "expired"),
+                ..0 if is_needed => (Level::Blocker, "expired"),
                 ..0 => (Level::Warning, "expired"),
                 _ if left < CERTIFICATE_WARNING_DAYS * DAY => (Level::Warning, "expires"),
                 _ => continue,

@@ -8,6 +8,11 @@ use rusd_proto::etcdserverpb as pb;
 const METRICS: &str = r#"rusd_port_depth 0
 etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 9
 etcd_network_peer_round_trip_time_seconds_bucket{To="1",le="0.001"} 9
+etcd_network_active_peers{Remote="1"} 1
+etcd_network_active_peers{Remote="2"} 1
+etcd_network_active_peers{Remote="3"} 1
+etcd_network_active_peers{Remote="4"} 1
+etcd_network_active_peers{Remote="5"} 1
 "#;
 const HASH: Hash = Hash::Value {
     compacted: 2,
@@ -54,6 +59,14 @@ fn add_metric(cluster: &mut Cluster, id: usize, line: &str) {
     probe(cluster, id).metrics.as_mut().unwrap().0 += &format!("{line}\n");
 }
 
+fn replace_link(cluster: &mut Cluster, id: usize, remote: u64, line: &str) {
+    let metrics = &mut probe(cluster, id).metrics.as_mut().unwrap().0;
+    *metrics = metrics.replace(
+        &format!("etcd_network_active_peers{{Remote=\"{remote}\"}} 1"),
+        line,
+    );
+}
+
 fn set_hash(cluster: &mut Cluster, id: u64, hash: Hash) {
     cluster.hashes.as_mut().unwrap().by_member.insert(id, hash);
 }
@@ -63,11 +76,12 @@ fn stop(cluster: &mut Cluster, id: u64) {
     cluster.hashes.as_mut().unwrap().by_member.remove(&id);
 }
 
-fn add_certificate(cluster: &mut Cluster, has_leaf: bool, not_after: i64) {
-    let certificates = Ok(vec![Expiry {
+fn add_certificate(cluster: &mut Cluster, has_leaf: bool, expiries: &[i64]) {
+    let certificate = |&not_after| Expiry {
         subject: "CN=a".into(),
         not_after,
-    }]);
+    };
+    let certificates = Ok(expiries.iter().map(certificate).collect());
     cluster.certificates.push(Chain {
         place: "a port".into(),
         has_leaf,
@@ -118,10 +132,13 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "disk", "m2: 404", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),
     (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
-    (|c| add_metric(c, 2, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
-    (|c| add_certificate(c, true, 86_400), Warning, "certificates", "expires at 1970-01-02", "yyy"),
-    (|c| add_certificate(c, true, -1), Blocker, "certificates", "expired", "nnn"),
-    (|c| add_certificate(c, false, -1), Warning, "certificates", "expired", "yyy"),
+    (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
+    (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyy"),
+    (|c| add_certificate(c, true, &[86_400]), Warning, "certificates", "expires at 1970-01-02", "yyy"),
+    (|c| add_certificate(c, true, &[-1]), Blocker, "certificates", "expired", "nnn"),
+    (|c| add_certificate(c, true, &[1 << 30, -1]), Blocker, "certificates", "expired", "nnn"),
+    (|c| add_certificate(c, false, &[-1]), Blocker, "certificates", "expired", "nnn"),
+    (|c| add_certificate(c, false, &[-1, 1 << 30]), Warning, "certificates", "expired", "yyy"),
 ];
 
 #[test]
