@@ -112,11 +112,8 @@ impl Comparison<'_> {
         let is_doubted = |member: &MemberId| theirs[member].is_some_and(|first| own.doubts(&first));
         let doubted = theirs.keys().copied().filter(is_doubted).collect();
         for (member, newest) in self.hashes(doubted, 0, false).await {
-            let both = theirs[&member].zip(newest);
-            theirs.insert(
-                member,
-                both.and_then(|(first, newest)| own.resolve(first, newest)),
-            );
+            let first = theirs[&member];
+            theirs.insert(member, first.and_then(|first| own.resolve(first, newest)));
         }
         Ok(hashes::comparable(self.context.member, own, &theirs))
     }

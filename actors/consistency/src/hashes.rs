@@ -62,11 +62,12 @@ impl Hashed {
     }
 
     /// Which of the two responses counts, after [`doubts`](Self::doubts). None if the first may be a kept hash, and
-    /// the second covers another history.
-    pub fn resolve(&self, first: Self, newest: Self) -> Option<Self> {
-        match newest.beside(self) {
-            Some(_) => Some(newest),
-            None => (newest.compact_revision < self.hash_revision).then_some(first),
+    /// the second covers another history. Without a second response the first stands, so a timeout hides no difference.
+    pub fn resolve(&self, first: Self, newest: Option<Self>) -> Option<Self> {
+        match newest {
+            Some(newest) if newest.beside(self).is_some() => Some(newest),
+            Some(newest) if newest.compact_revision >= self.hash_revision => None,
+            _ => Some(first),
         }
     }
 }

@@ -70,7 +70,7 @@ fn compare(own: &[Op], theirs: &[Op]) -> [Option<bool>; 2] {
     let ask = |at| Hashed::from(theirs.hash_kv(at).unwrap());
     let first = ask(At::Revision(Revision(own.hash_revision)));
     let last = match own.doubts(&first) {
-        true => own.resolve(first, ask(At::Newest)),
+        true => own.resolve(first, Some(ask(At::Newest))),
         false => Some(first),
     };
     [Some(first), last].map(|hashed| Some(hashed?.beside(&own)? == own.hash))
@@ -93,4 +93,12 @@ fn o_07_the_kept_hash_of_a_member_that_is_ahead_is_no_difference() {
 fn o_07_a_difference_stands_if_the_other_member_has_only_written_since() {
     let found = compare(&[Put("a")], &[Put("b"), Put("c")]);
     assert_eq!(found, [Some(false), Some(false)]);
+}
+
+#[test]
+fn o_07_a_difference_stands_if_the_second_request_fails() {
+    let hash = |value| Hashed::from(store_after(&[Put(value)]).hash_kv(At::Newest).unwrap());
+    let (own, theirs) = (hash("a"), hash("b"));
+    assert!(own.doubts(&theirs));
+    assert_eq!(own.resolve(theirs, None), Some(theirs));
 }
