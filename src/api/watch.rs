@@ -6,7 +6,8 @@
 //! ends, so does the other.
 
 use super::auth::Authorizer;
-use super::context::{TRANSPORT_OVERHEAD_BYTES, refused};
+use super::consensus::Consensus;
+use super::context::{Limits, TRANSPORT_OVERHEAD_BYTES, WatchPorts, refused};
 use super::durations::SendLoop;
 use super::metrics::Received;
 use super::observed::Observed;
@@ -22,7 +23,7 @@ use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use rusd_proto::{Code, EtcdError};
 use rusd_state::auth::Access;
-use rusd_storage::ReadAt;
+use rusd_storage::{ReadAt, Views};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +49,17 @@ pub(super) struct Streams {
     wakes: OnceLock<()>,
 }
 
+handles! {
+    /// The handles of the Watch service.
+    Watches<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        hub: &'a WatchPorts = &context.ports.watch,
+        raft: &'a Arc<RaftStatus> = &context.raft,
+        views: &'a Views = &context.views,
+        limits: &'a Limits = &context.limits,
+    }
+}
+
 impl Api {
     /// Opens a stream of watches. A client that has no more requests keeps its watches until it ends the call.
     pub async fn watch<R>(
@@ -69,7 +81,8 @@ impl Api {
         R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin + 'static,
     {
         let context = &self.context;
-        let hub = &context.ports.watch;
+        let watches = Watches::of(context);
+        let hub = watches.hub();
         self.streams
             .wakes
             .get_or_init(|| wake_streams_from_here(&hub.wake_through));
@@ -93,7 +106,7 @@ impl Api {
         };
         let leader = caller
             .requires_leader
-            .then(|| (context.raft.clone(), context.limits.election_timeout));
+            .then(|| (watches.raft().clone(), watches.limits().election_timeout));
         Ok(Responses {
             stream,
             reader,
@@ -187,7 +200,7 @@ where
     /// Tells the hub every request. A client that has no more of them keeps its watches: this returns only
     /// when something is wrong.
     async fn take_all(mut self) -> EtcdError {
-        let hub = self.context.ports.watch.request.clone();
+        let hub = Watches::of(&self.context).hub().request.clone();
         loop {
             let union = match self.requests.next().await {
                 Some(Ok(request)) => request.request_union,
@@ -225,7 +238,7 @@ where
     fn typed(&self, union: RequestUnion, refusal: Option<WatchRefusal>) -> StreamRequest {
         match union {
             RequestUnion::CreateRequest(request) => {
-                let view = self.context.views.peek();
+                let view = Watches::of(&self.context).views().peek();
                 let seen = Seen {
                     revision: view.revision().0,
                     compacted_revision: view.compacted_revision().0,
@@ -317,22 +330,18 @@ impl Responses {
     }
 
     fn complete(&mut self, response: HubResponse, wake_hub: bool) -> WatchResponse {
+        let watches = Watches::of(&self.context);
         if wake_hub {
             let stream = self.stream;
             // A hub that has stopped has let go of the sink as well, which is noticed next.
-            let _stopped = self
-                .context
-                .ports
-                .watch
-                .sink_ready
-                .deliver(SinkReady { stream });
+            let _stopped = watches.hub().sink_ready.deliver(SinkReady { stream });
         }
-        let header = self.context.header_at(response.revision);
+        let header = watches.consensus().header_at(response.revision);
         let (response, may_be_split) = response.into_message(header);
         if !may_be_split {
             return response;
         }
-        let limit_bytes = self.context.limits.max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
+        let limit_bytes = watches.limits().max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
         let mut pieces = watch_pieces::split(response, limit_bytes);
         let first = pieces.next();
         self.pieces = Some(pieces);
@@ -367,10 +376,8 @@ impl Drop for Responses {
         self.over.abort();
         let stream = self.stream;
         // A hub that has stopped has forgotten it already.
-        let _stopped = self
-            .context
-            .ports
-            .watch
+        let _stopped = Watches::of(&self.context)
+            .hub()
             .close
             .deliver(CloseStream { stream });
     }
