@@ -8,6 +8,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod nospace;
 mod participation;
 
 use goldenscript::{Command, Context};
