@@ -31,31 +31,34 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 ];
 
 /// Where the server sleeps, and why that decides nothing about the cluster. A loop that does belongs in an actor.
+/// The number counts the places in the file, so that a further one needs a reason too.
 #[rustfmt::skip]
-const TIMERS: &[(&str, &str)] = &[
-    ("src/api/leader.rs", "one request waits for a leader, until its deadline"),
-    ("src/api/stalls.rs", "reports a stalled write path"),
-    ("src/api/watch.rs", "one stream that requires a leader checks for one"),
-    ("src/audit/writer.rs", "retries a write of the audit log"),
-    ("src/bin/rusdutl/cli.rs", "waits for a file lock"),
-    ("src/discovery/service.rs", "retries the discovery service before the member exists"),
-    ("src/http/health.rs", "one probe waits for a leader"),
-    ("src/http/pprof.rs", "the duration of a profile"),
-    ("src/listen/handshakes.rs", "timeouts of one connection"),
-    ("src/listen/keepalive.rs", "timeouts of one connection"),
-    ("src/listen/memory/mod.rs", "timeouts of one connection"),
-    ("src/listen/mod.rs", "pauses after a failed accept"),
-    ("src/listen/window/mod.rs", "timeouts of one connection"),
-    ("src/net/connect.rs", "staggers the addresses of one dial"),
-    ("src/net/names.rs", "retries a DNS lookup"),
-    ("src/peer/neighbours.rs", "retries a request before the member exists"),
-    ("src/peer/peers.rs", "closes the connections to a removed member"),
-    ("src/peer/remote.rs", "redials and probes a peer"),
-    ("src/peer/snapshot/pins.rs", "limits the rate of pages"),
-    ("src/peer/standalone.rs", "the clock of a core for programs without its actor"),
-    ("src/peer/stream.rs", "the heartbeats of one stream"),
-    ("src/rpc/otlp.rs", "batches spans"),
-    ("src/rpc/otlp/retry.rs", "retries an export of spans"),
+const TIMERS: &[(&str, usize, &str)] = &[
+    ("src/api/leader.rs", 3, "one request waits for a leader, until its deadline"),
+    ("src/api/stalls.rs", 1, "reports a stalled write path"),
+    ("src/api/watch.rs", 1, "one stream that requires a leader checks for one"),
+    ("src/audit/writer.rs", 1, "retries a write of the audit log"),
+    ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),
+    ("src/discovery/srv.rs", 1, "retries a DNS lookup before the member exists"),
+    ("src/discovery/service.rs", 1, "retries the discovery service before the member exists"),
+    ("src/http/health.rs", 2, "one probe waits for a leader"),
+    ("src/http/pprof.rs", 1, "the duration of a profile"),
+    ("src/listen/handshakes.rs", 3, "timeouts of one connection"),
+    ("src/listen/keepalive.rs", 1, "timeouts of one connection"),
+    ("src/listen/memory/mod.rs", 1, "timeouts of one connection"),
+    ("src/listen/mod.rs", 1, "pauses after a failed accept"),
+    ("src/listen/window/mod.rs", 1, "timeouts of one connection"),
+    ("src/net/connect.rs", 1, "staggers the addresses of one dial"),
+    ("src/net/names.rs", 2, "retries a DNS lookup"),
+    ("src/peer/join.rs", 1, "retries a peer whose name does not resolve, before the member exists"),
+    ("src/peer/neighbours.rs", 1, "retries a request before the member exists"),
+    ("src/peer/peers.rs", 1, "closes the connections to a removed member"),
+    ("src/peer/remote.rs", 2, "redials and probes a peer"),
+    ("src/peer/snapshot/pins.rs", 1, "limits the rate of pages"),
+    ("src/peer/standalone.rs", 2, "the clock of a core for programs without its actor"),
+    ("src/peer/stream.rs", 1, "the heartbeats of one stream"),
+    ("src/rpc/otlp.rs", 1, "batches spans"),
+    ("src/rpc/otlp/retry.rs", 1, "retries an export of spans"),
 ];
 
 /// Crates with unsafe code in some file: they cannot forbid it.
@@ -113,7 +116,7 @@ pub fn sleeps(source: &Source) -> Vec<Violation> {
         .collect()
 }
 
-/// Sleeps and intervals in the server.
+/// Sleeps, intervals and retry schedules in the server.
 pub fn timers(source: &Source) -> Vec<Violation> {
     const NAMES: &[&str] = &[
         "thread::sleep",
@@ -121,6 +124,7 @@ pub fn timers(source: &Source) -> Vec<Violation> {
         "time::sleep_until",
         "time::interval",
         "time::interval_at",
+        "Retries::start",
     ];
     names(source.product())
         .into_iter()
@@ -200,7 +204,21 @@ fn nothing_waits_by_sleeping() {
 fn no_timer_in_the_server_decides_on_the_cluster() {
     let sources = crate::sources();
     let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(timers).collect();
-    crate::assert_only(&found, TIMERS.iter().map(|(path, _)| (*path, "timer")));
+    crate::assert_only(&found, TIMERS.iter().map(|(path, ..)| (*path, "timer")));
+    let counted = TIMERS.iter().map(|&(path, listed, _)| {
+        (
+            path,
+            listed,
+            found.iter().filter(|it| it.path == path).count(),
+        )
+    });
+    let wrong: Vec<_> = counted
+        .filter(|(_, listed, count)| listed != count)
+        .collect();
+    assert!(
+        wrong.is_empty(),
+        "file, timers listed, timers found: {wrong:?}"
+    );
 }
 
 #[test]
