@@ -95,9 +95,7 @@ impl World {
             Hashes::Keys(own, theirs) => {
                 let ask = |at| Some(Hashed::from(process?.views.hash_kv(at).ok()?));
                 let mut hash = match ask(At::Revision(Revision(own.hash_revision))) {
-                    Some(first) if own.doubts(&first) => {
-                        ask(At::Newest).and_then(|newest| own.resolve(first, newest))
-                    }
+                    Some(first) if own.doubts(&first) => own.resolve(first, ask(At::Newest)),
                     first => first,
                 };
                 if self.host.has(Planted::HashOfAnotherCompaction)
