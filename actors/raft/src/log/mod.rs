@@ -148,6 +148,12 @@ impl Log {
         make_dir(&dir)?;
         let lock = lock(&dir)?;
         let torn_rewrite = verify_segments(&dir)?;
+        // Closing would not release the lock while a child process, forked by another thread, has not yet called exec.
+        lock.unlock().map_err(|source| LogError::Io {
+            action: "release the lock file",
+            path: dir.join("LOCK"),
+            source,
+        })?;
         drop(lock);
         let engine = open_engine(&config)?;
         sync_dir(&dir)?;
