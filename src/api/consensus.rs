@@ -68,8 +68,8 @@ impl Consensus<'_> {
         .await
     }
 
-    /// Waits for what consensus or an actor answers, but no longer than a request may (G-13). Whoever is asked may have
-    /// a deadline of his own, and cannot keep it when he stands still: this one is kept by the threads of the requests.
+    /// Waits for a reply from Raft or an actor, until the request timeout (G-13). A stalled actor cannot enforce its
+    /// own deadline, so this timer runs on the request's thread.
     pub(super) async fn in_time<T>(
         self,
         answer: impl Future<Output = Result<T, EtcdError>>,
@@ -78,8 +78,8 @@ impl Consensus<'_> {
         answered.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
-    /// Waits for work that may take long, as long as it has begun after the time of a request, and the member has not
-    /// stood still for that time.
+    /// Waits for long-running work. It times out only if the work has not started within the request timeout, or if
+    /// the member has been stalled for that long.
     pub(super) async fn at_length<T>(
         self,
         answer: impl Future<Output = Result<T, EtcdError>>,
@@ -101,7 +101,7 @@ impl Consensus<'_> {
         }
     }
 
-    /// The error of a request that was made as long ago as one may take.
+    /// The error for a request whose timeout has just expired.
     pub(super) fn timed_out(self) -> EtcdError {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let limit_ms = millis(self.limits().request_timeout);
