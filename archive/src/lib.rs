@@ -1,0 +1,1 @@
+//! The archive of a continuous backup: its format and its object store.
