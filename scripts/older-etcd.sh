@@ -2,6 +2,8 @@
 # Builds etcd and etcdutl of earlier minor versions into target/go-bin, as etcd-3.5, etcdutl-3.5 and so on, from the
 # versions pinned in tests/go/tools/3.*. Those pin the libraries of 3.7 where they can, so that Go compiles them once.
 # Go leaves alone what is up to date.
+#
+# It also builds etcd-3.6.5 from tests/go/tools/patches. `scripts/older-etcd.sh all` builds every patch that is there.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,6 +14,12 @@ for module in tests/go/tools/3.*; do
     minor="$(basename "$module")"
     go -C "$module" build -buildvcs=false -trimpath -ldflags '-s -w' -o "$out/etcd-$minor" go.etcd.io/etcd/server/v3
     go -C "$module" build -buildvcs=false -trimpath -ldflags '-s -w' -o "$out/etcdutl-$minor" go.etcd.io/etcd/etcdutl/v3
+done
+for module in tests/go/tools/patches/*; do
+    patch="$(basename "$module")"
+    if [[ "$patch" == 3.6.5 || "${1:-}" == all ]]; then
+        go -C "$module" build -buildvcs=false -trimpath -ldflags '-s -w' -o "$out/etcd-$patch" go.etcd.io/etcd/server/v3
+    fi
 done
 
 # 3.4 is no Go module. Debian 12 has it, and its etcdctl is what etcdutl is later.
