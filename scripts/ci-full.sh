@@ -24,11 +24,15 @@ step_upgrade() {
     local old
     old="$(scripts/last-release.sh)"
     RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster upgrade
+    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours -count=1 -run TestTheLastRelease
 }
 
 step_simulation() { scripts/simulate.sh; }
 
-step_go() { go -C tests/go test ./... -p 1 -count=1 -timeout 30m; }
+step_go() {
+    scripts/older-etcd.sh all
+    go -C tests/go test ./... -p 1 -count=1 -timeout 30m
+}
 
 step_soak() {
     scripts/store-soak.sh 120

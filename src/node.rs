@@ -21,6 +21,7 @@ mod peering;
 mod supervision;
 mod threads;
 mod tuner;
+mod version;
 
 use crate::api::auth::Guard;
 use crate::api::stalls::Stalls;
@@ -144,10 +145,10 @@ impl Node {
             log,
             bootstrap,
             disk,
-            actors,
-            requests,
+            mut actors,
+            mut requests,
             auth,
-            facts,
+            mut facts,
             heartbeat_interval,
             peers,
         } = parts;
@@ -155,10 +156,10 @@ impl Node {
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
-        let disk = open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
+        let mut disk = open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
+        version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
-        let incarnation = disk.incarnation;
-        let has_grown = disk.has_grown;
+        let (incarnation, has_grown) = (disk.incarnation, disk.has_grown);
         crate::process_metrics::show(facts, identity.member);
         let threads = Threads::start()?;
         let clock = Clock::start();
@@ -182,8 +183,7 @@ impl Node {
             (data_dir, engines),
         );
         let ask_leader = peering.ask_leader.clone();
-        let (context, joined) = context(requests, identity, graph, clock, ask_leader)?;
-        let api = Arc::new(Api::new(context));
+        let (api, joined) = api(requests, identity, graph, clock, ask_leader)?;
         Ok(Self {
             tuner: Tuner {
                 api: api.clone(),
@@ -284,8 +284,9 @@ async fn open_disk(
             identity
         }
         None => {
-            let bootstrap = bootstrap.begin(connector).await?;
-            log.bootstrap(&bootstrap).map_err(DiskError::from)?;
+            let (bootstrap, survey) = bootstrap.begin(connector).await?;
+            let begun = log.bootstrap_with(&bootstrap, disk::inherited::of(&survey));
+            begun.map_err(DiskError::from)?;
             bootstrap.identity
         }
     };
@@ -310,16 +311,18 @@ fn rewrite(graph: &Graph) {
     }
 }
 
-/// What requests share of the graph, and when it has joined its cluster.
-fn context(
+/// The requests over the graph, and when it has joined its cluster.
+fn api(
     parts: RequestParts,
     identity: Identity,
     graph: Graph,
     clock: Clock,
     ask_leader: Port<AskLeader>,
-) -> Result<(Context, Pending<()>), NodeError> {
+) -> Result<(Arc<Api>, Pending<()>), NodeError> {
     let RequestParts {
         version,
+        is_version_given: _,
+        modes,
         limits,
         stop_serving_on_defragment,
         strict_reconfig_check,
@@ -367,7 +370,7 @@ fn context(
         applied: publications.applied,
         published: publications.published,
     };
-    Ok((context, graph.joined))
+    Ok((Arc::new(Api::new(context).with_modes(modes)), graph.joined))
 }
 
 fn watch_ports(hub: rusd_watch::Ports) -> context::WatchPorts {

@@ -67,7 +67,9 @@ impl Export {
         raftpb::Snapshot {
             data: v2_store::encode(&self.roster).into(),
             metadata: Some(raftpb::SnapshotMetadata {
-                conf_state: Some(schema::conf_state(&self.roster.members)),
+                conf_state: Some(schema::conf_state(
+                    &self.roster.configuration(&self.snapshot),
+                )),
                 index: applied.index,
                 term: applied.term,
             }),

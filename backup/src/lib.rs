@@ -16,6 +16,7 @@ mod image;
 mod refound;
 mod schema;
 mod status;
+mod v2_roster;
 mod v2_store;
 pub mod wal;
 
@@ -26,6 +27,7 @@ pub use image::Image;
 pub use refound::refound;
 pub use schema::conf_state;
 pub use status::Status;
+pub use v2_roster::v2_roster;
 
 use rusd_state::StateMachine;
 use rusd_storage::mvcc::Snapshot;

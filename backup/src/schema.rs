@@ -71,7 +71,7 @@ pub fn small_buckets(snapshot: &Snapshot, roster: &Roster) -> BTreeMap<&'static 
         .iter()
         .map(|id| (hex(id.0), "removed".into()));
     let mut buckets = BTreeMap::from([
-        (META, meta(snapshot.standing(), roster)),
+        (META, meta(snapshot, roster)),
         (CLUSTER, cluster(roster)),
         (MEMBERS, members.collect()),
         (REMOVED, removed.collect()),
@@ -110,10 +110,11 @@ pub fn conf_state(members: &[Member]) -> ConfState {
     }
 }
 
-fn meta(standing: Standing, roster: &Roster) -> Records {
+fn meta(snapshot: &Snapshot, roster: &Roster) -> Records {
+    let standing = snapshot.standing();
     let ConfState {
         voters, learners, ..
-    } = conf_state(&roster.members);
+    } = conf_state(&roster.configuration(snapshot));
     let conf = json!({"voters": voters, "learners": learners, "auto_leave": false});
     let mut meta = Records::from([
         (INDEX.into(), standing.applied.index.to_be_bytes().into()),

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
+pub mod apply_mode;
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod conf_change;
@@ -26,6 +27,7 @@ pub mod lease_internal;
 pub mod loggable;
 pub mod member_json;
 pub mod odd_entry;
+pub mod release;
 pub mod request;
 pub mod response;
 

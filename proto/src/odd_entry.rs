@@ -21,7 +21,8 @@ const AUTH_FIELDS: Range<u32> = 1100..1300;
 pub enum OddEntry {
     /// The same as this request.
     Request(Box<InternalRaftRequest>),
-    /// Nothing: it is about a user or role whose name is not UTF-8, as etcd 3.6 allows, and there is no such.
+    /// Nothing: it is about a user or role whose name is not UTF-8, as etcd 3.6 allows, and there is no such. Or it
+    /// reads etcd 3.5's v2 store, or expires keys there.
     NoEffect,
     /// It adds such a user or role, if whom the header names may do that.
     AddsName(Option<RequestHeader>),
@@ -45,7 +46,7 @@ impl OddEntry {
                 txn: Some(deep_txn(data.slice_ref(field(data, number)?), 0)?),
                 ..InternalRaftRequest::default()
             },
-            _ => of_v2(data)?,
+            _ => return of_v2(data),
         };
         Some(Self::Request(Box::new(request)))
     }
@@ -104,10 +105,24 @@ struct V2Request {
     value: String,
 }
 
-fn of_v2(data: &[u8]) -> Option<InternalRaftRequest> {
-    let old = V2Request::decode(data)
-        .ok()
-        .filter(|old| old.method == "PUT")?;
+/// Whether an entry is a v2 request that rusd can apply. Such a request has no header.
+pub(crate) fn is_known_v2(data: &Bytes) -> bool {
+    field(data, HEADER).is_none()
+        && InternalRaftRequest::decode(data.clone()).is_err()
+        && of_v2(data).is_some()
+}
+
+fn of_v2(data: &[u8]) -> Option<OddEntry> {
+    let old = V2Request::decode(data).ok()?;
+    match old.method.as_str() {
+        "PUT" => Some(OddEntry::Request(Box::new(of_v2_put(old)?))),
+        // With `--enable-v2`, each request for `/health` proposes a QGET.
+        "QGET" | "SYNC" => Some(OddEntry::NoEffect),
+        _ => None,
+    }
+}
+
+fn of_v2_put(old: V2Request) -> Option<InternalRaftRequest> {
     let mut request = InternalRaftRequest::default();
     if old.path == "/0/version" {
         request.cluster_version_set = Some(ClusterVersionSetRequest { ver: old.value });

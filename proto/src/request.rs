@@ -3,7 +3,7 @@
 use crate::etcdserverpb::InternalRaftRequest;
 use crate::ids::{MemberId, RequestId};
 use crate::kind::RequestKind;
-use crate::odd_entry::OddEntry;
+use crate::odd_entry::{OddEntry, is_known_v2};
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -80,13 +80,14 @@ pub fn has_plain_password(request: &InternalRaftRequest) -> bool {
 }
 
 /// Whether every member can apply an entry with this data: a request of a kind that it keeps, under an id. One that it
-/// cannot apply ends a member.
+/// cannot apply ends a member. The v2 requests that etcd 3.5 forwards have no header id.
 pub fn is_applicable(data: &Bytes) -> bool {
     let request = InternalRaftRequest::decode(data.clone());
     let is_odd = |_| matches!(OddEntry::read(data), Some(OddEntry::Request(_)));
     request.map_or_else(is_odd, |request| !has_plain_password(&request))
         && request_id(data).is_some_and(|id| id.0 != 0)
         && RequestKind::of(data) != RequestKind::Unknown
+        || is_known_v2(data)
 }
 
 /// A field of an encoded message.
@@ -192,6 +193,24 @@ mod tests {
         ] {
             assert!(!is_applicable(&data), "{data:?}");
         }
+    }
+
+    #[test]
+    fn pp_45_the_v2_requests_that_etcd_3_5_forwards_are_applicable() {
+        let v2 = |method: &str, path: &str, value: &str| {
+            let mut data = vec![0x08, 7];
+            for (field, text) in (2..).zip([method, path, value]) {
+                prost::encoding::string::encode(field, &text.to_owned(), &mut data);
+            }
+            // `Dir`, which etcd always writes.
+            data.extend([0x28, 0]);
+            is_applicable(&data.into())
+        };
+        assert!(v2("PUT", "/0/members/1f/attributes", r#"{"name":"m"}"#));
+        assert!(v2("PUT", "/0/version", "3.5.0"));
+        assert!(v2("QGET", "/1", ""));
+        assert!(!v2("PUT", "/1/key", "value"));
+        assert!(!v2("DELETE", "/1/key", ""));
     }
 
     #[test]

@@ -110,6 +110,7 @@ impl Api {
                 ..pb::Member::default()
             };
             cluster.may_be_at(&member.peer_ur_ls)?;
+            self.check_update_for_mode(request.id).await?;
             let id = MemberId(request.id);
             cluster.change(id, Change::Update(member)).await?;
             Ok(pb::MemberUpdateResponse {

@@ -8,6 +8,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::membershippb::DowngradeInfoSetRequest;
+use rusd_proto::release::Release;
 
 /// What a new cluster has until the versions of all its members are known.
 const UNSETTLED: &str = "3.0.0";
@@ -59,7 +60,7 @@ impl Maintenance<'_> {
         settled.unwrap_or_else(|| self.versions().storage.clone())
     }
 
-    fn cluster_version(self) -> Result<(u64, u64), EtcdError> {
+    fn cluster_version(self) -> Result<(u32, u32), EtcdError> {
         let published = self.published().load();
         let version = published.cluster_version.as_deref().and_then(major_minor);
         version.ok_or(EtcdError::ClusterVersionUnavailable)
@@ -69,7 +70,8 @@ impl Maintenance<'_> {
     async fn valid_target(self, asked: &str) -> Result<String, EtcdError> {
         let (major, minor) = major_minor(asked).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
         let is_downgrading = self.is_downgrading().await?;
-        if (major, minor.saturating_add(1)) != self.cluster_version()? {
+        // rusd can neither report 3.4 nor mix with it.
+        if (major, minor.saturating_add(1)) != self.cluster_version()? || minor < 5 {
             return Err(EtcdError::InvalidDowngradeTarget);
         }
         if is_downgrading {
@@ -91,13 +93,7 @@ impl Maintenance<'_> {
     }
 }
 
-/// Reads `3.6`, `3.6.1` or `3.6.0-rc.1`.
-fn major_minor(version: &str) -> Option<(u64, u64)> {
-    let release = version.split(['-', '+']).next()?;
-    let mut numbers = release.splitn(3, '.').map(str::parse::<u64>);
-    let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    let is_whole = numbers
-        .next()
-        .map_or(release == version, |patch| patch.is_ok());
-    is_whole.then_some((major, minor))
+fn major_minor(version: &str) -> Option<(u32, u32)> {
+    let Release { major, minor, .. } = version.parse().ok()?;
+    Some((major, minor))
 }

@@ -118,6 +118,7 @@ impl Api {
             }
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.txn(&request)).await?;
+            self.check_txn_for_mode(caller, &request).await?;
             let cost_ns = cost::txn_ns(&**self.context.views.peek(), &request)?;
             let wrapped = Cluster::of(&self.context).fit_txn(&mut request)?;
             let mut response = self.propose_costing(caller, &who, cost_ns, request).await?;

@@ -62,6 +62,7 @@ impl Api {
         self.unary(Rpc::LeaseRevoke, caller, request, async {
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.authenticated()).await?;
+            self.check_revoke_for_mode(caller, request.id).await?;
             auth.consensus().propose_for(&who, request, None).await
         })
         .await

@@ -60,6 +60,7 @@ mod leader;
 pub mod lease;
 pub mod maintenance;
 pub mod metrics;
+mod modes;
 mod observed;
 pub mod proposal;
 pub mod range_stream;
@@ -91,6 +92,7 @@ pub struct Api {
     streams: watch::Streams,
     snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
+    modes: rusd_state::ModeView,
 }
 
 impl Api {
@@ -102,6 +104,7 @@ impl Api {
             streams: watch::Streams::default(),
             snapshots: snapshot::Snapshots::default(),
             costly_writes: costly::CostlyWrites::default(),
+            modes: Default::default(),
         }
     }
 

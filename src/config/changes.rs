@@ -24,7 +24,11 @@ pub(super) const RELOADABLE: &[&str] = &[
 
 /// The value of every setting, as logs may show it.
 #[derive(Clone, PartialEq)]
-pub struct Values(BTreeMap<&'static str, String>);
+pub struct Values {
+    shown: BTreeMap<&'static str, String>,
+    /// Whether `--report-version` is set, even if to 3.7.1.
+    pub(super) is_version_given: bool,
+}
 
 /// A setting that has another value now.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,13 +49,18 @@ impl Values {
             let value = show_value(flag, settings.value(flag.name)?);
             Some((flag.name, value.trim_matches('"').to_owned()))
         });
-        Self(shown.collect())
+        Self {
+            shown: shown.collect(),
+            is_version_given: settings
+                .get::<String>("report-version")
+                .is_ok_and(|text| !text.is_empty()),
+        }
     }
 
     /// Takes over what is reloadable, and lists all that differs. What needs a restart is listed every time.
     pub fn update(&mut self, new: &Self) -> Vec<Change> {
         let mut changes = Vec::new();
-        for ((&setting, old), new) in self.0.iter_mut().zip(new.0.values()) {
+        for ((&setting, old), new) in self.shown.iter_mut().zip(new.shown.values()) {
             if old == new {
                 continue;
             }

@@ -139,9 +139,8 @@ fn reported(
         .get("RUSD_REPORT_VERSION")
         .map(String::as_str)
         .filter(|text| !text.is_empty());
-    let default = flags::find(NAME).map_or("", |flag| flag.default);
-    let text = flag.or(variable).unwrap_or(default);
-    text.parse().map_err(|reason| ConfigError::BadValue {
+    let text = flag.or(variable).unwrap_or_default();
+    ReportedVersion::of_setting(text).map_err(|reason| ConfigError::BadValue {
         place: format!("--{NAME}"),
         value: format!("{text:?}"),
         reason,

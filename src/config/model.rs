@@ -63,6 +63,13 @@ impl Config {
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.raft.election_timeout
     }
+
+    /// `--report-version`, if it is set or a program has changed the field. Without it, a member may report the version
+    /// of its cluster.
+    pub fn given_version(&self) -> Option<ReportedVersion> {
+        let is_changed = self.reported_version != ReportedVersion::DEFAULT;
+        (self.values.is_version_given || is_changed).then_some(self.reported_version)
+    }
 }
 
 /// This member: what `--name`, `--data-dir` and `--wal-dir` say.

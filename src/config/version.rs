@@ -1,5 +1,6 @@
 //! The versions that the server shows.
 
+use rusd_proto::release::Release;
 use std::fmt;
 use std::str::FromStr;
 
@@ -15,7 +16,32 @@ pub struct ReportedVersion {
 }
 
 impl ReportedVersion {
-    /// The minor version: 6 or 7.
+    /// What a member reports unless it is told otherwise, or keeps its cluster's version.
+    pub(super) const DEFAULT: Self = Self { minor: 7, patch: 1 };
+
+    /// Parses `--report-version`, which may be empty.
+    pub(super) fn of_setting(text: &str) -> Result<Self, String> {
+        match text {
+            "" => Ok(Self::DEFAULT),
+            text => text.parse(),
+        }
+    }
+
+    /// None if the release is not 3.5.x, 3.6.x or 3.7.x.
+    pub fn of(release: Release) -> Option<Self> {
+        let minor = u16::try_from(release.minor).ok();
+        Some(Self {
+            minor: minor.filter(|minor| release.major == 3 && (5..=7).contains(minor))?,
+            patch: release.patch.try_into().ok()?,
+        })
+    }
+
+    /// The same as a release of etcd.
+    pub fn release(self) -> Release {
+        Release::v3(self.minor.into(), self.patch.into())
+    }
+
+    /// The minor version: 5, 6 or 7.
     pub fn minor(self) -> u16 {
         self.minor
     }
@@ -30,23 +56,9 @@ impl FromStr for ReportedVersion {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = || format!("{text:?} is not 3.6.x or 3.7.x");
-        let patch_text = |prefix: &str| text.strip_prefix(prefix);
-        let (minor, patch) = match (patch_text("3.6."), patch_text("3.7.")) {
-            (Some(patch), _) => (6, patch),
-            (_, Some(patch)) => (7, patch),
-            _ => return Err(known()),
-        };
-        let plain = !patch.is_empty()
-            && patch.bytes().all(|b| b.is_ascii_digit())
-            && (patch == "0" || !patch.starts_with('0'));
-        if !plain {
-            return Err(known());
-        }
-        Ok(ReportedVersion {
-            minor,
-            patch: patch.parse().map_err(|_| known())?,
-        })
+        let version = text.parse().ok().and_then(Self::of);
+        let plain = version.filter(|version| version.to_string() == text);
+        plain.ok_or_else(|| format!("{text:?} is not 3.5.x, 3.6.x or 3.7.x"))
     }
 }
 
@@ -102,13 +114,13 @@ mod tests {
 
     #[test]
     fn pr12_only_plain_versions_of_the_implemented_minors_are_reported() {
-        for text in ["3.7.1", "3.6.0", "3.6.14"] {
+        for text in ["3.7.1", "3.6.0", "3.6.14", "3.5.21"] {
             assert_eq!(text.parse::<ReportedVersion>().unwrap().to_string(), text);
         }
         for text in [
             "",
             "3.7",
-            "3.5.13",
+            "3.4.13",
             "3.8.0",
             "3.7.01",
             "3.7.1-rc.0",

@@ -50,6 +50,11 @@ pub enum DiskError {
     /// The log records that a peer reported this member's removal.
     #[error("the member has been permanently removed from the cluster (reported by member {0})")]
     Removed(MemberId),
+    /// The log names an apply mode or a version that this build does not know.
+    #[error(
+        "the log has the apply mode and version {0:?}, which this build does not know: start a newer build of rusd"
+    )]
+    UnknownMode(String),
     /// The configuration is not that of the cluster that the member is in.
     #[error(transparent)]
     Config(#[from] ConfigError),

@@ -15,6 +15,7 @@ pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;
+pub(crate) mod inherited;
 mod layout;
 mod log;
 mod migration;
@@ -203,8 +204,9 @@ fn open_storage(
             options,
         })));
     }
-    let opened = opened?;
+    let mut opened = opened?;
     recover_log(decision, data_dir, log)?;
+    inherited::seed(log, &mut opened.machine)?;
     Ok(opened)
 }
 

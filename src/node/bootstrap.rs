@@ -3,7 +3,7 @@
 use crate::config::{Cluster, ConfigError, Discovery};
 use crate::discovery::{self, DiscoveryError};
 use crate::net;
-use crate::peer::{self, JoinError, Newcomer};
+use crate::peer::{self, JoinError, Newcomer, Survey};
 use crate::tls::Connector;
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
@@ -30,6 +30,7 @@ pub struct BootstrapParts {
     pub name: String,
     pub cluster: Cluster,
     pub newcomer: Newcomer,
+    pub is_version_given: bool,
 }
 
 impl BootstrapParts {
@@ -46,39 +47,41 @@ impl BootstrapParts {
 
     /// How the log begins: with the first entries of a cluster, which every founder makes by itself, or with none, if
     /// the member gets them from others. This asks others, and may take long.
-    pub async fn begin(self, connector: &Connector) -> Result<Bootstrap, BootstrapError> {
-        let bootstrap = self.find_cluster(connector).await?;
+    pub async fn begin(self, connector: &Connector) -> Result<(Bootstrap, Survey), BootstrapError> {
+        let (bootstrap, survey) = self.find_cluster(connector).await?;
         let Identity { cluster, member } = bootstrap.identity;
         info!("local-member-id" = %member, "cluster-id" = %cluster, "starting local member");
-        Ok(bootstrap)
+        Ok((bootstrap, survey))
     }
 
-    async fn find_cluster(self, connector: &Connector) -> Result<Bootstrap, BootstrapError> {
+    async fn find_cluster(
+        self,
+        connector: &Connector,
+    ) -> Result<(Bootstrap, Survey), BootstrapError> {
         let Self {
             name,
             cluster,
             newcomer,
+            is_version_given,
         } = self;
         let cluster = discovery::find(&name, cluster).await?;
         net::check_with_names(|resolve| cluster.check_bootstrap(&name, resolve)).await?;
         let own = cluster.initial.member(&name);
         let own = own.unwrap_or(&cluster.advertise_peer_urls).to_strings();
         let own = derived_ids::member_id(&own, &cluster.token, None);
-        let joined = peer::join(connector, &name, &cluster, own, newcomer).await?;
+        let (joined, survey) =
+            peer::join_with_survey(connector, &name, &cluster, own, newcomer, is_version_given)
+                .await?;
         if let Some((cluster, member)) = joined {
-            return Ok(Bootstrap {
-                identity: Identity { cluster, member },
-                members: Vec::new(),
-            });
+            let (identity, members) = (Identity { cluster, member }, Vec::new());
+            return Ok((Bootstrap { identity, members }, survey));
         }
         let members = cluster.initial.founders(&cluster.token);
         let ids: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
-        Ok(Bootstrap {
-            identity: Identity {
-                cluster: derived_ids::cluster_id(&ids),
-                member: own,
-            },
-            members,
-        })
+        let identity = Identity {
+            cluster: derived_ids::cluster_id(&ids),
+            member: own,
+        };
+        Ok((Bootstrap { identity, members }, survey))
     }
 }

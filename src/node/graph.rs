@@ -333,7 +333,7 @@ fn raft_configs(
     let config = CoreConfig {
         member,
         applied: machine.applied().0,
-        members: machine.members().list().to_vec(),
+        members: machine.members().configuration(),
         heartbeat_ms,
         election_ms,
         pre_vote,

@@ -103,6 +103,10 @@ pub(super) struct MembersParts {
 /// What handlers of requests are told.
 pub(super) struct RequestParts {
     pub(super) version: ReportedVersion,
+    /// Whether the version is the operator's choice.
+    pub(super) is_version_given: bool,
+    /// That of the state machine, once the disk is open.
+    pub(super) modes: rusd_state::ModeView,
     pub(super) limits: Limits,
     pub(super) stop_serving_on_defragment: bool,
     pub(super) strict_reconfig_check: bool,
@@ -113,6 +117,7 @@ impl Parts {
     /// Takes a configuration apart. How to log was told before, when the log was set up.
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
+        let is_version_given = config.given_version().is_some();
         let Config {
             member,
             listen,
@@ -152,12 +157,12 @@ impl Parts {
             checks_ms: checks_ms(&cluster, &gates),
             members: members_parts(&name, &cluster, reported_version),
         };
-        let requests = request_parts(reported_version, limits, &cluster, &gates);
+        let requests = request_parts(reported_version, is_version_given, limits, &cluster, &gates);
         let peers = peer_parts(&cluster, &tls, &gates);
         let disk = disk_settings(storage, &cluster, &requests.limits);
         let node = NodeParts {
             log,
-            bootstrap: bootstrap_parts(name, cluster, reported_version, &peers),
+            bootstrap: bootstrap_parts(name, cluster, &requests, &peers),
             disk,
             actors,
             requests,
@@ -194,11 +199,11 @@ fn disk_settings(
 fn bootstrap_parts(
     name: String,
     cluster: config::Cluster,
-    version: ReportedVersion,
+    requests: &RequestParts,
     peers: &PeerParts,
 ) -> BootstrapParts {
     let newcomer = Newcomer {
-        version,
+        version: requests.version,
         takes_etcd: peers.takes_etcd,
         is_strict: cluster.strict_reconfig_check,
     };
@@ -206,6 +211,7 @@ fn bootstrap_parts(
         name,
         cluster,
         newcomer,
+        is_version_given: requests.is_version_given,
     }
 }
 
@@ -219,12 +225,15 @@ fn facts(version: ReportedVersion, limits: &Limits, gates: &FeatureGates) -> Fac
 
 fn request_parts(
     version: ReportedVersion,
+    is_version_given: bool,
     limits: Limits,
     cluster: &config::Cluster,
     gates: &FeatureGates,
 ) -> RequestParts {
     RequestParts {
         version,
+        is_version_given,
+        modes: Default::default(),
         limits,
         stop_serving_on_defragment: gates.enabled(Gate::StopGrpcServiceOnDefrag),
         strict_reconfig_check: cluster.strict_reconfig_check,

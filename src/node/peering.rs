@@ -151,6 +151,7 @@ fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
         polls,
         removed,
         was_forced,
+        modes,
     } = ends;
     let is_removed = shared.removed.clone();
     tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
@@ -159,6 +160,7 @@ fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
     Peers::new(shared, graph.outbox.clone())
         .reporting_to(verdicts)
         .forced(was_forced)
+        .gated_by(modes)
 }
 
 fn receiver(

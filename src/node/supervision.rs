@@ -4,10 +4,12 @@ use super::graph::Unlinked;
 use super::parts::RequestParts;
 use super::peering::dial_timeout;
 use crate::disk::Disk;
+use crate::peer::ModeGate;
 use rusd_members::participation::{Participation, ParticipationConfig};
-use rusd_members::{Space, SupervisionLinks};
+use rusd_members::{ModeFacts, Space, SupervisionLinks};
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
+use std::sync::Arc;
 
 /// One poll is in flight for each former peer, and the log remembers no more of them than this.
 const POLLS_QUEUE: usize = 64;
@@ -19,6 +21,7 @@ pub struct PeerEnds {
     /// Resolves when this member learns of its removal.
     pub removed: Pending<()>,
     pub was_forced: bool,
+    pub modes: Arc<ModeGate>,
 }
 
 /// The core, with the peers that the disk knows of.
@@ -54,18 +57,27 @@ pub fn link(
             clear_percent: limits.nospace_clear_percent,
         }
     };
+    let modes = Arc::new(ModeGate::new(requests.modes.clone()));
+    let (gate, version) = (modes.clone(), requests.version.release());
+    let mode_facts = move || ModeFacts {
+        modes: gate.modes(),
+        version,
+        has_unaware_peer: gate.has_unaware_peer(),
+    };
     let links = SupervisionLinks {
         raft: actors.raft.rulings(),
         poll,
         removed: removed_reply,
         exit: exit_reply,
         space: Box::new(space),
+        modes: Box::new(mode_facts),
     };
     let ends = PeerEnds {
         was_forced: participation.was_forced(),
         verdicts: actors.members.supervise(participation, links),
         polls,
         removed,
+        modes,
     };
     (ends, exit)
 }

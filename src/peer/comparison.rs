@@ -45,6 +45,27 @@ pub struct HashRequest {
     pub kept: bool,
 }
 
+/// A response to a [`HashRequest`].
+#[derive(Deserialize)]
+pub(super) struct HashResponse {
+    #[serde(flatten)]
+    hashed: Hashed,
+    #[serde(default)]
+    header: serde_json::Value,
+}
+
+impl HashResponse {
+    /// etcd 3.5 leaves out `hash_revision`. It has hashed the revision that was asked for, or else that of its header.
+    pub(super) fn at(self, asked: i64) -> Hashed {
+        let newest = self.header["revision"].as_i64().unwrap_or_default();
+        let revisions = [self.hashed.hash_revision, asked];
+        Hashed {
+            hash_revision: revisions.into_iter().find(|it| *it > 0).unwrap_or(newest),
+            ..self.hashed
+        }
+    }
+}
+
 /// The data of this member is not that of the others.
 #[derive(Debug, Error)]
 #[error(
@@ -146,8 +167,9 @@ impl Comparison<'_> {
             };
             let request = serde_json::to_vec(&request).ok()?.into();
             let answer = dial::get(connector, &url, HASH_PATH, request, HASH_TIMEOUT).await;
-            serde_json::from_slice::<Hashed>(&answer.ok()?.2)
+            serde_json::from_slice::<HashResponse>(&answer.ok()?.2)
                 .ok()?
+                .at(revision)
                 .beside(&own)
         };
         match ask(own.hash_revision).await {
@@ -162,8 +184,13 @@ impl Comparison<'_> {
     /// Asks members for their hashes. The arguments are those of [`HashRequest`].
     async fn hashes(&self, members: Vec<MemberId>, revision: i64, kept: bool) -> Said<Hashed> {
         let question = serde_json::to_vec(&HashRequest { revision, kept }).unwrap_or_default();
-        self.ask(members, HASH_PATH, question.into(), |_| true)
-            .await
+        let said: Said<HashResponse> = self
+            .ask(members, HASH_PATH, question.into(), |_| true)
+            .await;
+        let hashed = |(member, response): (_, Option<HashResponse>)| {
+            (member, response.map(|it| it.at(revision)))
+        };
+        said.into_iter().map(hashed).collect()
     }
 
     /// The digests of all members at the entry that this member has applied last, by part.

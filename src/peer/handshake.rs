@@ -8,6 +8,8 @@ use crate::tls::Connector;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
+use rusd_proto::apply_mode::ApplyMode;
+use rusd_proto::release::Release;
 
 const FROM: HeaderName = HeaderName::from_static("x-server-from");
 const TO: HeaderName = HeaderName::from_static("x-raft-to");
@@ -17,6 +19,10 @@ const CLUSTER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const RUSD: HeaderName = HeaderName::from_static("x-rusd-peer");
 const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
+/// The sender's build has apply modes.
+const HAS_MODES: HeaderName = HeaderName::from_static("x-rusd-has-apply-modes");
+/// In the response to `/version`: the modes of the sender's log.
+pub(super) const MODES: HeaderName = HeaderName::from_static("x-rusd-apply-modes");
 /// On a poll of a former peer: the sender has removed the addressee by `--force-new-cluster`.
 const FORCED_OUT: HeaderName = HeaderName::from_static("x-rusd-forced-out");
 
@@ -98,21 +104,13 @@ const NO_MIXING: Refusal = refusal(
 );
 const UNFIT_RELEASE: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "rusd mixes only with etcd 3.6 from 3.6.14 on and 3.7 from 3.7.1 on: others apply some entries differently",
+    "rusd mixes only with etcd 3.5.21 or a later 3.5, 3.6 and 3.7: upgrade etcd to one of those first",
 );
 
-/// Whether a member of etcd of this version may be in one cluster with this one. Earlier patches let nested
-/// transactions write under NOSPACE (PP-59); other minor versions have not been compared (PP-93).
+/// Whether a member of etcd of this version may be in one cluster with this one: rusd knows how it applies the log
+/// (PP-59, PP-93).
 pub fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
-    let patch_of = |minor| {
-        version
-            .strip_prefix(minor)?
-            .split(['-', '+'])
-            .next()?
-            .parse::<u32>()
-            .ok()
-    };
-    match patch_of("3.6.") >= Some(14) || patch_of("3.7.") >= Some(1) {
+    match version.parse().ok().and_then(ApplyMode::of).is_some() {
         _ if !takes_etcd => Err(NO_MIXING),
         true => Ok(()),
         false => Err(UNFIT_RELEASE),
@@ -150,7 +148,7 @@ impl Identity {
 
     /// The headers of an answer.
     pub fn of_response(&self) -> HeaderMap {
-        let mut headers = HeaderMap::new();
+        let mut headers = HeaderMap::from_iter([(HAS_MODES, HeaderValue::from_static("1"))]);
         if let Ok(version) = HeaderValue::try_from(&self.version) {
             headers.insert(VERSION, version);
         }
@@ -201,6 +199,11 @@ impl Identity {
 /// Whether the other side is a member of rusd.
 pub fn is_rusd(headers: &HeaderMap) -> bool {
     headers.contains_key(RUSD)
+}
+
+/// Whether the other side is a build of rusd without apply modes.
+pub(super) fn lacks_modes(headers: &HeaderMap) -> bool {
+    is_rusd(headers) && !headers.contains_key(HAS_MODES)
 }
 
 /// Whether the sender says that it has forced the addressee out.
@@ -260,11 +263,8 @@ fn version(headers: &HeaderMap, name: &HeaderName) -> Option<(u32, u32)> {
 
 /// Major and minor.
 pub fn parse_version(text: &str) -> Option<(u32, u32)> {
-    let mut parts = text.split('.').map(str::parse);
-    match (parts.next(), parts.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) => Some((major, minor)),
-        _ => None,
-    }
+    let Release { major, minor, .. } = text.parse().ok()?;
+    Some((major, minor))
 }
 
 #[cfg(test)]
@@ -272,14 +272,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pp_59_only_releases_that_apply_alike_are_taken() {
-        for version in ["3.6.14", "3.6.100", "3.7.1", "3.7.3-k3s1"] {
+    fn pp_59_only_releases_with_a_known_apply_mode_are_taken() {
+        for version in ["3.5.21", "3.6.0", "3.6.100", "3.7.0", "3.7.3-k3s1"] {
             assert_eq!(check_release(true, version), Ok(()), "{version}");
             assert_eq!(check_release(false, version), Err(NO_MIXING));
         }
-        for version in [
-            "", "3.4.37", "3.5.30", "3.6.2", "3.6.13", "3.7.0", "3.7.x", "3.8.1", "3.70.1",
-        ] {
+        for version in ["", "3.4.37", "3.5.20", "3.7.x", "3.8.1", "3.70.1"] {
             assert_eq!(
                 check_release(true, version),
                 Err(UNFIT_RELEASE),

@@ -1,8 +1,8 @@
 //! How a member without data finds the cluster that it is to join, and how a founder finds out that it has been one
 //! before (PP-42, PP-43).
 
-use super::neighbours::{Misfit, Newcomer};
-use super::{dial, handshake};
+use super::neighbours::{Misfit, Newcomer, meet};
+use super::{Survey, dial, handshake};
 use crate::config::{
     Cluster, ConfigError, EtcdUrl, InitialClusterState, Resolve, Urls, same_addresses,
 };
@@ -96,6 +96,20 @@ pub async fn join(
     founder: MemberId,
     newcomer: Newcomer,
 ) -> Result<Option<(ClusterId, MemberId)>, JoinError> {
+    let joined = join_with_survey(connector, name, cluster, founder, newcomer, true).await?;
+    Ok(joined.0)
+}
+
+/// The same, and what the member takes over from the others. Unless `is_version_given`, that includes their version.
+pub(crate) async fn join_with_survey(
+    connector: &Connector,
+    name: &str,
+    cluster: &Cluster,
+    founder: MemberId,
+    mut newcomer: Newcomer,
+    is_version_given: bool,
+) -> Result<(Option<(ClusterId, MemberId)>, Survey), JoinError> {
+    let default = (!is_version_given).then_some(newcomer.version);
     let members = cluster
         .initial
         .members()
@@ -108,9 +122,9 @@ pub async fn join(
             let answers = others().map(|url| ask(connector, url, FOUNDERS_TIMEOUT));
             let (answers, met) = tokio::join!(
                 join_all(answers),
-                newcomer.meet(connector, &members, FOUNDERS_TIMEOUT)
+                meet(connector, &members, newcomer.takes_etcd, FOUNDERS_TIMEOUT)
             );
-            met?;
+            let survey = Survey::for_joining(&met?, default)?;
             for found in answers {
                 if let Ok(found) = found
                     && found
@@ -121,15 +135,17 @@ pub async fn join(
                     return Err(JoinError::Bootstrapped(founder));
                 }
             }
-            Ok(None)
+            Ok((None, survey))
         }
         InitialClusterState::Existing => {
             let found = fetch(connector, &others().collect::<Vec<_>>()).await?;
             let matched = net::check_with_names(|resolve| find(name, cluster, &found, resolve));
             let own = check_own(cluster, &found, matched.await?)?;
-            let met = newcomer.meet(connector, &members, TIMEOUT).await?;
+            let met = meet(connector, &members, newcomer.takes_etcd, TIMEOUT).await?;
+            let survey = Survey::for_joining(&met, default)?;
+            newcomer.version = survey.version.unwrap_or(newcomer.version);
             newcomer.may_join(connector, &met, TIMEOUT).await?;
-            Ok(Some((found.cluster, own)))
+            Ok((Some((found.cluster, own)), survey))
         }
     }
 }

@@ -18,6 +18,7 @@
 //! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
+//! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the mode |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
@@ -32,6 +33,7 @@ mod join;
 mod messages;
 mod metrics;
 pub mod mixed;
+mod modes;
 mod neighbours;
 mod peers;
 mod questions;
@@ -42,6 +44,7 @@ mod shared;
 pub mod snapshot;
 mod standalone;
 mod stream;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -50,8 +53,10 @@ mod visit;
 pub use comparison::{Differs, check as check_data};
 pub use frame::Frame;
 pub use handshake::Identity;
+pub(crate) use join::join_with_survey;
 pub use join::{JoinError, join};
-pub use neighbours::Newcomer;
+pub(crate) use modes::ModeGate;
+pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
@@ -59,4 +64,5 @@ pub use server::{MESSAGES_BYTES_MAX, PeerServer};
 pub use shared::Shared;
 pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
+pub use survey::Survey;
 pub(crate) use trust::poll_former_peers;

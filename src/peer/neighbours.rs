@@ -8,6 +8,8 @@ use crate::tls::Connector;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;
+use rusd_proto::apply_mode::{Modes, SUPPORTED};
+use rusd_proto::release::Release;
 use serde::Deserialize;
 use std::cmp::Ordering;
 use std::time::{Duration, Instant};
@@ -18,9 +20,25 @@ use tracing::{info, warn};
 const PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Why a member must not join its cluster, or be adopted. Each text names the remedy.
 #[derive(Debug, Error)]
+#[non_exhaustive]
+#[allow(missing_docs)]
 pub enum Misfit {
+    #[error(
+        "the etcd members run patches that apply some requests differently: {0}. Run the same patch on all of them"
+    )]
+    Disagreeing(String),
+    #[error(
+        "the cluster is of version {0}, and rusd mixes only with etcd {SUPPORTED}: upgrade etcd to one of those first"
+    )]
+    Unsupported(Release),
+    #[error(
+        "etcd had not applied log entry {0}, its effect depends on etcd's patch version, and no other member \
+         responded. Set --report-version to the exact version of etcd that ran on this directory, or start that \
+         etcd again and stop it with SIGTERM"
+    )]
+    UnknownPatch(u64),
     #[error("the member at {url} is etcd {version}: {reason}")]
     Release {
         url: String,
@@ -60,43 +78,52 @@ pub struct Newcomer {
 
 /// A member that has answered.
 pub(super) struct Neighbour {
-    url: EtcdUrl,
-    is_rusd: bool,
-    versions: Versions,
+    pub(super) url: EtcdUrl,
+    pub(super) is_rusd: bool,
+    /// None of etcd, and of builds without apply modes.
+    pub(super) modes: Option<Modes>,
+    pub(super) versions: Versions,
 }
 
 /// PP-34.
 #[derive(Deserialize)]
-struct Versions {
-    etcdserver: String,
-    etcdcluster: String,
+pub(super) struct Versions {
+    pub(super) etcdserver: String,
+    pub(super) etcdcluster: String,
+}
+
+impl Neighbour {
+    pub(super) fn release(&self) -> Option<Release> {
+        self.versions.etcdserver.parse().ok()
+    }
+
+    pub(super) fn misfit(&self, reason: &'static str) -> Misfit {
+        Misfit::Release {
+            url: self.url.to_string(),
+            version: self.versions.etcdserver.clone(),
+            reason,
+        }
+    }
+}
+
+/// The members that answer, unless one is of a release that this one does not mix with. The others are looked at when
+/// they connect.
+pub(super) async fn meet(
+    connector: &Connector,
+    members: &[&Urls],
+    takes_etcd: bool,
+    timeout: Duration,
+) -> Result<Vec<Neighbour>, Misfit> {
+    let answers = join_all(members.iter().map(|urls| ask(connector, urls, timeout))).await;
+    let met: Vec<Neighbour> = answers.into_iter().flatten().collect();
+    for one in met.iter().filter(|one| !one.is_rusd) {
+        handshake::check_release(takes_etcd, &one.versions.etcdserver)
+            .map_err(|refusal| one.misfit(refusal.body))?;
+    }
+    Ok(met)
 }
 
 impl Newcomer {
-    /// The members that answer, unless one is of a release that this one does not mix with. The others are looked at
-    /// when they connect.
-    pub(super) async fn meet(
-        self,
-        connector: &Connector,
-        members: &[&Urls],
-        timeout: Duration,
-    ) -> Result<Vec<Neighbour>, Misfit> {
-        let answers = join_all(members.iter().map(|urls| ask(connector, urls, timeout))).await;
-        let met: Vec<Neighbour> = answers.into_iter().flatten().collect();
-        for Neighbour { url, versions, .. } in met.iter().filter(|one| !one.is_rusd) {
-            let version = versions.etcdserver.clone();
-            if let Err(refusal) = handshake::check_release(self.takes_etcd, &version) {
-                let (url, reason) = (url.to_string(), refusal.body);
-                return Err(Misfit::Release {
-                    url,
-                    version,
-                    reason,
-                });
-            }
-        }
-        Ok(met)
-    }
-
     /// Whether it may join a cluster that exists.
     pub(super) async fn may_join(
         self,
@@ -126,8 +153,8 @@ impl Newcomer {
                     }
                     warn!(
                         cluster, %own,
-                        "the cluster version will be upgraded when the last older member leaves; set --report-version \
-                         to prevent the upgrade"
+                        "the cluster version will be upgraded when the last older member leaves; unset \
+                         --report-version to prevent the upgrade"
                     );
                 }
             }
@@ -142,16 +169,22 @@ impl Newcomer {
     }
 }
 
-async fn ask(connector: &Connector, urls: &Urls, timeout: Duration) -> Option<Neighbour> {
+pub(super) async fn ask(
+    connector: &Connector,
+    urls: &Urls,
+    timeout: Duration,
+) -> Option<Neighbour> {
     for url in urls {
         if let Ok((_, headers, body)) =
             dial::get(connector, url, "/version", Bytes::new(), timeout).await
             && let Ok(versions) = serde_json::from_slice(&body)
         {
             let (url, is_rusd) = (url.clone(), handshake::is_rusd(&headers));
+            let modes = headers.get(handshake::MODES);
             return Some(Neighbour {
                 url,
                 is_rusd,
+                modes: modes.and_then(|modes| modes.to_str().ok()?.parse().ok()),
                 versions,
             });
         }

@@ -1,6 +1,7 @@
 //! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
 //! yet.
 
+use super::modes::ModeGate;
 use super::remote::Remote;
 use super::shared::Shared;
 use super::stream::Kind;
@@ -30,6 +31,7 @@ pub struct Peers {
     shared: Shared,
     verdicts: Verdicts,
     was_forced: bool,
+    modes: Arc<ModeGate>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -50,6 +52,7 @@ impl Peers {
             shared,
             verdicts: Verdicts::default(),
             was_forced: false,
+            modes: Arc::default(),
             outbox,
             peers: Mutex::default(),
         }
@@ -65,6 +68,16 @@ impl Peers {
     pub fn forced(mut self, was_forced: bool) -> Self {
         self.was_forced = was_forced;
         self
+    }
+
+    /// Refuses the peers that cannot follow the apply mode.
+    pub(crate) fn gated_by(mut self, modes: Arc<ModeGate>) -> Self {
+        self.modes = modes;
+        self
+    }
+
+    pub(super) fn modes(&self) -> &ModeGate {
+        &self.modes
     }
 
     pub(super) fn was_forced(&self) -> bool {
@@ -93,6 +106,7 @@ impl Peers {
         for (id, mut peer) in peers.extract_if(.., has_left) {
             info!("local-member-id" = %own, "removed-remote-peer-id" = %id, "removed remote peer");
             self.outbox.close(id);
+            self.modes.forget(id);
             if !published.removed.contains(&id) {
                 // It comes back when the entry that adds it is applied again, and its next connections are to count.
                 metrics::forgotten(own, id);
@@ -165,6 +179,7 @@ impl Peers {
                 return;
             };
             self.outbox.close(away);
+            self.modes.forget(away);
             peers.remove(&away);
         }
         let urls = urls(id, peer_urls);
@@ -184,6 +199,7 @@ impl Peers {
             urls,
             self.shared.clone(),
             self.verdicts.clone(),
+            self.modes.clone(),
         ));
         Peer {
             tasks: remote.connect(&queue),

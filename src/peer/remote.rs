@@ -4,6 +4,7 @@
 use super::dial::{self, DialError};
 use super::frame::{Frame, FrameError};
 use super::handshake::{self, LOST_DATA};
+use super::modes::ModeGate;
 use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
@@ -48,6 +49,7 @@ pub struct Remote {
     id: MemberId,
     shared: Shared,
     verdicts: Verdicts,
+    modes: Arc<ModeGate>,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
     url: AtomicUsize,
@@ -149,11 +151,13 @@ impl Remote {
         urls: Vec<EtcdUrl>,
         shared: Shared,
         verdicts: Verdicts,
+        modes: Arc<ModeGate>,
     ) -> Self {
         Self {
             id,
             shared,
             verdicts,
+            modes,
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
@@ -316,7 +320,8 @@ impl Remote {
                 cluster,
             });
         }
-        if let Err(refusal) = self.shared.identity.takes(response.headers()) {
+        let taken = self.shared.identity.takes(response.headers());
+        if let Err(refusal) = taken.and_then(|()| self.modes.dialled(self.id, response.headers())) {
             let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
             return Err(StreamEnd::Unwelcome { version, reason });
         }

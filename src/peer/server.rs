@@ -179,6 +179,7 @@ impl PeerServer {
             return Err(handshake::FORCED);
         }
         self.identity.takes(headers)?;
+        self.peers.modes().admits(headers)?;
         if self.peers.shared().has_lost_data(from, headers) {
             return Err(handshake::LOST_DATA);
         }
@@ -218,6 +219,7 @@ impl PeerServer {
         if !handshake::is_rusd(headers) {
             return Err(handshake::NOT_RUSD);
         }
+        self.peers.modes().admits(headers)?;
         if self.peers.remote(from).is_none() {
             return Err(handshake::STRANGER);
         }
@@ -232,6 +234,7 @@ impl PeerServer {
         self.identity.accepts(headers)?;
         let from = handshake::sender(headers).ok_or(handshake::BAD_FROM)?;
         self.identity.takes(headers)?;
+        self.peers.modes().admits(headers)?;
         match self.was_removed(from) {
             true => Err(UNPROCESSED),
             false => Ok(from),
@@ -316,7 +319,11 @@ impl PeerServer {
 
     /// PP-34.
     fn version(&self) -> Response<PeerBody> {
-        json(crate::http::version(Some(self.api.context())))
+        let mut response = json(crate::http::version(Some(self.api.context())));
+        if let Ok(modes) = HeaderValue::try_from(self.peers.modes().modes().to_string()) {
+            response.headers_mut().insert(handshake::MODES, modes);
+        }
+        response
     }
 }
 

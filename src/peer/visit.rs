@@ -11,6 +11,7 @@ use rusd_proto::authpb::Permission;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::auth_client::AuthClient;
 use rusd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use rusd_proto::request::ROOT;
 use rusd_state::auth::Auth;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -195,10 +196,16 @@ impl Accounts {
                 .find(|name| a.get(*name) != b.get(*name))?;
             Some(format!("the {kind} {name:?}"))
         }
+        // etcd 3.5 shows the stored permissions of the role root, and later versions a fixed one. Neither counts.
+        let [own_roles, their_roles] = [self, theirs].map(|all| {
+            let mut roles = all.roles.clone();
+            roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
+            roles
+        });
         let [here, there] = [self, theirs]
             .map(|all| format!("enabled {} at revision {}", all.is_enabled, all.revision));
         first("user", &self.users, &theirs.users)
-            .or_else(|| first("role", &self.roles, &theirs.roles))
+            .or_else(|| first("role", &own_roles, &their_roles))
             .or_else(|| (here != there).then(|| format!("{here} here, {there} there")))
     }
 }

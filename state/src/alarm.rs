@@ -8,8 +8,10 @@ use std::ops::ControlFlow;
 
 use prost::Message;
 use rusd_proto::EtcdError;
+use rusd_proto::apply_mode::{ApplyMode, Quirk};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
+use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::{AlarmMember, AlarmType, InternalRaftRequest};
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
@@ -76,7 +78,11 @@ impl Alarms {
 
     /// What the raised alarms say to a request: CORRUPT stops everything on keys and leases, NOSPACE what takes
     /// space.
-    pub(crate) fn admit(&self, request: &InternalRaftRequest) -> Result<(), EtcdError> {
+    pub(crate) fn admit(
+        &self,
+        request: &InternalRaftRequest,
+        mode: ApplyMode,
+    ) -> Result<(), EtcdError> {
         if self.raised.is_empty() {
             return Ok(());
         }
@@ -89,12 +95,16 @@ impl Alarms {
         if touches_data && self.has(AlarmType::Corrupt) {
             return Err(EtcdError::Corrupt);
         }
+        let has_put = |txn: &pb::TxnRequest| match mode.has(Quirk::NestedPutIgnoresNospace) {
+            true => {
+                let mut operations = txn.success.iter().chain(&txn.failure);
+                operations.any(|it| matches!(it.request, Some(Request::RequestPut(_))))
+            }
+            false => quota::txn_cost(txn) > 0,
+        };
         let takes_space = request.put.is_some()
             || request.lease_grant.is_some()
-            || request
-                .txn
-                .as_ref()
-                .is_some_and(|txn| quota::txn_cost(txn) > 0);
+            || request.txn.as_ref().is_some_and(has_put);
         if takes_space && self.has(AlarmType::Nospace) {
             return Err(EtcdError::NoSpace);
         }

@@ -7,9 +7,12 @@
 //!
 //! An entry at or below the applied index was applied before the last restart and is passed over.
 
+mod modes;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -32,6 +35,8 @@ use crate::lease::Leases;
 use crate::members::{MemberChange, Members, is_version};
 use crate::request;
 use crate::snapshot::Pinning;
+
+pub use modes::ModeView;
 
 /// What a log entry holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +156,7 @@ pub struct StateMachine {
     members: Members,
     auth: Arc<Auth>,
     auth_views: AuthViews,
+    mode_view: ModeView,
     digests: Digests,
     /// The last entry applied.
     applied: LogPosition,
@@ -167,6 +173,7 @@ impl StateMachine {
         let applied = store.applied();
         let digest = Digest::of(&leases, &members, &alarms, &auth);
         let mut machine = Self {
+            mode_view: Arc::new(Arc::new(members.modes).into()),
             leases,
             alarms,
             members,
@@ -236,8 +243,7 @@ impl StateMachine {
         let Some(request) = request::read(index, &data, &self.auth)? else {
             return Ok(Applied::reply(ApplyReply::Done));
         };
-        let admitted = self.alarms.admit(&request);
-        if let Err(refused) = admitted.and_then(|()| self.auth.admit(&request, &self.leases)) {
+        if let Err(refused) = self.admit(&request) {
             return Ok(Applied::error(refused));
         }
         let result = if let Some(request) = &request.put {
@@ -258,8 +264,9 @@ impl StateMachine {
             Ok(self.alarm(request))
         } else if let Some(request) = request.cluster_version_set {
             Ok(self.set_version(request))
-        } else if let Some(request) = request.cluster_member_attr_set {
-            Ok(self.set_attributes(request))
+        } else if let Some(publication) = request.cluster_member_attr_set {
+            self.apply_mode(index, ApplyMode::attached(request.header.as_ref()))?;
+            Ok(self.set_attributes(publication))
         } else if let Some(request) = request.downgrade_info_set {
             self.members.set_downgrade(request, self.store.batch());
             Ok(Applied::reply(ApplyReply::Done).with(Effect::MembersChanged))
@@ -280,6 +287,7 @@ impl StateMachine {
 
     /// None if the entry is neither a login nor a change of users or roles.
     fn apply_auth(&mut self, index: u64, request: &InternalRaftRequest) -> Option<Applied> {
+        let is_checked = !self.is_auth_suspended();
         let (mut applied, tokens) = match &request.authenticate {
             Some(login) => (
                 Applied::reply(ApplyReply::LoggedIn(Index(index))),
@@ -287,7 +295,7 @@ impl StateMachine {
             ),
             None => (
                 Applied::reply(ApplyReply::Done).with(Effect::AuthChanged),
-                self.auth.apply(request, self.store.batch())?,
+                self.auth.apply(request, is_checked, self.store.batch())?,
             ),
         };
         match tokens {
@@ -661,6 +669,8 @@ impl StateMachine {
         self.leases.ttl_min_s = older.leases.ttl_min_s;
         self.auth_views = older.auth_views();
         self.auth_views.store(self.auth.clone());
+        self.mode_view = older.mode_view();
+        self.mode_view.store(Arc::new(self.members.modes));
         self.store.succeed(&older.store, last_read);
     }
 }

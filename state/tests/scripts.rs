@@ -9,7 +9,8 @@
 //! validated first, as a handler does; `raw=true` on `end` skips that, as a foreign log would.
 //!
 //! `auth WORDS` is an entry of `common/auth.rs`, `as USER [AUTH_REVISION]` says who proposes from now on, and `records`
-//! shows the auth tree.
+//! shows the auth tree. `mode VERSION` is the entry that sets the apply mode of that etcd release, and `modes` shows
+//! the modes and Raft's learners.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -27,6 +28,7 @@ use prost::Message;
 use rusd_kit::{Args, latin};
 use rusd_model::request;
 use rusd_proto::EtcdError;
+use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -311,6 +313,26 @@ impl Runner {
         Ok(shown)
     }
 
+    fn mode(&mut self, version: &str) -> Outcome {
+        let mut request = InternalRaftRequest {
+            cluster_member_attr_set: Some(Default::default()),
+            ..Default::default()
+        };
+        let mode = ApplyMode::of(version.parse().unwrap());
+        mode.unwrap().attach(&mut request);
+        let data = request.encode_to_vec().into();
+        self.node.apply_data(EntryKind::Request, data)?;
+        self.modes()
+    }
+
+    fn modes(&self) -> Outcome {
+        let machine = &self.node.machine;
+        assert_eq!(**machine.mode_view().load(), machine.modes());
+        let members = machine.members().configuration().into_iter();
+        let learners: Vec<u64> = members.filter(|it| it.is_learner).map(|it| it.id).collect();
+        Ok(format!("{} learners={learners:?}", machine.modes()))
+    }
+
     fn digest(&self, index: u64) -> Outcome {
         let Some(digest) = self.node.machine.digest_at(Index(index)) else {
             return Ok("not known".to_owned());
@@ -475,6 +497,8 @@ impl goldenscript::Runner for Runner {
                 Ok(String::new())
             }
             "members" => self.members(),
+            "mode" => self.mode(args.word(0)),
+            "modes" => self.modes(),
             "digest" => self.digest(args.number(0)),
             "restart" => {
                 self.node.flush();
@@ -562,5 +586,6 @@ rusd_kit::run_dir!("tests/scripts", Runner::new(), [
     o_07_digest
     o_14_o_24_version_and_attributes
     o_24_a_member_that_lost_its_data
+    pp_59_apply_modes
     log_what_cannot_be_applied
 ]);

@@ -180,6 +180,9 @@ receive! { Members:
         members.reconciler.tick(tick.now_ms);
         if let (Some(supervision), Some(links)) = (&mut members.supervision, &members.links) {
             supervision.tick(tick.now_ms, members.config.member, &members.published, &links.proposer);
+            if members.joined.is_none() {
+                supervision.follow_modes(tick.now_ms, &members.config, &members.published, links);
+            }
         }
         members.turn();
     };

@@ -17,6 +17,7 @@
 //!
 //! A second core, [`participation`], decides whether this member may vote and serve, and when it exits after its
 //! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
+//! A fourth, `modes`, decides when the apply mode changes.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
 //! `version` compares versions, `report` tells operators what changed, `start` is how it is started, and `actor`
@@ -27,6 +28,7 @@
 
 mod actor;
 mod metrics;
+mod modes;
 mod nospace;
 pub mod participation;
 mod proposal;
@@ -37,6 +39,7 @@ mod supervision;
 pub mod version;
 mod waiting;
 
+pub use modes::ModeFacts;
 pub use nospace::{Clearing, Space};
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;

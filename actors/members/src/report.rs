@@ -77,6 +77,17 @@ pub fn removed(by: Option<MemberId>) {
     );
 }
 
+/// The etcd members run these releases, which apply some requests differently.
+pub(crate) fn patches_disagree(
+    releases: &std::collections::BTreeSet<rusd_proto::release::Release>,
+) {
+    let versions: Vec<String> = releases.iter().map(ToString::to_string).collect();
+    tracing::warn!(
+        ?versions,
+        "the etcd members run patches that apply some requests differently; run the same patch on all of them"
+    );
+}
+
 /// Ends the process: a member that does not speak the cluster's version would misread its log.
 pub(crate) fn refuse(TooOld { cluster, member }: TooOld) -> ! {
     let error = format!(

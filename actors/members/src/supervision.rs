@@ -1,9 +1,10 @@
-//! The shell around the cores [`Participation`] and [`Clearing`]: performs their effects.
+//! The shell around the cores [`Participation`], [`Clearing`] and [`Following`]: performs their effects.
 
 use crate::actor::Members;
+use crate::modes::{Following, ModeFacts, Step};
 use crate::nospace::{Clearing, Space};
 use crate::participation::{Effect, Participation};
-use crate::report;
+use crate::{Links, MembersConfig, Proposal, report};
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Ruling, Verdict};
 use rusd_messages::{MemberId, Pending, Port, Proposer, Published, Reply};
 use rusd_proto::ApplyResult;
@@ -20,6 +21,8 @@ pub struct SupervisionLinks {
     pub exit: Reply<()>,
     /// Reads the published size of the store. It must not block.
     pub space: Box<dyn Fn() -> Space + Send>,
+    /// Reads the published apply modes. It must not block.
+    pub modes: Box<dyn Fn() -> ModeFacts + Send>,
 }
 
 /// The cores and their links. Sent to the actor once.
@@ -28,6 +31,9 @@ pub(crate) struct Supervision {
     clearing: Clearing,
     /// The request that clears NOSPACE, while it is in flight.
     disarming: Option<Pending<ApplyResult>>,
+    following: Following,
+    /// The entry that sets the apply mode, while it is in flight.
+    switching: Option<Pending<ApplyResult>>,
     links: SupervisionLinks,
 }
 
@@ -49,6 +55,8 @@ impl Supervision {
             participation,
             clearing: Clearing::default(),
             disarming: None,
+            following: Following::default(),
+            switching: None,
             links,
         }
     }
@@ -74,6 +82,34 @@ impl Supervision {
             }
         }
         self.participation.is_admitted()
+    }
+
+    /// Proposes the apply mode that the cluster should have. The member has joined.
+    pub(crate) fn follow_modes(
+        &mut self,
+        now_ms: u64,
+        config: &MembersConfig,
+        published: &Published,
+        links: &Links,
+    ) {
+        // The state shows whether it has succeeded.
+        if self.switching.as_mut().is_none_or(|it| it.now().is_some()) {
+            self.switching = None;
+            self.following.finished();
+        }
+        let own = (config.member, (self.links.modes)());
+        match self
+            .following
+            .tick(now_ms, own, published, &links.connections.all())
+        {
+            Some(Step::Propose(mode)) => {
+                let mut request = Proposal::Publish.request(config);
+                mode.attach(&mut request);
+                self.switching = links.proposer.propose(request).ok();
+            }
+            Some(Step::Warn(releases)) => report::patches_disagree(&releases),
+            None => {}
+        }
     }
 
     /// Time has passed.

@@ -1,5 +1,6 @@
 //! Versions of the cluster, of which only major and minor count.
 
+use rusd_proto::release::Release;
 use std::fmt;
 use std::str::FromStr;
 
@@ -17,7 +18,7 @@ impl ClusterVersion {
     pub const MIN: Self = Self { major: 3, minor: 0 };
 }
 
-/// The text is not `major.minor`, with or without something after a further dot.
+/// The text is not `major.minor`, with or without a patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotAVersion;
 
@@ -25,11 +26,8 @@ impl FromStr for ClusterVersion {
     type Err = NotAVersion;
 
     fn from_str(text: &str) -> Result<Self, NotAVersion> {
-        let mut parts = text.splitn(3, '.').map(str::parse);
-        match (parts.next(), parts.next()) {
-            (Some(Ok(major)), Some(Ok(minor))) => Ok(Self { major, minor }),
-            _ => Err(NotAVersion),
-        }
+        let Release { major, minor, .. } = text.parse().map_err(|_| NotAVersion)?;
+        Ok(Self { major, minor })
     }
 }
 

@@ -73,6 +73,11 @@ fn with_supervised(
                 quota_bytes: Some(1_000),
                 clear_percent,
             }),
+            modes: Box::new(|| rusd_members::ModeFacts {
+                modes: Default::default(),
+                version: Default::default(),
+                has_unaware_peer: false,
+            }),
         };
         let started = rusd_members::start(&arbiter.handle(), config, reply);
         let verdicts = started.supervise(Participation::new(known, 0), links);

@@ -38,7 +38,8 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
     cluster::check_peers(settings)?;
     let logging = logging::logging(settings)?;
     let metrics = metrics(settings)?;
-    let reported_version = settings.get::<String>("report-version")?.parse();
+    let reported_version =
+        super::ReportedVersion::of_setting(&settings.get::<String>("report-version")?);
     let reported_version =
         reported_version.map_err(|reason| settings.bad("report-version", reason))?;
     Ok(Config {

@@ -278,7 +278,9 @@ pub(super) const TABLE: &[Flag] = sections! {
             "User with the root role that this member uses to read users and snapshots from etcd members in a mixed \
              cluster.";
         "compare-password", Text, "", Works, "Password for --compare-user.";
-        "report-version", Text, "3.7.1", Works,
-            "The etcd version that this member reports to clients and peers: 3.6.x or 3.7.x.";
+        "report-version", Text, "", Works,
+            "The etcd version that this member reports to clients and peers: 3.5.x, 3.6.x or 3.7.x. If it is empty, \
+             that is 3.7.1, or the cluster's version for a member that was adopted from etcd or has joined an older \
+             cluster.";
     }
 };

@@ -4,7 +4,7 @@
 //! catch up and asks it, catches up itself, and looks again: what has not changed here meanwhile has to be so there.
 
 use crate::api::{Caller, Context, Rpc};
-use crate::peer::comparison::{HASH_PATH, Hashed};
+use crate::peer::comparison::{HASH_PATH, HashResponse, Hashed};
 use crate::peer::dial::{self, DialError, HASH_TIMEOUT};
 use crate::peer::remote::Remote;
 use crate::peer::shared::Shared;
@@ -145,7 +145,9 @@ impl Pair<'_> {
             self.remote.url().ok_or(DialError::NoAddress)?,
         );
         let (.., body) = dial::get(connector, &url, HASH_PATH, "{}".into(), HASH_TIMEOUT).await?;
-        let theirs: Hashed = serde_json::from_slice(&body).map_err(|_| dial::reason(&body))?;
+        let theirs: HashResponse =
+            serde_json::from_slice(&body).map_err(|_| dial::reason(&body))?;
+        let theirs = theirs.at(0);
         self.context.linearize().await?;
         let (revision, after) = (theirs.hash_revision, self.context.header().revision);
         same(revision.max(before).min(after), revision, "the revision")?;

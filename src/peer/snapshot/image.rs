@@ -7,10 +7,12 @@ use crate::peer::dial::DialError;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use prost::Message as _;
-use rusd_backup::{BackupError, Image, conf_state};
+use rusd_backup::{BackupError, Image, conf_state, v2_roster};
+use rusd_proto::apply_mode::{ApplyMode, Modes};
 use rusd_proto::raftpb::{Message, MessageType, SnapshotMetadata};
-use rusd_state::StateMachine;
+use rusd_proto::release::Release;
 use rusd_state::snapshot::COUNT_MAX;
+use rusd_state::{StateError, StateMachine};
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{Engine, check_room};
 use std::fs::File;
@@ -71,8 +73,8 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Arriving<S> {
         let mut message = message.ok_or(FetchError::NoSnapshot)?;
         let told = message
             .snapshot
-            .take()
-            .and_then(|snapshot| snapshot.metadata);
+            .as_mut()
+            .and_then(|snapshot| snapshot.metadata.take());
         Ok((message, told.ok_or(FetchError::NoSnapshot)?))
     }
 
@@ -99,9 +101,40 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Arriving<S> {
     }
 }
 
+/// What an image does not say about its state.
+#[derive(Default)]
+pub(super) struct Origin {
+    /// The version of the etcd member that it comes from.
+    pub(super) release: Release,
+    /// This member's modes so far, if it has a state.
+    pub(super) modes: Option<Modes>,
+    /// The v2 store in the message in front of it, if there is one.
+    pub(super) v2_store: Bytes,
+    /// The learners of the sender's Raft configuration.
+    pub(super) learners: Vec<u64>,
+}
+
+impl Origin {
+    /// Entries that set the mode may be among those that the image skips. So the mode becomes that of the sender.
+    fn complete(&self, machine: &mut StateMachine) -> Result<(), StateError> {
+        if let Some(roster) = v2_roster(&self.v2_store).filter(|_| self.release.minor == 5) {
+            machine.replace_roster(roster)?;
+        }
+        machine.mark_learners(&self.learners)?;
+        let mode = ApplyMode::of(self.release).unwrap_or_default();
+        let before = self.modes.unwrap_or(Modes::constant(mode));
+        machine.assume_modes(before.switch(mode, machine.applied().0.0, true))
+    }
+}
+
 /// Fills an engine with an image, marks it as installed, and makes it durable.
-pub(super) fn stage(file: &File, engine: Arc<dyn Engine>) -> Result<StateMachine, FetchError> {
+pub(super) fn stage(
+    file: &File,
+    engine: Arc<dyn Engine>,
+    origin: &Origin,
+) -> Result<StateMachine, FetchError> {
     let mut machine = Image::open(file)?.load(engine, MvccOptions::default(), &|_| {})?;
+    origin.complete(&mut machine).map_err(BackupError::from)?;
     let (index, term) = machine.applied();
     if index.0.max(term.0) > COUNT_MAX || term.0 == 0 {
         return Err(FetchError::Unfit(format!(
@@ -125,7 +158,7 @@ pub(super) fn check(machine: &StateMachine, mut told: SnapshotMetadata) -> Resul
     }
     let (index, term) = machine.applied();
     let found = SnapshotMetadata {
-        conf_state: Some(conf_state(machine.members().list())),
+        conf_state: Some(conf_state(&machine.members().configuration())),
         index: index.0,
         term: term.0,
     };

@@ -2,7 +2,7 @@
 
 use super::fetch::{FetchError, Pages, Source, blocking, present};
 use super::handle::{Handle, Worker, ask, try_ask};
-use super::image::{self, Arriving};
+use super::image::{self, Arriving, Origin};
 use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
 use crate::peer::metrics::{SNAPSHOT_APPLYING, Transfer};
@@ -136,7 +136,7 @@ struct Incoming {
     receiver: Arc<Receiver>,
     from: MemberId,
     pages: Option<Pages>,
-    image: Option<(File, SnapshotMetadata)>,
+    image: Option<(File, SnapshotMetadata, Origin)>,
     staged: Option<Rewrite>,
     machine: Option<StateMachine>,
     /// The position of the offered state.
@@ -181,7 +181,20 @@ impl Incoming {
             return Err(FetchError::Unfit(reason));
         }
         info!(%from, index, "receiving a snapshot");
-        self.image = Some((body.spool(&self.receiver.store).await?, told));
+        let peers = &self.receiver.peers;
+        let release = peers
+            .shared()
+            .connections
+            .get(from)
+            .and_then(|it| it.version.parse().ok());
+        let origin = Origin {
+            release: release
+                .ok_or_else(|| FetchError::Unfit("its sender is not connected".to_owned()))?,
+            modes: Some(peers.modes().modes()),
+            v2_store: message.snapshot.unwrap_or_default().data,
+            learners: told.conf_state.clone().unwrap_or_default().learners,
+        };
+        self.image = Some((body.spool(&self.receiver.store).await?, told, origin));
         Ok(Outcome::Spooled(Index(index)))
     }
 
@@ -192,14 +205,14 @@ impl Incoming {
     }
 
     async fn stage_image(&mut self) -> Result<StateMachine, FetchError> {
-        let (file, told) = present(self.image.take())?;
+        let (file, told, origin) = present(self.image.take())?;
         let mut known = WriteBatch::new();
         let published = &self.receiver.peers.shared().published;
         write_incarnations(&published.load().incarnations, &mut known);
         let engine = self.begin_staging().await?.engine().clone();
         blocking(move || {
             engine.write(&known)?;
-            let machine = image::stage(&file, engine)?;
+            let machine = image::stage(&file, engine, &origin)?;
             image::check(&machine, told).map(|()| machine)
         })
         .await
@@ -208,7 +221,7 @@ impl Incoming {
     async fn offer(&mut self) -> Result<bool, FetchError> {
         let machine = present(self.machine.as_ref())?;
         self.applied = machine.applied();
-        let ((index, term), members) = (self.applied, machine.members().list().to_vec());
+        let ((index, term), members) = (self.applied, machine.members().configuration());
         let offer = |reply| OfferSnapshot {
             index,
             term,
@@ -250,7 +263,7 @@ impl Worker for Incoming {
                 info!(index, term, "applied snapshot");
             }
             Step::Discard => {
-                if let Some((_, SnapshotMetadata { index, .. })) = self.image.take() {
+                if let Some((_, SnapshotMetadata { index, .. }, _)) = self.image.take() {
                     info!(from = %self.from, index, "ignored a snapshot that is not ahead of this member's log");
                 }
                 (self.pages, self.machine) = (None, None);

@@ -4,11 +4,11 @@
 use super::PAGE_TIMEOUT;
 use super::fetch::{FetchError, Pages, Source, blocking, present};
 use super::handle::{Handle, Worker, ask};
-use super::image::{self, Arriving};
+use super::image::{self, Arriving, Origin};
 use crate::config::EtcdUrl;
 use crate::disk::Damaged;
 use crate::peer::handshake::Identity;
-use crate::peer::join;
+use crate::peer::{join, neighbours};
 use rusd_messages::snapshot::{FailureKind, Outcome, Rescue, RescueStep, Step};
 use rusd_messages::{MemberId, fatal};
 use rusd_storage::engine::Replacement;
@@ -88,6 +88,14 @@ impl Rescuing<'_> {
     /// etcd pushes snapshots only to members whose log is behind. So the image comes from its client port (PP-69).
     async fn stage_image(&mut self) -> Result<(), FetchError> {
         let (identity, damaged, from, url) = (self.identity, self.damaged, self.from, self.url);
+        let source =
+            neighbours::ask(&identity.connector, &vec![url.clone()].into(), PAGE_TIMEOUT).await;
+        let release = source.and_then(|source| source.release());
+        let origin = Origin {
+            release: release
+                .ok_or_else(|| FetchError::Unfit("its version is unknown".to_owned()))?,
+            ..Origin::default()
+        };
         let blobs = async {
             let found = join::ask(&identity.connector, url, PAGE_TIMEOUT).await?;
             let own = found.member(identity.cluster, identity.member);
@@ -110,7 +118,7 @@ impl Rescuing<'_> {
         let (own, least) = (identity.member, damaged.log_begins_after);
         blocking(move || {
             rusd_backup::verify(&file)?;
-            let machine = image::stage(&file, engine)?;
+            let machine = image::stage(&file, engine, &origin)?;
             let is_known = machine.members().get(own).is_some();
             match is_known && machine.applied().0 >= least {
                 true => Ok(()),

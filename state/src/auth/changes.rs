@@ -33,11 +33,20 @@ impl Auth {
     pub(crate) fn apply(
         self: &mut Arc<Self>,
         request: &InternalRaftRequest,
+        needs_root: bool,
         batch: &mut WriteBatch,
     ) -> Option<Result<Option<TokenChange>, EtcdError>> {
         let planned = self.plan(request)?;
-        let permitted = self.rights(Identity::of(request)).root().and(planned);
+        let permitted = match needs_root {
+            true => self.rights(Identity::of(request)).root().and(planned),
+            false => planned,
+        };
         Some(permitted.map(|change| Arc::make_mut(self).make(change, batch)))
+    }
+
+    /// Whether a request asks for a change of users or roles.
+    pub(crate) fn is_change(&self, request: &InternalRaftRequest) -> bool {
+        self.plan(request).is_some()
     }
 
     /// Applies a login, whose password the member that proposed it has verified.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use rusd_proto::EtcdError;
+use rusd_proto::apply_mode::{ApplyMode, Quirk};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op::Request};
 use rusd_proto::ids::LeaseId;
 
@@ -45,6 +46,8 @@ pub struct Rights<'a> {
     user: Option<&'a User>,
     /// Known where the log is applied.
     leases: Option<&'a Leases>,
+    /// The newest, except where the log is applied.
+    mode: ApplyMode,
 }
 
 impl Auth {
@@ -55,6 +58,7 @@ impl Auth {
             who,
             user: self.users.get(who.user).map(AsRef::as_ref),
             leases: None,
+            mode: ApplyMode::NEWEST,
         }
     }
 
@@ -63,12 +67,14 @@ impl Auth {
         &self,
         request: &InternalRaftRequest,
         leases: &Leases,
+        mode: ApplyMode,
     ) -> Result<(), EtcdError> {
         if !self.enabled {
             return Ok(());
         }
         let rights = Rights {
             leases: Some(leases),
+            mode,
             ..self.rights(Identity::of(request))
         };
         request.put.iter().try_for_each(|put| rights.put(put))?;
@@ -166,8 +172,12 @@ impl Rights<'_> {
             Some(Request::RequestRange(range)) => {
                 self.range(Access::Read, &range.key, &range.range_end)
             }
+            Some(Request::RequestPut(put)) if self.mode.has(Quirk::TxnPutUnchecked) => {
+                self.range(Access::Write, &put.key, b"")
+            }
             Some(Request::RequestPut(put)) => self.put(put),
             Some(Request::RequestDeleteRange(delete)) => self.delete(delete),
+            Some(Request::RequestTxn(_)) if self.mode.has(Quirk::NestedTxnUnchecked) => Ok(()),
             Some(Request::RequestTxn(nested)) => self.txn(nested),
             None => Ok(()),
         })

@@ -49,7 +49,7 @@ fn apply(auth: &mut Arc<Auth>, fill: impl FnOnce(&mut InternalRaftRequest)) {
     let mut request = InternalRaftRequest::default();
     request.header.get_or_insert_default().username = "admin".into();
     fill(&mut request);
-    let applied = auth.apply(&request, &mut WriteBatch::default());
+    let applied = auth.apply(&request, true, &mut WriteBatch::default());
     applied.unwrap().unwrap();
 }
 

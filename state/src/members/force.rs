@@ -18,6 +18,7 @@ impl Members {
         let id = own.id;
         let mut sole = own;
         for member in std::mem::take(&mut self.members) {
+            self.forget_unflagged(member.id, batch);
             if member.id == id {
                 sole = member;
             } else {

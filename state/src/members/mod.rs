@@ -9,11 +9,14 @@
 //!   'm' id (u64 BE)   a member, as `etcdserverpb.Member`
 //!   'r' id (u64 BE)   an id that was removed
 //!   'i' id (u64 BE)   the newest incarnation of a member, as `membershippb.Incarnation`
+//!   'l' id (u64 BE)   a learner that is listed as a voter
+//!   'a'               the apply modes, as text; absent if the log never had another mode than the newest
 //!   'v'               the cluster version
 //!   'd'               the version a downgrade aims at
 //! ```
 
 mod force;
+mod mode;
 pub mod quorum;
 mod roster;
 
@@ -21,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use prost::Message;
+use rusd_proto::apply_mode::{Modes, Quirk};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::MemberId;
@@ -30,6 +34,7 @@ use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
 use crate::error::StateError;
 
+pub use mode::{write_modes, write_unflagged};
 pub use roster::Roster;
 pub use rusd_proto::conf_change;
 pub use rusd_proto::member_json::MemberJson;
@@ -37,6 +42,8 @@ pub use rusd_proto::member_json::MemberJson;
 const MEMBER: u8 = b'm';
 const REMOVED: u8 = b'r';
 const INCARNATION: u8 = b'i';
+const UNFLAGGED: u8 = b'l';
+const MODES: &[u8] = b"a";
 const VERSION: &[u8] = b"v";
 const DOWNGRADE: &[u8] = b"d";
 
@@ -62,6 +69,9 @@ pub struct Members {
     incarnations: BTreeMap<MemberId, Incarnation>,
     cluster_version: Option<String>,
     downgrade_target: Option<String>,
+    /// Learners whose record says voter.
+    unflagged: BTreeSet<u64>,
+    pub(crate) modes: Modes,
     /// For changes that do not say how many learners there may be; none: any number.
     pub(crate) learners_max: Option<u32>,
 }
@@ -133,7 +143,7 @@ impl Members {
     }
 
     /// What all records add up to. The name of a member that has not published itself is left out: each founder has it
-    /// from its own configuration. So are incarnations, which a snapshot of etcd does not have.
+    /// from its own configuration. So are the records that a snapshot of etcd does not have.
     pub(crate) fn tally(&self) -> Tally {
         let mut tally = Tally::default();
         for member in &self.members {
@@ -191,7 +201,9 @@ impl Members {
     }
 
     fn is_last_voter(&self, id: MemberId) -> bool {
-        let mut voters = self.members.iter().filter(|member| !member.is_learner);
+        let has_vote =
+            |member: &&Member| !member.is_learner && !self.unflagged.contains(&member.id);
+        let mut voters = self.members.iter().filter(has_vote);
         voters.next().is_some_and(|voter| voter.id == id.0) && voters.next().is_none()
     }
 
@@ -238,14 +250,23 @@ impl Members {
                 Ok(MemberChange::Promoted(id))
             }
             Change::Update(update) => {
-                // Peer URLs only: whether it is a learner stays as it is (C-04).
-                self.modify(id, batch, |member| member.peer_ur_ls = update.peer_ur_ls);
+                // Peer URLs only: whether it has a vote stays as it is (C-04).
+                let unflags = self.modes.current.has(Quirk::UpdateUnflagsLearner)
+                    && self.get(id).is_some_and(|member| member.is_learner);
+                if unflags {
+                    self.unflag(id.0, batch);
+                }
+                self.modify(id, batch, |member| {
+                    member.peer_ur_ls = update.peer_ur_ls;
+                    member.is_learner &= !unflags;
+                });
                 Ok(MemberChange::Updated(id))
             }
             Change::Remove => {
                 self.members.retain(|member| member.id != id.0);
                 self.removed.insert(id.0);
                 self.incarnations.remove(&id);
+                self.forget_unflagged(id.0, batch);
                 batch.delete(tree_key(MEMBER, id.0));
                 batch.delete(tree_key(INCARNATION, id.0));
                 batch.put(tree_key(REMOVED, id.0), Vec::new());
@@ -279,6 +300,9 @@ impl Members {
         if let Some(now) = request.incarnation {
             self.incarnations.insert(id, now);
             batch.put(tree_key(INCARNATION, id.0), now.encode_to_vec());
+        } else if self.incarnations.remove(&id).is_some() {
+            // The member runs etcd again.
+            batch.delete(tree_key(INCARNATION, id.0));
         }
         let attributes = request.member_attributes.unwrap_or_default();
         self.modify(id, batch, |member| {
@@ -342,6 +366,7 @@ impl Members {
         match key {
             VERSION => self.cluster_version = Some(text()?),
             DOWNGRADE => self.downgrade_target = Some(text()?),
+            MODES => self.modes = text()?.parse()?,
             [kind, id @ ..] => {
                 let id = id
                     .try_into()
@@ -358,6 +383,9 @@ impl Members {
                     }
                     REMOVED => {
                         self.removed.insert(id);
+                    }
+                    UNFLAGGED => {
+                        self.unflagged.insert(id);
                     }
                     INCARNATION => {
                         let newest = Incarnation::decode(value);

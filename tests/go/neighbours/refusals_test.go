@@ -25,8 +25,7 @@ func TestAMemberThatDoesNotFitEndsAndSaysWhy_O02(t *testing.T) {
 		founder, joiner h.Options
 		reason          []string
 	}{
-		"etcd 3.4":         {older("3.4"), rusd(), []string{"is etcd 3.4.", "from 3.6.14 on"}},
-		"etcd 3.5":         {older("3.5"), rusd(), []string{"is etcd 3.5.", "from 3.6.14 on"}},
+		"etcd 3.4":         {older("3.4"), rusd(), []string{"is etcd 3.4.", "3.5.21 or a later"}},
 		"the gate is off":  {etcd(), rusd("--feature-gates=MixedCluster=false"), []string{"MixedCluster is off"}},
 		"a newer cluster":  {etcd(), rusd("--report-version=3.6.14"), []string{"of version 3.7.0, and --report-version"}},
 		"election timeout": {etcd("--election-timeout=4000"), rusd(), []string{"2 here, 6 there", "--election-timeout"}},

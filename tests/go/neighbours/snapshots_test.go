@@ -82,7 +82,7 @@ func TestSnapshotsThatAreOldCutOrForeignChangeNothing_O09(t *testing.T) {
 	}
 	ahead := front(now.RaftTerm, 1000)
 	s.mustSay(post(body(ahead), "X-Etcd-Cluster-ID", "abc"), "412", "cluster ID mismatch")
-	s.mustSay(post(body(ahead), "X-Server-Version", "3.7.0"), "412", "from 3.7.1 on")
+	s.mustSay(post(body(ahead), "X-Server-Version", "3.5.20"), "412", "rusd mixes only with etcd")
 	s.mustSay(post(body(ahead), "X-Server-From", "abc"), "409", "another leader")
 	s.mustSay(post(body([]byte("twelve bytes"))), "500", "does not begin with a message")
 	s.mustSay(post(body(front(now.RaftTerm-1, 1000))), "500", "and this is term")
@@ -131,7 +131,7 @@ func TestABumpedRevisionHashesAlike_O16(t *testing.T) {
 // PP-29, PP-61: what an image lacks shows only at later changes.
 func TestEtcdGoesOnFromAnImageOfRusd_O09(t *testing.T) {
 	t.Parallel()
-	for version, kind := range map[string]h.Options{"3.6.14": older("3.6"), "3.7.1": etcd()} {
+	for version, kind := range map[string]h.Options{"3.5.36": older("3.5"), "3.6.14": older("3.6"), "3.7.1": etcd()} {
 		t.Run(version, func(t *testing.T) {
 			s := found(t, rusd("--report-version="+version, "--strict-reconfig-check=false"))
 			s.put("key", strings.Repeat("value", 250_000))

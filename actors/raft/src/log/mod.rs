@@ -26,6 +26,7 @@
 pub mod error;
 mod files;
 pub mod force;
+mod inherited;
 pub mod segment;
 pub mod state;
 pub mod tail;
@@ -34,6 +35,7 @@ mod wire;
 pub mod writer;
 
 pub use error::{LogError, WAY_OUT};
+pub use inherited::Inherited;
 pub use state::{Conf, Identity, Serial, Truncated, Vote};
 pub use tail::{LogTail, StableEntries};
 pub use writer::{Append, LogWriter, ReadyNumber};
@@ -212,6 +214,15 @@ impl Log {
     /// Begins the log of a new cluster: one committed conf change of term 1 for each founder, in order of
     /// their ids, as etcd does it. So every founder has the same log without having talked to the others.
     pub fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), LogError> {
+        self.bootstrap_with(bootstrap, Inherited::default())
+    }
+
+    /// The same, and stores `inherited` in the same record.
+    pub fn bootstrap_with(
+        &mut self,
+        bootstrap: &Bootstrap,
+        inherited: Inherited,
+    ) -> Result<(), LogError> {
         if self.identity.is_some() {
             return Err(LogError::AlreadyBootstrapped {
                 path: self.config.dir.clone(),
@@ -248,8 +259,9 @@ impl Log {
             must_sync: true,
             ..Append::default()
         };
-        let identity = (state::IDENTITY_KEY, bootstrap.identity.encode());
-        self.writer().write_with(&append, &[identity])?;
+        let mut notes = vec![(state::IDENTITY_KEY, bootstrap.identity.encode())];
+        notes.extend((inherited != Inherited::default()).then(|| inherited.note()));
+        self.writer().write_with(&append, &notes)?;
         self.load().map(|_version| ())
     }
 

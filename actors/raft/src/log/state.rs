@@ -9,6 +9,7 @@
 //! | `incarnation` | number u64, mark u64 of the newest start |
 //! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of lost data |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
+//! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!
 //! All are written in the same record as the entries they belong with; every record has `vote` and `#`.
@@ -42,6 +43,7 @@ pub(crate) const CONF_KEY: &[u8] = b"conf";
 pub(crate) const TRUNCATED_KEY: &[u8] = b"truncated";
 pub(crate) const INCARNATION_KEY: &[u8] = b"incarnation";
 pub(crate) const LOST_KEY: &[u8] = b"lost";
+pub(crate) const INHERITED_KEY: &[u8] = b"inherited";
 pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
 
 /// Under `lost` while `--force-new-cluster` is at work.
