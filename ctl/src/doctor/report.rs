@@ -27,6 +27,9 @@ pub struct MemberReport {
     pub peer_round_trip_p99_seconds: Option<f64>,
     pub can_restart: bool,
     pub restart_reason: String,
+    /// Whether `--adopt-etcd-data` can replace it now. False for a rusd member.
+    pub can_adopt: bool,
+    pub adopt_reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -65,16 +68,19 @@ pub fn tables(report: &Report) -> String {
         ];
         let mut members = vec![titles.map(String::from)];
         let mut restarts = vec![["MEMBER", "RESTART NOW", "REASON"].map(String::from)];
+        let mut adoptions = vec![["MEMBER", "ADOPT NOW", "REASON"].map(String::from)];
+        let row = |member: &MemberReport, can, reason: &str| {
+            [&*member.name, if can { "yes" } else { "no" }, reason].map(String::from)
+        };
         for member in &report.members {
             members.push(member_row(member));
-            let verdict = if member.can_restart { "yes" } else { "no" };
-            restarts.push([
-                member.name.clone(),
-                verdict.into(),
-                member.restart_reason.clone(),
-            ]);
+            restarts.push(row(member, member.can_restart, &member.restart_reason));
+            adoptions.push(row(member, member.can_adopt, &member.adopt_reason));
         }
         sections.extend([text::table(&members), text::table(&restarts)]);
+        if report.members.iter().any(|it| it.kind == Some("etcd")) {
+            sections.push(text::table(&adoptions));
+        }
     }
     let mut findings = vec![["LEVEL", "CHECK", "FINDING"].map(String::from)];
     for finding in &report.findings {

@@ -105,6 +105,7 @@ func TestDoctor(t *testing.T) {
 	expect(env, 0, healthy,
 		"warning settings: 2147483648 (2.0 GiB) on m2, m3; 8589934592 (8.0 GiB) on m1",
 		"ok settings: --max-txn-ops",
+		"ok patches: 3.7.1 or later",
 		"warning certificates: the client port of m2 expires",
 		"warning certificates: the peer port of m1 expires",
 		"ok data: m1, m2, m3 have the same keys at revision 2",

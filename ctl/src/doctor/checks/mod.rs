@@ -1,5 +1,6 @@
 //! From observations to findings. Nothing here reads a clock, a file or the network.
 
+mod adoption;
 mod availability;
 mod data;
 mod resources;
@@ -49,7 +50,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 11] = [
+const CHECKS: [(&str, Check); 12] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -57,6 +58,7 @@ const CHECKS: [(&str, Check); 11] = [
     ("alarms", data::alarms),
     ("data", data::agreement),
     ("versions", settings::versions),
+    ("patches", adoption::patches),
     ("settings", settings::differences),
     ("quota", resources::quota),
     ("disk", resources::disk),
@@ -105,6 +107,7 @@ pub fn diagnose(cluster: &Cluster) -> Report {
 
 fn describe(cluster: &Cluster, member: &Member, findings: &[Finding]) -> MemberReport {
     let (can_restart, restart_reason) = availability::restart(cluster, member, findings);
+    let (can_adopt, adopt_reason) = adoption::verdict(cluster, member, can_restart, findings);
     MemberReport {
         name: member.name(),
         id: format!("{:x}", member.listed.id),
@@ -127,6 +130,8 @@ fn describe(cluster: &Cluster, member: &Member, findings: &[Finding]) -> MemberR
         peer_round_trip_p99_seconds: cluster.round_trip_p99(member),
         can_restart,
         restart_reason,
+        can_adopt,
+        adopt_reason,
     }
 }
 

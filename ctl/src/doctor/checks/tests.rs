@@ -187,3 +187,65 @@ fn a_restart_must_leave_a_quorum() {
         assert_eq!(restartable(&cluster), expected);
     }
 }
+
+/// A member is `rusd`, `stopped`, or a version of etcd.
+fn of_kinds(kinds: &[&str]) -> Cluster {
+    let mut cluster = healthy(kinds.len() as u64);
+    for (kind, id) in kinds.iter().zip(1..) {
+        if *kind == "stopped" {
+            stop(&mut cluster, id as u64);
+        } else if *kind != "rusd" {
+            let metrics = METRICS.replace("rusd_port_depth", "etcd_server_go_version");
+            probe(&mut cluster, id).metrics = Ok(Metrics(metrics));
+            probe(&mut cluster, id).status.version = (*kind).into();
+        }
+    }
+    cluster
+}
+
+#[test]
+fn a_member_is_adopted_only_among_supported_patches_that_agree() {
+    let cases: &[(&[&str], Level, &str, &str)] = &[
+        (
+            &["3.6.5", "3.6.8", "3.6.0"],
+            Level::Ok,
+            "3.6.0 to 3.6.8",
+            "yyy",
+        ),
+        (
+            &["3.5.21", "rusd", "3.5.21"],
+            Level::Ok,
+            "3.5.21 to 3.5.27",
+            "yny",
+        ),
+        (&["3.6.5"], Level::Ok, "3.6.0 to 3.6.8", "y"),
+        (&["3.6.5", "3.6.5"], Level::Ok, "3.6.0 to 3.6.8", "nn"),
+        (
+            &["3.6.5", "3.6.5", "stopped"],
+            Level::Ok,
+            "3.6.0 to 3.6.8",
+            "nnn",
+        ),
+        (&["3.6.5", "3.6.9", "3.6.9"], Warning, "3.6.5 on m1", "nnn"),
+        (&["3.7.0", "3.7.1", "rusd"], Blocker, "3.7.0 on m1", "nnn"),
+        (
+            &["3.5.20", "3.5.21", "3.5.21"],
+            Warning,
+            "3.5.20 on m1",
+            "nnn",
+        ),
+    ];
+    for (kinds, level, text, expected) in cases {
+        let report = diagnose(&of_kinds(kinds));
+        let finding = report.findings.iter().find(|it| it.check == "patches");
+        assert!(
+            finding.is_some_and(|it| it.level == *level && it.message.contains(text)),
+            "{kinds:?}: {finding:?}"
+        );
+        let verdicts = report
+            .members
+            .iter()
+            .map(|it| if it.can_adopt { 'y' } else { 'n' });
+        assert_eq!(verdicts.collect::<String>(), *expected, "{kinds:?}");
+    }
+}

@@ -1,0 +1,96 @@
+//! The patches of the etcd members, and whether rusd can adopt a member.
+
+use super::{Findings, Groups};
+use crate::doctor::observed::{Cluster, Member};
+use crate::doctor::report::{Finding, Level};
+use rusd_proto::apply_mode::{ApplyMode, SUPPORTED};
+use rusd_proto::release::Release;
+use std::collections::BTreeSet;
+
+fn etcd_version(member: &Member) -> Option<String> {
+    let version = member.status()?.version.clone();
+    (member.kind() == Some("etcd")).then_some(version)
+}
+
+fn mode(version: &str) -> Option<ApplyMode> {
+    ApplyMode::of(version.parse().ok()?)
+}
+
+/// A problem blocks a mixed cluster. In a cluster of etcd alone it only prevents adoption.
+pub fn patches(cluster: &Cluster, found: &mut Findings) {
+    let is_mixed = cluster.members.iter().any(|it| it.kind() == Some("rusd"));
+    let level = if is_mixed {
+        Level::Blocker
+    } else {
+        Level::Warning
+    };
+    let all = Groups::by(cluster, etcd_version);
+    let unsupported = Groups::by(cluster, |it| {
+        etcd_version(it).filter(|it| mode(it).is_none())
+    });
+    let modes: BTreeSet<ApplyMode> = all.0.keys().filter_map(|it| mode(it)).collect();
+    if !unsupported.0.is_empty() {
+        let message = format!("rusd does not mix with etcd {}.", unsupported.text());
+        found.add(
+            level,
+            message,
+            format!("Run a supported etcd first: {SUPPORTED}."),
+        );
+    } else if modes.len() > 1 {
+        let message = format!(
+            "These etcd patches apply some requests differently: {}.",
+            all.text()
+        );
+        found.add(level, message, "Run the same patch on all etcd members.");
+    } else if let Some(range) = all.0.keys().next().and_then(|it| range(it)) {
+        found.ok(format!(
+            "The etcd members apply requests as {range} do, and rusd can follow them."
+        ));
+    }
+}
+
+/// The patches that apply requests as this version does.
+fn range(version: &str) -> Option<String> {
+    mode(version)?.releases(version.parse::<Release>().ok()?.minor)
+}
+
+/// Whether the member can be restarted with `--adopt-etcd-data` now, and why.
+pub fn verdict(
+    cluster: &Cluster,
+    member: &Member,
+    can_restart: bool,
+    findings: &[Finding],
+) -> (bool, String) {
+    let blocker = findings.iter().find(|it| it.level == Level::Blocker);
+    let has_bad_patches = findings
+        .iter()
+        .any(|it| it.check == "patches" && it.level != Level::Ok);
+    let unknown = cluster.members.iter().find(|it| it.kind().is_none());
+    let is_sole_voter = !member.listed.is_learner && cluster.voters().count() == 1;
+    if member.kind() == Some("rusd") {
+        (false, "It runs rusd already.".into())
+    } else if let Some(unknown) = unknown {
+        (
+            false,
+            format!(
+                "It is not known whether {} runs etcd, or which patch.",
+                unknown.name()
+            ),
+        )
+    } else if has_bad_patches {
+        (false, "See the patches finding.".into())
+    } else if let Some(blocker) = blocker {
+        (false, format!("The {} check blocks.", blocker.check))
+    } else if is_sole_voter {
+        (
+            true,
+            "It is the only voter, so clients wait until it has restarted.".into(),
+        )
+    } else if !can_restart {
+        (false, "It cannot be restarted now.".into())
+    } else if member.is_leader() {
+        (true, "It is the leader: adopt it last.".into())
+    } else {
+        (true, "It can be restarted, and the patches agree.".into())
+    }
+}
