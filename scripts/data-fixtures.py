@@ -7,6 +7,9 @@ Each engine gives two archives: data-ENGINE-stopped.tar.gz and data-ENGINE-kille
 `data`, and `expected.txt` with what that binary answered before it ended. The directory has a checkpoint, a compaction,
 history, leases, and users and roles if the binary supports them. In a killed one, the last writes are only in the log.
 
+If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
+listens on PORT + 2 and PORT + 3.
+
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
 """
 
@@ -72,6 +75,34 @@ class Member:
         return f"{self.ctl('lease', 'grant', LEASE_TTL_S)['ID']:x}"
 
 
+def replace_etcd(member: Member, binary: str, directory: Path) -> None:
+    """Joins a single etcd as a learner, gets a vote, and removes it."""
+    client, peer = (f"http://127.0.0.1:{PORT + offset}" for offset in (2, 3))
+    command = [
+        binary, "--name=etcd", f"--data-dir={directory / 'etcd'}", f"--initial-cluster=etcd={peer}",
+        f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}",
+        f"--initial-advertise-peer-urls={peer}", "--strict-reconfig-check=false",
+    ]  # fmt: skip
+
+    def ctl(*arguments: str) -> bytes:
+        options = [f"--endpoints={client}", "--write-out=json", f"--command-timeout={TIMEOUT_S}s"]
+        return subprocess.run([str(ETCDCTL), *options, *arguments], stdout=subprocess.PIPE, check=True).stdout
+
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as etcd:
+        try:
+            ctl("get", "ready")
+            added = json.loads(ctl("member", "add", "m1", f"--peer-urls={PEER_URL}", "--learner"))
+            own, other = f"{added['member']['ID']:x}", f"{added['header']['member_id']:x}"
+            joining = [f"--initial-cluster=etcd={peer},m1={PEER_URL}", "--initial-cluster-state=existing"]
+            with member.running(*joining, "--strict-reconfig-check=false"):
+                ctl("member", "promote", own)
+                ctl("move-leader", own)
+                member.ctl("put", "a/joined", "v")
+                member.ctl("member", "remove", other)
+        finally:
+            etcd.kill()
+
+
 def write_keys(member: Member, prefix: str) -> None:
     """Keys with several versions, deleted and recreated keys, unusual sizes, and leases."""
     member.transaction([f"put {prefix}/{n:03} first-{n * n}" for n in range(100)])
@@ -134,6 +165,8 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         member = Member(binary, engine, directory)
+        if etcd := os.environ.get("JOIN"):
+            replace_etcd(member, etcd, directory)
         with member.running("--checkpoint-interval=1s"):
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")

@@ -232,3 +232,23 @@ impl Comparison<'_> {
         join_all(answers).await.into_iter().collect()
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pp_39_a_hash_of_etcd_3_5_gets_its_revision() {
+        let read = |json, asked| {
+            serde_json::from_str::<HashResponse>(json)
+                .unwrap()
+                .at(asked)
+        };
+        let old = r#"{"header":{"revision":9},"hash":7,"compact_revision":-1}"#;
+        let new = r#"{"header":{"revision":9},"hash":7,"hash_revision":8}"#;
+        let revisions = [read(old, 0), read(old, 5), read(new, 0)].map(|it| it.hash_revision);
+        assert_eq!(revisions, [9, 5, 8]);
+        assert_eq!((read(old, 0).hash, read(old, 0).compact_revision), (7, -1));
+    }
+}

@@ -65,14 +65,17 @@ impl Survey {
                 return Err(Misfit::Older { cluster, own });
             }
         }
-        let modes = match given.and_then(|own| ApplyMode::of(own.release())) {
+        // A higher minor version raises the cluster's, and says nothing about the patch that ran.
+        let named = given.map(ReportedVersion::release);
+        let named = named.filter(|named| cluster.is_none_or(|it| it == named.cluster()));
+        let modes = match named.and_then(ApplyMode::of) {
             Some(mode) if met.is_empty() => Modes::constant(mode),
             _ => modes(met)?,
         };
         Ok(Self {
             modes,
             version: given.or_else(|| version(met, cluster, modes)),
-            is_blind: met.is_empty() && given.is_none(),
+            is_blind: met.is_empty() && named.is_none(),
         })
     }
 
@@ -208,6 +211,7 @@ mod tests {
         assert_eq!(adopted(&rusd, "3.6.0", None), expect("3.6.5", false));
         assert_eq!(adopted(&[], "3.5.0", None), expect("3.5.36", true));
         assert_eq!(adopted(&[], "3.6.0", Some("3.6.9")), expect("3.6.9", false));
+        assert_eq!(adopted(&[], "3.6.0", Some("3.7.1")), expect("3.7.1", true));
         for (refused, reason) in [
             (
                 adopted(&[etcd("3.6.5"), etcd("3.6.9")], "3.6.0", None),

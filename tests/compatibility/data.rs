@@ -84,7 +84,8 @@ async fn check_access(server: &Server) {
 }
 
 /// Starts on the archive twice, because the first start may convert the directory. Then writes to it.
-async fn open(archive: &Path) {
+/// Each start must log all of `logged`.
+async fn open(archive: &Path, logged: &[&str]) {
     println!("{}", archive.display());
     let directory = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
@@ -114,14 +115,19 @@ async fn open(archive: &Path) {
         // A rebuild from the checkpoint and the log would hide an engine that this build cannot read.
         let log = server.rest_of_log().join("\n");
         assert!(!log.contains("rebuilding the storage"), "{log}");
+        assert!(logged.iter().all(|text| log.contains(text)), "{log}");
     }
 }
 
 async fn open_all(release: &str, engines: &[&str]) {
+    open_all_logging(release, engines, &[]).await;
+}
+
+async fn open_all_logging(release: &str, engines: &[&str], logged: &[&str]) {
     for engine in engines {
         for ending in ["stopped", "killed"] {
             let name = format!("data-{engine}-{ending}.tar.gz");
-            open(&PathBuf::from_iter([RELEASES, release, &name])).await;
+            open(&PathBuf::from_iter([RELEASES, release, &name]), logged).await;
         }
     }
 }
@@ -140,4 +146,14 @@ async fn directories_of_d290ad7_open_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_format_2_open_whole() {
     open_all("format-2", &["redb", "sled", "store"]).await;
+}
+
+/// A member that has replaced etcd 3.6.5 keeps that version and its apply mode.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_an_apply_mode_open_whole() {
+    let logged = [
+        r#""version":"3.6.5""#,
+        "nested-txn-unchecked+txn-put-unchecked",
+    ];
+    open_all_logging("apply-modes", &["redb"], &logged).await;
 }

@@ -167,3 +167,90 @@ fn has_special_put(txn: &TxnRequest) -> bool {
         |operation| matches!(operation, Request::RequestPut(put) if put.prev_kv || put.lease != 0),
     )
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use prost::Message;
+    use rusd_proto::etcdserverpb::{self as pb, RequestOp};
+    use rusd_proto::ids::{MemberId, Term};
+    use rusd_storage::engine::Memory;
+    use rusd_storage::{MvccOptions, MvccStore};
+
+    fn machine() -> StateMachine {
+        let store = MvccStore::open(Arc::new(Memory::new()), MvccOptions::default());
+        StateMachine::open(store.unwrap()).unwrap()
+    }
+
+    fn txn(request: Request) -> TxnRequest {
+        let request = Some(request);
+        TxnRequest {
+            success: vec![RequestOp { request }],
+            ..TxnRequest::default()
+        }
+    }
+
+    fn entry((word, index): (&str, u64)) -> Entry {
+        let put = Request::RequestPut(pb::PutRequest {
+            lease: 1,
+            ..Default::default()
+        });
+        let mut request = InternalRaftRequest::default();
+        match word {
+            "leased" => request.txn = Some(txn(put)),
+            "nested" => request.txn = Some(txn(Request::RequestTxn(txn(put)))),
+            "enable" => request.auth_enable = Some(Default::default()),
+            "role" => request.auth_role_add = Some(Default::default()),
+            _ => request.alarm.insert(Default::default()).action = AlarmAction::Activate as i32,
+        }
+        Entry {
+            index: Index(index),
+            term: Term(1),
+            kind: EntryKind::Request,
+            data: request.encode_to_vec().into(),
+            wanted: false,
+        }
+    }
+
+    #[test]
+    fn pp_59_a_transaction_is_sensitive_only_with_auth_or_an_alarm() {
+        for (tail, expected) in [
+            ("leased nested role leased", None),
+            ("alarm leased", None),
+            ("nested alarm nested", Some(3)),
+            ("enable leased", Some(2)),
+            ("enable role nested", Some(3)),
+            ("enable alarm role", Some(3)),
+        ] {
+            let entries = tail.split(' ').zip(1..).map(entry);
+            assert_eq!(
+                machine().first_mode_sensitive(entries),
+                expected.map(Index),
+                "{tail}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_replaced_roster_loses_its_zombies_and_keeps_rafts_learners() {
+        let member = |id| pb::Member {
+            id,
+            ..Default::default()
+        };
+        let roster = |ids: &[u64], removed: &[u64]| Roster {
+            members: ids.iter().copied().map(member).collect(),
+            removed: removed.iter().copied().map(MemberId).collect(),
+            ..Roster::default()
+        };
+        let mut machine = machine();
+        machine.replace_roster(roster(&[1, 2, 3], &[4])).unwrap();
+        machine.replace_roster(roster(&[1, 2], &[3])).unwrap();
+        machine.mark_learners(&[2]).unwrap();
+        let members = machine.members();
+        assert_eq!(members.list(), [member(1), member(2)]);
+        assert!(members.removed().eq([MemberId(3)]));
+        let flags = members.configuration().into_iter().map(|it| it.is_learner);
+        assert!(flags.eq([false, true]));
+    }
+}

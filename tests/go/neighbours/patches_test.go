@@ -168,8 +168,10 @@ func TestALearnerAppliesAsThePatchOfItsCluster(t *testing.T) {
 
 			// The storage is rebuilt from the log.
 			m.Kill()
-			s.loseStorage(m, "*/*.redb")
+			s.damage(m, "*/*.redb")
+			s.damage(m, "checkpoint*")
 			h.Check(t, m.Restart())
+			s.logs(m, `"replaying_from":1,`)
 			s.agrees(m)
 			h.Check(t, m.Terminate(h.Patience))
 			h.Check(t, m.Restart())
@@ -182,7 +184,7 @@ func TestALearnerAppliesAsThePatchOfItsCluster(t *testing.T) {
 	}
 }
 
-func (s *street) loseStorage(m *h.Member, pattern string) {
+func (s *street) damage(m *h.Member, pattern string) {
 	for _, path := range h.Need(filepath.Glob(filepath.Join(m.DataDir(), "member", "snap", "db", pattern)))(s) {
 		h.Check(s, os.Truncate(path, 100))
 	}
