@@ -5,7 +5,10 @@
 mod support;
 
 use bytes::Bytes;
-use etcd_client::{AlarmAction, AlarmOptions, AlarmType, GetOptions, LeaseGrantOptions};
+use etcd_client::{
+    AlarmAction, AlarmOptions, AlarmType, DeleteOptions, EventType, GetOptions, LeaseGrantOptions,
+    Txn, TxnOp, WatchOptions,
+};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::Request;
@@ -213,4 +216,69 @@ async fn p6_a_client_that_holds_up_others_is_disconnected() {
     let put = tokio::time::timeout(PATIENCE + Duration::from_secs(1), large).await;
     put.expect("it is answered").unwrap();
     server.wait_for_log("closed a connection: others wait");
+}
+
+#[tokio::test]
+async fn kv_d01_a_bulk_delete_is_one_revision_with_every_event_and_survives_a_kill() {
+    const KEYS: usize = 12_000;
+    let key = |n: usize| format!("bulk/{n:05}");
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    for first in (0..KEYS).step_by(100) {
+        let puts: Vec<_> = (first..first + 100)
+            .map(|n| TxnOp::put(key(n), key(n), None))
+            .collect();
+        client.txn(Txn::new().and_then(puts)).await.unwrap();
+    }
+    let options = WatchOptions::new().with_prefix().with_prev_key();
+    let mut inside = client.watch("bulk/", Some(options)).await.unwrap();
+    let mut outside = client.watch("other", None).await.unwrap();
+
+    let options = DeleteOptions::new().with_prefix().with_prev_key();
+    let deleted = client.delete("bulk/", Some(options)).await.unwrap();
+    assert_eq!(
+        (deleted.deleted(), deleted.prev_kvs().len()),
+        (KEYS as i64, KEYS)
+    );
+    let revision = deleted.header().unwrap().revision();
+    client.put("other", "", None).await.unwrap();
+    let events = next_events(&mut inside).await;
+    assert_eq!(events.len(), KEYS);
+    for (n, event) in events.iter().enumerate() {
+        let (kv, previous) = (event.kv().unwrap(), event.prev_kv().unwrap());
+        assert_eq!(
+            (event.event_type(), kv.mod_revision()),
+            (EventType::Delete, revision)
+        );
+        assert_eq!([kv.key(), previous.value()], [key(n).as_bytes(); 2]);
+    }
+    let events = next_events(&mut outside).await;
+    assert_eq!(events[0].kv().unwrap().mod_revision(), revision + 1);
+
+    let hash = client.hash_kv(revision).await.unwrap().hash();
+    server.kill();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    let count = |revision| {
+        GetOptions::new()
+            .with_prefix()
+            .with_count_only()
+            .with_revision(revision)
+    };
+    for (revision, keys) in [(revision - 1, KEYS as i64), (revision, 0)] {
+        let counted = client.get("bulk/", Some(count(revision))).await.unwrap();
+        assert_eq!(counted.count(), keys);
+    }
+    assert_eq!(client.hash_kv(revision).await.unwrap().hash(), hash);
+}
+
+async fn next_events(stream: &mut etcd_client::WatchStream) -> Vec<etcd_client::Event> {
+    loop {
+        let response = tokio::time::timeout(PATIENCE, stream.message()).await;
+        let response = response.unwrap().unwrap().unwrap();
+        if !response.created() {
+            return response.events().to_vec();
+        }
+    }
 }

@@ -21,8 +21,8 @@ use rusd_proto::request::{first_request_field, has_plain_password};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, membershippb};
 use rusd_storage::engine::Engine;
 use rusd_storage::{
-    Change, CompactStep, CompactionHash, KeyRange, LogPosition, MvccStore, ReadAt, SealedBatch,
-    Sizes, StorageResult, Views,
+    Change, CompactStep, CompactionHash, LogPosition, MvccStore, ReadAt, SealedBatch, Sizes,
+    StorageResult, Views,
 };
 
 use crate::alarm::Alarms;
@@ -71,13 +71,21 @@ pub struct Applied {
     pub unread: Option<Unread>,
     /// The new revision, if keys changed.
     pub revision: Option<Revision>,
-    /// The changes of that revision, in order.
+    /// The changes of that revision, in order, without [those of bulk deletes](Self::unlisted_deletes).
     pub changes: Vec<Change>,
     /// What else others have to be told, in order.
     pub effects: Vec<Effect>,
 }
 
 impl Applied {
+    /// How many keys were deleted in bulk, and are therefore not in `changes`. 0 unless the store has
+    /// [bulk deletes enabled](MvccStore::enable_bulk_deletes).
+    pub fn unlisted_deletes(&self) -> u64 {
+        let all = self.changes.last().map_or(0, |last| last.revision.sub + 1);
+        all.cast_unsigned()
+            .saturating_sub(self.changes.len() as u64)
+    }
+
     fn reply(reply: ApplyReply) -> Self {
         Self {
             result: Ok(reply),
@@ -346,7 +354,7 @@ impl StateMachine {
         let mut reads = ReplyReads::new(wanted);
         let response = delete::execute(&mut txn, request, &mut reads, Vec::new)?;
         let end = txn.end();
-        self.leases.follow(&end.changes, &[]);
+        self.leases.follow_in(&self.store, &end, &[]);
         Ok(Applied {
             unread: reads.unread(),
             revision: end.revision,
@@ -359,7 +367,7 @@ impl StateMachine {
         let mut txn = self.store.begin();
         let outcome = txn::execute(&mut txn, &self.leases, request, wanted)?;
         let end = txn.end();
-        self.leases.follow(&end.changes, &outcome.leased);
+        self.leases.follow_in(&self.store, &end, &outcome.leased);
         Ok(Applied {
             unread: outcome.unread,
             revision: end.revision,
@@ -402,18 +410,14 @@ impl StateMachine {
     /// L-03: the lease's keys go in order, at one revision; without keys no revision.
     fn lease_revoke(&mut self, request: &pb::LeaseRevokeRequest) -> Result<Applied, KvError> {
         let id = LeaseId(request.id);
-        let Some(keys) = self.leases.keys(id) else {
+        let Some(keys) = self.leases.detach_all(id) else {
             return Err(EtcdError::LeaseNotFound.into());
         };
-        let keys: Vec<Bytes> = keys.cloned().collect();
         let mut applied = Applied::reply(ApplyReply::Done).with(Effect::LeaseRevoked { id });
         if !keys.is_empty() {
             let mut txn = self.store.begin();
-            for key in keys {
-                txn.delete(&KeyRange::One(key))?;
-            }
+            txn.delete_keys(keys)?;
             let end = txn.end();
-            self.leases.follow(&end.changes, &[]);
             applied.revision = end.revision;
             applied.changes = end.changes;
         }
@@ -626,7 +630,8 @@ impl StateMachine {
         self.store.engine()
     }
 
-    pub(crate) fn store(&self) -> &MvccStore {
+    /// The store, to be read.
+    pub fn store(&self) -> &MvccStore {
         &self.store
     }
 

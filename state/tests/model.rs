@@ -50,11 +50,15 @@ fn run(node: &mut Node, model: &mut Model, step: Step) -> Result<(), TestCaseErr
             prop_assert_eq!(after.0, model.revision);
             prop_assert_eq!(applied.revision, (after != before).then_some(after));
             prop_assert_eq!(applied.changes.is_empty(), after == before);
-            for (sub, change) in applied.changes.iter().enumerate() {
-                prop_assert_eq!(
-                    (change.revision.main, change.revision.sub),
-                    (after, sub as i64)
-                );
+            let bulk_deletes = node.machine.store().bulk_deletes(after);
+            let mut sub = 0;
+            for change in &applied.changes {
+                let bulk = bulk_deletes
+                    .iter()
+                    .find(|bulk| bulk.end() == change.revision);
+                sub += bulk.map_or(0, |bulk| bulk.count() as i64);
+                prop_assert_eq!((change.revision.main, change.revision.sub), (after, sub));
+                sub += 1;
             }
         }
         Step::Range(request) => {
@@ -164,10 +168,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_request_is_answered_as_by_the_model(steps in prop::collection::vec(step(), 1..80)) {
+    fn every_request_is_answered_as_by_the_model(
+        steps in prop::collection::vec(step(), 1..80),
+        bulk_keys_min in prop_oneof![Just(2), Just(u64::MAX)],
+    ) {
         let mut node = Node::new();
         let mut model = Model::new();
         for step in steps {
+            node.machine.store_mut().enable_bulk_deletes(bulk_keys_min);
             run(&mut node, &mut model, step)?;
             same_leases(&node, &model)?;
         }

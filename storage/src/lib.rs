@@ -51,9 +51,10 @@ pub use error::{BackendError, BackendResult, StorageError, StorageResult};
 pub use index::{KeyIndex, KeyMeta};
 pub use key_range::KeyRange;
 pub use mvcc::{
-    Applied, Change, Change as Event, ChangeKind, CompactStep, CompactionHash, Estimate, HashKv,
-    Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore, PinnedView, RangeResult, ReadAt,
-    ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views, WriteTxn, check_entry,
+    Applied, BulkDelete, Change, Change as Event, ChangeKind, CompactStep, CompactionHash,
+    Estimate, HashKv, Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore, PinnedView,
+    RangeResult, ReadAt, ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views, WriteTxn,
+    check_entry,
 };
 pub use record::Record;
 pub use revision::{At, MainRevision, RecordRevision, Revision};

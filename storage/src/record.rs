@@ -155,7 +155,7 @@ fn number_len(number: i64) -> usize {
     }
 }
 
-fn put_string(record: &mut Vec<u8>, tag: u8, string: &[u8]) {
+fn put_string(record: &mut impl BufMut, tag: u8, string: &[u8]) {
     if !string.is_empty() {
         record.put_u8(tag);
         encode_varint(string.len() as u64, record);
@@ -208,6 +208,11 @@ pub(crate) fn encode_tombstone(key: &[u8], modified: i64) -> Encoded {
         stored_bytes,
         key: stored_bytes - key.len()..stored_bytes,
     }
+}
+
+/// Appends the stored form of a tombstone.
+pub(crate) fn put_tombstone(record: &mut impl BufMut, key: &[u8]) {
+    put_string(record, TAG_KEY, key);
 }
 
 /// How much of the event form of a tombstone is stored.

@@ -25,6 +25,7 @@ const CORES: &[&str] = &[
     "actors/raft/src/wire.rs",
     "actors/mvcc/src/core/",
     "actors/mvcc/src/engine/core.rs",
+    "actors/mvcc/src/engine/shrink.rs",
     "actors/mvcc/src/events.rs",
     "actors/mvcc/src/turns.rs",
     "actors/watch/src/burst.rs",

@@ -104,7 +104,7 @@ fn applied_in(kind: RequestKind, success: bool, took: Duration) {
 
 /// Counts what an applied entry did.
 fn count(applied: &Applied) {
-    let (mut puts, mut put_bytes, mut deleted) = (0, 0, 0);
+    let (mut puts, mut put_bytes, mut deleted) = (0, 0, applied.unlisted_deletes());
     for change in &applied.changes {
         match change.kind {
             ChangeKind::Put => {

@@ -57,7 +57,8 @@ pub fn write(machine: &mut StateMachine) -> Result<(), EngineError> {
     machine.seal();
     machine.publish();
     if let Some(sealed) = machine.take_sealed() {
-        machine.engine().write(&sealed.batch)?;
+        let engine = machine.engine();
+        sealed.write_in_parts(|part| engine.write(part))?;
         machine.wrote(sealed.seq);
     }
     Ok(())

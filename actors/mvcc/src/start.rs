@@ -23,6 +23,7 @@ use rusd_state::StateMachine;
 use rusd_state::auth::AuthViews;
 use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
+use rusd_storage::mvcc::BULK_KEYS_MIN;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,11 +168,12 @@ pub struct Started {
 /// system gives no thread.
 pub fn start(
     arbiter: &ArbiterHandle,
-    machine: StateMachine,
+    mut machine: StateMachine,
     setup: EngineSetup,
     config: MvccConfig,
 ) -> io::Result<Started> {
     metrics::init();
+    machine.store_mut().enable_bulk_deletes(BULK_KEYS_MIN);
     let (sender, receiver) = watch::channel(machine.applied().0);
     let publications = Publications {
         views: machine.views(),

@@ -49,7 +49,8 @@ fn input() -> impl Strategy<Value = Input> {
 fn words(choice: u8, revision: i64) -> (&'static str, String) {
     let key = (choice % 4).to_string();
     match choice % 16 {
-        0..=6 => ("put", key),
+        0..=5 => ("put", key),
+        6 => ("clear", (choice / 16 % 2).to_string()),
         7 => ("big", "70000".to_owned()),
         8 => ("del", key),
         9 => ("grant", key),
@@ -74,12 +75,15 @@ struct World {
     lagged_full: bool,
     /// The hub has heard of everything through this revision, or that it is to read it.
     hub_through: i64,
+    /// The lag that was refused during this input. The hub notices that gap itself if later revisions follow.
+    refused_through: i64,
     credited_through: u64,
     callers: Vec<Pending<ApplyResult>>,
 }
 
 fn core_over(engine: &Arc<Memory>, demand: &Arc<WatchDemand>) -> Core {
-    let store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
+    let mut store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
+    store.enable_bulk_deletes(2);
     let machine = StateMachine::open(store).unwrap();
     Core::new(machine, Arc::default(), demand.clone())
 }
@@ -99,6 +103,7 @@ impl World {
             committed_full: false,
             lagged_full: false,
             hub_through: 0,
+            refused_through: 0,
             credited_through: 0,
             callers: Vec::new(),
         };
@@ -135,6 +140,7 @@ impl World {
     fn input(&mut self, input: impl FnOnce(&mut Core, &mut Vec<Effect>)) {
         let mut effects = Vec::new();
         input(&mut self.core, &mut effects);
+        self.refused_through = 0;
         let (mut published, mut replied) = (false, false);
         for effect in effects {
             match &effect {
@@ -166,12 +172,16 @@ impl World {
                 self.perform(instead.expect("it is told something instead"));
             }
             Effect::Committed(committed) => {
+                self.hub_through = self.hub_through.max(self.refused_through);
                 for revision in &committed.revisions {
                     assert_eq!(revision.revision, self.hub_through + 1, "a gap");
                     self.hub_through = revision.revision;
                 }
             }
-            Effect::Lagged(lagged) if self.lagged_full => self.core.lagged_refused(lagged),
+            Effect::Lagged(lagged) if self.lagged_full => {
+                self.refused_through = lagged.through;
+                self.core.lagged_refused(lagged);
+            }
             Effect::Lagged(lagged) => {
                 assert!(lagged.through >= self.hub_through);
                 self.hub_through = lagged.through;
@@ -192,7 +202,10 @@ impl World {
 
     fn wrote(&mut self) {
         if let Some(write) = self.to_write.pop_front() {
-            self.engine.write(&write.batch.batch).unwrap();
+            write
+                .batch
+                .write_in_parts(|part| self.engine.write(part))
+                .unwrap();
             self.input(|core, effects| core.engine_wrote(write.batch.seq, effects));
         }
     }

@@ -31,6 +31,7 @@ mod state_machine {
         restart_passes_over_what_was_applied
         stop_hands_over_what_is_left
         the_compactor_learns_the_revision_at_a_tick
+        w_18_a_bulk_delete_is_told_by_its_span
         w_18_a_hub_that_is_behind_reads_history
         what_a_large_delete_removed_is_read_later
     ]);
@@ -48,6 +49,7 @@ mod engine_writer {
         a_defragmentation_that_fails
         a_defragmentation_waits_for_the_checkpoint
         close_ends_a_copy
+        m_03_space_is_returned_without_a_request
         persist_by_bytes_and_by_interval
     ]);
 }

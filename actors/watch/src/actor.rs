@@ -176,7 +176,9 @@ receive! { Watch:
     SinkReady => |watch, ready, context| watch.input(context, |hub| hub.sink_ready(ready.stream));
     WakeThrough => |watch, through, context| watch.wake_through = Some(through.port);
     CloseStream => |watch, close, context| watch.input(context, |hub| hub.close(close.stream));
-    Lagged => |watch, lagged, context| watch.input(context, |hub| hub.lagged(lagged.through));
+    Lagged => |watch, lagged, context| {
+        let span = watch.demand.span(lagged.through);
+        watch.input(context, |hub| hub.lagged_within(lagged.through, span)) };
     Compacted => |watch, compacted, context| watch.input(context, |hub| hub.compacted(compacted.revision));
     HistoryPage => |watch, page, context| watch.input(context, |hub| hub.history_page(page.token, page.result));
     Tick => |watch, tick, context| {

@@ -22,6 +22,11 @@ pub struct Group {
 }
 
 impl Group {
+    /// The keys that its members watch.
+    pub fn range(&self) -> &Range {
+        &self.range
+    }
+
     /// Whether some member has to be fed from the past.
     pub fn has_unsynced(&self) -> bool {
         self.members as usize > self.synced.len()

@@ -12,6 +12,7 @@ use crate::ring::{Ring, revision_bytes};
 use crate::slab::Slab;
 use crate::stream::Stream;
 use crate::watcher::{State, Watcher};
+use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{
     Content, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
 };
@@ -380,6 +381,11 @@ impl Hub {
 
     /// Everything through `through` is to be read from history.
     pub fn lagged(&mut self, through: i64) {
+        self.lagged_within(through, None);
+    }
+
+    /// As [`lagged`](Self::lagged). If `span` is of the only revision that was missed, watchers outside it stay synced.
+    pub fn lagged_within(&mut self, through: i64, span: Option<KeySpan>) {
         self.pass_on();
         if through <= self.revision {
             return;
@@ -387,12 +393,18 @@ impl Hub {
         let first = self.revision + 1;
         self.revision = through;
         self.ring.clear();
+        let span = span.filter(|span| span.revision == first && first == through);
+        let may_have_events = |watcher: &Watcher| {
+            let range = self.groups.get(watcher.group).range();
+            span.as_ref()
+                .is_none_or(|span| range.overlaps(&span.first, &span.last))
+        };
         let synced = self
             .watchers
             .iter()
             .filter(|(_, watcher)| watcher.state == State::Synced);
         let fallen: Vec<u32> = synced
-            .filter(|(_, watcher)| watcher.next_revision <= through)
+            .filter(|(_, watcher)| watcher.next_revision <= through && may_have_events(watcher))
             .map(|(key, _)| key)
             .collect();
         for watcher in fallen {

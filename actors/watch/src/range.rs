@@ -25,6 +25,16 @@ impl Range {
         }
     }
 
+    /// Whether it has a key from `first` through `last`.
+    pub fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
+        match self {
+            Self::One(key) => (first..=last).contains(&&key[..]),
+            Self::Interval(start, end) => {
+                &start[..] <= last && end.as_ref().is_none_or(|end| first < &end[..])
+            }
+        }
+    }
+
     /// The bytes of its keys.
     pub fn key_bytes(&self) -> usize {
         match self {

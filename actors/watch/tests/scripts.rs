@@ -7,7 +7,7 @@
 //! | `create S KEY [END] [start=N] [id=N] [seen=N] [FLAG..]` | flags: prev, progress, fragment, noput, nodelete |
 //! | `cancel S ID`, `progress S`, `close S` | |
 //! | `put KEY..`, `delete KEY..`, `txn put=KEY delete=KEY..` | one revision, see below for its tags |
-//! | `lagged`, `compact N`, `compacted-unheard N` | the store to the hub |
+//! | `lagged [FIRST LAST]`, `compact N`, `compacted-unheard N` | the store to the hub |
 //! | `history` | the hub's question is answered |
 //! | `read S [N]` | a slow client reads |
 //! | `tick MS`, `counts` | |
@@ -20,6 +20,7 @@
 mod support;
 
 use goldenscript::{Argument, ArgumentConsumer, Command, Context, Runner};
+use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Response, Seen, SinkLimits, StreamId, StreamRequest};
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_proto::etcdserverpb::watch_create_request::FilterType;
@@ -80,6 +81,17 @@ impl Script {
             slow: BTreeSet::new(),
             asked_before: None,
         }
+    }
+
+    fn lagged(&mut self, args: &mut ArgumentConsumer<'_>) {
+        let revision = self.rig.store.revision();
+        let mut key = || args.next_pos().map(|key| key.to_owned().into());
+        let span = key().zip(key()).map(|(first, last)| KeySpan {
+            revision,
+            first,
+            last,
+        });
+        self.rig.hub.lagged_within(revision, span);
     }
 
     fn configure(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<(), Failed> {
@@ -182,7 +194,7 @@ impl Script {
                 self.rig.hub.request(stream, StreamRequest::Progress);
             }
             "close" => self.rig.close(stream(args)?),
-            "lagged" => self.rig.hub.lagged(self.rig.store.revision()),
+            "lagged" => self.lagged(args),
             "compact" => {
                 self.rig.store.compacted = args.next_pos().ok_or("which revision?")?.parse()?;
                 self.rig.hub.compacted(self.rig.store.compacted);
@@ -290,6 +302,7 @@ rusd_kit::run_dir!("tests/scripts", Script::new(), [
     w_18_history_is_shared
     w_18_fair_turns
     w_20_lag
+    w_20_lag_within_a_span
     v_15_watches_are_bounded
     memory_is_freed
 ]);

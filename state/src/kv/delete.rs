@@ -25,7 +25,7 @@ pub(crate) fn execute(
         Vec::new()
     };
     let keys = KeyRange::from_wire(request.key.clone(), request.range_end.clone());
-    let deleted = txn.delete(&keys)?.len() as i64;
+    let deleted = txn.delete_range(&keys)?.cast_signed();
     Ok(pb::DeleteRangeResponse {
         header: header(txn.revision()),
         deleted,

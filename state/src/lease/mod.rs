@@ -16,20 +16,24 @@
 mod record;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use rusd_storage::mvcc::Snapshot;
-use rusd_storage::{Change, ChangeKind};
+use rusd_storage::{BulkDelete, Change, ChangeKind, MvccStore, TxnEnd};
 
 use crate::error::StateError;
 use record::{LeaseRecord, key_and_lease};
 
 /// The longest time to live that may be granted, in seconds (L-01).
 pub const MAX_TTL_S: i64 = 9_000_000_000;
+
+/// Looking up one attachment costs about as much as passing over this many.
+const PASSED_PER_LOOKUP: usize = 8;
 
 /// A lease as it is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,16 +177,92 @@ impl Leases {
     /// Follows the changes of a transaction. `leased` names the changes that are puts with a lease, in order; any
     /// other put detaches its key (KV-P02), and so does a delete.
     pub(crate) fn follow(&mut self, changes: &[Change], leased: &[(usize, LeaseId)]) {
+        self.follow_with(changes, leased, &[]);
+    }
+
+    /// As [`follow`](Self::follow), for a transaction of `store` that may have bulk deletes.
+    pub(crate) fn follow_in(
+        &mut self,
+        store: &MvccStore,
+        end: &TxnEnd,
+        leased: &[(usize, LeaseId)],
+    ) {
+        let bulk_deletes = match end.changes.last() {
+            Some(last) if last.revision.sub >= end.changes.len() as i64 => {
+                store.bulk_deletes(last.revision.main)
+            }
+            _ => Vec::new(),
+        };
+        self.follow_with(&end.changes, leased, &bulk_deletes);
+    }
+
+    fn follow_with(
+        &mut self,
+        changes: &[Change],
+        leased: &[(usize, LeaseId)],
+        bulk_deletes: &[Arc<BulkDelete>],
+    ) {
         if leased.is_empty() && self.of_key.is_empty() {
             return;
         }
         let mut leased = leased.iter().copied().peekable();
         for (n, change) in changes.iter().enumerate() {
+            if let Some(bulk) = bulk_deletes
+                .iter()
+                .find(|bulk| bulk.end() == change.revision)
+            {
+                self.detach_deleted(bulk);
+            }
             let lease = leased
                 .next_if(|&(at, _)| at == n)
                 .map_or(LeaseId::NONE, |(_, lease)| lease);
             debug_assert!(change.kind == ChangeKind::Put || !lease.is_some());
             self.attach(&change.key, lease);
+        }
+    }
+
+    fn detach_deleted(&mut self, bulk: &BulkDelete) {
+        if self.is_cheaper_to_scan(bulk.count() as usize) {
+            self.of_key.retain(|key, _| !bulk.deletes(key));
+            self.keys.retain(|(_, key)| !bulk.deletes(key));
+            self.release_memory();
+        } else {
+            bulk.for_each_key(&mut |key| self.attach(key, LeaseId::NONE));
+        }
+    }
+
+    /// Detaches the keys of a lease and returns them in order; None if it does not exist.
+    pub(crate) fn detach_all(&mut self, id: LeaseId) -> Option<Vec<Bytes>> {
+        if !self.contains(id) {
+            return None;
+        }
+        let end = match id.0.checked_add(1) {
+            Some(next) => Bound::Excluded((LeaseId(next), Bytes::new())),
+            None => Bound::Unbounded,
+        };
+        let attached = (Bound::Included((id, Bytes::new())), end);
+        let attached = self.keys.extract_if(attached, |_| true);
+        let keys: Vec<Bytes> = attached.map(|(_, key)| key).collect();
+        if !keys.is_empty() && self.is_cheaper_to_scan(keys.len()) {
+            self.of_key.retain(|_, lease| *lease != id);
+            self.release_memory();
+        } else {
+            for key in &keys {
+                self.of_key.remove(key);
+            }
+        }
+        Some(keys)
+    }
+
+    /// Whether one pass over all attachments costs less than so many lookups.
+    fn is_cheaper_to_scan(&self, lookups: usize) -> bool {
+        lookups.saturating_mul(PASSED_PER_LOOKUP) >= self.of_key.capacity()
+    }
+
+    /// Shrinks a table that is almost empty. Shrinking hashes every key that is left.
+    fn release_memory(&mut self) {
+        if self.of_key.len() < self.of_key.capacity() / 64 {
+            self.of_key.shrink_to_fit();
         }
     }
 

@@ -73,7 +73,9 @@ impl Node {
         self.machine.seal();
         self.machine.publish();
         if let Some(sealed) = self.machine.take_sealed() {
-            self.engine.write(&sealed.batch).unwrap();
+            sealed
+                .write_in_parts(|part| self.engine.write(part))
+                .unwrap();
             self.machine.wrote(sealed.seq);
         }
     }

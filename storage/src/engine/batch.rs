@@ -1,5 +1,8 @@
 //! What is written at once.
 
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 /// One change to one key.
@@ -35,12 +38,41 @@ impl Op {
     }
 }
 
+/// Puts that are too many to be held in memory, and are produced while their batch is written.
+pub(crate) trait Deferred: std::fmt::Debug + Send + Sync {
+    /// Adds the puts after the first `skip` until `batch` has `bytes_max`, and at least one. Returns how many to skip
+    /// next, or None after the last.
+    fn produce(&self, skip: u64, bytes_max: usize, batch: &mut WriteBatch) -> Option<u64>;
+}
+
+/// [`Deferred`] puts and their place in a batch.
+#[derive(Clone, Debug)]
+pub(crate) struct DeferredPuts {
+    /// The index of the operation that follows them.
+    pub before: usize,
+    pub source: Arc<dyn Deferred>,
+}
+
+impl PartialEq for DeferredPuts {
+    fn eq(&self, other: &Self) -> bool {
+        self.before == other.before && Arc::ptr_eq(&self.source, &other.source)
+    }
+}
+
+impl Eq for DeferredPuts {}
+
+// A source never changes, so a batch is as safe across a panic as its operations are.
+impl std::panic::UnwindSafe for DeferredPuts {}
+impl RefUnwindSafe for DeferredPuts {}
+
 /// Changes that become visible, and survive, together or not at all. Where two
 /// touch the same key the later one wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     ops: Vec<Op>,
     bytes: usize,
+    /// Only in the sealed batches of a store with bulk deletes. No engine accepts a batch that has any.
+    deferred: Vec<DeferredPuts>,
 }
 
 impl WriteBatch {
@@ -85,6 +117,10 @@ impl WriteBatch {
     /// Adds the changes of `other` after those already here.
     pub fn append(&mut self, mut other: Self) {
         self.bytes += other.bytes;
+        for mut deferred in other.deferred.drain(..) {
+            deferred.before += self.ops.len();
+            self.deferred.push(deferred);
+        }
         if self.ops.is_empty() {
             self.ops = other.ops;
         } else {
@@ -96,6 +132,17 @@ impl WriteBatch {
     pub fn clear(&mut self) {
         self.ops.clear();
         self.bytes = 0;
+        self.deferred.clear();
+    }
+
+    /// Adds puts that [`len`](Self::len), [`bytes`](Self::bytes) and [`ops`](Self::ops) leave out.
+    pub(crate) fn defer(&mut self, source: Arc<dyn Deferred>) {
+        let before = self.ops.len();
+        self.deferred.push(DeferredPuts { before, source });
+    }
+
+    pub(crate) fn deferred(&self) -> &[DeferredPuts] {
+        &self.deferred
     }
 
     fn push(&mut self, op: Op) {

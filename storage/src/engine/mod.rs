@@ -67,6 +67,7 @@ use bytes::Bytes;
 
 #[cfg(target_os = "linux")]
 pub use self::sled::sync_log;
+pub(crate) use batch::Deferred;
 pub use batch::{Op, WriteBatch};
 use damage::Marking;
 pub use damage::forget as forget_damage;

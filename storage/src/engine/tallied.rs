@@ -213,6 +213,10 @@ impl<E: Engine> Engine for Tallied<E> {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        if !batch.deferred().is_empty() {
+            let reason = "a batch with bulk deletes must be written with `write_in_parts`";
+            return Err(EngineError::fatal(self.inner.name(), &self.path, reason));
+        }
         let mut counted = self.counted.lock();
         let next = self.after(&counted, batch)?;
         let mut with_tally = batch.clone();

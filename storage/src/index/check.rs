@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::{KeyIndex, older_revisions::OlderRevision};
+use crate::record::tombstone_bytes;
 
 /// What a whole index holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,12 +34,17 @@ impl KeyIndex {
         tree.check();
         let mut held = Held::default();
         let mut cells = HashSet::new();
-        tree.for_each(&mut |_, slot, bound| {
+        tree.for_each(&mut |key, slot, bound, is_deleted| {
             assert!(
                 slot.older == 0 || cells.insert(slot.older),
                 "two keys share their older revisions"
             );
             held.add(&shared.older_revisions.check(slot, bound));
+            if is_deleted && slot.is_alive() {
+                held.records += 1;
+                held.tombstones += 1;
+                held.record_bytes += tombstone_bytes(key) as u64;
+            }
         });
         let is_alive = |key: &[u8]| tree.get(key).is_some_and(|slot| slot.is_alive());
         shared.liveness_log.check(is_alive);

@@ -95,6 +95,13 @@ impl LivenessLog {
         }
     }
 
+    /// Forgets everything through `main`, which has more deaths than are worth noting.
+    pub(super) fn forget_through(&self, main: Revision) {
+        let mut ring = self.ring.lock();
+        ring.chunks.clear();
+        ring.complete_above = main;
+    }
+
     /// Panics unless the log is bounded and in order, and its last word on each key is whether the key is alive.
     pub(super) fn check(&self, is_alive: impl Fn(&[u8]) -> bool) {
         let ring = self.ring.lock();

@@ -15,13 +15,14 @@
 //!
 //! Getting a key and counting a range at the newest revision is O(log n). Counting at a past revision takes as many
 //! steps as keys were born or died since then while the ring remembers, and a walk of the range beyond. Compaction
-//! visits only subtrees that hold something to remove.
+//! visits only subtrees that hold something to remove. Deleting a range takes O(log n) time and memory (`deleted`).
 //!
 //! What a million keys take, by [`KeyIndex::heap_bytes`]: 93 bytes each for 20 random bytes, 82 for paths of 40 bytes
 //! put in random order, 57 for the same in ascending order; every older revision that is retained adds 40 or more.
 #![deny(clippy::disallowed_methods)]
 
 mod check;
+mod deleted;
 mod liveness_log;
 mod node;
 mod older_revisions;
@@ -33,11 +34,13 @@ use std::sync::Arc;
 
 use rusd_proto::ids::Revision;
 
+use deleted::Deletion;
 use liveness_log::LivenessLog;
 use node::{NEVER, Slot};
 use older_revisions::{OlderRevision, OlderRevisions};
 use tree::{Edit, Fate, Tree};
 
+pub(crate) use deleted::Selection;
 pub(crate) use older_revisions::Removed;
 
 use crate::budget::Budget;
@@ -187,6 +190,21 @@ impl KeyIndex {
         Some(replaced)
     }
 
+    /// Deletes the selected keys in order, the first at the revision `first`. Returns the revision after the last.
+    pub(crate) fn tombstone_all(
+        &mut self,
+        selection: Selection<'_>,
+        first: RecordRevision,
+    ) -> RecordRevision {
+        let mut deletion = Deletion {
+            next: first,
+            shared: Arc::clone(&self.view.shared),
+        };
+        self.view.tree.delete(&mut deletion, selection);
+        self.view.shared.liveness_log.forget_through(first.main);
+        deletion.next
+    }
+
     /// Adds a revision read back from storage, in ascending order; `alive` has its create revision and version, or
     /// is `None` for a tombstone.
     pub fn restore(
@@ -209,6 +227,7 @@ impl KeyIndex {
 
     /// Takes back the newest put or tombstone of a key. Only in the reverse order of what is taken back.
     pub fn undo(&mut self, key: &[u8]) {
+        self.view.tree.expand_to(key);
         let shared = &self.view.shared;
         let Some(slot) = self.view.tree.get(key).copied() else {
             return;
@@ -305,7 +324,13 @@ impl Shared {
 impl IndexView {
     /// The key, if alive at `at`.
     pub fn get(&self, key: &[u8], at: impl Into<At>) -> Option<KeyMeta> {
-        self.alive_at(self.tree.get(key)?, at.into())
+        let at = at.into();
+        self.alive_at(self.tree.get_at(key, at)?, at)
+    }
+
+    /// The live key that has `skip` live keys between `start` and itself.
+    pub(crate) fn nth_alive(&self, start: &[u8], skip: u64) -> Option<Vec<u8>> {
+        self.tree.nth_alive(start, skip)
     }
 
     /// Visits the keys of the range that are alive at `at`, in key order, until the visitor breaks.
@@ -327,7 +352,7 @@ impl IndexView {
         visit: &mut dyn FnMut(&[u8], &KeyMeta) -> ControlFlow<()>,
     ) -> Option<KeyRange> {
         let mut rest = None;
-        self.tree.walk(range, at == At::Newest, &mut |key, slot| {
+        self.tree.walk(range, at, &mut |key, slot| {
             if budget.is_spent() {
                 rest = Some(range.rest_from(key));
                 return ControlFlow::Break(());

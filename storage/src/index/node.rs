@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rusd_proto::ids::Revision;
 
 use super::KeyMeta;
+use super::deleted::Deleted;
 use super::packed::PackedKeys;
 use crate::revision::RecordRevision;
 
@@ -245,6 +246,7 @@ impl Inner {
         let counts = self.children.iter().map(|child| match &child.node {
             Node::Leaf(leaf) => Arc::strong_count(leaf),
             Node::Inner(inner) => Arc::strong_count(inner),
+            Node::Deleted(deleted) => Arc::strong_count(deleted),
         });
         std::hint::black_box(counts.fold(0, usize::wrapping_add));
     }
@@ -342,6 +344,7 @@ impl Inner {
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
     Inner(Arc<Inner>),
+    Deleted(Arc<Deleted>),
 }
 
 impl Node {
@@ -349,6 +352,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => leaf.keys.is_empty(),
             Self::Inner(inner) => inner.children.iter().all(|child| child.node.is_empty()),
+            Self::Deleted(_) => false,
         }
     }
 
@@ -372,6 +376,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => leaf.summary(),
             Self::Inner(inner) => inner.summary(),
+            Self::Deleted(deleted) => deleted.summary,
         }
     }
 }

@@ -12,9 +12,11 @@ use std::sync::Arc;
 
 use rusd_proto::ids::Revision;
 
+use super::deleted::{Deletion, Selection};
 use super::node::{Child, Delta, Inner, Leaf, NEVER, Node, Slot, Summary};
 use super::packed::separator;
 use crate::key_range::KeyRange;
+use crate::revision::At;
 
 /// What an edit makes of a key.
 #[derive(Clone, Copy)]
@@ -55,32 +57,40 @@ impl Tree {
         &self.summary
     }
 
+    /// The slot of a key; None also if the key is in a deleted subtree.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Slot> {
+        self.get_at(key, At::Newest)
+    }
+
+    /// The slot of a key; None also if the key is in a subtree that was deleted at or before `at`.
+    pub(super) fn get_at(&self, key: &[u8], at: At) -> Option<&Slot> {
         let mut node = &self.root;
         loop {
             match node {
+                Node::Deleted(deleted) if is_before(at, deleted.main()) => node = &deleted.below,
+                Node::Deleted(_) => return None,
                 Node::Inner(inner) => node = &inner.children[inner.child_of(key)].node,
                 Node::Leaf(leaf) => return leaf.keys.search(key).ok().map(|at| &leaf.slots()[at]),
             }
         }
     }
 
-    /// Visits keys and slots of the range in key order, until the visitor breaks. Tombstones are among them; with
-    /// `live`, where whole nodes hold nothing else, they are passed over.
+    /// Visits keys and slots of the range in key order, until the visitor breaks. Tombstones are among them, but
+    /// subtrees that are known to have no live key at `at` are skipped.
     pub(super) fn walk(
         &self,
         range: &KeyRange,
-        live: bool,
+        at: At,
         visit: &mut dyn FnMut(&[u8], &Slot) -> ControlFlow<()>,
     ) {
         if let KeyRange::One(key) = range {
-            if let Some(slot) = self.get(key) {
+            if let Some(slot) = self.get_at(key, at) {
                 let _ = visit(key, slot);
             }
         } else if !range.is_empty() {
             let mut walk = Walk {
                 range,
-                live,
+                at,
                 key: Vec::new(),
                 visit,
             };
@@ -129,7 +139,58 @@ impl Tree {
                     }
                     return (keys, bytes);
                 }
+                Node::Deleted(_) => return (keys, bytes),
             }
+        }
+    }
+
+    /// The live key that has `skip` live keys between `start` and itself.
+    pub(super) fn nth_alive(&self, start: &[u8], skip: u64) -> Option<Vec<u8>> {
+        let mut skip = self.below(start).0 + skip;
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Inner(inner) => {
+                    let mut children = inner.children.iter();
+                    node = loop {
+                        let child = children.next()?;
+                        match skip.checked_sub(child.summary.live) {
+                            Some(rest) => skip = rest,
+                            None => break &child.node,
+                        }
+                    };
+                }
+                Node::Leaf(leaf) => {
+                    let slots = leaf.slots().iter().enumerate();
+                    let (at, _) = slots
+                        .filter(|(_, slot)| slot.is_alive())
+                        .nth(skip as usize)?;
+                    let mut key = Vec::new();
+                    leaf.keys.read(at, &mut key);
+                    return Some(key);
+                }
+                Node::Deleted(_) => return None,
+            }
+        }
+    }
+
+    /// Deletes the selected keys.
+    pub(super) fn delete(&mut self, deletion: &mut Deletion, selection: Selection<'_>) {
+        deletion.apply(&mut self.root, selection);
+        self.summary = self.root.summary();
+    }
+
+    /// Expands the deleted subtrees above `key`, so that [`get`](Self::get) finds its tombstone.
+    pub(super) fn expand_to(&mut self, key: &[u8]) {
+        let mut node = &mut self.root;
+        loop {
+            node.expand();
+            let Node::Inner(inner) = node else {
+                return;
+            };
+            let inner = Arc::make_mut(inner);
+            let at = inner.child_of(key);
+            node = &mut inner.children[at].node;
         }
     }
 
@@ -189,16 +250,22 @@ impl Tree {
         }
     }
 
-    /// Visits every leaf's keys with their slots, and the bound that the leaf has on garbage.
-    pub(super) fn for_each(&self, visit: &mut dyn FnMut(&[u8], &Slot, Revision)) {
+    /// Visits every key with its slot, its leaf's bound on garbage, and whether it is in a deleted subtree.
+    pub(super) fn for_each(&self, visit: &mut VisitSlot<'_>) {
         let mut key = Vec::new();
-        for_each_below(&self.root, &mut key, visit);
+        for_each_below(&self.root, false, &mut key, visit);
     }
 
     /// Memory of this tree: nodes, keys and slots.
     pub(super) fn heap_bytes(&self) -> usize {
         node_heap_bytes(&self.root)
     }
+}
+
+type VisitSlot<'a> = dyn FnMut(&[u8], &Slot, Revision, bool) + 'a;
+
+fn is_before(at: At, revision: Revision) -> bool {
+    matches!(at, At::Revision(at) if at < revision)
 }
 
 /// A node that became two: it kept the left half.
@@ -215,6 +282,10 @@ fn upsert_node(
 ) -> (Delta, Option<Split>) {
     match node {
         Node::Leaf(leaf) => upsert_leaf(Arc::make_mut(leaf), key, edit),
+        Node::Deleted(_) => {
+            node.expand();
+            upsert_node(node, key, edit)
+        }
         Node::Inner(inner) => {
             let inner = Arc::make_mut(inner);
             let at = inner.child_of(key);
@@ -313,13 +384,15 @@ fn remove_from_node(node: &mut Node, key: &[u8]) {
             child.summary = child.node.summary();
             inner.tidy();
         }
+        // `remove` has found the key, so no deleted subtree is above it.
+        Node::Deleted(_) => {}
     }
 }
 
 /// A walk under way.
 struct Walk<'a> {
     range: &'a KeyRange,
-    live: bool,
+    at: At,
     key: Vec<u8>,
     visit: &'a mut dyn FnMut(&[u8], &Slot) -> ControlFlow<()>,
 }
@@ -341,12 +414,16 @@ impl Walk<'_> {
             Node::Inner(inner) => {
                 let first = from.map_or(0, |from| inner.child_of(from));
                 for (at, child) in inner.children.iter().enumerate().skip(first) {
-                    if self.live && child.summary.live == 0 {
+                    if self.at == At::Newest && child.summary.live == 0 {
                         continue;
                     }
                     self.node(&child.node, from.filter(|_| at == first))?;
                 }
             }
+            Node::Deleted(deleted) if is_before(self.at, deleted.main()) => {
+                self.node(&deleted.below, from)?;
+            }
+            Node::Deleted(_) => {}
         }
         ControlFlow::Continue(())
     }
@@ -364,6 +441,10 @@ impl Sweep<'_> {
     fn node(&mut self, node: &mut Node) -> ControlFlow<()> {
         match node {
             Node::Leaf(leaf) => self.leaf(Arc::make_mut(leaf)),
+            Node::Deleted(_) => {
+                node.expand();
+                self.node(node)
+            }
             Node::Inner(inner) => {
                 let inner = Arc::make_mut(inner);
                 let mut flow = ControlFlow::Continue(());
@@ -413,19 +494,20 @@ impl Sweep<'_> {
     }
 }
 
-fn for_each_below(node: &Node, key: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8], &Slot, Revision)) {
+fn for_each_below(node: &Node, is_deleted: bool, key: &mut Vec<u8>, visit: &mut VisitSlot<'_>) {
     match node {
         Node::Leaf(leaf) => {
             for (at, slot) in leaf.slots().iter().enumerate() {
                 leaf.keys.read(at, key);
-                visit(key, slot, leaf.garbage_since);
+                visit(key, slot, leaf.garbage_since, is_deleted);
             }
         }
         Node::Inner(inner) => {
             for child in &inner.children {
-                for_each_below(&child.node, key, visit);
+                for_each_below(&child.node, is_deleted, key, visit);
             }
         }
+        Node::Deleted(deleted) => for_each_below(&deleted.below, true, key, visit),
     }
 }
 
@@ -433,6 +515,9 @@ fn node_heap_bytes(node: &Node) -> usize {
     let arc_counts = 2 * size_of::<usize>();
     match node {
         Node::Leaf(leaf) => arc_counts + size_of::<Leaf>() + leaf.keys.heap_bytes(),
+        Node::Deleted(deleted) => {
+            arc_counts + size_of_val(&**deleted) + node_heap_bytes(&deleted.below)
+        }
         Node::Inner(inner) => {
             let below: usize = inner
                 .children

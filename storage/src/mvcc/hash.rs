@@ -16,6 +16,7 @@ use std::sync::Arc;
 use rusd_proto::ids::Revision;
 
 use super::kept_hashes::HashKv;
+use super::page::PageEnd;
 use super::pins::ReadGuard;
 use super::view::{ReadView, Views};
 use crate::error::{StorageError, StorageResult};
@@ -126,16 +127,28 @@ impl ReadView {
 
     /// Whether a key was deleted at a revision.
     pub(super) fn deletes_at(&self, revision: Revision) -> StorageResult<bool> {
-        let (records, _) = self.shared.page(revision, revision, PAGE_BYTES)?;
-        Ok(records.iter().any(|record| record.tombstone))
+        let mut from = RecordRevision {
+            main: revision,
+            sub: 0,
+        };
+        while from.main <= revision {
+            let page = self
+                .shared
+                .page(from, revision, PAGE_BYTES, PageEnd::Record)?;
+            if page.records.iter().any(|record| record.tombstone) {
+                return Ok(true);
+            }
+            from = page.next;
+        }
+        Ok(false)
     }
 }
 
 /// The hash of a part of the history.
 pub(super) struct PartialHash {
     pub(super) hash: u32,
-    /// The first revision that is not in it.
-    from: Revision,
+    /// The first record that is not in it.
+    from: RecordRevision,
     through: Revision,
     kept_at: Revision,
 }
@@ -146,7 +159,10 @@ impl PartialHash {
     pub(super) fn new(through: Revision, kept_at: Revision) -> Self {
         Self {
             hash: crc32c::crc32c(BUCKET),
-            from: Revision(1),
+            from: RecordRevision {
+                main: Revision(1),
+                sub: 0,
+            },
             through,
             kept_at,
         }
@@ -163,16 +179,18 @@ impl PartialHash {
 
     /// Adds a page. The result, once everything is in it.
     fn step(&mut self, view: &ReadView) -> StorageResult<Option<HashKv>> {
-        if self.from > self.through {
+        if self.from.main > self.through {
             return Ok(Some(HashKv {
                 hash: self.hash,
                 revision: self.through,
                 compact_revision: view.compacted,
             }));
         }
-        let (records, next) = view.shared.page(self.from, self.through, PAGE_BYTES)?;
-        self.from = next;
-        for record in records {
+        let page = view
+            .shared
+            .page(self.from, self.through, PAGE_BYTES, PageEnd::Record)?;
+        self.from = page.next;
+        for record in page.records {
             self.add(view, record.revision, record.tombstone, &record.event)?;
         }
         Ok(None)

@@ -2,12 +2,13 @@
 
 use rusd_proto::ids::Revision;
 
+use super::page::PageEnd;
 use super::ring::StoredRecord;
 use super::view::ReadView;
 use super::{Change, ChangeKind};
 use crate::error::{StorageError, StorageResult};
 use crate::record::Fields;
-use crate::revision::At;
+use crate::revision::{At, RecordRevision};
 
 /// A page of history, whole revisions only (W-12).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,13 +64,16 @@ impl ReadView {
                 next_revision: from,
             });
         }
-        let (records, next_revision) = self.shared.page(from, through, max_bytes)?;
+        let first = RecordRevision { main: from, sub: 0 };
+        let found = self
+            .shared
+            .page(first, through, max_bytes, PageEnd::Revision)?;
         let mut page = HistoryPage {
             changes: Vec::new(),
-            next_revision,
+            next_revision: found.next.main,
         };
         let mut previous_bytes = 0;
-        for record in records {
+        for record in found.records {
             let main = record.revision.main;
             let is_next = page.changes.last().is_some_and(|(last, _)| *last != main);
             if is_next && previous_bytes > max_bytes {

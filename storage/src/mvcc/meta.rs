@@ -6,6 +6,7 @@
 //!   m compact_scheduled    i64: the compacted revision
 //!   m compact_finished     i64: the one whose superseded records have all been removed
 //!   m installed            u64: the applied index with which the store came as a snapshot, if it did
+//!   m unfinished           empty: the records above the applied revision are part of a batch, and are to be removed
 //! ```
 //!
 //! Another note, `tally`, is the engine's own: what all records add up to.
@@ -27,6 +28,8 @@ pub(super) struct Meta {
     pub revision: Revision,
     pub compact_scheduled: Option<Revision>,
     pub compact_finished: Option<Revision>,
+    /// Only some parts of the last batch were written.
+    pub unfinished: bool,
 }
 
 impl Meta {
@@ -35,6 +38,7 @@ impl Meta {
             format: read(engine, b"format", u32::from_be_bytes)?,
             compact_scheduled: read(engine, b"compact_scheduled", revision)?,
             compact_finished: read(engine, b"compact_finished", revision)?,
+            unfinished: read(engine, b"unfinished", |_: [u8; 0]| ())?.is_some(),
             ..Self::default()
         };
         if let Some((index, term, revision)) = read(engine, b"applied", |bytes: [u8; 24]| {
@@ -98,6 +102,14 @@ pub(super) fn put_compact_finished(batch: &mut WriteBatch, revision: Revision) {
         Tree::Meta.key(b"compact_finished"),
         revision.0.to_be_bytes().to_vec(),
     );
+}
+
+pub(super) fn put_unfinished(batch: &mut WriteBatch) {
+    batch.put(Tree::Meta.key(b"unfinished"), Vec::new());
+}
+
+pub(super) fn delete_unfinished(batch: &mut WriteBatch) {
+    batch.delete(Tree::Meta.key(b"unfinished"));
 }
 
 pub(super) fn put_installed(batch: &mut WriteBatch, index: u64) {

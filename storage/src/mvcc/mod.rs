@@ -23,8 +23,10 @@
 //! all of them, `compaction` and `pins` remove, `compaction_hash` hashes before a removal and `kept_hashes` keeps the
 //! results, `opened` reads what an engine holds, `shared` is what writer and readers have in common, `meta` what is
 //! stored about the store itself, and `embedded` is the store without a server. `read` knows none of its three readers:
-//! each implements `Readable`. `snapshot` is all of a store, for another one.
+//! each implements `Readable`. `snapshot` is all of a store, for another one. `bulk` deletes very many keys, and `page`
+//! reads records in order for `history` and `hash`.
 
+mod bulk;
 mod check;
 mod compaction;
 mod compaction_hash;
@@ -34,6 +36,7 @@ mod history;
 mod kept_hashes;
 mod meta;
 mod opened;
+mod page;
 mod pins;
 mod read;
 mod removal;
@@ -50,6 +53,7 @@ use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use rusd_proto::ids::Revision;
 
+pub use bulk::{BULK_KEYS_MIN, BulkDelete};
 pub use compaction::CompactStep;
 pub use compaction_hash::CompactionHash;
 pub use embedded::{
@@ -209,6 +213,8 @@ pub struct MvccStore {
     taken: VecDeque<Taken>,
     taken_bytes: usize,
     key_buffer: BytesMut,
+    /// Deletes of so many keys are done in bulk.
+    bulk_keys_min: u64,
 }
 
 /// A batch that somebody is writing.
@@ -262,6 +268,7 @@ impl MvccStore {
             taken: VecDeque::new(),
             taken_bytes: 0,
             key_buffer: BytesMut::with_capacity(KEY_BUFFER_BYTES),
+            bulk_keys_min: u64::MAX,
         };
         store.publish();
         Ok(store)
@@ -278,6 +285,7 @@ impl MvccStore {
         let mut opened = Self::open(engine, self.options.clone())?;
         opened.published = Arc::clone(&self.published);
         opened.next_seq = self.next_seq;
+        opened.bulk_keys_min = self.bulk_keys_min;
         opened.publish();
         *self = opened;
         Ok(())
@@ -368,7 +376,8 @@ impl MvccStore {
     pub fn wrote(&mut self, seq: u64) {
         while let Some(taken) = self.taken.front().filter(|taken| taken.seq <= seq) {
             self.taken_bytes -= taken.bytes;
-            self.shared.ring.write().wrote(taken.revision);
+            // Dropped after the lock is released: a bulk delete may hold much memory.
+            let _written = self.shared.ring.write().wrote(taken.revision);
             self.taken.pop_front();
         }
     }

@@ -14,7 +14,7 @@ use rusd_proto::ids::Revision;
 
 use super::meta::{self, Meta};
 use super::{COUNT_MAX, FIRST_REVISION, MvccOptions, NEVER_COMPACTED, shared};
-use crate::engine::{Direction, Engine, Tally, Tree};
+use crate::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use crate::error::{StorageError, StorageResult};
 use crate::index::KeyIndex;
 use crate::key_range::KeyRange;
@@ -23,6 +23,8 @@ use crate::revision::RecordRevision;
 
 /// How many records the index is rebuilt from between two lines in the log.
 const OPEN_LOG_RECORDS: u64 = 1_000_000;
+/// How many records of an unfinished batch are removed in one write.
+const DISCARDED_RECORDS: usize = 4096;
 /// Beyond every key: their first byte is the prefix of a tree, an ASCII letter.
 const END: &[u8] = &[0xff];
 
@@ -87,6 +89,32 @@ pub fn check_entry(key: &[u8], value: &[u8]) -> StorageResult<()> {
     }
 }
 
+/// Removes what a crash has left of a batch that was written in parts. The mark goes last.
+fn discard_above(engine: &dyn Engine, revision: Revision) -> StorageResult<()> {
+    tracing::info!(
+        revision = revision.0,
+        "discarding a partly written bulk delete; it is replayed from the log"
+    );
+    let mut start = RecordRevision::engine_floor(revision.next()).to_vec();
+    let (_, end) = Tree::KvRev.range();
+    loop {
+        let mut batch = WriteBatch::new();
+        engine.scan(&start, &end, Direction::Forward, &mut |key, _| {
+            batch.delete(key.to_vec());
+            match batch.len() < DISCARDED_RECORDS {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        let Some(last) = batch.ops().last() else {
+            meta::delete_unfinished(&mut batch);
+            return Ok(engine.write(&batch)?);
+        };
+        start = last.key().to_vec();
+        engine.write(&batch)?;
+    }
+}
+
 impl Opened {
     pub(super) fn read(engine: &dyn Engine, options: &MvccOptions) -> StorageResult<Self> {
         let meta = Meta::read(engine)?;
@@ -142,6 +170,9 @@ impl Opened {
             }
             _ => {}
         }
+        if meta.unfinished {
+            discard_above(engine, opened.revision)?;
+        }
         if opened.records > 0 {
             tracing::info!(
                 revision = opened.revision.0,
@@ -160,6 +191,9 @@ impl Opened {
             fields,
             alive,
         } = StoredRecord::read(key, value)?;
+        if self.meta.unfinished && revision.main > self.revision {
+            return Ok(());
+        }
         if self.meta.format.is_none() || revision.main > self.revision {
             return Err(StorageError::Damaged(format!(
                 "the record of revision {revision} lies beyond the applied revision {}",

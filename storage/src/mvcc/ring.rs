@@ -4,12 +4,15 @@
 //! written is likely to be read, and watchers that fell behind catch up from here without a scan.
 //!
 //! Every revision has at least one record, so the ring knows where each revision begins and finds a record in O(1).
+//! The tombstones of bulk deletes are not among the records. They leave gaps in the sub revisions.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rusd_proto::ids::Revision;
 
+use super::BulkDelete;
 use super::Change;
 use super::ChangeKind;
 use crate::revision::RecordRevision;
@@ -32,6 +35,8 @@ pub(super) struct Ring {
     /// For each revision from `first_main` on, the number of its first record, counted from the first ever pushed.
     starts: VecDeque<u64>,
     first_main: Revision,
+    /// In order. Each stays only until the engine has it, because it holds an old version of the index.
+    bulk_deletes: VecDeque<Arc<BulkDelete>>,
     /// How many records have left.
     popped: u64,
     bytes: usize,
@@ -47,6 +52,7 @@ impl Ring {
             records: VecDeque::new(),
             starts: VecDeque::new(),
             first_main: revision.next(),
+            bulk_deletes: VecDeque::new(),
             popped: 0,
             bytes: 0,
             bytes_max,
@@ -80,14 +86,34 @@ impl Ring {
         }
     }
 
+    /// Adds the bulk deletes of the revision that was pushed last.
+    pub(super) fn push_bulk_deletes(&mut self, bulk_deletes: Vec<Arc<BulkDelete>>) {
+        self.bulk_deletes.extend(bulk_deletes);
+    }
+
+    /// The bulk deletes of a revision.
+    pub(super) fn bulk_deletes(&self, main: Revision) -> Vec<Arc<BulkDelete>> {
+        let all = self.bulk_deletes.iter();
+        all.filter(|bulk| bulk.first.main == main)
+            .cloned()
+            .collect()
+    }
+
     /// The record of a revision.
     pub(super) fn get(&self, revision: RecordRevision) -> Option<&StoredRecord> {
         let at = self
             .start_of(revision.main)?
             .checked_add(usize::try_from(revision.sub).ok()?)?;
-        self.records
-            .get(at)
-            .filter(|record| record.revision == revision)
+        match self.records.get(at) {
+            Some(record) if record.revision == revision => Some(record),
+            _ if self.bulk_deletes.is_empty() => None,
+            _ => {
+                let found = self
+                    .records
+                    .binary_search_by_key(&revision, |record| record.revision);
+                self.records.get(found.ok()?)
+            }
+        }
     }
 
     /// Where the records of `main` begin; `None` if the ring does not have it.
@@ -99,7 +125,8 @@ impl Ring {
     }
 
     /// The records of `from..=through`, whole revisions, until `bytes_max` are exceeded, and the revision after
-    /// them. `None` if the ring does not reach back to `from`.
+    /// them. The page ends with the first revision that has bulk deletes, and lacks their tombstones. `None` if the
+    /// ring does not reach back to `from`.
     pub(super) fn page(
         &self,
         from: Revision,
@@ -109,7 +136,9 @@ impl Ring {
         if from < self.first_main {
             return None;
         }
-        let mut page = Vec::new();
+        let mut bulk_mains = self.bulk_deletes.iter().map(|bulk| bulk.first.main);
+        let through = through.min(bulk_mains.find(|main| *main >= from).unwrap_or(through));
+        let mut page: Vec<StoredRecord> = Vec::new();
         let mut bytes = 0;
         for record in self
             .start_of(from)
@@ -117,7 +146,7 @@ impl Ring {
             .flat_map(|start| self.records.range(start..))
         {
             let main = record.revision.main;
-            let starts_revision = record.revision.sub == 0;
+            let starts_revision = page.last().is_some_and(|last| last.revision.main != main);
             if main > through {
                 break;
             }
@@ -130,14 +159,20 @@ impl Ring {
         Some((page, through.next()))
     }
 
-    /// The engine has everything up to `main`.
-    pub(super) fn wrote(&mut self, main: Revision) {
+    /// The engine has everything up to `main`. Returns the bulk deletes that leave the ring.
+    pub(super) fn wrote(&mut self, main: Revision) -> Vec<Arc<BulkDelete>> {
         self.written = self.written.max(main);
-        self.trim();
+        let count = self
+            .bulk_deletes
+            .partition_point(|bulk| bulk.first.main <= main);
+        let written: Vec<_> = self.bulk_deletes.drain(..count).collect();
+        self.trim(written.last().map_or(Revision(0), |bulk| bulk.first.main));
+        written
     }
 
-    fn trim(&mut self) {
-        while self.bytes > self.bytes_max
+    /// Removes the oldest written revisions while the ring is too large, and all through `through`.
+    fn trim(&mut self, through: Revision) {
+        while (self.bytes > self.bytes_max || self.first_main <= through)
             && self.first_main <= self.written
             && !self.starts.is_empty()
         {
@@ -179,6 +214,9 @@ impl Ring {
                     "where a revision begins"
                 );
                 assert_eq!(starts.next(), Some(&at), "a gap in the ring");
+            }
+            if let Some(bulk) = self.bulk_deletes.iter().find(|bulk| bulk.first == expected) {
+                expected = bulk.end();
             }
             assert_eq!(record.revision, expected, "a change is missing in the ring");
             expected.sub += 1;

@@ -1,19 +1,17 @@
 //! What the writer and all readers of one store share.
 
-use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use parking_lot::RwLock;
 use rusd_proto::ids::Revision;
 
 use super::kept_hashes::CompactionHashes;
 use super::pins::Pins;
-use super::ring::{Ring, StoredRecord};
-use crate::engine::{Direction, Engine, EngineError};
+use super::ring::Ring;
+use crate::engine::{Engine, EngineError};
 use crate::error::{StorageError, StorageResult};
-use crate::record::{Record, tombstone_event};
+use crate::record::Record;
 use crate::revision::{REVISION_KEY_BYTES, RecordRevision};
 
 /// How many records are looked up in the ring at a time, so that the writer does not wait long for it.
@@ -132,68 +130,6 @@ impl Shared {
         }
         StorageError::Damaged(format!("the record of revision {revision} is missing"))
     }
-
-    /// The records of the revisions `from..=through`, whole revisions, until about `bytes_max`; and where the next
-    /// page begins.
-    pub(super) fn page(
-        &self,
-        from: Revision,
-        through: Revision,
-        bytes_max: usize,
-    ) -> StorageResult<(Vec<StoredRecord>, Revision)> {
-        let first_in_ring = {
-            let ring = self.ring.read();
-            if let Some(page) = ring.page(from, through, bytes_max) {
-                return Ok(page);
-            }
-            ring.first_main()
-        };
-        // Whatever is older than the ring has been written, now and later.
-        let through = through.min(first_in_ring.previous());
-        self.with_engine(|engine| scan_page(engine, from, through, bytes_max))?
-    }
-}
-
-/// One page straight from an engine. The outer result is the engine's, the inner one is about what it holds.
-fn scan_page(
-    engine: &dyn Engine,
-    from: Revision,
-    through: Revision,
-    bytes_max: usize,
-) -> Result<StorageResult<(Vec<StoredRecord>, Revision)>, EngineError> {
-    let (start, end) = (
-        RecordRevision::engine_floor(from),
-        RecordRevision::engine_floor(through.next()),
-    );
-    let mut page = Vec::new();
-    let mut bytes = 0;
-    let mut next = through.next();
-    let mut last_main = from;
-    let mut damage = None;
-    engine.scan(&start, &end, Direction::Forward, &mut |key, value| {
-        let Some((revision, tombstone)) = RecordRevision::from_engine_key(key) else {
-            damage = Some(damaged_key(key));
-            return ControlFlow::Break(());
-        };
-        if revision.main != last_main && bytes > bytes_max {
-            next = revision.main;
-            return ControlFlow::Break(());
-        }
-        last_main = revision.main;
-        bytes += value.len();
-        let event = if tombstone {
-            tombstone_event(value, revision.main.0)
-        } else {
-            Bytes::copy_from_slice(value)
-        };
-        page.push(StoredRecord {
-            revision,
-            tombstone,
-            event,
-        });
-        ControlFlow::Continue(())
-    })?;
-    Ok(damage.map_or(Ok((page, next)), Err))
 }
 
 pub(super) fn damaged_key(key: &[u8]) -> StorageError {

@@ -204,6 +204,7 @@ impl MvccStore {
     /// reading its engine; `last_read` is dropped when the last of them is done.
     pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
         self.published = Arc::clone(&older.published);
+        self.bulk_keys_min = older.bulk_keys_min;
         older.shared.last_read.get_or_init(|| last_read);
         self.publish();
     }

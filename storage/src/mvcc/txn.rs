@@ -7,12 +7,14 @@ use bytes::{BufMut, Bytes};
 use rusd_proto::ids::LeaseId;
 use rusd_proto::ids::Revision;
 
+use super::bulk::{BulkDelete, DeletedKeys};
 use super::read::{Readable, Reading};
 use super::{MvccStore, PinnedView, ReadView};
 use crate::error::{StorageError, StorageResult};
+use crate::index::Selection;
 use crate::key_range::KeyRange;
 use crate::record::{Encoded, Record, encode_put, encode_tombstone, tombstone_bytes};
-use crate::revision::{At, RecordRevision};
+use crate::revision::{At, REVISION_KEY_BYTES, RecordRevision};
 
 /// Put or delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +55,8 @@ impl Change {
 pub struct TxnEnd {
     /// Its revision; `None` if it changed nothing.
     pub revision: Option<Revision>,
-    /// Its changes, in order.
+    /// Its changes, in order, without those of [bulk deletes](MvccStore::bulk_deletes). The last change is always
+    /// listed, and its sub revision counts all changes before it.
     pub changes: Vec<Change>,
 }
 
@@ -87,6 +90,10 @@ pub struct WriteTxn<'a> {
     /// The revision the changes get.
     main: Revision,
     changes: Vec<Change>,
+    /// Each is followed by a change in `changes`.
+    bulk_deletes: Vec<Arc<BulkDelete>>,
+    /// How many tombstones they have.
+    bulk_keys: u64,
 }
 
 impl<'a> WriteTxn<'a> {
@@ -96,6 +103,8 @@ impl<'a> WriteTxn<'a> {
             store,
             main,
             changes: Vec::new(),
+            bulk_deletes: Vec::new(),
+            bulk_keys: 0,
         }
     }
 
@@ -137,6 +146,53 @@ impl<'a> WriteTxn<'a> {
         Ok(&self.changes[first..])
     }
 
+    /// As [`delete`](Self::delete), in bulk if that is [enabled](MvccStore::enable_bulk_deletes) and the keys are many.
+    /// Returns how many keys were deleted.
+    pub fn delete_range(&mut self, range: &KeyRange) -> StorageResult<u64> {
+        let index = self.store.index.view();
+        if !matches!(range, KeyRange::One(_))
+            && let (count, _) = index.measure(range)
+            && count >= self.store.bulk_keys_min
+            && let Some(last) = index.nth_alive(range.start(), count - 1)
+        {
+            let (start, last) = (Bytes::copy_from_slice(range.start()), Bytes::from(last));
+            self.delete_in_bulk(DeletedKeys::Between(index.clone(), start, last.clone()));
+            self.delete(&KeyRange::One(last))?;
+            return Ok(count);
+        }
+        Ok(self.delete(range)?.len() as u64)
+    }
+
+    /// Deletes keys, in bulk if that is [enabled](MvccStore::enable_bulk_deletes) and they are many. The keys must
+    /// ascend, and must all be alive.
+    pub fn delete_keys(&mut self, mut keys: Vec<Bytes>) -> StorageResult<()> {
+        if keys.len() as u64 >= self.store.bulk_keys_min {
+            let index = self.store.index.view();
+            debug_assert!(keys.is_sorted_by(|one, next| one < next));
+            debug_assert!(keys.iter().all(|key| index.get(key, At::Newest).is_some()));
+            let last = keys.split_off(keys.len() - 1);
+            self.delete_in_bulk(DeletedKeys::Listed(std::mem::replace(&mut keys, last)));
+        }
+        for key in keys {
+            self.delete(&KeyRange::One(key))?;
+        }
+        Ok(())
+    }
+
+    /// The caller deletes one more key afterwards.
+    fn delete_in_bulk(&mut self, keys: DeletedKeys) {
+        let first = self.next_revision();
+        let selection = match &keys {
+            DeletedKeys::Between(_, start, end) => Selection::Between(Some(start), Some(end)),
+            DeletedKeys::Listed(keys) => Selection::Listed(keys),
+        };
+        let end = self.store.index.tombstone_all(selection, first);
+        let count = (end.sub - first.sub).cast_unsigned();
+        self.bulk_keys += count;
+        self.bulk_deletes
+            .push(Arc::new(BulkDelete { first, count, keys }));
+    }
+
     /// What this transaction sees now, to be read at `at` once it has ended: in a reply that says what was there
     /// between two writes.
     pub fn pin(&self, at: At) -> StorageResult<PinnedView> {
@@ -153,7 +209,7 @@ impl<'a> WriteTxn<'a> {
         ))
     }
 
-    /// The changes so far.
+    /// The changes so far, without those of bulk deletes.
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
@@ -165,10 +221,20 @@ impl<'a> WriteTxn<'a> {
         if changes.is_empty() {
             return TxnEnd::default();
         }
+        let bulk_deletes = std::mem::take(&mut self.bulk_deletes);
         for change in &changes {
+            if let Some(bulk) = bulk_deletes
+                .iter()
+                .find(|bulk| bulk.end() == change.revision)
+            {
+                self.store.write_tombstones(bulk);
+            }
             self.store.write_record(change);
         }
-        self.store.shared.ring.write().push(&changes);
+        let mut ring = self.store.shared.ring.write();
+        ring.push(&changes);
+        ring.push_bulk_deletes(bulk_deletes);
+        drop(ring);
         self.store.revision = self.main;
         TxnEnd {
             revision: Some(self.main),
@@ -179,7 +245,7 @@ impl<'a> WriteTxn<'a> {
     fn next_revision(&self) -> RecordRevision {
         RecordRevision {
             main: self.main,
-            sub: self.changes.len() as i64,
+            sub: self.changes.len() as i64 + self.bulk_keys.cast_signed(),
         }
     }
 
@@ -216,7 +282,10 @@ impl Readable for WriteTxn<'_> {
         if revision.main != self.main {
             return None;
         }
-        let change = self.changes.get(usize::try_from(revision.sub).ok()?)?;
+        let found = self
+            .changes
+            .binary_search_by_key(&revision, |change| change.revision);
+        let change = &self.changes[found.ok()?];
         Some(Record {
             bytes: change.record.clone(),
         })
@@ -227,11 +296,26 @@ impl Drop for WriteTxn<'_> {
     fn drop(&mut self) {
         for change in self.changes.iter().rev() {
             self.store.index.undo(&change.key);
+            if let Some(bulk) = self
+                .bulk_deletes
+                .pop_if(|bulk| bulk.end() == change.revision)
+            {
+                bulk.for_each_key(&mut |key| self.store.index.undo(key));
+            }
         }
     }
 }
 
 impl MvccStore {
+    /// Adds the tombstones of a bulk delete to the pending batch.
+    fn write_tombstones(&mut self, bulk: &Arc<BulkDelete>) {
+        let mut bytes = 0;
+        bulk.for_each_key(&mut |key| bytes += REVISION_KEY_BYTES + 1 + tombstone_bytes(key));
+        self.logical_bytes += bytes as u64;
+        self.records += bulk.count;
+        self.pending.defer(bulk.clone());
+    }
+
     /// Adds the record of a change to the pending batch.
     fn write_record(&mut self, change: &Change) {
         let (key, length) = change

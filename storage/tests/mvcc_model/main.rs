@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod bulk;
 mod model;
 
 use std::ops::ControlFlow;
@@ -212,7 +213,7 @@ impl Pair {
                 }
                 Write::Delete(range) => {
                     let before = txn.count(range, At::Newest).unwrap();
-                    assert_eq!(txn.delete(range).unwrap().len() as i64, before);
+                    assert_eq!(txn.delete_range(range).unwrap() as i64, before);
                     assert_eq!(txn.count(range, At::Newest).unwrap(), 0);
                 }
             }
@@ -227,7 +228,17 @@ impl Pair {
             end.revision,
             (!expected.is_empty()).then_some(after.revision)
         );
-        assert_eq!(end.changes, expected);
+        let mut listed = expected;
+        for bulk in self
+            .store
+            .bulk_deletes(after.revision)
+            .iter()
+            .filter(|_| end.revision.is_some())
+        {
+            let subs = bulk.end().sub - bulk.count() as i64..bulk.end().sub;
+            listed.retain(|change| !subs.contains(&change.revision.sub));
+        }
+        assert_eq!(end.changes, listed);
         self.model = after;
     }
 
@@ -248,7 +259,9 @@ impl Pair {
         self.taken.extend(self.store.take_sealed());
         for sealed in self.taken.drain(..) {
             assert_eq!(sealed.bytes, sealed.batch.bytes());
-            self.engine.write(&sealed.batch).unwrap();
+            sealed
+                .write_in_parts(|part| self.engine.write(part))
+                .unwrap();
             self.store.wrote(sealed.seq);
         }
     }
@@ -451,9 +464,10 @@ fn check_history(
     }
 }
 
-fn run(steps: Vec<Step>, options: MvccOptions) {
+fn run(steps: Vec<Step>, options: MvccOptions, bulk_keys_min: u64) {
     let mut pair = Pair::new(options);
     for step in steps {
+        pair.store.enable_bulk_deletes(bulk_keys_min);
         pair.step(step);
         pair.store.check();
     }
@@ -479,7 +493,8 @@ proptest! {
         steps in proptest::collection::vec(step(), 1..120),
         ring_bytes in prop_oneof![Just(0usize), Just(2000), Just(1 << 20)],
         births_max in prop_oneof![Just(0usize), Just(65_536)],
+        bulk_keys_min in prop_oneof![Just(2), Just(u64::MAX)],
     ) {
-        run(steps, MvccOptions { ring_bytes, births_max });
+        run(steps, MvccOptions { ring_bytes, births_max }, bulk_keys_min);
     }
 }

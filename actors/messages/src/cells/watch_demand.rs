@@ -13,7 +13,20 @@
 //! Each says its part before it looks at the other's, all in one order (`SeqCst`), so at least one of them sees the
 //! other's: a revision is told, or the hub knew of it before the stream opened, or both, which does no harm.
 
+use bytes::Bytes;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// The bounds of the keys that one revision has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeySpan {
+    /// The revision.
+    pub revision: i64,
+    /// No changed key is below this one.
+    pub first: Bytes,
+    /// No changed key is above this one.
+    pub last: Bytes,
+}
 
 /// One for a hub and its state machine.
 #[derive(Debug, Default)]
@@ -21,6 +34,7 @@ pub struct WatchDemand {
     streams: AtomicUsize,
     previous: AtomicUsize,
     published: AtomicI64,
+    span: Mutex<Option<KeySpan>>,
 }
 
 impl WatchDemand {
@@ -28,6 +42,17 @@ impl WatchDemand {
     pub fn published(&self, revision: i64) -> bool {
         self.published.store(revision, Ordering::SeqCst);
         self.streams.load(Ordering::SeqCst) > 0
+    }
+
+    /// State machine: the hub is about to be told to read this revision from history. Only the latest span is kept.
+    pub fn set_span(&self, span: KeySpan) {
+        *self.span.lock().unwrap_or_else(PoisonError::into_inner) = Some(span);
+    }
+
+    /// Hub: the span of a revision, if it is known.
+    pub fn span(&self, revision: i64) -> Option<KeySpan> {
+        let span = self.span.lock().unwrap_or_else(PoisonError::into_inner);
+        span.clone().filter(|span| span.revision == revision)
     }
 
     /// Hub: its first stream opens, and is counted until [`set`](Self::set) counts again. Says which revision was

@@ -4,6 +4,7 @@
 //! happened just before its first stream opened.
 
 use super::Effect;
+use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Committed, Lagged, RevisionEvents, WatchDemand};
 use std::sync::Arc;
 
@@ -11,6 +12,8 @@ pub(super) struct Hub {
     demand: Arc<WatchDemand>,
     /// The hub has to read history through here, and its queue had no room to say so.
     lagging_through: Option<i64>,
+    /// The newest revision that the hub was told of, or was to be told of.
+    newest: i64,
 }
 
 impl Hub {
@@ -18,6 +21,7 @@ impl Hub {
         Self {
             demand,
             lagging_through: None,
+            newest: 0,
         }
     }
 
@@ -51,6 +55,7 @@ impl Hub {
         if !self.published(newest) {
             return;
         }
+        self.newest = newest;
         let news = match revisions {
             Some(revisions) if self.lagging_through.is_none() => {
                 Effect::Committed(Committed { revisions })
@@ -58,6 +63,13 @@ impl Hub {
             _ => self.lagged(newest),
         };
         effects.push(news);
+    }
+
+    /// Tells the hub of a published revision with too many events to send. Watchers in its span read it from history.
+    pub(super) fn tell_span(&mut self, span: KeySpan, effects: &mut Vec<Effect>) {
+        let revision = span.revision;
+        self.demand.set_span(span);
+        self.tell(revision, None, effects);
     }
 
     pub(super) fn tick(&mut self, effects: &mut Vec<Effect>) {
@@ -77,7 +89,8 @@ impl Hub {
         Some(self.lagged(newest))
     }
 
+    /// The revisions after a bulk delete may be among the effects already. The hub takes the gap before them as a lag.
     pub(super) fn lagged_refused(&mut self, refused: Lagged) {
-        self.lagging_through = Some(refused.through);
+        self.lagging_through = Some(refused.through.max(self.newest));
     }
 }

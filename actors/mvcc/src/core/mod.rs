@@ -19,6 +19,7 @@
 //! entries.
 
 pub mod batching;
+mod bulk;
 mod effect;
 mod hub;
 mod outbox;
@@ -166,7 +167,7 @@ impl Core {
         }
         self.publish(effects);
         self.credit(!outbox.conf_changes.is_empty(), effects);
-        self.revision_unreported |= outbox.newest_revision.is_some();
+        self.revision_unreported |= outbox.newest_revision.is_some() || !outbox.bulk.is_empty();
         outbox.empty_into(&mut self.hub, effects);
         self.write_out(effects);
         self.check();
@@ -271,6 +272,9 @@ impl Core {
         let Some(revision) = applied.revision else {
             return;
         };
+        if applied.unlisted_deletes() > 0 {
+            return self.note_bulk_revision(revision, &applied.changes, outbox);
+        }
         outbox.newest_revision = Some(revision.0);
         let Some(revisions) = &mut outbox.revisions else {
             return;

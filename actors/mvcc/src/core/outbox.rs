@@ -18,6 +18,7 @@
 use super::Effect;
 use super::hub::Hub;
 use rusd_messages::Reply;
+use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::compactor::CompactionPending;
 use rusd_messages::lease::LeaseChange;
 use rusd_messages::members::AlarmChange;
@@ -26,6 +27,13 @@ use rusd_messages::reader::Read;
 use rusd_messages::watch::{Compacted, RevisionEvents};
 use rusd_proto::ApplyResult;
 use rusd_storage::CompactionHash;
+
+/// A revision whose events are not made, and the revisions of the batch before it.
+pub(super) struct BulkRevision {
+    pub(super) newest_before: Option<i64>,
+    pub(super) before: Option<Vec<RevisionEvents>>,
+    pub(super) span: KeySpan,
+}
 
 pub(super) struct Outbox {
     pub(super) members_changed: bool,
@@ -37,6 +45,8 @@ pub(super) struct Outbox {
     pub(super) newest_revision: Option<i64>,
     /// The events of each revision, from the oldest on; None if nobody watches.
     pub(super) revisions: Option<Vec<RevisionEvents>>,
+    /// Each revision with bulk deletes. `newest_revision` and `revisions` have what came after the last one.
+    pub(super) bulk: Vec<BulkRevision>,
     pub(super) replies: Vec<(Reply<ApplyResult>, ApplyResult)>,
     /// Replies that are not complete.
     pub(super) unread: Vec<Read>,
@@ -53,6 +63,7 @@ impl Outbox {
             compacted: None,
             newest_revision: None,
             revisions: with_events.then(Vec::new),
+            bulk: Vec::new(),
             replies: Vec::new(),
             unread: Vec::new(),
         }
@@ -64,6 +75,12 @@ impl Outbox {
         if let Some(revision) = self.compacted {
             effects.push(Effect::Compacted(Compacted { revision }));
             effects.push(Effect::CompactionPending(CompactionPending { revision }));
+        }
+        for bulk in self.bulk {
+            if let Some(newest) = bulk.newest_before {
+                hub.tell(newest, bulk.before, effects);
+            }
+            hub.tell_span(bulk.span, effects);
         }
         if let Some(newest) = self.newest_revision {
             hub.tell(newest, self.revisions, effects);

@@ -11,10 +11,12 @@
 //!
 //! One copy runs at a time: a defragmentation takes the place of the live engine, a checkpoint is put beside it.
 //! Batches go between any two pages, for a while even before them. Nobody waits for a checkpoint, so it takes at most
-//! half of the thread's time, and a defragmentation waits until it is done.
+//! half of the thread's time, and a defragmentation waits until it is done. A defragmentation also begins without a
+//! request when most of the data is gone (`shrink`).
 #![deny(clippy::disallowed_methods)]
 
 use super::checkpoint::{Due, Schedule};
+use super::shrink::Shrinking;
 use super::{PersistPolicy, Progress};
 use crate::core::Write;
 use rusd_messages::raft::EnginePersisted;
@@ -112,6 +114,7 @@ pub struct Core {
     now_ms: u64,
     policy: PersistPolicy,
     checkpoints: Schedule,
+    shrinking: Shrinking,
     progress: Progress,
     /// What is to be done before anything is decided.
     actions: VecDeque<Action>,
@@ -135,6 +138,7 @@ impl Core {
             now_ms: 0,
             policy,
             checkpoints,
+            shrinking: Shrinking::new(progress.sizes.used_bytes()),
             progress,
             actions: VecDeque::new(),
             copying: None,
@@ -160,6 +164,7 @@ impl Core {
         }
         let action = self
             .copy_if_finished()
+            .or_else(|| self.shrink_if_due())
             .or_else(|| self.checkpoint_if_due())
             .or_else(|| self.persist_if_due())
             .or_else(|| self.page_if_due(work_waits));
@@ -187,6 +192,7 @@ impl Core {
     pub fn installed(&mut self, progress: Progress) {
         self.copy_failed("the state of another member has replaced this one's".to_owned());
         self.progress = progress;
+        self.shrinking = Shrinking::new(progress.sizes.used_bytes());
         self.checkpoints.company(progress.has_company);
         self.checkpoints
             .log_was_reset(Index(progress.applied.index));
@@ -249,6 +255,8 @@ impl Core {
 
     fn note_write(&mut self, write: &Write) {
         self.progress = write.progress;
+        self.shrinking
+            .wrote(self.now_ms, write.progress.sizes.used_bytes());
         self.checkpoints.company(write.progress.has_company);
         self.checkpoints.applied(write.log_bytes);
         self.unpersisted_bytes += write.batch.bytes;
@@ -326,6 +334,9 @@ impl Core {
     }
 
     fn begin(&mut self, purpose: Purpose, replies: Vec<Defragmented>) -> Action {
+        if purpose == Purpose::Defragmentation {
+            self.shrinking.rewriting();
+        }
         self.copying = Some(Copying {
             purpose,
             replies,
@@ -343,6 +354,11 @@ impl Core {
             let begin = self.begin(Purpose::Defragmentation, waiting);
             self.actions.push_back(begin);
         }
+    }
+
+    fn shrink_if_due(&mut self) -> Option<Action> {
+        let is_due = self.copying.is_none() && self.shrinking.due_at_ms()? <= self.now_ms;
+        is_due.then(|| self.begin(Purpose::Defragmentation, Vec::new()))
     }
 
     fn checkpoint_if_due(&mut self) -> Option<Action> {
@@ -402,6 +418,13 @@ impl Core {
             None if self.completing.is_some() => None,
             None => self.checkpoints.due_at_ms(applied, &self.progress.sizes),
         };
-        [self.persist_at_ms, next_ms].into_iter().flatten().min()
+        let shrink_ms = self
+            .shrinking
+            .due_at_ms()
+            .filter(|_| self.copying.is_none());
+        [self.persist_at_ms, next_ms, shrink_ms]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

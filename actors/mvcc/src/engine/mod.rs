@@ -18,6 +18,7 @@ mod copying;
 pub mod core;
 mod install;
 mod persist;
+mod shrink;
 mod thread;
 
 pub use self::core::{Action, Core, Purpose};

@@ -10,9 +10,12 @@ use crate::metrics::COMMIT_SECONDS;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Port, fatal};
-use rusd_storage::engine::{Engine, EngineDir};
+use rusd_storage::engine::{Engine, EngineDir, EngineError, WriteBatch};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// A batch that is written in parts is persisted after so many bytes, so that no long sync delays the log's.
+const PARTS_PERSIST_BYTES: usize = 16 << 20;
 
 pub(super) struct Writer {
     pub(super) core: Core,
@@ -119,16 +122,29 @@ impl Writer {
 
     fn write(&mut self, write: &Write) {
         let batch = &write.batch;
-        if let Some(copying) = &mut self.copying
-            && let Err(error) = copying.tee(&batch.batch)
-        {
-            self.copy_failed(error);
-        }
-        if let Err(error) = self.engine.write(&batch.batch) {
+        let mut unpersisted_bytes = 0;
+        let written = batch.write_in_parts(|part| {
+            if unpersisted_bytes >= PARTS_PERSIST_BYTES {
+                unpersisted_bytes = 0;
+                self.engine.persist()?;
+            }
+            unpersisted_bytes += part.bytes();
+            self.write_part(part)
+        });
+        if let Err(error) = written {
             fatal("writing to the engine", &error);
         }
         // A stopped state machine needs no news.
         let _stopped = self.wrote.deliver(EngineWrote { seq: batch.seq });
+    }
+
+    fn write_part(&mut self, part: &WriteBatch) -> Result<(), EngineError> {
+        if let Some(copying) = &mut self.copying
+            && let Err(error) = copying.tee(part)
+        {
+            self.copy_failed(error);
+        }
+        self.engine.write(part)
     }
 
     fn close(&mut self) {

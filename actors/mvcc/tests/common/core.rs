@@ -9,7 +9,8 @@
 //! * `wrote`: the engine has the oldest batch it was given. `hashed`: the hash asked for last is done.
 //! * `hub streams=N [previous=N]`: what the hub says it wants. `full PORT...`: queues that refuse from now on: `hub`,
 //!   `lag`, `compactor`.
-//! * `restart`: another core over what the engine has.
+//! * `restart`: another core over what the engine has. `bulk KEYS`: the same, silently, with bulk deletes of so many
+//!   keys. `span REVISION`: the bounds of its keys that the hub can look up.
 
 use super::entries::entry;
 use super::named;
@@ -241,9 +242,19 @@ impl goldenscript::Runner for Runner {
             }
             "wrote" => {
                 let write = self.to_write.pop_front().expect("a batch was handed over");
-                self.engine.write(&write.batch.batch)?;
+                write.batch.write_in_parts(|part| self.engine.write(part))?;
                 self.core.engine_wrote(write.batch.seq, &mut effects);
             }
+            "bulk" => {
+                let mut store = MvccStore::open(self.engine.clone(), MvccOptions::default())?;
+                store.enable_bulk_deletes(number(0));
+                self.core = Core::new(
+                    StateMachine::open(store)?,
+                    self.live_leases.clone(),
+                    self.demand.clone(),
+                );
+            }
+            "span" => writeln!(output, "{:?}", self.demand.span(number(0) as i64))?,
             "hashed" => {
                 self.hash.take().expect("a hash was asked for").run()?;
             }

@@ -3,7 +3,8 @@
 //! * `start [bytes=N] [interval=MS] [checkpoint=MS] [kept=BYTES] [lost-log]`: persist after so many bytes or
 //!   milliseconds; checkpoints every so many milliseconds, with so much log kept already, of which the beginning may be
 //!   gone; without `checkpoint` none are made.
-//! * `write [bytes=N] [log=BYTES] [company]`, `defragment`, `installed index=N`, `close`: work that is taken in.
+//! * `write [bytes=N] [log=BYTES] [size=BYTES] [company]`, `defragment`, `installed index=N`, `close`: work that is
+//!   taken in. `size` is that of all records from then on.
 //! * `world [pages=N] [page=MS] [busy] [no-copy] [no-page] [no-end] [reads]`: a copy has so many pages of so many
 //!   milliseconds; the last persist still runs; a copy cannot be begun, a page copied, a checkpoint completed; it takes
 //!   until `was-read` to read one back.
@@ -42,6 +43,7 @@ pub struct Runner {
     now_ms: u64,
     /// Entries written so far, one a batch.
     index: u64,
+    logical_bytes: u64,
     pages_left: u64,
     callers: Vec<Pending<Result<(), EtcdError>>>,
 }
@@ -64,9 +66,13 @@ impl Runner {
     pub fn new() -> Self {
         Self {
             core: core(1000, 5000, Schedule::new(NO_CHECKPOINTS, None, 0)),
-            world: World::default(),
+            world: World {
+                pages: 1,
+                ..World::default()
+            },
             now_ms: 0,
             index: 0,
+            logical_bytes: 0,
             pages_left: 0,
             callers: Vec::new(),
         }
@@ -78,7 +84,10 @@ impl Runner {
                 index: self.index,
                 term: 1,
             },
-            sizes: Sizes::default(),
+            sizes: Sizes {
+                logical_bytes: self.logical_bytes,
+                ..Sizes::default()
+            },
             has_company,
         }
     }
@@ -186,6 +195,7 @@ impl goldenscript::Runner for Runner {
         let is = |name| options.contains_key(name);
         let number = |name, default| options.get(name).map_or(Ok(default), |n| n.parse::<u64>());
         let mut output = String::new();
+        self.logical_bytes = number("size", self.logical_bytes)?;
         match command.name.as_str() {
             "start" => {
                 let interval_ms = options.get("checkpoint").map(|ms| ms.parse());

@@ -54,6 +54,16 @@ fn check_node(
             1
         }
         Node::Inner(inner) => 1 + check_children(inner, low, high, is_root, last),
+        Node::Deleted(deleted) => {
+            let below = deleted.below.summary();
+            assert!(below.live > 0, "a deleted subtree without a live key");
+            assert_eq!(
+                deleted.summary.garbage_since,
+                below.garbage_since.min(deleted.main()),
+                "the garbage of a deleted subtree"
+            );
+            check_node(&deleted.below, low, high, false, last)
+        }
     }
 }
 

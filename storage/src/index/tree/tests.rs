@@ -28,7 +28,7 @@ fn put(tree: &mut Tree, key: &[u8], slot: Slot) {
 
 fn contents(tree: &Tree, range: &KeyRange) -> Vec<(Vec<u8>, Slot)> {
     let mut all = Vec::new();
-    tree.walk(range, false, &mut |key, slot| {
+    tree.walk(range, At::Revision(NEVER), &mut |key, slot| {
         all.push((key.to_vec(), *slot));
         ControlFlow::Continue(())
     });
