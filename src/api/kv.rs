@@ -3,8 +3,8 @@
 use super::admission::Quota;
 use super::auth::Authorizer;
 use super::cluster::Cluster;
+use super::cold_reads;
 use super::consensus::Consensus;
-use super::context::reply_or_fatal;
 use super::range_stream::Chunks;
 use super::reading::{Readers, Step};
 use super::slow::{self, Described};
@@ -189,7 +189,7 @@ impl Kv<'_> {
     ) -> Result<pb::RangeResponse, EtcdError> {
         let timed = Timed::range();
         operations::count_range();
-        let at_once = range::at_once(self.consensus().views(), &request).map_err(reply_or_fatal)?;
+        let at_once = cold_reads::read(self.consensus().views(), &request, range::at_once).await?;
         let mut response = match at_once {
             Some(response) => response,
             None => self.readers().read_large(caller, request).await?,
@@ -213,7 +213,7 @@ impl Kv<'_> {
             .authorize(caller, |may| may.txn(request))
             .await?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
-        let answer = match txn::at_once(self.consensus().views(), request).map_err(reply_or_fatal) {
+        let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
             Ok(None) => self.readers().read_large_txn(caller, request.clone()).await,
             answer => answer.map(Option::unwrap_or_default),
         };

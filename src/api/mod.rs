@@ -49,6 +49,7 @@ mod beside_etcd;
 pub mod call;
 pub mod caller;
 pub mod cluster;
+mod cold_reads;
 mod consensus;
 pub mod context;
 mod costly;

@@ -111,8 +111,7 @@ impl Disk {
             check_may_start(&log)?;
         }
         let kind = engine_kind(engine, &data_dir.store)?;
-        let mut options = EngineOptions::new(kind);
-        options.cache_bytes = cache_bytes.unwrap_or(options.cache_bytes);
+        let options = engine_options(kind, cache_bytes);
         let open = |log: &mut Log| -> Result<Opened, DiskError> {
             let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
             opened.machine.limit_learners(cluster.learners_max);
@@ -249,6 +248,21 @@ fn recover_log(decision: Recovery, data_dir: &DataDir, log: &mut Log) -> Result<
         }),
         Recovery::Resume | Recovery::Fetch | Recovery::Lost => Ok(()),
     }
+}
+
+/// Without `--engine-cache-bytes`, the cache is a share of the memory limit.
+fn engine_options(kind: EngineKind, cache_bytes: Option<u64>) -> EngineOptions {
+    let memory_limit_bytes = crate::process::memory_limit();
+    let options = match (cache_bytes, memory_limit_bytes) {
+        (Some(cache_bytes), _) => EngineOptions { kind, cache_bytes },
+        (None, Some(limit)) => EngineOptions::within(kind, limit),
+        (None, None) => EngineOptions::new(kind),
+    };
+    info!(
+        cache_bytes = options.cache_bytes,
+        memory_limit_bytes, "sized the storage engine's cache"
+    );
+    options
 }
 
 /// Whether the storage should be rewritten at start.

@@ -44,6 +44,12 @@ pub fn page_bytes() -> u64 {
     system_constant(libc::_SC_PAGESIZE)
 }
 
+/// The host's physical memory in bytes; None if unknown.
+pub(super) fn host_memory_bytes() -> Option<u64> {
+    let pages = system_constant(libc::_SC_PHYS_PAGES);
+    (pages > 1).then(|| pages.saturating_mul(page_bytes()))
+}
+
 /// How many ticks a second has where the kernel counts time in ticks.
 pub fn ticks_per_second() -> f64 {
     system_constant(libc::_SC_CLK_TCK) as f64

@@ -7,6 +7,7 @@ mod files;
 // Limits and signals of a process are calls of the C library.
 #[allow(unsafe_code)]
 mod limits;
+mod memory;
 mod notify;
 #[allow(unsafe_code)]
 mod signals;
@@ -17,5 +18,6 @@ pub use limits::{
     lock_memory, open_files, open_files_limit, page_bytes, raise_open_files_limit,
     ticks_per_second, virtual_memory_limit,
 };
+pub use memory::memory_limit;
 pub use notify::{ServiceState, notify_service_manager};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

@@ -2,6 +2,7 @@
 
 mod accept;
 mod bind;
+mod disk_waits;
 mod dispatch;
 mod error;
 mod limits;
@@ -57,6 +58,7 @@ fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
     tokio::runtime::Builder::new_multi_thread()
         .thread_name(name)
         .worker_threads(threads)
+        .on_thread_start(disk_waits::hand_over_before_waiting)
         .enable_all()
         .build()
         .map_err(|source| ServeError::System {

@@ -116,6 +116,7 @@ impl Mvcc {
 
     fn apply(&mut self, entries: Vec<CommittedEntry>) {
         let count = entries.len();
+        self.connected().prefetch(&entries);
         let slow = SlowApplies::over(self.config.warning_apply);
         let started = Instant::now();
         let mut entry_started = started;

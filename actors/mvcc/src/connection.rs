@@ -5,9 +5,11 @@ use crate::engine::{EngineWriter, Install, StateSwitched, Work};
 use crate::readers::compaction_hash::CompactionHasher;
 use crate::start::Links;
 use rusd_messages::lease::LeasesChanged;
+use rusd_messages::mvcc::CommittedEntry;
 use rusd_messages::{Port, Refused, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::Pin;
+use rusd_storage::engine::missed_recently;
 
 /// Hands a started actor what it works with.
 pub(crate) struct Connect {
@@ -29,6 +31,13 @@ impl Connect {
         writes.into_iter().for_each(|write| self.tell(write));
         if let Some(pinning) = pinning {
             self.writer.send(Work::Pin { pinning, reply });
+        }
+    }
+
+    /// Reads ahead for a group of entries if the reads for the group before have waited for the disk.
+    pub(crate) fn prefetch(&self, entries: &[CommittedEntry]) {
+        if entries.len() > 1 && missed_recently() {
+            self.core.prefetch(entries);
         }
     }
 

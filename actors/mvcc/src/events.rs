@@ -5,7 +5,7 @@ use prost::Message;
 use rusd_messages::watch;
 use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb;
-use rusd_storage::{At, Change, ChangeKind, ReadAt, StorageError, StorageResult};
+use rusd_storage::{At, Change, ChangeKind, ReadAt, RecordRevision, StorageError, StorageResult};
 
 /// The event of a change; `previous` is the marshalled record it replaced, if that is wanted and known.
 pub fn event(change: &Change, previous: Option<Bytes>) -> watch::Event {
@@ -36,25 +36,10 @@ pub fn event(change: &Change, previous: Option<Bytes>) -> watch::Event {
 /// The record that `prev_kv` of a change shows, marshalled: the key's at the revision before the transaction, whatever
 /// the transaction itself did to it; None for a change that created the key, or if compaction has removed it (W-10).
 pub fn previous(reader: &impl ReadAt, change: &Change) -> StorageResult<Option<Bytes>> {
-    let before = change.revision.main.previous();
-    if before < reader.compacted_revision() {
-        return Ok(None);
-    }
-    let created =
-        || mvccpb::KeyValue::decode(change.record.clone()).is_ok_and(|kv| kv.version == 1);
-    if change.kind == ChangeKind::Put && (change.previous.is_none() || created()) {
-        return Ok(None);
-    }
-    let found = match change.previous {
-        Some(previous) if previous.main <= before => Ok(Some(previous)),
-        _ if before < Revision(1) => Ok(None),
-        _ => reader
-            .get(&change.key, At::from(before))
-            .map(|meta| meta.map(|meta| meta.mod_revision)),
-    };
-    let record = found.and_then(|revision| match revision {
+    let before = At::from(change.revision.main.previous());
+    let record = previous_revision(reader, change).and_then(|revision| match revision {
         Some(revision) => reader
-            .record(revision, At::from(before))
+            .record(revision, before)
             .map(|record| Some(record.bytes)),
         None => Ok(None),
     });
@@ -64,11 +49,74 @@ pub fn previous(reader: &impl ReadAt, change: &Change) -> StorageResult<Option<B
     }
 }
 
+/// As [`previous`] for each of `changes`, which are in order of revision. The records are read in one batch, so their
+/// cache misses overlap.
+pub(crate) fn previous_of_all(
+    reader: &impl ReadAt,
+    changes: &[&Change],
+) -> StorageResult<Vec<Option<Bytes>>> {
+    match read_together(reader, changes) {
+        // Compaction has removed some of them.
+        Err(StorageError::Compacted | StorageError::Superseded) => changes
+            .iter()
+            .map(|change| previous(reader, change))
+            .collect(),
+        records => records,
+    }
+}
+
+fn read_together(reader: &impl ReadAt, changes: &[&Change]) -> StorageResult<Vec<Option<Bytes>>> {
+    let Some(oldest) = changes.first() else {
+        return Ok(Vec::new());
+    };
+    let revisions = changes
+        .iter()
+        .map(|change| previous_revision(reader, change));
+    let revisions = revisions.collect::<StorageResult<Vec<_>>>()?;
+    let mut distinct: Vec<_> = revisions.iter().flatten().copied().collect();
+    distinct.sort_unstable();
+    distinct.dedup();
+    let records = reader.records(&distinct, At::from(oldest.revision.main.previous()))?;
+    let record = |revision| {
+        Some(
+            records
+                .get(distinct.binary_search(&revision).ok()?)?
+                .bytes
+                .clone(),
+        )
+    };
+    Ok(revisions
+        .into_iter()
+        .map(|revision| revision.and_then(record))
+        .collect())
+}
+
+fn previous_revision(
+    reader: &impl ReadAt,
+    change: &Change,
+) -> StorageResult<Option<RecordRevision>> {
+    let before = change.revision.main.previous();
+    if before < reader.compacted_revision() {
+        return Ok(None);
+    }
+    let created =
+        || mvccpb::KeyValue::decode(change.record.clone()).is_ok_and(|kv| kv.version == 1);
+    if change.kind == ChangeKind::Put && (change.previous.is_none() || created()) {
+        return Ok(None);
+    }
+    match change.previous {
+        Some(previous) if previous.main <= before => Ok(Some(previous)),
+        _ if before < Revision(1) => Ok(None),
+        _ => reader
+            .get(&change.key, At::from(before))
+            .map(|meta| meta.map(|meta| meta.mod_revision)),
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use rusd_storage::RecordRevision;
 
     #[test]
     fn w_10_the_previous_record_is_spliced_into_the_event() {

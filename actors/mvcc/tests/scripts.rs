@@ -28,6 +28,7 @@ mod state_machine {
         batches_for_the_engine
         compaction_is_told_then_removed_step_by_step
         credits_wait_for_an_engine_that_is_far_behind
+        previous_records_are_read_ahead
         restart_passes_over_what_was_applied
         stop_hands_over_what_is_left
         the_compactor_learns_the_revision_at_a_tick

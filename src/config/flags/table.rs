@@ -240,8 +240,9 @@ pub(super) const TABLE: &[Flag] = sections! {
              page cache. sled keeps the working set in memory. auto: the engine that created the data directory, or \
              redb for a new one.";
         "engine-cache-bytes", Uint(64), "0", Works,
-            "Size of the storage engine's cache. 0: 32 MiB for redb and store, 1 GiB for sled. sled uses more if the \
-             working set is larger.";
+            "Size of the storage engine's cache. 0: a share of the cgroup's memory limit, or else of the host's \
+             memory: 1/256 for redb, 1/8 for store and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB \
+             (store: 16 GiB). sled uses more if the working set is larger.";
         "engine-persist-bytes", Uint(64), "67108864", Works,
             "Flush the storage engine after this many bytes are written, so that the Raft log can be truncated.";
         "engine-persist-interval", Duration, "5s", Works,

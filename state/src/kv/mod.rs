@@ -11,6 +11,7 @@ pub mod cost;
 mod count;
 pub mod delete;
 mod page;
+pub mod prefetch;
 pub mod put;
 pub mod quota;
 pub mod range;

@@ -49,6 +49,7 @@ mod error;
 mod files;
 mod format;
 mod memory;
+mod misses;
 mod opening;
 mod packed;
 mod redb;
@@ -78,6 +79,7 @@ pub use error::EngineError;
 pub use files::replace as replace_file;
 use format::Layout;
 pub use memory::{Faults, Memory};
+pub use misses::{WaitHook, missed_recently, set_wait_hook};
 pub use opening::{caught, opening};
 pub use packed::Packed;
 use tallied::{Counted, Tallied};
@@ -195,6 +197,20 @@ impl EngineOptions {
             EngineKind::Redb | EngineKind::Store => 32 << 20,
             EngineKind::Memory => 0,
         };
+        Self { kind, cache_bytes }
+    }
+
+    /// An engine whose cache is sized for a process that may use `memory_bytes`. The kernel's page cache is behind
+    /// redb's, which therefore needs room only for the upper levels of its tree. `store` has no other cache, and has
+    /// two of its own during a defragmentation.
+    pub fn within(kind: EngineKind, memory_bytes: u64) -> Self {
+        let (share, bytes_max) = match kind {
+            EngineKind::Redb => (256, 1 << 30),
+            EngineKind::Store => (8, 16 << 30),
+            EngineKind::Sled => (4, 1 << 30),
+            EngineKind::Memory => return Self::new(kind),
+        };
+        let cache_bytes = (memory_bytes / share).clamp(32 << 20, bytes_max);
         Self { kind, cache_bytes }
     }
 }

@@ -6,6 +6,7 @@
 mod contract;
 mod crash;
 mod memory_ceiling;
+mod misses;
 mod model;
 mod numbered;
 mod support;

@@ -23,6 +23,7 @@ mod bulk;
 mod effect;
 mod hub;
 mod outbox;
+mod prefetch;
 mod snapshot;
 mod tokens;
 mod unread;

@@ -1,6 +1,6 @@
 //! Past events for the watch hub, a page at a time.
 
-use crate::events::{event, previous};
+use crate::events::{event, previous_of_all};
 use rusd_messages::reader::History;
 use rusd_messages::watch::{HistoryError, HistoryPage, HistoryRevisions, RevisionEvents};
 use rusd_messages::{Delivery, Port, fatal};
@@ -11,6 +11,8 @@ use std::io;
 
 /// The hub has one page outstanding at a time.
 const HISTORY_QUEUE: usize = 16;
+/// How many previous records are read together.
+const PREVIOUS_BATCH: usize = 256;
 
 /// Starts the reader of history. An error if the operating system gives no thread.
 pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
@@ -60,37 +62,32 @@ fn history_page(view: &ReadView, request: &History) -> StorageResult<HistoryRevi
         request.max_bytes,
         request.with_previous,
     )?;
-    let mut revisions = Vec::with_capacity(page.changes.len());
-    for (revision, changes) in page.changes {
-        let events: StorageResult<Vec<_>> = changes
-            .iter()
-            .map(|change| {
-                Ok(event(
-                    change,
-                    previous_if(view, change, request.with_previous)?,
-                ))
-            })
-            .collect();
-        revisions.push(RevisionEvents {
+    let changes = page.changes.iter().flat_map(|(_, changes)| changes);
+    let changes: Vec<&Change> = changes.collect();
+    let mut events = Vec::with_capacity(changes.len());
+    for changes in changes.chunks(PREVIOUS_BATCH) {
+        let previous = match request.with_previous {
+            true => previous_of_all(view, changes)?,
+            false => vec![None; changes.len()],
+        };
+        events.extend(
+            changes
+                .iter()
+                .zip(previous)
+                .map(|(change, previous)| event(change, previous)),
+        );
+    }
+    let mut events = events.into_iter();
+    let revisions = page
+        .changes
+        .iter()
+        .map(|(revision, changes)| RevisionEvents {
             revision: revision.0,
             with_previous: request.with_previous,
-            events: events?.into(),
+            events: events.by_ref().take(changes.len()).collect(),
         });
-    }
     Ok(HistoryRevisions {
-        revisions,
+        revisions: revisions.collect(),
         next_revision: page.next_revision.0,
     })
-}
-
-fn previous_if(
-    view: &ReadView,
-    change: &Change,
-    wanted: bool,
-) -> StorageResult<Option<bytes::Bytes>> {
-    if wanted {
-        previous(view, change)
-    } else {
-        Ok(None)
-    }
 }

@@ -5,6 +5,7 @@
 //!   `del=KEY`, `clear=KEY` (deletes all keys from there on, and wants to see them), `grant=LEASE`, `attach=LEASE`,
 //!   `revoke=LEASE`, `compact=REVISION`, `physical=REVISION` (answered when all is removed), `alarm`, `join=MEMBER`,
 //!   `leave=MEMBER` or `empty`.
+//! * `prefetch REQUEST...`: how many records are read ahead for such a batch.
 //! * `tick MS`, `step RECORDS`, `lease-keys LEASE`, `stop`.
 //! * `wrote`: the engine has the oldest batch it was given. `hashed`: the hash asked for last is done.
 //! * `hub streams=N [previous=N]`: what the hub says it wants. `full PORT...`: queues that refuse from now on: `hub`,
@@ -230,6 +231,12 @@ impl goldenscript::Runner for Runner {
                 let requests = words.iter().copied().filter(|(name, _)| *name != "from");
                 let entries = self.batch(requests, from);
                 self.core.apply(entries, |_, _| {}, &mut effects);
+            }
+            "prefetch" => {
+                let last_index = self.last_index;
+                let entries = self.batch(words.iter().copied(), None);
+                self.last_index = last_index;
+                writeln!(output, "{} records", self.core.prefetch(&entries))?;
             }
             "tick" => self.core.tick(number(0), &mut effects),
             "step" => self.core.compact_step(number(0) as usize, &mut effects),

@@ -51,7 +51,7 @@ use parking_lot::{Mutex, RwLock};
 use self::block::Block;
 use self::rewrite::Rewrite;
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineStats, Op, Tree, Visit, WriteBatch,
+    Capabilities, Direction, Engine, EngineError, EngineStats, Op, Tree, Visit, WriteBatch, misses,
 };
 
 /// Blocks are not filled beyond this. With its key and the engine's overhead a
@@ -194,6 +194,40 @@ impl<E: Engine> Packed<E> {
             }
         })?;
         Ok((page, more))
+    }
+
+    /// The values of the first of `keys`, block by block for as long as `goes_on`.
+    fn get_while(
+        &self,
+        keys: &[&[u8]],
+        goes_on: impl Fn() -> bool,
+    ) -> Result<Vec<Option<Bytes>>, EngineError> {
+        let mut values = Vec::with_capacity(keys.len());
+        while let Some(rest) = keys.get(values.len()..)
+            && let Some(first) = rest.first()
+            && goes_on()
+        {
+            if !is_packed(first) {
+                values.push(self.inner.get(first)?);
+                continue;
+            }
+            let before = values.len();
+            let mut read = Some(());
+            let end = successor(first);
+            let moving = self.moving.read();
+            self.inner
+                .scan(START, &end, Direction::Backward, &mut |base, data| {
+                    read = read_block(base, data, rest, &mut values);
+                    ControlFlow::Break(())
+                })?;
+            drop(moving);
+            read.ok_or_else(|| self.damaged())?;
+            if values.len() == before {
+                // No block begins at or below it.
+                values.push(None);
+            }
+        }
+        Ok(values)
     }
 
     /// Scans part of the packed tree; says whether the visitor had enough.
@@ -374,29 +408,12 @@ impl<E: Engine> Engine for Packed<E> {
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         debug_assert!(keys.is_sorted_by(|a, b| a < b));
-        let mut values = Vec::with_capacity(keys.len());
-        while let Some(rest) = keys.get(values.len()..)
-            && let Some(first) = rest.first()
-        {
-            if !is_packed(first) {
-                values.push(self.inner.get(first)?);
-                continue;
-            }
-            let before = values.len();
-            let mut read = Some(());
-            let end = successor(first);
-            let moving = self.moving.read();
-            self.inner
-                .scan(START, &end, Direction::Backward, &mut |base, data| {
-                    read = read_block(base, data, rest, &mut values);
-                    ControlFlow::Break(())
-                })?;
-            drop(moving);
-            read.ok_or_else(|| self.damaged())?;
-            if values.len() == before {
-                // No block begins at or below it.
-                values.push(None);
-            }
+        let misses = misses::count();
+        let mut values = self.get_while(keys, || misses::count() == misses)?;
+        if values.len() < keys.len() {
+            // One read has waited for the disk, so the others probably will too.
+            let read = |keys: &[&[u8]]| self.get_while(keys, || true);
+            values.extend(misses::read_concurrently(&keys[values.len()..], read)?);
         }
         Ok(values)
     }

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
+use super::page_cache::{Cached, PageCache};
+use crate::engine::misses;
+
 /// The last I/O error of a [`Recording`] file. redb does no more I/O after an error that it does not recover from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastError(Arc<Mutex<Option<(io::ErrorKind, String)>>>);
@@ -34,6 +37,8 @@ impl LastError {
 #[derive(Debug)]
 pub(super) struct Recording<B> {
     pub file: B,
+    /// Of the same file.
+    pub page_cache: PageCache,
     pub last_error: LastError,
 }
 
@@ -43,7 +48,12 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.last_error.record(self.file.read(offset, out))
+        self.last_error
+            .record(match self.page_cache.read(offset, out) {
+                Cached::Yes => Ok(()),
+                Cached::No => misses::wait(|| self.file.read(offset, out)),
+                Cached::Unknown => self.file.read(offset, out),
+            })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -139,6 +149,7 @@ mod tests {
                 data: InMemoryBackend::new(),
                 is_full: is_full.clone(),
             },
+            page_cache: PageCache::default(),
             last_error: last_error.clone(),
         };
         let db = redb::Database::builder()

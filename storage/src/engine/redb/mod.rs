@@ -15,6 +15,7 @@
 //!   a rewrite into a new directory ([`EngineDir`](super::EngineDir)) mends.
 
 mod file;
+mod page_cache;
 
 use std::fs::OpenOptions;
 use std::mem::ManuallyDrop;
@@ -31,6 +32,7 @@ use redb::{
 };
 
 use self::file::{LastError, Recording};
+use self::page_cache::PageCache;
 use super::opening::caught;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, Op, Visit,
@@ -106,10 +108,16 @@ fn open_database(
 ) -> Result<Database, DatabaseError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
-    let file = FileBackend::new(options.open(path)?)?;
+    let file = options.open(path)?;
+    let page_cache = PageCache::of(&file);
+    let file = FileBackend::new(file)?;
     Database::builder()
         .set_cache_size(cache_bytes)
-        .create_with_backend(Recording { file, last_error })
+        .create_with_backend(Recording {
+            file,
+            page_cache,
+            last_error,
+        })
 }
 
 fn read_table(db: &Database) -> Result<ReadTable, redb::Error> {

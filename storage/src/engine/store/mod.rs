@@ -20,18 +20,20 @@ mod read;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::block::PAGE_BYTES;
 use store::block::file::FileBlockDevice;
-use store::{Batch, Handle, Partition, PartitionConfig, WalMode, wait};
+use store::{Batch, Handle, Partition, PartitionConfig, WalMode};
 
 use self::compression::{Compressor, Dictionaries};
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, Op, Tree, Visit,
-    WriteBatch, files,
+    WriteBatch, files, misses,
 };
 
 const NAME: &str = "store";
@@ -73,6 +75,15 @@ fn error(dir: &Path, action: &str, failed: store::Error) -> EngineError {
         }
         store::Error::Closed => EngineError::Closed { engine: NAME },
         failed => EngineError::fatal(NAME, dir, format!("{action}: {failed}")),
+    }
+}
+
+/// Waits for a call of the partition. Only a call that needs the disk is not ready at once.
+fn wait<T>(call: impl Future<Output = T>) -> T {
+    let mut call = pin!(call);
+    match call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => misses::wait(|| store::wait(call.as_mut())),
     }
 }
 

@@ -4,10 +4,9 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use store::wait;
 
 use super::long_keys::{self, head, is_long};
-use super::{NAME, Store, error};
+use super::{NAME, Store, error, wait};
 use crate::engine::{Direction, EngineError, Tree, Visit};
 
 /// So many gets of one call wait for the disk together.

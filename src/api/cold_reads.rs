@@ -1,0 +1,110 @@
+//! Small reads while the data is not cached.
+//!
+//! A small read runs on its request's task, which the other calls of its connection may share. That is the fastest way
+//! for a cache hit, but it would make the misses of a connection wait for each other. So after a miss, small reads run
+//! on tokio's blocking pool, concurrently. They return to their tasks after a run of hits.
+
+use super::context::reply_or_fatal;
+use rusd_proto::EtcdError;
+use rusd_state::KvError;
+use rusd_storage::Views;
+use rusd_storage::engine::missed_recently;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tokio::sync::Semaphore;
+
+/// The hits in a row that end the detour. Together their detours cost about as much as one read of a fast disk.
+const HITS_TO_RETURN: u32 = 16;
+/// Reads that wait for the disk together. More wait for their turn.
+const READS_MAX: usize = 64;
+
+/// For the whole process, like the disk that it describes.
+static READS: ColdReads = ColdReads::new();
+
+/// Runs a read that is small enough to be answered at once.
+pub(super) async fn read<R: Clone + Send + Sync + 'static, T: Send + 'static>(
+    views: &Views,
+    request: &R,
+    read: fn(&Views, &R) -> Result<T, KvError>,
+) -> Result<T, EtcdError> {
+    if READS.is_cold() {
+        let (views, request) = (views.clone(), request.clone());
+        let work = move || (read(&views, &request), missed_recently());
+        return Box::pin(READS.on_the_pool(work))
+            .await?
+            .map_err(reply_or_fatal);
+    }
+    let answer = read(views, request);
+    if missed_recently() {
+        READS.note(true);
+    }
+    answer.map_err(reply_or_fatal)
+}
+
+struct ColdReads {
+    /// How many more hits end the detour.
+    hits_left: AtomicU32,
+    turns: Semaphore,
+}
+
+impl ColdReads {
+    const fn new() -> Self {
+        Self {
+            hits_left: AtomicU32::new(0),
+            turns: Semaphore::const_new(READS_MAX),
+        }
+    }
+
+    fn is_cold(&self) -> bool {
+        self.hits_left.load(Ordering::Relaxed) > 0
+    }
+
+    fn note(&self, missed: bool) {
+        let next = |left: u32| {
+            if missed {
+                Some(HITS_TO_RETURN)
+            } else {
+                left.checked_sub(1)
+            }
+        };
+        let _was_zero = self
+            .hits_left
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    }
+
+    /// `work` returns its answer, and whether it has waited for the disk.
+    async fn on_the_pool<T: Send + 'static>(
+        &'static self,
+        work: impl FnOnce() -> (T, bool) + Send + 'static,
+    ) -> Result<T, EtcdError> {
+        let turn = self.turns.acquire().await;
+        let done = tokio::task::spawn_blocking(move || {
+            // Held here, so that reads whose callers have gone still count.
+            let _turn = turn;
+            let (answer, missed) = work();
+            self.note(missed);
+            answer
+        });
+        done.await.map_err(|_shutdown| EtcdError::Stopped)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use std::sync::{Arc, Barrier};
+
+    /// Neither read can end unless both wait at the same time.
+    #[tokio::test]
+    async fn the_misses_of_one_task_wait_together_and_a_run_of_hits_ends_the_detour() {
+        static READS: ColdReads = ColdReads::new();
+        let disk = Arc::new(Barrier::new(2));
+        let miss = |disk: Arc<Barrier>| READS.on_the_pool(move || (disk.wait(), true));
+        tokio::try_join!(miss(disk.clone()), miss(disk)).unwrap();
+        for _ in 0..HITS_TO_RETURN {
+            assert!(READS.is_cold());
+            READS.on_the_pool(|| ((), false)).await.unwrap();
+        }
+        assert!(!READS.is_cold());
+    }
+}
