@@ -6,6 +6,7 @@
 //	bench starve    watches small calls while a few clients make expensive ones
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
+//	bench scale     measures what large data costs, and how that grows with its size
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -25,7 +26,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -40,6 +41,8 @@ func main() {
 		err = clusters(os.Args[2:])
 	case "backup":
 		err = backups(os.Args[2:])
+	case "scale":
+		err = scale(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

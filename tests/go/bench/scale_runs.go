@@ -1,0 +1,244 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"rusd/tests/harness"
+)
+
+// scalePatience bounds one start, delete or join.
+const scalePatience = 30 * time.Minute
+
+// scaleRun is one server with one data set.
+type scaleRun struct {
+	*scaleSettings
+	srv  *harness.Server
+	keys int
+	// note records a figure of this server and size.
+	note func(row string, value float64)
+}
+
+// measure runs all sizes on one subject.
+func (r *scaleResults) measure(sub subject) error {
+	s := r.settings
+	var errs []error
+	run := func(table string, keys, value int, lease int64, steps ...func(*scaleRun) error) {
+		if keys > 0 {
+			run := &scaleRun{scaleSettings: s, keys: keys, note: r.noting(table, sub.name, keys)}
+			if err := run.on(sub, value, lease, steps); err != nil {
+				errs = append(errs, fmt.Errorf("%d keys of %d bytes: %w", keys, value, err))
+			}
+		}
+	}
+	run(largeTable, s.largeKeys, s.largeValue, 0, (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).snapshot)
+	if s.joinKeys > 0 {
+		errs = append(errs, s.join(sub, r.noting(joinTable, sub.name, s.joinKeys)))
+	}
+	for _, keys := range s.sizes {
+		run(smallTable, keys, s.value, 0, (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).memory, (*scaleRun).deleteAll)
+	}
+	run(leaseTable, s.leaseKeys, s.value, scaleLease, (*scaleRun).memory, (*scaleRun).revoke)
+	return errors.Join(errs...)
+}
+
+// scaleLease is the ID of the lease that is revoked.
+const scaleLease = 1
+
+func (r *scaleRun) on(sub subject, value int, lease int64, steps []func(*scaleRun) error) (err error) {
+	if _, r.srv, err = startTime(sub, ""); err != nil {
+		return err
+	}
+	defer r.srv.Close()
+	if lease != 0 {
+		if err := r.call(func(ctx context.Context, _ pb.KVClient, leases pb.LeaseClient) error {
+			_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 24 * 3600})
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	if err := fillHalfRandom(r.srv.Addr, r.keys, value, lease); err != nil {
+		return err
+	}
+	for _, step := range steps {
+		if err := step(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *scaleRun) call(do func(context.Context, pb.KVClient, pb.LeaseClient) error) error {
+	conn, err := harness.Dial(r.srv.Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), scalePatience)
+	defer cancel()
+	return do(ctx, pb.NewKVClient(conn), pb.NewLeaseClient(conn))
+}
+
+// fillHalfRandom puts keys [0, n) with values of which half is their own.
+func fillHalfRandom(addr string, n, size int, lease int64) error {
+	var counter atomic.Int64
+	l := load{addr: addr, clients: 256, duration: 24 * time.Hour, count: int64(n), make: func(int) operation {
+		t := newTemplate(&pb.PutRequest{Key: key(marker), Value: value(size), Lease: lease})
+		end := len(t.body)
+		if lease != 0 {
+			// The tag and the one byte of scaleLease follow the value.
+			end -= 2
+		}
+		return &fill{t, t.body[end-size/2 : end], &counter}
+	}}
+	res, err := l.run()
+	if err == nil && res.errors > 0 {
+		err = fmt.Errorf("%d puts failed, the first with %s", res.errors, res.first)
+	}
+	return err
+}
+
+func (r *scaleRun) disk() error {
+	// A walk fails if the server removes a file meanwhile.
+	return harness.Until(harness.Patience, func() error {
+		bytes, err := harness.DiskUse(r.srv.DataDir())
+		if err == nil {
+			r.note(rowDisk, float64(bytes)/1e9)
+		}
+		return err
+	})
+}
+
+func (r *scaleRun) memory() error {
+	bytes, _, err := harness.RSS(r.srv.Pid())
+	if err == nil {
+		r.note(rowMemory, float64(bytes)/1e9)
+	}
+	return err
+}
+
+func (r *scaleRun) restart() error {
+	r.srv.Kill()
+	began := time.Now()
+	if err := r.srv.Relaunch(); err != nil {
+		return err
+	}
+	if err := r.srv.WaitReady(scalePatience); err != nil {
+		return fmt.Errorf("after a kill: %w\n%s", err, r.srv.LogTail(20))
+	}
+	r.note("kill -9 to serving, s", time.Since(began).Seconds())
+	cpu, err := harness.CPU(r.srv.Pid())
+	if err == nil {
+		r.note(rowStart, cpu.Seconds())
+	}
+	return err
+}
+
+func (r *scaleRun) gets() error {
+	l := load{addr: r.srv.Addr, clients: 64, duration: r.duration, make: func(int) operation { return newGet(r.keys, false) }}
+	m, err := (&recorder{srv: r.srv}).observe("random get", l.run)
+	if err == nil {
+		r.note("random get, 64 clients: a second", m.Value)
+		r.note("random get, 64 clients: p99, ms", m.P99)
+		r.note(rowGet, m.CPU)
+	}
+	return err
+}
+
+func (r *scaleRun) snapshot() error {
+	file := filepath.Join(r.srv.Dir, "snapshot.db")
+	took, _, err := runTool(harness.EtcdctlBin(), "--endpoints", r.srv.Addr, "snapshot", "save", file)
+	if err == nil {
+		r.note("snapshot save, s", took.Seconds())
+	}
+	return err
+}
+
+func (s *scaleSettings) join(sub subject, note func(string, float64)) error {
+	kind := harness.Options{Bin: sub.bin, Flags: sub.flags}
+	members, err := harness.StartCluster([]harness.Options{kind})
+	if err != nil {
+		return err
+	}
+	defer members.Close()
+	if err := fillHalfRandom(members.Members[0].Addr, s.joinKeys, s.largeValue, 0); err != nil {
+		return err
+	}
+	took, err := (&cluster{Cluster: members, kind: kind}).join()
+	if took > 0 {
+		note("a new member serves, s", took.Seconds())
+	}
+	return err
+}
+
+func benchKeys() (start, end []byte) { return []byte(keyPrefix), []byte(keyPrefix + "\xff") }
+
+func (r *scaleRun) deleteAll() error {
+	return r.bulk("delete all keys", func(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+		start, end := benchKeys()
+		_, err := kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: start, RangeEnd: end})
+		return err
+	})
+}
+
+func (r *scaleRun) revoke() error {
+	return r.bulk("revoke", func(ctx context.Context, _ pb.KVClient, leases pb.LeaseClient) error {
+		_, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: scaleLease})
+		return err
+	})
+}
+
+// bulk observes a request that deletes all keys, and the time after it, while another client puts 200 keys a second.
+func (r *scaleRun) bulk(name string, request func(context.Context, pb.KVClient, pb.LeaseClient) error) error {
+	// The peak is counted anew from here.
+	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", r.srv.Pid()), []byte("5"), 0); err != nil {
+		return err
+	}
+	put := &repeated{pathPut, newTemplate(&pb.PutRequest{Key: []byte("other")}).body}
+	others := openLoop{addr: r.srv.Addr, conns: 1, rate: 200, duration: scalePatience, next: repeat(put)}
+	var stop atomic.Bool
+	var puts *result
+	ended := async(func() (err error) {
+		puts, err = others.run(&stop)
+		return err
+	})
+	began := time.Now()
+	// A request that times out is applied all the same. That is a result, not a failure of the benchmark.
+	refused := r.call(request)
+	err := harness.Until(scalePatience, func() error { return r.call(noKeysLeft) })
+	took := time.Since(began)
+	time.Sleep(r.duration)
+	stop.Store(true)
+	_, peak, errPeak := harness.RSS(r.srv.Pid())
+	if err := errors.Join(err, <-ended, errPeak); err != nil {
+		return errors.Join(refused, err)
+	}
+	failed := float64(puts.errors)
+	if refused != nil {
+		fmt.Printf("  %s: %v\n", name, refused)
+		failed++
+	}
+	r.note(name+": until no key is left, s", took.Seconds())
+	r.note(name+peakSuffix, float64(peak)/1e9)
+	r.note(name+": p99 of other puts, ms", ms(puts.hist.quantile(0.99)))
+	r.note(name+": slowest other put, ms", ms(puts.hist.max))
+	r.note(name+": failed requests", failed)
+	return nil
+}
+
+func noKeysLeft(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+	start, end := benchKeys()
+	res, err := kv.Range(ctx, &pb.RangeRequest{Key: start, RangeEnd: end, CountOnly: true})
+	if err == nil && res.Count > 0 {
+		err = fmt.Errorf("%d keys are left", res.Count)
+	}
+	return err
+}
