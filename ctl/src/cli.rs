@@ -66,6 +66,7 @@ pub fn command() -> Command {
                 )
                 .after_help(NOTES)
                 .arg(skip_hash),
+            crate::bench::command(),
             Command::new("completion")
                 .about("Prints shell completions")
                 .arg(shell),
@@ -180,7 +181,7 @@ fn boolean(text: &str) -> Result<bool> {
     }
 }
 
-fn duration(text: &str) -> Result<Duration> {
+pub fn duration(text: &str) -> Result<Duration> {
     let parsed = text.parse::<jiff::SignedDuration>().ok();
     parsed
         .filter(jiff::SignedDuration::is_positive)

@@ -111,7 +111,7 @@ pub struct Client {
 #[derive(Clone)]
 pub struct Connection {
     pub url: Url,
-    channel: Channel,
+    pub channel: Channel,
     presented: Presented,
 }
 
@@ -154,7 +154,7 @@ impl Client {
             .map_err(expired)?
     }
 
-    async fn call<T>(
+    pub async fn call<T>(
         &self,
         call: impl Future<Output = std::result::Result<Response<T>, Status>>,
     ) -> Result<T> {
@@ -167,7 +167,7 @@ impl Client {
             .await
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
+    pub fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());

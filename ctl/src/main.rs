@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bench;
 mod cli;
 mod client;
 mod doctor;
@@ -42,6 +43,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
                 status = ExitCode::FAILURE;
             }
         }
+        Some(("bench", args)) => (output, status) = bench::run(args)?,
         Some(("completion", args)) => {
             let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
             clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);

@@ -37,3 +37,27 @@ fn an_unreadable_file_is_a_usage_error() {
     assert_eq!(status, 2);
     assert!(text.contains("--cacert: cannot read missing.pem"), "{text}");
 }
+
+#[test]
+fn bench_refuses_a_bad_flag_by_name() {
+    for flag in [
+        "--clients=0",
+        "--clients=-1",
+        "--connections=65",
+        "--duration=2m",
+        "--duration=3",
+        "--keys=100001",
+        "--lease-ttl=1",
+        "--max-bytes=1000",
+        "--value-size=1000000",
+        "--workloads=put,scan",
+        "--workloads=",
+    ] {
+        let (status, text) = run(&["bench", "--endpoints=127.0.0.1:0", flag]);
+        let name = flag.split('=').next().unwrap();
+        assert!(
+            status == 2 && text.contains(name),
+            "{flag}: {status}, {text}"
+        );
+    }
+}
