@@ -1,11 +1,12 @@
 //! Who members say they are: the headers of their requests, and what is refused because of them (PP-03 to PP-08).
 //!
 //! A header that etcd does not know says that more than etcd's protocol is understood, and by which rules the member
-//! goes (PP-83): `x-rusd-peer: 1; max-learners=1`.
+//! goes (PP-83): `x-rusd-peer: 1; max-learners=1; capabilities=read-lease`. Unknown parts are ignored.
 
 use super::visit::Visitor;
 use crate::tls::Connector;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
 use rusd_proto::apply_mode::ApplyMode;
@@ -31,6 +32,7 @@ const VERSION_MIN_TEXT: &str = "3.0.0";
 /// The version of what only members of rusd understand.
 const RUSD_PROTOCOL: &str = "1";
 const LEARNERS_MAX: &str = "max-learners=";
+const CAPABILITIES: &str = "capabilities=";
 
 /// What this member says of itself.
 #[derive(Clone, Debug)]
@@ -158,7 +160,8 @@ impl Identity {
         if let Ok(incarnation) = HeaderValue::try_from(self.incarnation.to_string()) {
             headers.insert(INCARNATION, incarnation);
         }
-        let rusd = format!("{RUSD_PROTOCOL}; {LEARNERS_MAX}{}", self.learners_max);
+        let (learners, own) = (self.learners_max, Capabilities::own());
+        let rusd = format!("{RUSD_PROTOCOL}; {LEARNERS_MAX}{learners}; {CAPABILITIES}{own}");
         if let Ok(rusd) = HeaderValue::try_from(rusd) {
             headers.insert(RUSD, rusd);
         }
@@ -218,9 +221,17 @@ pub fn incarnation(headers: &HeaderMap) -> Option<Incarnation> {
 
 /// How many learners the other side allows, if it says so.
 pub fn learners_max(headers: &HeaderMap) -> Option<u32> {
-    let rules = text(headers, &RUSD)?.split(';');
-    let mut limits = rules.filter_map(|rule| rule.trim().strip_prefix(LEARNERS_MAX));
-    limits.next()?.parse().ok()
+    rusd_parameter(headers, LEARNERS_MAX)?.parse().ok()
+}
+
+/// The extensions that the other side understands. etcd and release d290ad7 announce none.
+pub fn capabilities(headers: &HeaderMap) -> Capabilities {
+    Capabilities::parse(rusd_parameter(headers, CAPABILITIES).unwrap_or_default())
+}
+
+fn rusd_parameter<'a>(headers: &'a HeaderMap, prefix: &str) -> Option<&'a str> {
+    let mut parts = text(headers, &RUSD)?.split(';');
+    parts.find_map(|part| part.trim().strip_prefix(prefix))
 }
 
 /// The version that the other side says it has.
@@ -302,7 +313,30 @@ mod tests {
         let headers = identity.of_response();
         assert!(is_rusd(&headers));
         assert_eq!(learners_max(&headers), Some(3));
+        assert_eq!(capabilities(&headers), Capabilities::own());
         let earlier = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(RUSD_PROTOCOL))]);
         assert_eq!((is_rusd(&earlier), learners_max(&earlier)), (true, None));
+    }
+
+    #[test]
+    fn only_announced_capabilities_count() {
+        use rusd_messages::cells::capabilities::Capability::ReadLease;
+        for (value, expected) in [
+            ("1; max-learners=1", false),
+            ("1; capabilities=", false),
+            ("1; capabilities=read-lease-2; other=read-lease", false),
+            (
+                "2; other; capabilities=later, read-lease; max-learners=1",
+                true,
+            ),
+        ] {
+            let headers = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(value))]);
+            assert_eq!(
+                capabilities(&headers).contains(ReadLease),
+                expected,
+                "{value}"
+            );
+        }
+        assert_eq!(capabilities(&HeaderMap::new()), Capabilities::default());
     }
 }

@@ -67,6 +67,11 @@ impl<'a> Open<'a> {
     fn new(remote: &'a Remote, headers: &HeaderMap) -> Self {
         let mut streams = remote.streams();
         *streams += 1;
+        let capabilities = handshake::capabilities(headers);
+        if remote.shared.connections.announce(remote.id, capabilities) {
+            // The peer has restarted as another build, and a stream of its previous process has not timed out yet.
+            remote.tell(PeerReport::Connected(remote.id));
+        }
         if *streams == 1 {
             let version = handshake::version_text(headers);
             let is_etcd = !handshake::is_rusd(headers);

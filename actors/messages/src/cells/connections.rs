@@ -1,6 +1,7 @@
 //! With whom this member is connected. Writer: the connections to other members. Readers: the handlers that change the
 //! membership, and the members actor, which compares versions.
 
+use super::capabilities::{Capabilities, Capability};
 use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -18,7 +19,10 @@ pub struct Connection {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct Connections(RwLock<BTreeMap<MemberId, Connection>>);
+pub struct Connections(
+    RwLock<BTreeMap<MemberId, Connection>>,
+    RwLock<BTreeMap<MemberId, Capabilities>>,
+);
 
 impl Connections {
     /// A first stream to a member stands; None: the last one has ended.
@@ -26,8 +30,27 @@ impl Connections {
         let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
         match connection {
             Some(connection) => drop(all.insert(member, connection)),
-            None => drop(all.remove(&member)),
+            None => {
+                all.remove(&member);
+                let mut announced = self.1.write().unwrap_or_else(PoisonError::into_inner);
+                announced.remove(&member);
+            }
         }
+    }
+
+    /// Records the capabilities that a member has announced on a new stream. True if they replace different ones.
+    pub fn announce(&self, member: MemberId, capabilities: Capabilities) -> bool {
+        let mut announced = self.1.write().unwrap_or_else(PoisonError::into_inner);
+        let before = announced.insert(member, capabilities);
+        before.is_some_and(|before| before != capabilities)
+    }
+
+    /// Whether a member is connected, and has announced a capability on its newest stream.
+    pub fn supports(&self, member: MemberId, capability: Capability) -> bool {
+        let announced = self.1.read().unwrap_or_else(PoisonError::into_inner);
+        announced
+            .get(&member)
+            .is_some_and(|it| it.contains(capability))
     }
 
     /// The connection with a member, if there is one.
@@ -48,5 +71,21 @@ impl Connections {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn capabilities_follow_the_newest_stream_and_end_with_the_connection() {
+        let (connections, member) = (Connections::default(), MemberId(1));
+        let supports = || connections.supports(member, Capability::ReadLease);
+        assert!(!connections.announce(member, Capabilities::own()) && supports());
+        assert!(connections.announce(member, Capabilities::default()) && !supports());
+        assert!(connections.announce(member, Capabilities::own()) && supports());
+        connections.set(member, None);
+        assert!(!supports());
     }
 }

@@ -9,10 +9,11 @@
 //! | [`watch_demand`] | watch hub (what it wants), state machine (the published revision) | each the other's part |
 //! | [`sink`] | watch hub | one gRPC stream |
 //! | [`outbox`] | Raft | the connections to other members |
-//! | [`connections`] | the connections to other members | handlers, members |
+//! | [`connections`] | the connections to other members | handlers, members, Raft |
 //!
-//! A [`moment`] is a part of such a cell, or one by itself.
+//! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
 
+pub mod capabilities;
 pub mod connections;
 pub mod live_leases;
 pub mod moment;
