@@ -23,7 +23,7 @@ step_faults() { scripts/faults.sh 300; }
 step_upgrade() {
     local old
     old="$(scripts/last-release.sh)"
-    RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster upgrade
+    RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster -- upgrade read_lease
     RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours -count=1 -run TestTheLastRelease
 }
 

@@ -27,7 +27,7 @@ use crate::api::auth::Guard;
 use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
-use crate::disk::{self, DataDir, Disk, DiskError};
+use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker};
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
@@ -127,6 +127,7 @@ pub struct Node {
     threads: Threads,
     tuner: Tuner,
     stops: Vec<Port<Stop>>,
+    marker: PromiseMarker,
     /// Dropping it ends the clock.
     _clock: flume::Sender<()>,
     /// Runs the tasks of a member that [`Node::start`] started.
@@ -164,7 +165,8 @@ impl Node {
         let threads = Threads::start()?;
         let clock = Clock::start();
         let participation = supervision::participation(&disk, &requests, clock);
-        let actors = Unlinked::start(actors, auth, disk, &threads, clock)?;
+        let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
+        let actors = Unlinked::start(actors, auth, disk, &threads, clock, &marker)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests);
         let graph = actors.link()?;
         if has_grown {
@@ -197,6 +199,7 @@ impl Node {
             joined: Some(joined),
             threads,
             stops,
+            marker,
             _clock: ticking,
             _runtime: None,
         })
@@ -249,13 +252,21 @@ impl Node {
 
     /// Stops the actors in order.
     pub async fn stop(self) {
+        let mut is_clean = true;
         for stop in &self.stops {
             let (reply, stopped) = Reply::channel();
-            if stop.deliver(Stop { reply }).is_ok()
-                && tokio::time::timeout(STOP_TIMEOUT, stopped).await.is_err()
-            {
+            if stop.deliver(Stop { reply }).is_err() {
+                is_clean = false;
+                continue;
+            }
+            let stopped = tokio::time::timeout(STOP_TIMEOUT, stopped).await;
+            if stopped.is_err() {
                 warn!("timed out waiting for an actor to stop; acknowledged writes are on disk");
             }
+            is_clean &= matches!(stopped, Ok(Ok(())));
+        }
+        if is_clean {
+            self.marker.remove();
         }
         self.threads.stop().await;
     }

@@ -59,8 +59,18 @@ impl Consensus<'_> {
         if self.raft().reads_are_local() {
             return Ok(());
         }
+        let leased = self.raft().lease_index(|| self.clock().now_ms());
+        if let Some(index) = leased {
+            super::metrics::read_by_lease();
+            if *self.applied().borrow() >= index {
+                return Ok(());
+            }
+        }
         self.in_time(async {
-            let index = ask(self.read_index(), |reply| ReadIndex { reply }).await?;
+            let index = match leased {
+                Some(index) => index,
+                None => ask(self.read_index(), |reply| ReadIndex { reply }).await?,
+            };
             let mut applied = self.applied().clone();
             let waited = applied.wait_for(|applied| *applied >= index).await;
             waited.map(drop).map_err(|_| EtcdError::Stopped)

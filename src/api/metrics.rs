@@ -42,6 +42,18 @@ pub(super) fn promoted() {
     PROMOTED.inc();
 }
 
+static LEASE_READS: LazyLock<IntCounter> = LazyLock::new(|| {
+    counter(
+        "rusd_server_lease_reads_total",
+        "Linearizable reads confirmed by the leader's read lease, without a ReadIndex round.",
+    )
+});
+
+/// A linearizable read needed no ReadIndex round.
+pub(super) fn read_by_lease() {
+    LEASE_READS.inc();
+}
+
 const RPC_LABELS: [&str; 3] = ["grpc_type", "grpc_service", "grpc_method"];
 
 static STARTED: LazyLock<IntCounterVec> = LazyLock::new(|| {
@@ -112,6 +124,7 @@ pub fn init(extensive: bool) {
         }
     }
     LazyLock::force(&PROMOTED);
+    LazyLock::force(&LEASE_READS);
     super::durations::init();
 }
 

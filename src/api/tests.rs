@@ -277,6 +277,25 @@ async fn kv_r14_a_read_that_cannot_be_confirmed_says_why() {
 }
 
 #[tokio::test]
+async fn a_lease_read_waits_for_the_commit_index_and_sends_no_message() {
+    let world = World::new();
+    world.raft.set_reads_are_local(false);
+    let linearize = || async {
+        let mut read = std::pin::pin!(world.api.context().linearize());
+        poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await
+    };
+    world.raft.lease_expiry.set(Some(u64::MAX - 1));
+    assert_eq!(linearize().await, Poll::Ready(Ok(())));
+    // A follower may have acknowledged this entry. The state machine of this world never applies it.
+    world.raft.set_committed(Index(1));
+    assert_eq!(linearize().await, Poll::Ready(Err(EtcdError::Stopped)));
+    assert!(world.read_index.next().is_none());
+    world.raft.lease_expiry.set(Some(1));
+    assert_eq!(linearize().await, Poll::Pending);
+    assert!(world.read_index.next().is_some());
+}
+
+#[tokio::test]
 async fn l_04_renewals_are_a_stream_of_answers() {
     let world = World::new();
     for id in [3, 4] {

@@ -1,8 +1,8 @@
 //! What differs between the configuration in force and one that is read later, and which of that a running member can
 //! take over.
 
-use super::flags;
 use super::settings::{Settings, show_value};
+use super::{Config, ConfigError, ReadMode, flags};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -28,6 +28,7 @@ pub struct Values {
     shown: BTreeMap<&'static str, String>,
     /// Whether `--report-version` is set, even if to 3.7.1.
     pub(super) is_version_given: bool,
+    read_mode: ReadMode,
 }
 
 /// A setting that has another value now.
@@ -43,18 +44,26 @@ pub struct Change {
     pub is_reloadable: bool,
 }
 
+impl Config {
+    /// `--read-mode`. It is no field, because a new field would break programs that construct a `Config`.
+    pub fn read_mode(&self) -> ReadMode {
+        self.values.read_mode
+    }
+}
+
 impl Values {
-    pub(super) fn of(settings: &Settings) -> Self {
+    pub(super) fn of(settings: &Settings) -> Result<Self, ConfigError> {
         let shown = flags::all().filter_map(|flag| {
             let value = show_value(flag, settings.value(flag.name)?);
             Some((flag.name, value.trim_matches('"').to_owned()))
         });
-        Self {
+        Ok(Self {
             shown: shown.collect(),
             is_version_given: settings
                 .get::<String>("report-version")
                 .is_ok_and(|text| !text.is_empty()),
-        }
+            read_mode: settings.get("read-mode")?,
+        })
     }
 
     /// Takes over what is reloadable, and lists all that differs. What needs a restart is listed every time.

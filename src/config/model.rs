@@ -138,6 +138,16 @@ pub struct Raft {
     pub inline_append: bool,
 }
 
+choice! {
+    /// `--read-mode`: how the leader confirms a linearizable read.
+    ReadMode {
+        /// With a round trip to a quorum.
+        Index = "index",
+        /// With a lease, while a quorum grants one. This assumes bounded clock drift.
+        Lease = "lease",
+    }
+}
+
 /// The log of Raft on disk.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RaftLog {

@@ -5,6 +5,7 @@
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
 //!   FORMAT     "rusd data format 2"
 //!   RESTORING  empty; only until `rusdutl snapshot restore` has finished
+//!   READ_LEASE empty; while a member runs with --read-mode=lease, and after its crash
 //!   wal/       the Raft log (or --wal-dir)
 //!   snap/db/   the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
 //! ```

@@ -22,6 +22,7 @@ mod migration;
 mod offline;
 mod others;
 mod plan;
+mod promise;
 mod recovery;
 mod restore;
 mod stopped;
@@ -32,6 +33,7 @@ pub(crate) use error::DiskError;
 pub(crate) use log::open as open_log;
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
+pub(crate) use promise::PromiseMarker;
 pub use restore::Restoring;
 pub use stopped::Stopped;
 

@@ -7,7 +7,7 @@ use super::clock::{self, COARSE_TICK, FINE_TICK};
 use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
 use crate::api::auth::Credentials;
-use crate::disk::Disk;
+use crate::disk::{Disk, PromiseMarker};
 use crate::peer::snapshot;
 use rusd_compactor as compactor;
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
@@ -113,6 +113,7 @@ impl Unlinked {
         disk: Disk,
         threads: &Threads,
         clock: Clock,
+        marker: &PromiseMarker,
     ) -> Result<Self, NodeError> {
         let ActorParts {
             raft,
@@ -128,11 +129,13 @@ impl Unlinked {
         let status = Arc::new(RaftStatus::default());
         let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
         let checker = checker(checks_ms, &disk, clock);
-        let writer = disk.log.writer();
-        let (config, raft_config) = raft_configs(raft, member, incarnation, &disk.machine);
-        let mut core = RaftCore::new(config, disk.log.into_tail(), status.clone())?;
-        core.await_admission();
-        let raft = raft::start(&threads.raft, core, writer, raft_config)?;
+        let (read_lease, connections) = (raft.read_lease, Arc::<Connections>::default());
+        let configs = raft_configs(raft, member, incarnation, &disk.machine);
+        let promised_ms = marker.was_left.then(|| clock.now_ms());
+        let raft = start_raft(configs, disk.log, &status, promised_ms, threads)?;
+        if read_lease {
+            raft.enable_read_lease(clock, connections.clone());
+        }
         let mvcc = mvcc::start(&threads.mvcc, disk.machine, disk.setup, mvcc)?;
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
@@ -164,7 +167,7 @@ impl Unlinked {
             request_ids,
             clock,
             joined,
-            connections: Arc::default(),
+            connections,
             outbox: Arc::default(),
             snapshot,
             membership,
@@ -315,6 +318,23 @@ fn checker(mut intervals_ms: BTreeMap<Check, u64>, disk: &Disk, clock: Clock) ->
     )
 }
 
+/// `promised_ms` is the current time, if the previous process may have promised not to vote.
+fn start_raft(
+    (config, raft_config): (CoreConfig, RaftConfig),
+    log: raft::Log,
+    status: &Arc<RaftStatus>,
+    promised_ms: Option<u64>,
+    threads: &Threads,
+) -> Result<raft::Started, NodeError> {
+    let writer = log.writer();
+    let mut core = RaftCore::new(config, log.into_tail(), status.clone())?;
+    core.await_admission();
+    if let Some(now_ms) = promised_ms {
+        core.inherit_promise(now_ms);
+    }
+    Ok(raft::start(&threads.raft, core, writer, raft_config)?)
+}
+
 fn raft_configs(
     parts: RaftParts,
     member: MemberId,
@@ -329,6 +349,7 @@ fn raft_configs(
         catch_up_entries,
         inline_append,
         priority_requests,
+        read_lease: _,
     } = parts;
     let config = CoreConfig {
         member,

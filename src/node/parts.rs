@@ -91,6 +91,7 @@ pub(super) struct RaftParts {
     pub(super) catch_up_entries: u64,
     pub(super) inline_append: bool,
     pub(super) priority_requests: bool,
+    pub(super) read_lease: bool,
 }
 
 /// What this member says of itself.
@@ -118,6 +119,7 @@ impl Parts {
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         let is_version_given = config.given_version().is_some();
+        let read_lease = config.read_mode() == config::ReadMode::Lease;
         let Config {
             member,
             listen,
@@ -148,7 +150,7 @@ impl Parts {
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
         let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
-            raft: raft_parts(raft, &gates),
+            raft: raft_parts(raft, read_lease, &gates),
             mvcc,
             reader_threads,
             watch: watch_config(watch),
@@ -265,7 +267,7 @@ fn checks_ms(cluster: &config::Cluster, gates: &FeatureGates) -> BTreeMap<Check,
     checks.into_iter().filter_map(enabled).collect()
 }
 
-fn raft_parts(raft: config::Raft, gates: &FeatureGates) -> RaftParts {
+fn raft_parts(raft: config::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {
     let config::Raft {
         heartbeat_interval,
         election_timeout,
@@ -282,6 +284,7 @@ fn raft_parts(raft: config::Raft, gates: &FeatureGates) -> RaftParts {
         catch_up_entries,
         inline_append,
         priority_requests: gates.enabled(Gate::PriorityRequest),
+        read_lease,
     }
 }
 

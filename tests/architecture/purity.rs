@@ -78,6 +78,7 @@ const CORES: &[&str] = &[
 const SHELLS: &[&str] = &[
     "actors/raft/src/actor.rs",
     "actors/raft/src/inbox.rs",
+    "actors/raft/src/lease_inputs.rs",
     "actors/raft/src/lib.rs",
     "actors/raft/src/log/error.rs",
     "actors/raft/src/log/files.rs",

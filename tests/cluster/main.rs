@@ -9,6 +9,7 @@
 //! forced     --force-new-cluster, and old members that return
 //! lost_data  members whose data was lost, or replaced by an older copy
 //! transfer   members that get the state of another one
+//! read_lease linearizable reads under a leader lease
 //! rolling    all members replaced, one by one
 //! upgrade    all members upgraded from the last release, one by one
 //! faults     anything that can go wrong, for as long as wanted
@@ -32,6 +33,7 @@ mod load;
 mod logs;
 mod lost_data;
 mod membership;
+mod read_lease;
 mod rolling;
 #[path = "../support/mod.rs"]
 mod support;

@@ -40,6 +40,7 @@ pub(crate) struct Raft {
     scheduled: bool,
     report: Report,
     config: RaftConfig,
+    pub(crate) lease: Option<crate::lease_inputs::LeaseInputs>,
 }
 
 impl Actor for Raft {
@@ -62,6 +63,7 @@ impl Raft {
             scheduled: false,
             report: Report::default(),
             config,
+            lease: None,
         }
     }
 

@@ -22,18 +22,22 @@ receive! { Raft:
     ReadIndex => |raft, read, context| raft.input(0, context, |core| core.read_index(read));
     Step => |raft, step, context| {
         let bytes = step.message.entries.iter().map(|entry| entry.data.len()).sum();
+        let stepping = raft.stepping();
         raft.input(bytes, context, |core| match wire::received(step.message) {
-            Some(message) => core.step(message),
+            Some(message) => stepping(core, message),
             None => core.refuse(Refusal::Type),
         });
     };
-    PeerReport => |raft, report, context| raft.input(0, context, |core| match report {
-        PeerReport::Connected(member) => core.connection(member, true),
-        PeerReport::Disconnected(member) => core.connection(member, false),
-        PeerReport::Unreachable(member) => core.unreachable(member),
-        PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
-        PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
-    });
+    PeerReport => |raft, report, context| {
+        let connecting = raft.connecting();
+        raft.input(0, context, |core| match report {
+            PeerReport::Connected(member) => connecting(core, member),
+            PeerReport::Disconnected(member) => core.connection(member, false),
+            PeerReport::Unreachable(member) => core.unreachable(member),
+            PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
+            PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
+        });
+    };
     Ruling => |raft, ruling, context| raft.input(0, context, |core| core.ruled(ruling));
     Persisted => |raft, persisted, context| raft.input(0, context, |core| core.persisted(persisted.ready));
     Applied => |raft, applied, context| raft.input(0, context, |core| core.applied(applied.through));

@@ -41,6 +41,7 @@ pub mod conf_change;
 pub mod core;
 mod gate;
 mod inbox;
+mod lease_inputs;
 pub mod limits;
 pub mod log;
 pub mod metrics;

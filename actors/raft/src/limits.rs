@@ -71,6 +71,16 @@ pub const READS_WAITING_MAX: usize = 65_536;
 /// A ReadIndex round is repeated after this long: a leader that has committed nothing in its term drops it.
 pub const READ_INDEX_RETRY_MS: u64 = 500;
 
+/// The longest promise not to vote, for a read lease. A member that restarts after a crash waits this long, whatever
+/// its election timeout is or was. A later build must not raise it without a new capability.
+pub const PROMISE_MS_MAX: u64 = 800;
+
+/// A promise lasts this share of the election timeout, so that it expires before the member would campaign.
+pub const PROMISE_PERCENT: u64 = 80;
+
+/// A read lease lasts this share of a promise. The leader's clock may run that slowly, relative to a follower's.
+pub const READ_LEASE_PERCENT: u64 = 80;
+
 /// A member campaigns only while at most this many committed entries wait to be applied: raft-rs reads all of them into
 /// memory to look for membership changes.
 pub const CAMPAIGN_GAP_MAX: u64 = 1_000;

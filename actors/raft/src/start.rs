@@ -12,11 +12,13 @@
 
 use crate::actor::Raft;
 use crate::core::Core;
+use crate::lease_inputs::LeaseInputs;
 use crate::limits;
 use crate::log::LogWriter;
 use crate::log::writer::WriterThread;
 use crate::metrics;
 use actix::{Actor, Addr, ArbiterHandle};
+use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::participation::Ruling;
@@ -25,7 +27,7 @@ use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
-use rusd_messages::{Port, RoleChanged, Stop, Tick};
+use rusd_messages::{Clock, Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
 /// The neighbours that Raft sends to.
@@ -97,6 +99,11 @@ impl Started {
     /// A port for the rulings of the members actor: see [`Core::await_admission`].
     pub fn rulings(&self) -> Port<Ruling> {
         Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
+    }
+
+    /// Turns on read leases: see [`Core::enable_read_lease`]. `clock` must be the one that ticks are made from.
+    pub fn enable_read_lease(&self, clock: Clock, connections: Arc<Connections>) {
+        self.address.do_send(LeaseInputs { clock, connections });
     }
 
     /// Connects it: it begins to campaign and to hand on what is committed.

@@ -31,6 +31,8 @@ struct World {
     members: Vec<Member>,
     incarnation: u64,
     votes_at_once: bool,
+    /// How far the clock is ahead of the last tick.
+    paused_ms: u64,
     refusals: Refusals,
     now_ms: u64,
     in_flight: Option<Append>,
@@ -278,6 +280,7 @@ impl World {
                     message.reject = true;
                     message.reject_hint = value.parse()?;
                 }
+                "promise" => message.reject_hint = value.parse()?,
                 "context" => {
                     let context: Vec<u8> = value
                         .split('/')
@@ -301,7 +304,8 @@ impl World {
             }
         }
         message.set_entries(entries.into());
-        self.core().step(message);
+        let now_ms = self.now_ms + self.paused_ms;
+        self.core().step_at(message, now_ms);
         Ok(())
     }
 }
@@ -461,7 +465,11 @@ fn show_message(message: &Message) -> String {
     } else {
         ", context"
     };
-    let reject = if message.reject { ", rejected" } else { "" };
+    let reject = match (message.reject, message.reject_hint) {
+        (true, _) => ", rejected".to_owned(),
+        (false, 0) => String::new(),
+        (false, ms) => format!(", promise of {ms} ms"),
+    };
     format!(
         "{:?} to {:x}: term {}, index {}, commit {}{entries}{context}{reject}",
         message.get_msg_type(),
@@ -550,9 +558,41 @@ impl World {
                 self.core().connection(peer, stands);
             }
             "stop" => self.core().stop(Reply::ignored()),
+            _ => self.lease_input(command)?,
+        }
+        Ok(())
+    }
+
+    fn lease_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
+        let (mut args, now_ms) = (command.consume_args(), self.now_ms);
+        match command.name.as_str() {
+            "enable-lease" => self.core().enable_read_lease(),
+            "inherit-promise" => self.core().inherit_promise(now_ms),
+            "announces" => {
+                for name in std::iter::from_fn(|| args.next_pos()) {
+                    self.core()
+                        .peer_supports_read_lease(MemberId(member(name)), true);
+                }
+            }
+            // The clock goes on, and the next ticks still carry the times of before.
+            "pause" => self.paused_ms += args.next_pos().unwrap().parse::<u64>()?,
             name => return Err(format!("unknown command {name}").into()),
         }
         Ok(())
+    }
+
+    fn show_lease(&self) -> String {
+        let now_ms = self.now_ms + self.paused_ms;
+        match (
+            self.status.lease_expiry.get(),
+            self.status.lease_index(|| now_ms),
+        ) {
+            (None, _) => format!("at {now_ms}: no lease\n"),
+            (Some(ms), None) => format!("at {now_ms}: the lease expired at {ms}\n"),
+            (Some(ms), Some(index)) => {
+                format!("at {now_ms}: lease until {ms}, read index {index}\n")
+            }
+        }
     }
 
     fn show_status(&mut self) -> String {
@@ -584,6 +624,7 @@ impl Runner for World {
                 let ms: u64 = command.consume_args().next_pos().unwrap().parse()?;
                 for _ in 0..ms / 100 {
                     self.now_ms += 100;
+                    self.paused_ms = self.paused_ms.saturating_sub(100);
                     let now_ms = self.now_ms;
                     self.core().tick(now_ms);
                     self.drive(&mut out);
@@ -599,6 +640,7 @@ impl Runner for World {
                 }
             }
             "status" => out = self.show_status(),
+            "lease" => out = self.show_lease(),
             _ => {
                 self.input(command)?;
                 self.drive(&mut out);
@@ -627,6 +669,9 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     kv_r14_read_index
     membership_changes
     peers_are_not_believed
+    read_lease_needs_a_quorum
+    read_lease_promises
+    read_lease_transfer_and_membership
     restart
     stop
     three_members

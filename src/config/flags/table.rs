@@ -6,7 +6,7 @@ use crate::config::value::Kind::{
     Bool, Choice, Duration, Gates, Int, List, Origins, Text, Uint, Urls, Word,
 };
 use crate::config::{
-    AuditFailure, InitialClusterState, LogFormat, LogLevel, MetricsDetail, RetentionMode,
+    AuditFailure, InitialClusterState, LogFormat, LogLevel, MetricsDetail, ReadMode, RetentionMode,
     StorageEngine,
 };
 
@@ -255,6 +255,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "raft-inline-append", Bool, "true", Works,
             "Write small Raft log batches on the Raft thread, which saves a thread wakeup per write. Does not apply \
              to a leader with followers.";
+        "read-mode", Word(ReadMode::WORDS), ReadMode::Index.as_str(), Works,
+            "How the leader confirms a linearizable read. index: with a round trip to a quorum. lease: without one, \
+             while a quorum of voters has this setting. It assumes that their clock rates differ by at most 20%.";
         "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of each Raft log file, from 1 MiB to 1 GiB.";
         "reader-threads", Uint(32), "2", Works, "Number of threads that serve large ranges, history and hashes.";
         "watch-ring-bytes", Uint(64), "8388608", Works,

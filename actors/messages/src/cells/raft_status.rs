@@ -22,6 +22,8 @@ pub struct RaftStatus {
     pub writing: Moment,
     /// Since when the oldest committed entries are with the state machine that are not applied yet.
     pub applying: Moment,
+    /// When the read lease of this leader expires. Read it with [`RaftStatus::lease_index`].
+    pub lease_expiry: Moment,
 }
 
 impl RaftStatus {
@@ -52,6 +54,15 @@ impl RaftStatus {
     /// member leads, the first entry of its term is applied, and nobody else has or is about to get a vote.
     pub fn reads_are_local(&self) -> bool {
         self.reads_are_local.load(Ordering::Acquire)
+    }
+
+    /// The index that a linearizable read must wait for, if this member holds a read lease. It is the commit index,
+    /// because a follower may acknowledge a write before the leader has applied it. `now_ms` reads the member's clock,
+    /// and is not called without a lease.
+    pub fn lease_index(&self, now_ms: impl FnOnce() -> u64) -> Option<Index> {
+        // The lease is published after the commit index, so it is loaded first.
+        let expiry_ms = self.lease_expiry.get()?;
+        (now_ms() < expiry_ms).then(|| self.committed())
     }
 
     /// What a caller is told whose proposal of `proposed_ms` was not applied in time (G-13): it depends on whether an

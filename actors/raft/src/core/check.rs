@@ -71,6 +71,12 @@ impl Core {
         if let Some(last) = self.collecting.entries.last() {
             assert_eq!(last.index, self.gate.log().last());
         }
+        if self.status.lease_expiry.get().is_some() {
+            assert!(
+                gate.leads() && gate.confirms_reads() && !self.stopping,
+                "a read lease is published by a member that may not serve reads"
+            );
+        }
         if self.status.reads_are_local() {
             assert!(
                 self.gate.leads() && self.gate.membership().stays_sole_voter() && !self.stopping,

@@ -116,7 +116,7 @@ impl Core {
 
     /// The host's duties around one ready.
     fn handle_ready(&mut self, effects: &mut Vec<Effect>) {
-        let ready = self.gate.ready();
+        let mut ready = self.gate.ready();
         self.newest_ready = ready.number;
         self.note_leadership();
         for read in &ready.reads {
@@ -149,6 +149,7 @@ impl Core {
         }
 
         // 2. Send.
+        self.lease.sends(&mut ready.messages, self.now_ms);
         for message in &ready.messages {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 let truncated = Index(message.get_snapshot().get_metadata().index);
@@ -249,8 +250,8 @@ impl Core {
         self.standing = now;
     }
 
-    /// Publishes where this member stands. Runs before the effects are performed: the shortcut for reads is
-    /// withdrawn before any entry that ends it leaves this function.
+    /// Publishes where this member stands. Runs before the effects are performed: the shortcuts for reads are
+    /// withdrawn, and the commit index is published, before any entry or message leaves this function.
     pub(super) fn publish(&mut self, effects: &mut Vec<Effect>) {
         self.note_leadership();
         let Standing { term, leader, .. } = self.standing;
@@ -272,6 +273,7 @@ impl Core {
         if !local {
             self.status.set_reads_are_local(false);
         }
+        self.publish_read_lease(leads);
         let changed = RoleChanged { role, term, leader };
         if self.announced != Some(changed) {
             self.announced = Some(changed);
@@ -285,7 +287,8 @@ impl Core {
     }
 
     pub(super) fn finish_stopping(&mut self, effects: &mut Vec<Effect>) {
-        if self.stopped.is_none() || self.is_writing() {
+        // The next program on this data directory may not know of promises.
+        if self.stopped.is_none() || self.is_writing() || self.gate.promise.holds() {
             return;
         }
         if self.vote != self.vote_given {

@@ -41,6 +41,7 @@ mod kept_log;
 mod lost;
 mod participation;
 mod proposals;
+mod read_lease;
 mod reads;
 mod snapshot;
 
@@ -53,6 +54,7 @@ use kept_log::KeptLog;
 use proposals::Proposals;
 use raft::Storage;
 use raft::eraftpb::Message;
+use read_lease::ReadLease;
 use reads::Reads;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
@@ -100,6 +102,7 @@ pub struct Core {
     proposals: Proposals,
     forwarded: Forwarded,
     reads: Reads,
+    lease: ReadLease,
     applying: Applying,
     /// The ready that the write in flight answers.
     in_flight: Option<ReadyNumber>,
@@ -165,6 +168,7 @@ impl Core {
         status.set_reads_are_local(false);
         Ok(Self {
             reads: Reads::new(config.member, config.incarnation),
+            lease: ReadLease::default(),
             applying: Applying::new(applied),
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
@@ -304,6 +308,9 @@ impl Core {
     pub fn connection(&mut self, member: MemberId, stands: bool) {
         self.gate.connection(member, stands);
         self.kept_log.connection(member, stands);
+        if !stands {
+            self.peer_supports_read_lease(member, false);
+        }
     }
 
     /// A message did not reach a member: its log is probed again.
@@ -320,6 +327,7 @@ impl Core {
     /// Time has come to `now_ms`: fails what has waited too long, and ticks raft-rs once an interval.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
+        self.gate.promise.advance(now_ms);
         self.status.ticked.set(Some(now_ms));
         let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
         if before_ms > 0 {
@@ -501,7 +509,8 @@ impl Core {
         }
     }
 
-    /// Takes nothing more, fails what waits, and tells when everything is written.
+    /// Takes nothing more, fails what waits, and tells when everything is written and any promise not to vote has
+    /// expired.
     pub fn stop(&mut self, reply: Reply<()>) {
         self.stopped = Some(reply);
         self.halt();

@@ -55,7 +55,8 @@ refusals! {
     Unreadable = "unreadable";
     /// It rejects what its sender has acknowledged since, or it is a response from a member that was just removed.
     Stale = "stale";
-    /// Proposals or reads that the leader cannot take now, or a message that reaches a joining member too early.
+    /// Proposals or reads that the leader cannot take now, a message that reaches a joining member too early, or a vote
+    /// request during a promise not to vote.
     Busy = "busy";
 }
 
@@ -127,7 +128,7 @@ impl Gate {
                 if message.term != self.raft().term + 1 {
                     message.context.clear();
                 }
-                Ok(())
+                check(!self.breaks_promise(message), Refusal::Busy)
             }
             MsgAppendResponse => self.check_answer(message),
             MsgHeartbeatResponse => Ok(()),

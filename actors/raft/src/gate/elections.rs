@@ -43,7 +43,7 @@ fn mixed(seed: u64, term: u64) -> u64 {
 impl Gate {
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
-        let may_campaign = self.may_campaign();
+        let may_campaign = self.may_campaign() && !self.promise.holds();
         let raft = &mut self.node.raft;
         if raft.state != StateRole::Leader {
             let timeout = self

@@ -81,6 +81,11 @@ impl Membership {
         }
     }
 
+    /// Whether the log has a change that is not applied yet, committed or not.
+    pub(crate) fn is_changing(&self) -> bool {
+        !self.unapplied.is_empty()
+    }
+
     /// Whether a change at or below `committed` waits to be applied.
     pub(crate) fn any_unapplied_through(&self, committed: Index) -> bool {
         self.unapplied

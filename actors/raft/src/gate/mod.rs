@@ -16,11 +16,13 @@
 //! * It holds back all messages of a follower until its disk has caught up. `ready` does so with those that promise
 //!   something.
 //! * It goes on sending to a follower whose window is full and stays so. `flow` has it begin again.
+//! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
 
 mod admission;
 mod elections;
 mod flow;
 mod membership;
+mod promise;
 mod reads;
 mod ready;
 
@@ -32,6 +34,7 @@ use crate::limits;
 use crate::log::{Conf, LogTail, ReadyNumber, Truncated};
 use elections::Elections;
 use flow::Flow;
+use promise::Promise;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{Config, INVALID_ID, Raft, RawNode, SnapshotStatus, StateRole};
 use reads::RoundNames;
@@ -56,6 +59,7 @@ pub(crate) struct Gate {
     elections: Elections,
     flow: Flow,
     rounds: RoundNames,
+    pub(crate) promise: Promise,
     /// A call to lead that came before a committed membership change was applied.
     early_call: Option<Message>,
     /// The leader that was found to have the keys that this member was restored with.
@@ -83,6 +87,7 @@ impl Gate {
             elections: Elections::new(config),
             flow: Flow::default(),
             rounds: RoundNames::default(),
+            promise: Promise::default(),
             early_call: None,
             same_snapshot_as: None,
             refusals: Refusals::default(),
