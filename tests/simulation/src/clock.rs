@@ -87,6 +87,14 @@ impl LocalClock {
         }
     }
 
+    /// The same clock at another rate.
+    pub fn at_rate(self, rate_per_mille: u64) -> Self {
+        Self {
+            rate_per_mille,
+            ..self
+        }
+    }
+
     /// What it shows at a time.
     pub fn shows_ms(self, at_us: Micros) -> u64 {
         (at_us - self.started_us) * self.rate_per_mille / 1_000_000

@@ -65,6 +65,8 @@ pub struct Host {
     pub planted: Option<Planted>,
     /// None if auth stays off.
     pub tokens: Option<rusd_auth::TokenKind>,
+    /// Whether most processes run with `--read-mode=lease`.
+    pub has_read_leases: bool,
     /// Whether things still go wrong.
     pub in_trouble: bool,
     /// Whose turn it is.
@@ -87,6 +89,7 @@ impl Host {
             trace: Trace::new(tracing),
             tally: Tally::default(),
             tokens: logins::tokens_of(seed),
+            has_read_leases: crate::seeds::has_read_leases(seed),
             in_trouble: true,
             member: 0,
             boots: Default::default(),

@@ -77,4 +77,16 @@ pub enum Planted {
     NospaceClearedAtQuota,
     /// The core that clears NOSPACE takes its first request for in flight forever.
     DisarmNeverFinished,
+    /// A leader keeps its read lease, and renews it, after it has sent `MsgTimeoutNow`.
+    LeaseIgnoresTransfer,
+    /// A leader takes up its read lease again when a transfer is aborted.
+    LeaseReturnsAfterTransfer,
+    /// A process votes at once, though the one before it has promised not to.
+    LeaseWithoutRestartWait,
+    /// A lease read does not look at the clock.
+    LeaseNeverExpires,
+    /// A lease read does not wait for the commit index.
+    LeaseReadOfAppliedState,
+    /// No bug, but a broken assumption: some clocks run at less than a third of the rate of others.
+    DriftBeyondBound,
 }

@@ -38,6 +38,11 @@ impl fmt::Display for Found {
     }
 }
 
+/// Whether the members of a seed use read leases.
+pub fn has_read_leases(seed: u64) -> bool {
+    seed.is_multiple_of(3)
+}
+
 /// Runs a seed.
 pub fn run(seed: u64, planted: Option<Planted>, tracing: Tracing) -> Result<Report, Found> {
     note_panics();

@@ -3,7 +3,7 @@
 #![allow(clippy::panic)]
 
 use rusd_simulation::Planted::{self, *};
-use rusd_simulation::{Tracing, run};
+use rusd_simulation::{Tracing, has_read_leases, run};
 
 /// Seeds within which each has to be found.
 const SEEDS: u64 = 1_000;
@@ -11,7 +11,19 @@ const SEEDS: u64 = 1_000;
 /// Runs seeds until one finds the bug by one of these texts. Without the bug that seed has to pass.
 #[track_caller]
 fn is_found(bug: Planted, shows_in: &[&str]) {
-    let found = (1..=SEEDS)
+    is_found_among(1..=SEEDS, bug, shows_in);
+}
+
+/// The same among the seeds with read leases.
+#[track_caller]
+fn is_found_with_read_leases(bug: Planted, shows_in: &str) {
+    let seeds = (1..=SEEDS).filter(|seed| has_read_leases(*seed));
+    is_found_among(seeds, bug, &[shows_in]);
+}
+
+#[track_caller]
+fn is_found_among(seeds: impl Iterator<Item = u64>, bug: Planted, shows_in: &[&str]) {
+    let found = seeds
         .filter_map(|seed| run(seed, Some(bug), Tracing::Off).err())
         .inspect(|found| println!("{bug:?}, seed {}: {}", found.seed, found.what))
         .find(|found| shows_in.iter().any(|text| found.what.contains(text)));
@@ -233,4 +245,34 @@ fn a_nospace_alarm_that_is_cleared_at_the_quota() {
 #[test]
 fn a_nospace_alarm_that_is_cleared_only_once() {
     is_found(DisarmNeverFinished, &["keeps its NOSPACE alarm"]);
+}
+
+#[test]
+fn a_read_lease_that_ignores_a_transfer() {
+    is_found_with_read_leases(LeaseIgnoresTransfer, "a stale read");
+}
+
+#[test]
+fn a_read_lease_that_returns_after_an_aborted_transfer() {
+    is_found_with_read_leases(LeaseReturnsAfterTransfer, "a stale read");
+}
+
+#[test]
+fn a_read_lease_whose_followers_vote_after_a_restart() {
+    is_found_with_read_leases(LeaseWithoutRestartWait, "a stale read");
+}
+
+#[test]
+fn a_read_lease_that_never_expires() {
+    is_found_with_read_leases(LeaseNeverExpires, "a stale read: of entry");
+}
+
+#[test]
+fn a_read_lease_that_misses_what_a_follower_has_acknowledged() {
+    is_found_with_read_leases(LeaseReadOfAppliedState, "a stale read: of entry");
+}
+
+#[test]
+fn a_read_lease_with_more_drift_than_it_assumes() {
+    is_found_with_read_leases(DriftBeyondBound, "a stale read");
 }

@@ -123,12 +123,21 @@ impl Process {
                 Message::Defragment,
             )),
             Ask::Read(read) if self.reads_alone(host) => Stage::Applying(Index(0), read),
-            Ask::Read(read) => {
-                let message = |reply| Message::ReadIndex(ReadIndex { reply });
-                Stage::Confirming(host.call(Party::Api, Party::Raft, message), read)
-            }
+            Ask::Read(read) => self.confirm(read, host),
         };
         self.api.calls.push((call, stage));
+    }
+
+    fn confirm(&self, read: Read, host: &mut Host) -> Stage {
+        let Some(index) = self.lease_index(host) else {
+            let message = |reply| Message::ReadIndex(ReadIndex { reply });
+            return Stage::Confirming(host.call(Party::Api, Party::Raft, message), read);
+        };
+        host.tally.count("lease reads");
+        match host.has(Planted::LeaseReadOfAppliedState) {
+            true => Stage::Applying(Index(0), read),
+            false => Stage::Applying(index, read),
+        }
     }
 
     fn reads_alone(&self, host: &Host) -> bool {

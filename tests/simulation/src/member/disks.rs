@@ -35,6 +35,8 @@ pub struct Disks {
     pub is_wiped: bool,
     /// The engine will not open, and only another member can help.
     pub is_damaged: bool,
+    /// The marker of a process that made promises not to vote. No process stops cleanly here, so it stays.
+    pub has_promised: bool,
     fault: Option<Fault>,
 }
 
@@ -56,6 +58,7 @@ impl Disks {
             checkpoint: None,
             is_wiped: false,
             is_damaged: false,
+            has_promised: false,
             fault: None,
         }
     }

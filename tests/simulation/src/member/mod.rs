@@ -17,6 +17,7 @@ mod mvcc;
 mod participation;
 pub mod peers;
 mod raft;
+mod read_lease;
 mod reconfiguration;
 pub mod snapshots;
 mod space;
@@ -75,6 +76,7 @@ pub struct Process {
     /// The last tick that the thread of the state machine has taken.
     machine_ticked_ms: Option<u64>,
     raft: Raft,
+    read_lease: read_lease::Bugs,
     pub mvcc: Mvcc,
     writer: EngineWriter,
     hub: WatchHub,
@@ -104,7 +106,7 @@ impl Process {
         let views = machine.views();
         let tokens = Arc::default();
         host.checks.hashed(views.hash_kv(At::Newest).unwrap());
-        let clock = LocalClock::start(host.now_us(), &mut host.random);
+        let clock = read_lease::clock(host);
         let mut process = Self {
             identity,
             supervision: Supervision::start(disks, &machine, clock.shows_ms(host.now_us())),
@@ -117,6 +119,7 @@ impl Process {
             clock,
             ids: RequestIds::new(disks.id, host.boot() * 1_000_000),
             raft: Raft::start(disks, &machine, &status, host),
+            read_lease: read_lease::Bugs::default(),
             writer: EngineWriter::start(disks, &machine, host),
             mvcc: Mvcc::start(machine, &live_leases, &demand, Arc::clone(&tokens)),
             auth: auth::Auth::start(tokens, host),
@@ -136,6 +139,7 @@ impl Process {
             ticking: [false; PARTIES],
             machine_ticked_ms: None,
         };
+        process.start_read_lease(disks, host);
         process.mvcc_restored(host);
         process.wake_engine_writer(host);
         host.at(host.now_us(), Input::DriveRaft);

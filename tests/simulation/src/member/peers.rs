@@ -106,6 +106,7 @@ impl Process {
     /// Puts a message of Raft on its way.
     pub(super) fn post(&mut self, message: PeerMessage, host: &mut Host) {
         self.tamper_with_sent(&message, host);
+        self.observe_for_lease_bugs(&message, host);
         let (from, to, kind) = (self.identity, MemberId(message.to), message.get_msg_type());
         if kind == MessageType::MsgSnapshot {
             let wanted = SendSnapshot {
@@ -116,6 +117,12 @@ impl Process {
             return self.send_snapshot(wanted, host);
         }
         let message = Box::new(message);
+        if kind == MessageType::MsgTimeoutNow && host.has_read_leases && host.fails(50) {
+            // Often the leader has aborted the transfer by then.
+            host.mark("transfers delayed");
+            let after_us = host.random.within(ms(700)..ms(2_000));
+            return host.clock.after(after_us, Event::Peer(from, message));
+        }
         // A forwarded proposal is delivered at most once.
         let may_repeat = kind != MessageType::MsgPropose || host.has(Planted::RepeatedProposal);
         if may_repeat && let Some(after_us) = host.weather.echo_us(&mut host.random) {

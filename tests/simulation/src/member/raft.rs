@@ -72,11 +72,16 @@ impl Process {
     pub(super) fn raft_message(&mut self, disks: &Disks, mut message: Message, host: &mut Host) {
         if let Message::Step(message) = &mut message {
             self.tamper_with_received(message, host);
+            self.observe_for_lease_bugs(message, host);
         }
+        let arrived_ms = self.now_ms(host);
         let core = &mut self.raft.core;
         match message {
-            Message::Step(message) => core.step(*message),
-            Message::Connection(member, stands) => core.connection(member, stands),
+            Message::Step(message) => core.step_at(*message, arrived_ms),
+            Message::Connection(member, stands) => {
+                core.connection(member, stands);
+                core.peer_supports_read_lease(member, stands);
+            }
             Message::Unreachable(member) => core.unreachable(member),
             Message::Ruling(ruling) => core.ruled(ruling),
             Message::Change(change) => core.propose_change(change),

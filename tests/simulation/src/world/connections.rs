@@ -29,6 +29,7 @@ impl World {
     pub(super) fn deliver(&mut self, sender: Identity, message: Box<PeerMessage>) {
         let member = number(MemberId(message.to));
         if self.reaches(sender, member) {
+            self.stall_transferring_leader(sender, &message);
             let (from, to, message) = (Party::Peers, Party::Raft, Message::Step(message));
             self.input(member, Input::Message { from, to, message });
         }

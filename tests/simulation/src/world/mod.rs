@@ -6,6 +6,7 @@ pub mod comparisons;
 mod connections;
 mod forced;
 mod operator;
+mod read_leases;
 pub mod snapshots;
 mod trouble;
 
@@ -127,8 +128,12 @@ impl World {
 
     fn input(&mut self, member: MemberNumber, input: Input) {
         self.host.member = member;
+        let applied = self.host.checks.last();
         if !self.members[member].survives(input, &mut self.host) {
             self.crash(member);
+        }
+        if self.host.has_read_leases && self.host.checks.last() > applied {
+            self.check_read_leases();
         }
     }
 
@@ -175,6 +180,11 @@ impl World {
 
     /// Ends the process of a member, if there is one. The next begins after a while.
     fn crash(&mut self, number: MemberNumber) {
+        self.crash_for(number, 500);
+    }
+
+    /// The same, usually for at most so long.
+    fn crash_for(&mut self, number: MemberNumber, usual_ms: u64) {
         let can_be_spared = self.can_be_spared(number);
         let (member, host) = (&mut self.members[number], &mut self.host);
         if member.process.is_none() {
@@ -188,7 +198,7 @@ impl World {
         }
         member.is_retired |= member.disks.is_wiped;
         self.clients.streams.disconnected(number);
-        let most_ms = if host.fails(25) { 6_000 } else { 500 };
+        let most_ms = if host.fails(25) { 6_000 } else { usual_ms };
         host.clock
             .after(host.random.within(0..ms(most_ms)), Event::Start(number));
     }

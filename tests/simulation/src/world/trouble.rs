@@ -34,6 +34,9 @@ impl World {
             .unwrap_or(any);
         let victim = self.host.random.pick(&[any, leader]);
         let until_us = self.host.now_us() + self.host.random.within(0..ms(LASTS_MS_MAX));
+        if self.host.has_read_leases && self.host.random.percent(15) {
+            return self.restart_followers(leader);
+        }
         self.host.member = victim;
         match self.host.random.within(0..20) {
             0..3 => self.crash(victim),
@@ -76,7 +79,7 @@ impl World {
     }
 
     /// Lets one of these stand still at the member whose turn it is.
-    fn stall(&mut self, one_of: &[Stall]) {
+    pub(super) fn stall(&mut self, one_of: &[Stall]) {
         let process = self.members[self.host.member].process.as_mut().unwrap();
         process
             .stalls
