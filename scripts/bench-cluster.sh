@@ -2,6 +2,7 @@
 # Three members of rusd and three of etcd on this machine, in turn; prints a table of medians.
 #
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
+#   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
 #   scripts/bench-cluster.sh -only gaps -kills 20 -keys 1000    how long nobody can write when the leader goes
 #   scripts/bench-cluster.sh -only 'sizes|joins|away' -keys 1000000
 #                                                               memory, disk, and members that are new or were away

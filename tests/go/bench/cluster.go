@@ -38,7 +38,7 @@ type cluster struct {
 // is, and how long it is held up when a member is lost, stopped, away or new.
 func clusters(args []string) error {
 	fs := flag.NewFlagSet("cluster", flag.ExitOnError)
-	only := fs.String("only", "", "regular expression of the parts to measure: sizes, joins, loads, gaps, away")
+	only := fs.String("only", "", "regular expression of the parts to measure: sizes, joins, loads, reads, gaps, away")
 	duration := fs.Duration("duration", 3*time.Second, "of each load")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
 	keys := fs.Int("keys", 100_000, "keys in the store")
@@ -46,13 +46,19 @@ func clusters(args []string) error {
 	kills := fs.Int("kills", 3, "times that the leader is killed in a round")
 	away := fs.Duration("away", 10*time.Second, "how long a follower is away at full load")
 	engines := fs.String("engines", "redb,sled,store", "storage engines of rusd")
+	readMode := fs.String("read-mode", "index", "--read-mode of rusd: index or lease")
 	fs.Parse(args)
 
 	quota := "--quota-backend-bytes=8589934592"
 	subjects := []subject{{"etcd", harness.EtcdBin(), []string{quota}}}
 	for engine := range strings.SplitSeq(*engines, ",") {
 		flags := []string{quota, "--storage-engine=" + engine}
-		subjects = append(subjects, subject{"rusd " + engine, harness.SubjectBin(), flags})
+		name := "rusd " + engine
+		// Earlier releases do not have the flag.
+		if *readMode != "index" {
+			name, flags = name+", "+*readMode, append(flags, "--read-mode="+*readMode)
+		}
+		subjects = append(subjects, subject{name, harness.SubjectBin(), flags})
 	}
 	s := &settings{keys: *keys, valueSize: *valueSize, duration: *duration, only: *only}
 	rep := newReport()
@@ -93,6 +99,7 @@ func clusterRound(s *settings, sub subject, number, kills int, away time.Duratio
 		{"joins", c.joins},
 		{"joins", c.joinsUnderLoad},
 		{"loads", c.loads},
+		{"reads", c.leaderReads},
 		{"gaps", func() error { return c.gaps("MoveLeader: gap", 3, c.moveLeader) }},
 		{"gaps", func() error { return c.gaps("SIGTERM of the leader: gap", 3, terminate) }},
 		{"gaps", func() error { return c.gaps("kill -9 of the leader: gap", kills, kill) }},

@@ -54,6 +54,32 @@ func (c *cluster) loads() error {
 	return err
 }
 
+// leaderReads compares linearizable with serializable gets, both at the leader.
+func (c *cluster) leaderReads() error {
+	leader, err := c.Leader()
+	if err != nil {
+		return err
+	}
+	followers := c.others(leader)
+	c.srv, c.beside = leader.Server, []*harness.Server{followers[0].Server, followers[1].Server}
+	for _, clients := range []int{1, 64} {
+		var rates [2]float64
+		for i, kind := range []string{"linearizable", "serializable"} {
+			get := func(int) operation { return newGet(c.settings.keys, kind == "serializable") }
+			l := load{addr: leader.Addr, clients: clients, duration: c.settings.duration, make: get}
+			m, err := c.observe(fmt.Sprintf("%s get at the leader, %d clients", kind, clients), l.run)
+			if err != nil {
+				return err
+			}
+			c.add(m)
+			rates[i] = m.Value
+		}
+		name := fmt.Sprintf("linearizable rate as a share of serializable, %d clients", clients)
+		c.add(measure{Name: name, Unit: "%", Better: "more", Value: 100 * rates[0] / rates[1]})
+	}
+	return nil
+}
+
 // growth is by how much the memory of a member grows at most while something is
 // done, in bytes.
 func growth(m *harness.Member, do func() error) (int64, error) {
