@@ -8,7 +8,7 @@
 use super::frames::{
     ACK_FLAG, DATA, END_STREAM_FLAG, FrameHeader, FrameScanner, HEADERS, PING, RST_STREAM,
 };
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -37,7 +37,7 @@ pub struct KeepAlivePolicy {
 #[derive(Debug)]
 struct PingJudge {
     min_interval: Duration,
-    open_streams: HashSet<u32>,
+    open_streams: BTreeSet<u32>,
     newest_stream: u32,
     last_ping: Option<Instant>,
     strikes: u32,
@@ -48,7 +48,7 @@ impl PingJudge {
     fn new(min_interval: Duration) -> Self {
         Self {
             min_interval,
-            open_streams: HashSet::new(),
+            open_streams: BTreeSet::new(),
             newest_stream: 0,
             last_ping: None,
             strikes: 0,
@@ -57,7 +57,7 @@ impl PingJudge {
     }
 
     /// A frame from the client; true when the connection is to be closed.
-    fn received(&mut self, frame: FrameHeader, now: Instant) -> bool {
+    fn received(&mut self, frame: FrameHeader, now: impl FnOnce() -> Instant) -> bool {
         match frame.kind {
             HEADERS if frame.stream > self.newest_stream => {
                 self.newest_stream = frame.stream;
@@ -66,7 +66,7 @@ impl PingJudge {
             RST_STREAM => {
                 self.open_streams.remove(&frame.stream);
             }
-            PING if frame.flags & ACK_FLAG == 0 => return self.pinged(now),
+            PING if frame.flags & ACK_FLAG == 0 => return self.pinged(now()),
             _ => {}
         }
         false
@@ -182,11 +182,9 @@ impl<I> PolicedIo<I> {
             return false;
         }
         let mut close = false;
-        let mut now = None;
         let judge = &mut self.judge;
         self.incoming.scan(bytes, |frame| {
-            let now = *now.get_or_insert_with(Instant::now);
-            close |= judge.received(frame, now);
+            close |= judge.received(frame, Instant::now);
         });
         close
     }
@@ -317,7 +315,7 @@ mod tests {
         let mut judge = PingJudge::new(Duration::from_secs(5));
         let start = Instant::now();
         let ping = |judge: &mut PingJudge, s| {
-            judge.received(frame(PING, 0, 0), start + Duration::from_secs(s))
+            judge.received(frame(PING, 0, 0), || start + Duration::from_secs(s))
         };
         assert!(!ping(&mut judge, 0));
         assert!(!ping(&mut judge, 60));
@@ -329,13 +327,17 @@ mod tests {
     fn g_09_an_open_stream_may_be_pinged_at_the_minimum_interval() {
         let mut judge = PingJudge::new(Duration::from_secs(5));
         let start = Instant::now();
-        judge.received(frame(HEADERS, 0, 1), start);
+        judge.received(frame(HEADERS, 0, 1), || start);
         for i in 0..100 {
-            assert!(!judge.received(frame(PING, 0, 0), start + Duration::from_secs(5 * i)));
+            assert!(!judge.received(frame(PING, 0, 0), || start + Duration::from_secs(5 * i)));
         }
         for (i, close) in [(1, false), (2, false), (3, true)] {
             let at = start + Duration::from_secs(495 + i);
-            assert_eq!(judge.received(frame(PING, 0, 0), at), close, "strike {i}");
+            assert_eq!(
+                judge.received(frame(PING, 0, 0), || at),
+                close,
+                "strike {i}"
+            );
         }
     }
 
@@ -364,10 +366,10 @@ mod tests {
     fn g_09_answers_of_the_server_forgive_strikes() {
         let mut judge = PingJudge::new(Duration::from_secs(5));
         let now = Instant::now();
-        judge.received(frame(HEADERS, 0, 1), now);
+        judge.received(frame(HEADERS, 0, 1), || now);
         for _ in 0..50 {
             judge.sent(frame(DATA, 0, 1));
-            assert!(!judge.received(frame(PING, 0, 0), now));
+            assert!(!judge.received(frame(PING, 0, 0), || now));
         }
         judge.sent(frame(HEADERS, END_STREAM_FLAG, 1));
         assert!(judge.open_streams.is_empty());

@@ -44,6 +44,8 @@ static COMPRESSED_NAME: LazyLock<Vec<u8>> = LazyLock::new(|| {
 pub struct Blocks {
     /// What the client believes to be in the dynamic table, and more; the newest first.
     inserted: VecDeque<Entry>,
+    /// Whether an entry was ever withheld. Until then, no index is renumbered.
+    has_withheld: bool,
 }
 
 /// An entry of the dynamic table.
@@ -161,6 +163,10 @@ impl Blocks {
         };
         while reader.at < block.len() {
             let first = reader.field()?;
+            // Most fields are an index of one byte, other than that of the empty `:authority`.
+            if matches!(first, 0x82..=0xfe) && !self.has_withheld {
+                continue;
+            }
             edits.extend(match first {
                 INDEXED.. => {
                     let with = self.indexed(reader.integer(first, 7)?);
@@ -217,6 +223,7 @@ impl Blocks {
             }
         };
         if kind == INSERTED {
+            self.has_withheld |= entry == Entry::Withheld;
             self.inserted.push_front(entry);
             self.inserted.truncate(ENTRIES_MAX);
         }
@@ -245,7 +252,9 @@ impl Blocks {
 
     /// What the decoder calls an entry of the dynamic table, if the client calls it something else.
     fn renumbered(&self, index: usize) -> Option<usize> {
-        let place = index.checked_sub(DYNAMIC_INDEX)?;
+        let place = index
+            .checked_sub(DYNAMIC_INDEX)
+            .filter(|_| self.has_withheld)?;
         if self.inserted.get(place) == Some(&Entry::Withheld) {
             return Some(STATIC_INDEX);
         }

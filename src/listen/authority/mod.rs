@@ -12,6 +12,7 @@ mod blocks;
 
 use super::keepalive::PREFACE;
 use blocks::Blocks;
+use std::borrow::Cow;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -239,7 +240,7 @@ impl Frames {
             return Next::Incomplete;
         };
         let replaced = headers.and_then(|headers| {
-            let block = self.blocks.replace(&headers.block)?;
+            let block = self.blocks.replace(&headers.block)?.into();
             tracing::debug!("replaced an invalid :authority header from a client");
             Some(Headers { block, ..headers }.write())
         });
@@ -286,19 +287,19 @@ impl Frame {
 }
 
 /// A header block, and the frames that it came in.
-struct Headers {
+struct Headers<'a> {
     /// Those of the first frame.
     flags: u8,
     stream: [u8; 4],
     /// Dependency and weight, or nothing.
-    priority: Vec<u8>,
-    block: Vec<u8>,
+    priority: &'a [u8],
+    block: Cow<'a, [u8]>,
 }
 
-impl Headers {
+impl<'a> Headers<'a> {
     /// Reads a HEADERS frame and those that continue it: their length, and what is in them unless they make no sense.
     /// `None` if there is not all of it.
-    fn read(first: Frame, bytes: &[u8]) -> Option<(usize, Option<Self>)> {
+    fn read(first: Frame, bytes: &'a [u8]) -> Option<(usize, Option<Self>)> {
         let mut length = FRAME_HEADER_BYTES + first.length;
         let payload = bytes.get(FRAME_HEADER_BYTES..length)?;
         let mut headers = Self::begin(first, payload);
@@ -312,14 +313,14 @@ impl Headers {
             length = start + next.length;
             let payload = bytes.get(start..length)?;
             if let Some(headers) = &mut headers {
-                headers.block.extend_from_slice(payload);
+                headers.block.to_mut().extend_from_slice(payload);
             }
             flags = next.flags;
         }
         Some((length, headers))
     }
 
-    fn begin(frame: Frame, mut payload: &[u8]) -> Option<Self> {
+    fn begin(frame: Frame, mut payload: &'a [u8]) -> Option<Self> {
         let mut padding_bytes = 0;
         if frame.flags & PADDED != 0 {
             let (first, rest) = payload.split_first()?;
@@ -334,8 +335,8 @@ impl Headers {
         Some(Self {
             flags: frame.flags,
             stream: frame.stream,
-            priority: priority.to_vec(),
-            block: block.to_vec(),
+            priority,
+            block: block.into(),
         })
     }
 
@@ -345,7 +346,7 @@ impl Headers {
         let mut rest = &self.block[..];
         let mut kind = HEADERS;
         let mut flags = self.flags & (END_STREAM | PRIORITY);
-        let mut before = &self.priority[..];
+        let mut before = self.priority;
         loop {
             let taken = rest.len().min(FRAME_BYTES_MAX - before.len());
             let (part, left) = rest.split_at(taken);
