@@ -87,7 +87,7 @@ impl Quota<'_> {
             return Ok(());
         }
         if self.auth().authorize(caller, rule).await.is_ok() {
-            self.raise(pb::AlarmType::Nospace).await;
+            Box::pin(self.raise(pb::AlarmType::Nospace)).await;
         }
         Err(EtcdError::NoSpace)
     }

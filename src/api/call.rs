@@ -8,15 +8,18 @@ use super::metrics::RpcCounters;
 use super::observed::Observed;
 use super::rpcs::Rpc;
 use super::slow::{Asked, Call};
+use super::timeouts::until;
 use futures_core::Stream;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Instant;
 
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
+    ///
+    /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
     pub(super) async fn unary<T: Message + 'static>(
         &self,
         rpc: Rpc,
@@ -40,10 +43,9 @@ impl Api {
             Ok(()) => self.lets_in(rpc, caller).await,
             refused => refused,
         };
-        let answer = match (admitted, caller.deadline) {
-            (Err(error), _) => Err(error),
-            (Ok(()), None) => answer.await,
-            (Ok(()), Some(deadline)) => tokio::time::timeout_at(deadline.into(), answer)
+        let answer = match admitted {
+            Err(error) => Err(error),
+            Ok(()) => until(|| caller.deadline, pin!(answer))
                 .await
                 .unwrap_or(Err(EtcdError::DeadlineExceeded)),
         };

@@ -71,7 +71,7 @@ impl Api {
         request: P,
     ) -> Result<P::Reply, EtcdError> {
         let turn = if cost_ns > COSTLY_NS {
-            let turn = self.costly_writes.turn(caller);
+            let turn = Box::pin(self.costly_writes.turn(caller));
             let limit = self.context.limits.request_timeout;
             let turn = tokio::time::timeout(limit, turn).await;
             Some(turn.unwrap_or(Err(EtcdError::TooManyRequests))?)

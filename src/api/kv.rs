@@ -16,6 +16,7 @@ use rusd_state::auth::{Access, Rights};
 use rusd_state::kv::size::ReplySize;
 use rusd_state::kv::{cost, quota, range, txn, validate};
 use rusd_storage::At;
+use std::pin::pin;
 use std::time::Instant;
 
 impl Api {
@@ -26,19 +27,20 @@ impl Api {
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
         let context = self.context();
-        self.unary(Rpc::Range, caller, request.clone(), async {
+        let answer = pin!(async {
             if context.raft.is_learner() && !request.serializable {
                 return Err(EtcdError::LearnerUnsupported);
             }
             validate::range(&request)?;
             let (timed, started) = (Timed::range_request(), Instant::now());
             let kv = Kv::of(context);
-            let answer = kv.read_up_to_date(caller, request.clone()).await;
+            let answer = kv.read_up_to_date(caller, &request).await;
             slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
             timed.end(answer.is_ok());
             answer
-        })
-        .await
+        });
+        self.unary(Rpc::Range, caller, request.clone(), answer)
+            .await
     }
 
     /// Reads keys in chunks.
@@ -61,7 +63,7 @@ impl Api {
             if range::is_plain(&request) {
                 return Ok(Chunks::paged(context, caller, who, request));
             }
-            let whole = kv.read(caller, request).await?;
+            let whole = kv.read(caller, &request).await?;
             Ok(Chunks::cut(context, caller, who, whole))
         })
         .await
@@ -74,15 +76,15 @@ impl Api {
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
-        self.unary(Rpc::Put, caller, asked, async {
+        let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::put_cost(&request));
             quota.admit(cost, caller, |may| may.put(&request)).await?;
             validate::put(&request)?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
             auth.consensus().propose_for(&who, request, None).await
-        })
-        .await
+        });
+        self.unary(Rpc::Put, caller, asked, answer).await
     }
 
     /// Deletes keys.
@@ -109,7 +111,7 @@ impl Api {
     ) -> Result<pb::TxnResponse, EtcdError> {
         let compares = request.compare.len();
         let asked = Described::new(&request, request.success.len());
-        self.unary(Rpc::Txn, caller, asked, async {
+        let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::txn_cost(&request));
             quota.admit(cost, caller, |may| may.txn(&request)).await?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
@@ -125,8 +127,8 @@ impl Api {
             wrapped.undo(&mut response);
             operations::count_compares(compares, response.succeeded);
             Ok(response)
-        })
-        .await
+        });
+        self.unary(Rpc::Txn, caller, asked, answer).await
     }
 
     /// Forgets what was superseded before a revision.
@@ -168,14 +170,14 @@ impl Kv<'_> {
     async fn read_up_to_date(
         self,
         caller: &Caller,
-        request: pb::RangeRequest,
+        request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
         if !request.serializable {
             self.consensus().linearize().await?;
         }
         let who = self
             .auth()
-            .authorize(caller, |may| may_read(may, &request))
+            .authorize(caller, |may| may_read(may, request))
             .await?;
         let response = self.read(caller, request).await?;
         self.auth().confirm(&who).map(|()| response)
@@ -185,14 +187,14 @@ impl Kv<'_> {
     async fn read(
         self,
         caller: &Caller,
-        request: pb::RangeRequest,
+        request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
         let timed = Timed::range();
         operations::count_range();
-        let at_once = cold_reads::read(self.consensus().views(), &request, range::at_once).await?;
+        let at_once = cold_reads::read(self.consensus().views(), request, range::at_once).await?;
         let mut response = match at_once {
             Some(response) => response,
-            None => self.readers().read_large(caller, request).await?,
+            None => Box::pin(self.readers().read_large(caller, request.clone())).await?,
         };
         timed.end(true);
         self.consensus().complete(&mut response.header);
@@ -214,7 +216,7 @@ impl Kv<'_> {
             .await?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
-            Ok(None) => self.readers().read_large_txn(caller, request.clone()).await,
+            Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,
             answer => answer.map(Option::unwrap_or_default),
         };
         let slow_after = self.consensus().limits().warning_apply;

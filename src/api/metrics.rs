@@ -152,10 +152,7 @@ impl RpcCounters {
             self.received.inc();
         }
         if *api_version != ApiVersion::NotText {
-            let version = api_version.known().unwrap_or("unknown");
-            CLIENT_REQUESTS
-                .with_label_values(&[self.rpc.kind().request_label(), version])
-                .inc();
+            client_requests(self.rpc.kind(), api_version).inc();
         }
     }
 
@@ -186,6 +183,20 @@ impl RpcCounters {
     fn duration(&self) -> Histogram {
         HANDLING_SECONDS.with_label_values(&labels(self.rpc))
     }
+}
+
+/// The series of a kind of call and a version. It is looked up by its labels only once.
+fn client_requests(kind: CallType, version: &ApiVersion) -> &'static IntCounter {
+    const MINORS: usize = 100;
+    /// For unary calls and for streams: 3.0 to 3.99, and the unknown version.
+    static SERIES: [[OnceLock<IntCounter>; MINORS + 1]; 2] =
+        [const { [const { OnceLock::new() }; MINORS + 1] }; 2];
+    let known = version.known();
+    let minor = known.and_then(|known| known.strip_prefix("3.")?.parse::<usize>().ok());
+    let series = &SERIES[usize::from(kind != CallType::Unary)];
+    series[minor.unwrap_or(MINORS).min(MINORS)].get_or_init(|| {
+        CLIENT_REQUESTS.with_label_values(&[kind.request_label(), known.unwrap_or("unknown")])
+    })
 }
 
 fn labels(rpc: Rpc) -> [&'static str; 3] {

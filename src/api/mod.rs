@@ -71,6 +71,7 @@ pub mod rpcs;
 pub mod slow;
 pub mod snapshot;
 pub mod stalls;
+pub(crate) mod timeouts;
 pub mod watch;
 mod watch_pieces;
 

@@ -43,6 +43,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/discovery/service.rs", 1, "retries the discovery service before the member exists"),
     ("src/http/health.rs", 2, "one probe waits for a leader"),
     ("src/http/pprof.rs", 1, "the duration of a profile"),
+    ("src/api/timeouts.rs", 1, "the deadline of one call"),
     ("src/listen/handshakes.rs", 3, "timeouts of one connection"),
     ("src/listen/keepalive.rs", 1, "timeouts of one connection"),
     ("src/listen/memory/mod.rs", 1, "timeouts of one connection"),
