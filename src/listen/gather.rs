@@ -5,12 +5,13 @@
 //! costs more than everything else about a small response. This wrapper copies writes into a buffer, and
 //! when the connection flushes, it first lets the other tasks of the thread have a turn: many of them are
 //! streams of the same connection. It writes when a turn has added nothing, after a few turns, or when
-//! there is enough. A single client notices nothing, since then there is no other task. `benches/gather.rs` measures
-//! the processor time of the serving thread with and without this.
+//! there is enough. It takes no turn if all calls with output run on the connection's own task. `benches/gather.rs`
+//! measures the processor time of the serving thread with and without this.
 //!
 //! It says that it cannot write vectored, because then `h2` copies frames below a kilobyte into its own buffer
 //! instead of flushing after each.
 
+use super::calls::Executor;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -32,6 +33,7 @@ const KEPT_BYTES: usize = 4 * 1024;
 #[derive(Debug)]
 pub struct GatheringIo<I> {
     io: I,
+    calls: Executor,
     gathered: Vec<u8>,
     /// How much of `gathered` the socket has taken.
     written: usize,
@@ -46,8 +48,14 @@ pub struct GatheringIo<I> {
 impl<I> GatheringIo<I> {
     /// Wraps a connection.
     pub fn new(io: I) -> Self {
+        Self::for_calls(io, Executor::default())
+    }
+
+    /// Wraps a connection whose calls this executor runs.
+    pub(super) fn for_calls(io: I, calls: Executor) -> Self {
         Self {
             io,
+            calls,
             gathered: Vec::new(),
             written: 0,
             waited_before: 0,
@@ -63,7 +71,8 @@ impl<I> GatheringIo<I> {
     /// Whether a flush is to give the other tasks a turn; counts it.
     fn takes_a_turn(&mut self) -> bool {
         let waiting = self.waiting();
-        if waiting <= self.waited_before || waiting >= ENOUGH_BYTES || self.turns >= TURNS_MAX {
+        let is_enough = waiting >= ENOUGH_BYTES || self.turns >= TURNS_MAX;
+        if waiting <= self.waited_before || is_enough || self.calls.has_all_output() {
             return false;
         }
         self.waited_before = waiting;

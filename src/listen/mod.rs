@@ -5,6 +5,7 @@
 //! the HTTP handlers.
 
 pub mod authority;
+mod calls;
 mod frames;
 pub mod gather;
 pub mod guests;
@@ -14,15 +15,17 @@ pub mod memory;
 mod sequel;
 mod window;
 
+pub(crate) use calls::own_task;
 pub use sequel::Sequel;
 
 use crate::api::{Peer, PeerAddress};
 use crate::tls::Stream;
 use authority::AuthorityIo;
+use calls::{Calls, Executor};
 use futures_util::future::BoxFuture;
 use gather::GatheringIo;
 use handshakes::Handshakes;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
 use rusd_messages::Seldom;
@@ -283,6 +286,11 @@ pub trait ConnectionService:
         Sequel::default()
     }
 
+    /// Whether its HTTP/2 calls start on the connection's task. They then delay each other, so each must be short.
+    fn has_short_calls(&self) -> bool {
+        false
+    }
+
     /// The body of its responses.
     type Body: http_body::Body<Data = bytes::Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
         + Send
@@ -300,17 +308,15 @@ pub async fn serve<S: ConnectionService>(
     options: ServeOptions,
     mut stop: watch::Receiver<bool>,
 ) {
-    let builder = connection_builder(&options);
     let open = OpenConnections::default();
     let told = Arc::<Seldom>::default();
-    let (policy, stopping) = (options.keep_alive.clone(), stop.clone());
+    let (shared, stopping) = (Arc::new(options.clone()), stop.clone());
     let serving = Arc::new(move |peer: Peer| {
         let peer = Arc::new(peer);
         Serving {
             service: make(peer.clone()),
             peer,
-            builder: builder.clone(),
-            policy: policy.clone(),
+            options: shared.clone(),
             stop: stopping.clone(),
             told: told.clone(),
         }
@@ -352,8 +358,8 @@ pub async fn serve<S: ConnectionService>(
     open.closed().await;
 }
 
-fn connection_builder(options: &ServeOptions) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Builder<Executor> {
+    let mut builder = auto::Builder::new(executor);
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -362,6 +368,8 @@ fn connection_builder(options: &ServeOptions) -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
+        // A gRPC response has no Date. The service adds it to others.
+        .auto_date_header(false)
         .max_concurrent_streams(options.max_concurrent_streams)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -376,8 +384,7 @@ fn connection_builder(options: &ServeOptions) -> auto::Builder<TokioExecutor> {
 struct Serving<S> {
     peer: Arc<Peer>,
     service: S,
-    builder: auto::Builder<TokioExecutor>,
-    policy: KeepAlivePolicy,
+    options: Arc<ServeOptions>,
     stop: watch::Receiver<bool>,
     /// Why connections were closed.
     told: Arc<Seldom>,
@@ -388,23 +395,27 @@ impl<S: ConnectionService> Serving<S> {
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let io = PolicedIo::new(AuthorityIo::new(io), self.policy);
-        let io = TokioIo::new(WindowIo::new(GatheringIo::new(io)));
+        let mut calls = Calls::new();
+        let executor = match self.service.has_short_calls() {
+            true => calls.executor(),
+            false => Executor::default(),
+        };
+        let io = PolicedIo::new(AuthorityIo::new(io), self.options.keep_alive.clone());
+        let io = TokioIo::new(WindowIo::new(GatheringIo::for_calls(io, executor.clone())));
         let stalled = self.service.stalled();
         let sequel = self.service.sequel();
-        let connection = self
-            .builder
-            .serve_connection_with_upgrades(io, self.service);
+        let builder = connection_builder(&self.options, executor);
+        let connection = builder.serve_connection_with_upgrades(io, self.service);
         tokio::pin!(connection);
         let mut speaks_http = true;
         let serving = async {
-            connection.as_mut().await?;
+            calls.drive(connection.as_mut()).await?;
             speaks_http = false;
             sequel.run().await;
             Ok(())
         };
         let served = tokio::select! {
-            served = serving => served,
+            biased;
             reason = stalled => {
                 if let Some(times) = self.told.due(reason, 1) {
                     warn!(remote = %self.peer.address, times, "closed a connection: {reason}");
@@ -416,8 +427,9 @@ impl<S: ConnectionService> Serving<S> {
                     return;
                 }
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                calls.drive(connection).await
             }
+            served = serving => served,
         };
         if let Err(error) = served {
             debug!(remote = %self.peer.address, %error, "connection closed");

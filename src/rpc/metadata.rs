@@ -5,120 +5,123 @@ use crate::api::{ApiVersion, Caller, Peer};
 use crate::listen::memory::SMALL_BYTES;
 use crate::traces::{self, Parent};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// When a call has to be answered. Counted from the arrival of its headers, and kept among its extensions until its
-/// message has been read.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline(pub(super) Instant);
+/// The headers that are read. Where one is repeated, the first counts.
+#[derive(Default)]
+struct Known<'a> {
+    timeout: Option<&'a HeaderValue>,
+    encoding: Option<&'a HeaderValue>,
+    has_leader: Option<&'a HeaderValue>,
+    api_version: Option<&'a HeaderValue>,
+    trace_parent: Option<&'a HeaderValue>,
+    token: Option<&'a HeaderValue>,
+    authorization: Option<&'a HeaderValue>,
+    /// grpc-gateway forwards the `Accept` header. etcd recognizes a forwarded call by it.
+    forwarded: Option<&'a HeaderValue>,
+}
 
-impl Deadline {
-    /// The deadline of a call that arrives now. One that no clock reaches is none.
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
-        let timeout = timeout(headers.get("grpc-timeout")?).ok()?;
-        Instant::now().checked_add(timeout).map(Self)
+impl<'a> Known<'a> {
+    /// One pass is cheaper than a look-up for each name.
+    fn of(headers: &'a HeaderMap) -> Self {
+        let mut known = Self::default();
+        for (name, value) in headers {
+            let field = match name.as_str() {
+                "grpc-timeout" => &mut known.timeout,
+                "grpc-encoding" => &mut known.encoding,
+                "hasleader" => &mut known.has_leader,
+                "client-api-version" => &mut known.api_version,
+                "traceparent" => &mut known.trace_parent,
+                "token" => &mut known.token,
+                "authorization" => &mut known.authorization,
+                "grpcgateway-accept" => &mut known.forwarded,
+                _ => continue,
+            };
+            field.get_or_insert(value);
+        }
+        known
     }
 }
 
-/// grpc-gateway forwards the `Accept` header under this name. etcd recognizes a forwarded call by it.
-const FORWARDED: &str = "grpcgateway-accept";
-/// Headers that, whatever their value, keep the client certificate from naming the user.
-const OVERRIDE_CERTIFICATE: [HeaderName; 3] = [
-    http::header::AUTHORIZATION,
-    HeaderName::from_static("token"),
-    HeaderName::from_static(FORWARDED),
-];
-/// The other headers that are read.
-const READ: [HeaderName; 7] = [
-    http::header::CONTENT_TYPE,
-    HeaderName::from_static("hasleader"),
-    HeaderName::from_static("client-api-version"),
-    HeaderName::from_static("traceparent"),
-    HeaderName::from_static("grpc-timeout"),
-    HeaderName::from_static("grpc-encoding"),
-    HeaderName::from_static("grpc-accept-encoding"),
-];
-/// Headers of a call that are kept as they are, which are those of most calls.
-const KEPT_BYTES_MAX: usize = 4 * 1024;
-/// What a header costs besides its text, as HTTP/2 counts it.
-const HEADER_BYTES: usize = 32;
-
-/// Lets go of headers that nobody reads, if there are many: a call may be open for long, and a client can name a
-/// thousand headers with as many bytes.
-pub(super) fn shed(headers: &mut HeaderMap) {
-    let bytes = |value: &HeaderValue| value.len() + HEADER_BYTES;
-    if headers.values().map(bytes).sum::<usize>() <= KEPT_BYTES_MAX {
-        return;
-    }
-    let mut all = std::mem::take(headers);
-    let is_small = |value: &HeaderValue| value.len() <= SMALL_BYTES;
-    for name in READ {
-        if let Some(value) = all.remove(&name).filter(is_small) {
-            headers.insert(name, value);
-        }
-    }
-    for name in OVERRIDE_CERTIFICATE {
-        if let Some(value) = all.remove(&name) {
-            let value = Some(value).filter(is_small);
-            headers.insert(name, value.unwrap_or(HeaderValue::from_static("")));
-        }
-    }
+/// A value that is too long to be kept for the length of a call counts as absent.
+fn small(value: Option<&HeaderValue>) -> Option<&HeaderValue> {
+    value.filter(|value| value.len() <= SMALL_BYTES)
 }
 
-/// The caller of a call with these headers. Where a header is repeated, the first counts.
-pub(super) fn caller(headers: &HeaderMap, deadline: Option<Deadline>, peer: &Arc<Peer>) -> Caller {
-    let token = headers
-        .get("token")
-        .or_else(|| headers.get(http::header::AUTHORIZATION));
-    let parent = traces::is_on()
-        .then(|| headers.get("traceparent"))
-        .flatten();
-    let mut caller = Caller {
-        trace: parent.and_then(|parent| Parent::parse(parent.as_bytes())),
-        peer: peer.clone(),
-        proven_user: None,
-        token: token.map(|token| Bytes::copy_from_slice(token.as_bytes())),
-        deadline: deadline.map(|Deadline(deadline)| deadline),
-        requires_leader: headers
-            .get("hasleader")
-            .is_some_and(|value| value == "true"),
-        api_version: headers
-            .get("client-api-version")
-            .map_or(ApiVersion::Unknown, |value| {
+/// All that is kept of the headers of a call.
+#[derive(Debug)]
+pub(super) struct Metadata {
+    /// Its deadline counts from the arrival of the headers.
+    pub(super) caller: Caller,
+    /// Whether the call's messages may be compressed. Its responses then are.
+    pub(super) is_compressed: bool,
+}
+
+impl Metadata {
+    /// Reads the headers of a call that arrives now. An error refuses the call, in the words of gRPC servers in Go.
+    pub(super) fn read(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Self, Status> {
+        let known = Known::of(headers);
+        let deadline = match small(known.timeout).map(timeout) {
+            Some(Err(why)) => {
+                return Err(Status::internal(format!("malformed grpc-timeout: {why}")));
+            }
+            Some(Ok(Duration::ZERO)) => return Err(status(EtcdError::DeadlineExceeded)),
+            // A deadline that no clock reaches is none.
+            Some(Ok(timeout)) => Instant::now().checked_add(timeout),
+            None => None,
+        };
+        let is_compressed = small(known.encoding).map_or(Ok(false), is_compressed)?;
+        // A token that is too long stays as an empty one, so that the client certificate does not name the user.
+        let token = known.token.or(known.authorization).map(|token| {
+            small(Some(token))
+                .map_or_else(Bytes::new, |token| Bytes::copy_from_slice(token.as_bytes()))
+        });
+        let parent = small(known.trace_parent).filter(|_| traces::is_on());
+        let mut caller = Caller {
+            trace: parent.and_then(|parent| Parent::parse(parent.as_bytes())),
+            peer: peer.clone(),
+            proven_user: None,
+            token,
+            deadline,
+            requires_leader: known.has_leader.is_some_and(|value| value == "true"),
+            api_version: small(known.api_version).map_or(ApiVersion::Unknown, |value| {
                 ApiVersion::of(value.as_bytes())
             }),
-    };
-    if peer.certificate.is_some() && headers.contains_key(FORWARDED) {
-        caller.ignore_certificate();
+        };
+        if known.forwarded.is_some() {
+            caller.ignore_certificate();
+        }
+        Ok(Self {
+            caller,
+            is_compressed,
+        })
     }
-    caller
+
+    /// The headers that tonic gets in place of the client's, which may be a megabyte. A client that compresses gets
+    /// gzip whatever else it accepts, as from gRPC servers in Go.
+    pub(super) fn for_tonic(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        if self.is_compressed {
+            for name in ["grpc-encoding", "grpc-accept-encoding"] {
+                headers.insert(name, HeaderValue::from_static("gzip"));
+            }
+        }
+        headers
+    }
 }
 
-/// Why a call with these headers is refused before anything of it is read; in the words of gRPC servers in Go, whose
-/// clients may know them.
-pub(super) fn refusal(headers: &HeaderMap) -> Option<Status> {
-    match headers.get("grpc-timeout").map(timeout) {
-        Some(Err(why)) => return Some(Status::internal(format!("malformed grpc-timeout: {why}"))),
-        Some(Ok(Duration::ZERO)) => return Some(status(EtcdError::DeadlineExceeded)),
-        Some(Ok(_)) | None => {}
+fn is_compressed(encoding: &HeaderValue) -> Result<bool, Status> {
+    match encoding.as_bytes() {
+        b"gzip" => Ok(true),
+        b"identity" | b"" => Ok(false),
+        _ => Err(Status::unimplemented(format!(
+            "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
+        ))),
     }
-    let encoding = headers.get("grpc-encoding")?;
-    if matches!(encoding.as_bytes(), b"identity" | b"gzip" | b"") {
-        return None;
-    }
-    let text = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
-    Some(Status::unimplemented(text))
-}
-
-/// Whether the messages of a call may be compressed, and its answers then are.
-pub(super) fn is_compressed(headers: &HeaderMap) -> bool {
-    headers
-        .get("grpc-encoding")
-        .is_some_and(|encoding| encoding == "gzip")
 }
 
 /// How long a client waits: up to eight digits and a unit.
@@ -160,6 +163,19 @@ mod tests {
     use crate::api::PeerAddress;
     use std::net::SocketAddr;
 
+    fn read(fields: &[(&'static str, &str)]) -> Result<Metadata, Status> {
+        let peer = Arc::new(Peer {
+            address: PeerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 4711))),
+            is_secure: false,
+            certificate: None,
+        });
+        let mut headers = HeaderMap::new();
+        for (name, value) in fields {
+            headers.append(*name, value.parse().unwrap());
+        }
+        Metadata::read(&headers, &peer)
+    }
+
     fn with_timeout(value: &str) -> Option<Duration> {
         timeout(&HeaderValue::from_str(value).ok()?).ok()
     }
@@ -181,9 +197,9 @@ mod tests {
     #[test]
     fn g_13_a_malformed_or_spent_timeout_and_an_unknown_encoding_are_refused() {
         let refused = |name: &'static str, value: &str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(name, value.parse().unwrap());
-            refusal(&headers).map(|status| (status.code(), status.message().to_owned()))
+            read(&[(name, value)])
+                .err()
+                .map(|status| (status.code(), status.message().to_owned()))
         };
         let malformed = |why: &str| {
             let text = format!("malformed grpc-timeout: {why}");
@@ -242,32 +258,23 @@ mod tests {
 
     #[test]
     fn p6_many_headers_are_not_kept_for_the_length_of_a_call() {
-        let mut headers = HeaderMap::new();
-        headers.insert("client-api-version", HeaderValue::from_static("3.6"));
-        headers.insert("baggage", HeaderValue::from_static("a=b"));
-        shed(&mut headers);
-        assert_eq!(headers.len(), 2, "those of an ordinary call");
-        for n in 0..1000 {
-            let name = HeaderName::try_from(format!("x-{n}")).unwrap();
-            headers.insert(name, HeaderValue::from_static(""));
-        }
         let endless = "x".repeat(SMALL_BYTES + 1);
-        for name in ["traceparent", "token", FORWARDED] {
-            headers.insert(name, HeaderValue::try_from(&endless).unwrap());
-        }
-        shed(&mut headers);
-        assert_eq!(headers.len(), 3);
-        assert_eq!([&headers["token"], &headers[FORWARDED]], ["", ""]);
-        assert_eq!(headers["client-api-version"], "3.6");
+        let mut fields = vec![("client-api-version", "3.6")];
+        fields.extend([("baggage", "a=b"); 1000]);
+        fields.extend(["traceparent", "token", "grpc-timeout"].map(|name| (name, &*endless)));
+        let metadata = read(&fields).unwrap();
+        assert!(metadata.for_tonic().is_empty());
+        assert_eq!(metadata.caller.token, Some(Bytes::new()));
+        assert_eq!(metadata.caller.api_version.known(), Some("3.6"));
+        let compressed = read(&[("grpc-encoding", "gzip")]).unwrap().for_tonic();
+        assert_eq!(compressed["grpc-accept-encoding"], "gzip");
     }
 
     #[test]
     fn g_13_a_deadline_that_no_clock_reaches_is_none() {
-        let mut headers = HeaderMap::new();
-        assert!(Deadline::of(&headers).is_none());
-        headers.insert("grpc-timeout", HeaderValue::from_static("99999999H"));
+        let caller = read(&[("grpc-timeout", "99999999H")]).unwrap().caller;
         assert_eq!(
-            Deadline::of(&headers).is_some(),
+            caller.deadline.is_some(),
             Instant::now()
                 .checked_add(Duration::from_secs(99_999_999 * 3600))
                 .is_some()
@@ -276,29 +283,21 @@ mod tests {
 
     #[test]
     fn g_04_g_05_a_caller_is_what_the_headers_say_and_the_connection_is() {
-        let peer = Arc::new(Peer {
-            address: PeerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 4711))),
-            is_secure: false,
-            certificate: None,
-        });
-        let silent = caller(&HeaderMap::new(), None, &peer);
+        let silent = read(&[]).unwrap().caller;
         assert_eq!((silent.token, silent.deadline), (None, None));
         assert!(!silent.requires_leader);
-        let mut headers = HeaderMap::new();
-        for (name, value) in [
+        let mut fields = vec![
             ("hasleader", "true"),
             ("client-api-version", "3.6"),
             ("authorization", "abc"),
             ("grpc-timeout", "1S"),
-        ] {
-            headers.insert(name, value.parse().unwrap());
-        }
-        let known = caller(&headers, Deadline::of(&headers), &peer);
+        ];
+        let known = read(&fields).unwrap().caller;
         assert!(known.requires_leader && known.deadline.is_some());
         assert_eq!(known.api_version.known(), Some("3.6"));
         assert_eq!(known.token.as_deref(), Some(&b"abc"[..]));
-        headers.insert("token", "first".parse().unwrap());
-        let token = caller(&headers, None, &peer).token;
+        fields.extend([("token", "first"), ("token", "second")]);
+        let token = read(&fields).unwrap().caller.token;
         assert_eq!(token.as_deref(), Some(&b"first"[..]));
         assert_eq!(known.peer.address.to_string(), "127.0.0.1:4711");
     }

@@ -16,10 +16,11 @@ pub use crate::api::context::{self, Context, TRANSPORT_OVERHEAD_BYTES};
 
 use crate::api::{Api, CallType, Peer, Rpc, Service};
 use crate::listen::memory::{self, Receiving, Sending, Share};
+use crate::listen::own_task;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
-use metadata::Deadline;
+use metadata::Metadata;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
@@ -31,7 +32,6 @@ use rusd_proto::v3lockpb::lock_server::LockServer;
 use services::Services;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -39,10 +39,6 @@ use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 use tower_service::Service as _;
 use tracing::warn;
-
-/// How long after its deadline a call is given up here. Once its message has been read, its answer at the deadline
-/// itself comes from [`Api`], which counts it.
-const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
 /// What an answer repeats of a name that does not exist.
 const NAME_CHARS_MAX: usize = 256;
@@ -52,6 +48,9 @@ type OtherService = BoxCloneSyncService<Request<Received>, Response<Body>, Infal
 
 /// What a client sends.
 type Received = Receiving<Incoming>;
+
+/// The body of a response.
+pub(crate) type Sent = Sending<Body>;
 
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -85,87 +84,94 @@ impl Grpc {
 #[derive(Clone)]
 pub struct Connection {
     grpc: Arc<Grpc>,
-    services: Arc<Services>,
+    peer: Arc<Peer>,
+    share: Arc<Share>,
 }
 
 impl Connection {
     /// For a connection from `peer`, whose messages hold memory of `share`.
     pub fn new(grpc: Arc<Grpc>, peer: Arc<Peer>, share: Arc<Share>) -> Self {
-        let services = Arc::new(Services::new(grpc.api.clone(), peer, share));
-        Self { grpc, services }
+        Self { grpc, peer, share }
     }
 
     /// Answers one call.
     pub fn call(
         &self,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         call: Arc<memory::Call>,
     ) -> BoxFuture<'static, Response<Sending<Body>>> {
-        metadata::shed(request.headers_mut());
+        Box::pin(self.respond(request, call))
+    }
+
+    /// As [`call`](Self::call), without a box.
+    pub(crate) fn respond(
+        &self,
+        request: Request<Incoming>,
+        call: Arc<memory::Call>,
+    ) -> impl Future<Output = Response<Sent>> + Send + use<> {
         let rpc = Rpc::at(request.uri().path());
         let is_stream = rpc.is_none_or(|rpc| rpc.kind() != CallType::Unary);
-        let answer = match (metadata::refusal(request.headers()), rpc) {
-            (Some(refusal), _) => Box::pin(std::future::ready(Ok(refusal.into_http()))),
-            (None, rpc) => {
-                let bytes_max = self.grpc.message_bytes_max;
-                let mut request = request.map(|body| Receiving::new(body, call.clone(), bytes_max));
-                if is_stream {
-                    request.extensions_mut().insert(call.clone());
-                }
-                match rpc {
-                    Some(rpc) => self.answer_in_time(rpc, request),
-                    None => self.answer_other(request),
-                }
+        let mut is_short = matches!(
+            rpc,
+            Some(Rpc::Range | Rpc::Put | Rpc::Txn | Rpc::DeleteRange)
+        );
+        let (mut answer, timed): (Answer, _) = match Metadata::read(request.headers(), &self.peer) {
+            Err(refusal) => (Box::pin(std::future::ready(Ok(refusal.into_http()))), None),
+            Ok(metadata) => {
+                is_short &= !metadata.is_compressed;
+                self.start(rpc, metadata, request, &call)
             }
         };
-        Box::pin(async move {
-            let Ok(response) = answer.await;
+        async move {
+            if !is_short {
+                own_task().await;
+            }
+            let Ok(response) = match timed {
+                Some(services) => services.in_time(&mut answer).await,
+                None => answer.await,
+            };
             let response = large_reply::in_pieces(go_compat::as_grpc_go_says(response));
             Sending::response(response, call, is_stream)
-        })
-    }
-
-    /// Answers a call before its deadline, which counts from the arrival of its headers: its message may come late, or
-    /// never.
-    fn answer_in_time(&self, rpc: Rpc, mut request: Request<Received>) -> Answer {
-        let deadline = match rpc.kind() {
-            CallType::Unary => Deadline::of(request.headers()),
-            CallType::ServerStream | CallType::BidiStream => None,
-        };
-        let Some(deadline) = deadline else {
-            return self.answer(rpc.service(), request);
-        };
-        request.extensions_mut().insert(deadline);
-        let answer = self.answer(rpc.service(), request);
-        let given_up = deadline.0.checked_add(DEADLINE_GRACE).unwrap_or(deadline.0);
-        Box::pin(async move {
-            tokio::time::timeout_at(given_up.into(), answer)
-                .await
-                .unwrap_or_else(|_| Ok(status::status(EtcdError::DeadlineExceeded).into_http()))
-        })
-    }
-
-    /// Whoever compresses is answered in kind, whatever else it says it takes: so do gRPC servers in Go.
-    fn answer(&self, service: Service, mut request: Request<Received>) -> Answer {
-        let is_compressed = metadata::is_compressed(request.headers());
-        if is_compressed {
-            let headers = request.headers_mut();
-            headers.insert("grpc-accept-encoding", HeaderValue::from_static("gzip"));
         }
+    }
+
+    /// Hands a call to its service. Also returns the services if the call has a deadline.
+    fn start(
+        &self,
+        rpc: Option<Rpc>,
+        mut metadata: Metadata,
+        mut request: Request<Incoming>,
+        call: &Arc<memory::Call>,
+    ) -> (Answer, Option<Arc<Services>>) {
+        *request.headers_mut() = metadata.for_tonic();
+        let bytes_max = self.grpc.message_bytes_max;
+        let mut request = request.map(|body| Receiving::new(body, call.clone(), bytes_max));
+        let Some(rpc) = rpc else {
+            return (self.answer_other(request), None);
+        };
+        if rpc.kind() != CallType::Unary {
+            request.extensions_mut().insert(call.clone());
+            // The client ends a stream at its deadline.
+            metadata.caller.deadline = None;
+        }
+        let has_deadline = metadata.caller.deadline.is_some();
+        let (api, share) = (self.grpc.api.clone(), self.share.clone());
+        let services = Arc::new(Services::new(api, metadata.caller, share));
+        let timed = has_deadline.then(|| services.clone());
         macro_rules! served_by {
             ($server:ident) => {{
-                let mut server = $server::from_arc(self.services.clone())
-                    .max_decoding_message_size(self.grpc.message_bytes_max)
+                let mut server = $server::from_arc(services)
+                    .max_decoding_message_size(bytes_max)
                     .max_encoding_message_size(i32::MAX as usize);
-                if is_compressed {
+                if metadata.is_compressed {
                     server = server
                         .accept_compressed(CompressionEncoding::Gzip)
                         .send_compressed(CompressionEncoding::Gzip);
                 }
-                Box::pin(server.call(request))
+                server.call(request)
             }};
         }
-        match service {
+        let answer = match rpc.service() {
             Service::Health => served_by!(HealthServer),
             Service::Kv => served_by!(KvServer),
             Service::Watch => served_by!(WatchServer),
@@ -175,7 +181,8 @@ impl Connection {
             Service::Auth => served_by!(AuthServer),
             Service::Lock => served_by!(LockServer),
             Service::Election => served_by!(ElectionServer),
-        }
+        };
+        (answer, timed)
     }
 
     /// Calls that etcd does not have: reflection, and what does not exist.

@@ -1,37 +1,80 @@
 //! etcd's services: each call is decoded, handed to [`Api`] and its answer or error put into gRPC's words.
 
+use super::Answer;
 use super::large_reply::{self, Records};
-use super::metadata;
 use super::status::{error, status};
-use crate::api::{Answers, Api, Caller, Peer, lease, range_stream, recipes, snapshot, watch};
+use crate::api::timeouts::until;
+use crate::api::{Answers, Api, Caller, lease, range_stream, recipes, snapshot, watch};
 use crate::listen::memory::{Call, Full, Reserved, SMALL_BYTES, Share};
+use crate::listen::own_task;
 use futures_core::Stream;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use rusd_proto::EtcdError;
 use rusd_proto::{etcdserverpb::*, v3electionpb::*, v3lockpb::*};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The services as one connection sees them.
+/// How long after its deadline a call is given up here. Once its message has been read, its answer at the deadline
+/// itself comes from [`Api`], which counts it.
+const DEADLINE_GRACE: Duration = Duration::from_millis(100);
+/// The compares and operations of a transaction that stays on its connection's task.
+const SHORT_TXN_PARTS_MAX: usize = 16;
+
+/// The services as one call sees them.
 #[derive(Debug)]
 pub(super) struct Services {
     pub(super) api: Arc<Api>,
-    peer: Arc<Peer>,
+    caller: Caller,
     share: Arc<Share>,
+    /// Set once all further waits of the call enforce its deadline themselves.
+    handler_has_deadline: AtomicBool,
 }
 
 impl Services {
-    pub(super) fn new(api: Arc<Api>, peer: Arc<Peer>, share: Arc<Share>) -> Self {
-        Self { api, peer, share }
+    pub(super) fn new(api: Arc<Api>, caller: Caller, share: Arc<Share>) -> Self {
+        Self {
+            api,
+            caller,
+            share,
+            handler_has_deadline: AtomicBool::new(false),
+        }
+    }
+
+    fn given_up_at(&self) -> Option<Instant> {
+        let deadline = self.caller.deadline?;
+        Some(deadline.checked_add(DEADLINE_GRACE).unwrap_or(deadline))
+    }
+
+    /// Answers a unary call before its deadline, although its message may come late, or never.
+    pub(super) async fn in_time(&self, answer: &mut Answer) -> <Answer as Future>::Output {
+        let given_up_at = || {
+            let is_needed = !self.handler_has_deadline.load(Ordering::Relaxed);
+            self.given_up_at().filter(|_| is_needed)
+        };
+        let answered = until(given_up_at, answer).await;
+        answered.unwrap_or_else(|| Ok(status(EtcdError::DeadlineExceeded).into_http()))
+    }
+
+    /// The caller, for a handler that waits only in [`Api`] and in [`Self::reserve`]. It needs no second timer.
+    fn caller_with_deadline(&self) -> &Caller {
+        self.handler_has_deadline.store(true, Ordering::Relaxed);
+        &self.caller
     }
 
     /// Room for a reply of about so many bytes, before it is read.
     async fn reserve(&self, reply_bytes: usize) -> Result<Option<Reserved>, Status> {
-        let held = self.share.reserve(reply_bytes).await;
+        if reply_bytes <= SMALL_BYTES {
+            return Ok(None);
+        }
+        let held = Box::pin(self.share.reserve(reply_bytes));
+        let held = until(|| self.given_up_at(), held).await;
+        let held = held.ok_or_else(|| status(EtcdError::DeadlineExceeded))?;
         let held = held.map_err(|Full| status(EtcdError::TooManyRequests))?;
         Ok(held.map(Reserved::new))
     }
@@ -41,7 +84,7 @@ impl Services {
     async fn large<T: Records>(
         &self,
         reply_bytes: usize,
-        answer: impl Future<Output = Result<T, EtcdError>>,
+        answer: Pin<&mut impl Future<Output = Result<T, EtcdError>>>,
     ) -> Result<Response<T>, Status> {
         let reserved = self.reserve(reply_bytes).await?;
         let reply = match &reserved {
@@ -58,13 +101,25 @@ impl Services {
 
     /// Takes a request apart: who asks, and what.
     pub(super) fn received<M>(&self, request: Request<M>) -> (Caller, M) {
-        let (metadata, extensions, message) = request.into_parts();
-        let deadline = extensions.get().copied();
-        (
-            metadata::caller(metadata.as_ref(), deadline, &self.peer),
-            message,
-        )
+        (self.caller.clone(), request.into_inner())
     }
+}
+
+/// Whether a transaction is as little work as a few gets and puts.
+fn is_short(txn: &TxnRequest) -> bool {
+    use request_op::Request as Operation;
+    let is_one_key = |op: &RequestOp| match &op.request {
+        Some(Operation::RequestRange(range)) => range.range_end.is_empty(),
+        Some(Operation::RequestDeleteRange(delete)) => delete.range_end.is_empty(),
+        Some(Operation::RequestPut(_)) | None => true,
+        Some(Operation::RequestTxn(_)) => false,
+    };
+    txn.compare.len() + txn.success.len() + txn.failure.len() <= SHORT_TXN_PARTS_MAX
+        && txn
+            .compare
+            .iter()
+            .all(|compare| compare.range_end.is_empty())
+        && txn.success.iter().chain(&txn.failure).all(is_one_key)
 }
 
 /// The response of a call that streams.
@@ -101,26 +156,42 @@ macro_rules! service {
 
 service! {
     kv_server::Kv {
-        put: PutRequest -> PutResponse;
         compact: CompactionRequest -> CompactionResponse;
     }
 
+    // These four start on the task of their connection. Their futures are pinned here because an async function that
+    // takes one by value holds it twice, and every call would copy both.
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        let answer = self.api.put(self.caller_with_deadline(), request.into_inner());
+        answer.await.map(Response::new).map_err(status)
+    }
+
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let (caller, request) = self.received(request);
-        self.large(self.api.range_bytes(&request), self.api.range(&caller, request)).await
+        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
+        if !request.range_end.is_empty() {
+            own_task().await;
+        }
+        self.large(self.api.range_bytes(&request), pin!(self.api.range(caller, request))).await
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let (caller, request) = self.received(request);
-        self.large(self.api.txn_bytes(&request), self.api.txn(&caller, request)).await
+        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
+        if !is_short(&request) {
+            own_task().await;
+        }
+        self.large(self.api.txn_bytes(&request), pin!(self.api.txn(caller, request))).await
     }
 
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let (caller, request) = self.received(request);
-        self.large(0, self.api.delete_range(&caller, request)).await
+        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
+        if !request.range_end.is_empty() {
+            own_task().await;
+        }
+        self.large(0, pin!(self.api.delete_range(caller, request))).await
     }
 
     type RangeStreamStream = Messages<range_stream::Chunks>;
@@ -284,5 +355,33 @@ where
         }
         let large = this.large.take();
         Poll::Ready(large.map(|(message, _)| message.map_err(status)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use request_op::Request as Operation;
+
+    #[test]
+    fn only_a_transaction_on_a_few_single_keys_stays_on_its_connection() {
+        let txn = |operation: Operation, times| TxnRequest {
+            failure: vec![
+                RequestOp {
+                    request: Some(operation)
+                };
+                times
+            ],
+            ..TxnRequest::default()
+        };
+        let put = || Operation::RequestPut(PutRequest::default());
+        assert!(is_short(&txn(put(), SHORT_TXN_PARTS_MAX)));
+        assert!(!is_short(&txn(put(), SHORT_TXN_PARTS_MAX + 1)));
+        assert!(!is_short(&txn(Operation::RequestTxn(txn(put(), 1)), 1)));
+        let range = RangeRequest {
+            range_end: "z".into(),
+            ..RangeRequest::default()
+        };
+        assert!(!is_short(&txn(Operation::RequestRange(range), 1)));
     }
 }

@@ -3,13 +3,14 @@
 use crate::http::{Client, Http};
 use crate::listen::guests::Guest;
 use crate::listen::memory::{Full, Share};
-use crate::listen::{ConnectionService, Sequel};
+use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::peer::{PeerBody, PeerServer};
 use crate::rpc;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
-use http_body_util::BodyExt;
+use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,10 +23,15 @@ pub(super) struct App {
     pub(super) share: Arc<Share>,
 }
 
-type AppBody = UnsyncBoxBody<bytes::Bytes, Box<dyn std::error::Error + Send + Sync>>;
+type AppBody = Either<rpc::Sent, UnsyncBoxBody<bytes::Bytes, BoxError>>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 impl ConnectionService for App {
     type Body = AppBody;
+
+    fn has_short_calls(&self) -> bool {
+        self.grpc.is_some()
+    }
 
     fn sequel(&self) -> Sequel {
         self.client.sequel.clone()
@@ -52,18 +58,19 @@ impl hyper::service::Service<Request<Incoming>> for App {
         };
         match (&self.grpc, &self.http) {
             (Some(grpc), _) if rpc::is_grpc(&request) => {
-                let answer = grpc.call(request, call);
-                Box::pin(async move {
-                    Ok(answer
-                        .await
-                        .map(|body| body.map_err(Into::into).boxed_unsync()))
-                })
+                let response = grpc.respond(request, call);
+                Box::pin(response.map(|response| Ok(response.map(Either::Left))))
             }
             (_, Some(http)) => {
                 let (http, client) = (http.clone(), self.client.clone());
                 Box::pin(async move {
-                    let answer = http.call(request, &client, call).await;
-                    Ok(answer.map(|body| body.map_err(|never| match never {}).boxed_unsync()))
+                    own_task().await;
+                    let is_http2 = request.version() == http::Version::HTTP_2;
+                    let mut response = http.call(request, &client, call).await;
+                    if is_http2 {
+                        add_date(&mut response);
+                    }
+                    Ok(response.map(boxed))
                 })
             }
             _ => Box::pin(std::future::ready(Ok(grpc_only()))),
@@ -104,6 +111,20 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
     }
 }
 
+fn boxed(
+    body: impl http_body::Body<Data = bytes::Bytes, Error: Into<BoxError>> + Send + 'static,
+) -> AppBody {
+    Either::Right(body.map_err(Into::into).boxed_unsync())
+}
+
+/// hyper adds it for HTTP/1 only, so that gRPC does not pay for it.
+fn add_date<B>(response: &mut Response<B>) {
+    let now = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT");
+    if let Ok(date) = HeaderValue::try_from(now.to_string()) {
+        response.headers_mut().insert(http::header::DATE, date);
+    }
+}
+
 fn grpc_only() -> Response<AppBody> {
     plain(
         http::StatusCode::NOT_FOUND,
@@ -113,14 +134,14 @@ fn grpc_only() -> Response<AppBody> {
 
 fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
     if rpc::is_grpc(request) {
-        return rpc::too_many_requests().map(|body| body.map_err(Into::into).boxed_unsync());
+        return rpc::too_many_requests().map(boxed);
     }
     plain(http::StatusCode::SERVICE_UNAVAILABLE, "too many requests\n")
 }
 
 fn plain(status: http::StatusCode, text: &'static str) -> Response<AppBody> {
     let body = http_body_util::Full::new(bytes::Bytes::from_static(text.as_bytes()));
-    let mut response = Response::new(body.map_err(|never| match never {}).boxed_unsync());
+    let mut response = Response::new(boxed(body));
     *response.status_mut() = status;
     response
 }

@@ -1,6 +1,7 @@
 //! The body of a gRPC request, which waits for room before a large message is collected.
 
 use super::{Call, Full, Held, SMALL_BYTES, lock};
+use crate::listen::calls::leave_connection;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
@@ -146,6 +147,7 @@ where
             }
             // What the call holds for a message before this one would be in the way of others that wait.
             this.hold(None);
+            leave_connection();
             let (share, length) = (this.call.share.clone(), this.messages.length);
             let room = async move { share.admit(length).await };
             this.waiting = Some(Waiting {

@@ -2,6 +2,7 @@
 //! written them.
 
 use super::{Call, Held, SMALL_BYTES};
+use crate::listen::calls::leave_connection;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
@@ -147,6 +148,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Sending<B> {
             }
             Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
         };
+        leave_connection();
         let frame = match this.hold(data.len()) {
             Some(held) => {
                 this.rest = Some((data, held));
