@@ -18,6 +18,8 @@ step_release() {
 # Also builds target/debug/rusd-history, which the Go suites need.
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
+step_request_cost() { scripts/request-cost.sh release; }
+
 step_faults() { scripts/faults.sh 300; }
 
 step_upgrade() {
@@ -54,6 +56,6 @@ step_kubernetes_build() { scripts/k8s.sh build; }
 step_kubernetes() { scripts/k8s.sh short; }
 
 run_steps "
-    tools! kubernetes-build& go-tools! release! test faults upgrade simulation go soak packaging macos musl
-    kubernetes-build! kubernetes
+    tools! kubernetes-build& go-tools! release! request-cost test faults upgrade simulation go soak packaging macos
+    musl kubernetes-build! kubernetes
 " "$@"

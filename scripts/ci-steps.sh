@@ -28,6 +28,7 @@ step_tools() {
     need groff groff-base
     need adduser adduser
     need ps procps
+    need valgrind valgrind
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     apt_install "${missing[@]}"
     for component in rustfmt clippy; do

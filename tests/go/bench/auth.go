@@ -46,16 +46,18 @@ func (r *recorder) authenticated(sub subject, kind string) error {
 	defer srv.Close()
 	defer func(usual *harness.Server) { r.srv = usual }(r.srv)
 	r.srv = srv
-	var token string
+	var headers [][2]string
 	if _, err = fillKeys(srv.Addr, s.keys, s.valueSize); err == nil && kind != "off" {
+		var token string
 		token, err = enableAuth(srv.Addr)
+		headers = [][2]string{{"token", token}}
 	}
 	if err != nil {
 		return err
 	}
 	err = errors.Join(
-		r.load(get, load{clients: 64, token: token, make: func(int) operation { return newGet(s.keys, false) }}),
-		r.load(put, load{clients: 64, token: token, make: func(int) operation { return newPut(s.keys, s.valueSize) }}))
+		r.load(get, load{clients: 64, headers: headers, make: func(int) operation { return newGet(s.keys, false) }}),
+		r.load(put, load{clients: 64, headers: headers, make: func(int) operation { return newPut(s.keys, s.valueSize) }}))
 	if err != nil || !logsIn {
 		return err
 	}

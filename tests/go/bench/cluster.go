@@ -47,12 +47,17 @@ func clusters(args []string) error {
 	away := fs.Duration("away", 10*time.Second, "how long a follower is away at full load")
 	engines := fs.String("engines", "redb,sled,store", "storage engines of rusd")
 	readMode := fs.String("read-mode", "index", "--read-mode of rusd: index or lease")
+	rows := fs.String("rows", "", "regular expression of the rows to measure in the part loads")
+	before := fs.String("before", "", "another build of rusd, measured beside this one with the same engines")
 	fs.Parse(args)
 
 	quota := "--quota-backend-bytes=8589934592"
 	subjects := []subject{{"etcd", harness.EtcdBin(), []string{quota}}}
 	for engine := range strings.SplitSeq(*engines, ",") {
 		flags := []string{quota, "--storage-engine=" + engine}
+		if *before != "" {
+			subjects = append(subjects, subject{"before, " + engine, *before, flags})
+		}
 		name := "rusd " + engine
 		// Earlier releases do not have the flag.
 		if *readMode != "index" {
@@ -60,7 +65,7 @@ func clusters(args []string) error {
 		}
 		subjects = append(subjects, subject{name, harness.SubjectBin(), flags})
 	}
-	s := &settings{keys: *keys, valueSize: *valueSize, duration: *duration, only: *only}
+	s := &settings{keys: *keys, valueSize: *valueSize, duration: *duration, only: *only, rows: *rows}
 	rep := newReport()
 	for round := 1; round <= *rounds; round++ {
 		for _, sub := range subjects {

@@ -27,27 +27,37 @@ func (c *cluster) loads() error {
 		clients int
 		make    func(int) operation
 	}{
+		{"get, linearizable, at the leader", []*harness.Member{leader}, 1, get(false)},
 		{"get, linearizable, at the leader", []*harness.Member{leader}, 64, get(false)},
 		{"get, linearizable, at followers", followers, 64, get(false)},
 		{"get, serializable, at a follower", followers[:1], 64, get(true)},
 		{"put at the leader", []*harness.Member{leader}, 1, put},
+		{"put at the leader", []*harness.Member{leader}, 64, put},
 		{"put at a follower", followers[:1], 1, put},
 		{"put over all members", c.Members, 64, put},
 		{"put over all members", c.Members, 256, put},
 		{"put over all members", c.Members, 1000, put},
 	} {
+		name := fmt.Sprintf("%s, %d clients", row.name, row.clients)
+		if !selects(s.rows, name) {
+			continue
+		}
 		var addrs []string
 		for _, m := range row.at {
 			addrs = append(addrs, m.Addr)
 		}
 		l := load{addr: strings.Join(addrs, ","), clients: row.clients, duration: s.duration, make: row.make}
-		m, err := c.observe(fmt.Sprintf("%s, %d clients", row.name, row.clients), l.run)
+		m, err := c.observe(name, l.run)
 		if err != nil {
 			return err
 		}
 		c.add(m)
 	}
-	m, err := c.fanOut(fanOutName(10_000)+", at a follower", 10_000, 0)
+	name := fanOutName(10_000) + ", at a follower"
+	if !selects(s.rows, name) {
+		return nil
+	}
+	m, err := c.fanOut(name, 10_000, 0)
 	if err == nil {
 		c.add(m)
 	}

@@ -27,7 +27,8 @@ const (
 
 // conn is one HTTP/2 connection, driven by one goroutine.
 type conn struct {
-	token string
+	// extra headers go with every call.
+	extra [][2]string
 
 	net    net.Conn
 	in     *bufio.Reader
@@ -177,8 +178,8 @@ func (c *conn) requestBlock(path string) []byte {
 	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "bench"}, {"content-type", "application/grpc"}, {"te", "trailers"}} {
 		c.enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})
 	}
-	if c.token != "" {
-		c.enc.WriteField(hpack.HeaderField{Name: "token", Value: c.token})
+	for _, h := range c.extra {
+		c.enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})
 	}
 	if onlyIndexed(c.encBuf.b) {
 		c.requestBlocks[path] = c.encBuf.b

@@ -35,8 +35,8 @@ type load struct {
 	count int64
 	// impatient clients leave at the end without waiting for their last calls.
 	impatient bool
-	// token goes with every call, if there is one.
-	token string
+	// headers go with every call.
+	headers [][2]string
 	// make makes the operation of one client.
 	make func(client int) operation
 }
@@ -179,7 +179,7 @@ func (l *load) runWith(shared *progress) (*result, error) {
 			return nil, err
 		}
 		defer c.close()
-		c.token = l.token
+		c.extra = l.headers
 		w.c, workers[i] = c, w
 	}
 	begin := time.Now()

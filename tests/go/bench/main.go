@@ -7,6 +7,7 @@
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
+//	bench cost      counts instructions and allocations per request, against a budget
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -26,7 +27,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|cost|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -43,6 +44,8 @@ func main() {
 		err = backups(os.Args[2:])
 	case "scale":
 		err = scale(os.Args[2:])
+	case "cost":
+		err = cost(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:
@@ -71,11 +74,10 @@ func list[T any](text string, parse func(string) (T, error)) ([]T, error) {
 }
 
 // wants says whether a row is to be measured.
-func (s *settings) wants(name string) bool {
-	if s.only == "" {
-		return true
-	}
-	ok, err := regexp.MatchString(s.only, name)
+func (s *settings) wants(name string) bool { return selects(s.only, name) }
+
+func selects(pattern, name string) bool {
+	ok, err := regexp.MatchString(pattern, name)
 	return err != nil || ok
 }
 
@@ -172,7 +174,7 @@ func conditions(s *settings, subjects []subject) string {
 	}
 	return fmt.Sprintf("%s. %s, one member each, default flags but the quota. Every acknowledged write is synced to disk on both before its reply (group commit on both). "+
 		"%d-byte values, %d keys under the loads. The load comes from another process on the same cores: closed loop, 1, 8, 16 and 50 connections for 1, 64, 256 and 1000 clients. "+
-		"Medians of %d alternate rounds of %v for each load; ratios are to %s. CPU is the server's time per thousand operations. The fsync floor is measured before each round.",
+		"Medians of %d alternate rounds of %v for each load; ratios are to %s. CPU is the server's time, and switches are its context switches. The fsync floor is measured before each round.",
 		machine(), version, s.valueSize, s.keys, s.rounds, s.duration, subjects[0].name)
 }
 

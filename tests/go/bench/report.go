@@ -79,14 +79,14 @@ func (r *report) markdown(conditions, openConditions string) string {
 			b.WriteString(" ratio |")
 		}
 	}
-	b.WriteString(" p50 ms | p99 ms | CPU ms per 1000 |\n|---|---|")
+	b.WriteString(" p50 ms | p99 ms | CPU µs per op | switches per op |\n|---|---|")
 	for i := range r.subjects {
 		b.WriteString("---:|")
 		if i > 0 {
 			b.WriteString("---:|")
 		}
 	}
-	b.WriteString("---|---|---|\n")
+	b.WriteString("---|---|---|---|\n")
 	for _, row := range r.rowsOf(false) {
 		fmt.Fprintf(&b, "| %s | %s |", row, r.any(row).Unit)
 		base := r.median(r.subjects[0], row, figure)
@@ -104,7 +104,7 @@ func (r *report) markdown(conditions, openConditions string) string {
 		return b.String()
 	}
 	b.WriteString("\n" + openConditions + "\n\n")
-	fmt.Fprintf(&b, "| %s | p50 ms | p99 ms | CPU ms per 1000 |\n|---|---|---|---|\n", strings.Join(r.subjects, " / "))
+	fmt.Fprintf(&b, "| %s | p50 ms | p99 ms | CPU µs per op | switches per op |\n|---|---|---|---|---|\n", strings.Join(r.subjects, " / "))
 	for _, row := range rows {
 		fmt.Fprintf(&b, "| %s |%s", row, r.latencies(row))
 	}
@@ -116,13 +116,14 @@ func (r *report) rowsOf(openLoop bool) []string {
 	return slices.DeleteFunc(slices.Clone(r.rows), func(row string) bool { return r.any(row).OpenLoop != openLoop })
 }
 
-// latencies ends a row: latencies and processor time of all subjects.
+// latencies ends a row: latencies, CPU time and context switches of all subjects.
 func (r *report) latencies(row string) string {
 	var b strings.Builder
 	for _, of := range []func(measure) float64{
 		func(m measure) float64 { return m.P50 },
 		func(m measure) float64 { return m.P99 },
 		func(m measure) float64 { return m.CPU },
+		func(m measure) float64 { return m.Switches },
 	} {
 		var figures []string
 		for _, s := range r.subjects {

@@ -5,7 +5,7 @@ import "testing"
 func TestTheTablesShowEveryLatencyOfEverySubject(t *testing.T) {
 	r := newReport()
 	put := func(rate, p50, p99 float64) measure {
-		return measure{Name: "put, 64 clients", Unit: "ops/s", Better: "more", Value: rate, P50: p50, P99: p99, CPU: 50}
+		return measure{Name: "put, 64 clients", Unit: "ops/s", Better: "more", Value: rate, P50: p50, P99: p99, CPU: 50, Switches: 2}
 	}
 	steady := func(p50, p99 float64) measure {
 		return measure{Name: "put, 5000 a second", Unit: "ms p99", Better: "less", Value: p99, P50: p50, P99: p99, CPU: 60, OpenLoop: true}
@@ -16,16 +16,16 @@ func TestTheTablesShowEveryLatencyOfEverySubject(t *testing.T) {
 	r.add("rusd", []measure{put(50_000, 1, 2), {Name: "memory, empty", Unit: "MB", Better: "less", Value: 15}, steady(0.5, 2)})
 	want := `Closed.
 
-| | unit | etcd | rusd | ratio | p50 ms | p99 ms | CPU ms per 1000 |
-|---|---|---:|---:|---:|---|---|---|
-| put, 64 clients | ops/s | 20.0 k | 50.0 k | 2.50x | 4.00 / 1.00 | 8.00 / 2.00 | 50.00 / 50.00 |
-| memory, empty | MB | 30.00 | 15.00 | 0.50x |  |  |  |
+| | unit | etcd | rusd | ratio | p50 ms | p99 ms | CPU µs per op | switches per op |
+|---|---|---:|---:|---:|---|---|---|---|
+| put, 64 clients | ops/s | 20.0 k | 50.0 k | 2.50x | 4.00 / 1.00 | 8.00 / 2.00 | 50.00 / 50.00 | 2.00 / 2.00 |
+| memory, empty | MB | 30.00 | 15.00 | 0.50x |  |  |  |  |
 
 Open.
 
-| etcd / rusd | p50 ms | p99 ms | CPU ms per 1000 |
-|---|---|---|---|
-| put, 5000 a second | 1.00 / 0.50 | 4.00 / 2.00 | 60.00 / 60.00 |
+| etcd / rusd | p50 ms | p99 ms | CPU µs per op | switches per op |
+|---|---|---|---|---|
+| put, 5000 a second | 1.00 / 0.50 | 4.00 / 2.00 | 60.00 / 60.00 |  |
 `
 	if got := r.markdown("Closed.", "Open."); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

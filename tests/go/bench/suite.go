@@ -30,6 +30,8 @@ type settings struct {
 	base []measure
 	dir  string
 	only string
+	// rows selects among the loads of a cluster, where only selects parts.
+	rows string
 }
 
 // measure is one figure of one subject in one round.
@@ -44,6 +46,8 @@ type measure struct {
 	// P50 and P99 are latencies in milliseconds, CPU the server's time in
 	// milliseconds per thousand operations, 0 where they have no meaning.
 	P50, P99, CPU float64
+	// Switches are the server's context switches per operation.
+	Switches float64
 	// OpenLoop is said of latencies at a fixed rate, which have a table of
 	// their own.
 	OpenLoop bool
@@ -60,20 +64,21 @@ type recorder struct {
 	beside []*harness.Server
 }
 
-func (r *recorder) cpu() (time.Duration, error) {
-	total, err := harness.CPU(r.srv.Pid())
-	for _, other := range r.beside {
-		used, failed := harness.CPU(other.Pid())
-		total, err = total+used, first(err, failed)
+// usage is the CPU time and the context switches of all members so far.
+func (r *recorder) usage() (cpu time.Duration, switches int64, err error) {
+	for _, member := range append([]*harness.Server{r.srv}, r.beside...) {
+		used, errCPU := harness.CPU(member.Pid())
+		switched, errSwitches := harness.ContextSwitches(member.Pid())
+		cpu, switches, err = cpu+used, switches+switched, first(err, errCPU, errSwitches)
 	}
-	return total, err
+	return cpu, switches, err
 }
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
 // observe runs a load and gives its measure.
 func (r *recorder) observe(name string, run func() (*result, error)) (measure, error) {
-	before, err := r.cpu()
+	before, switchesBefore, err := r.usage()
 	if err != nil {
 		return measure{}, err
 	}
@@ -84,10 +89,10 @@ func (r *recorder) observe(name string, run func() (*result, error)) (measure, e
 	if res.errors > 0 {
 		return measure{}, fmt.Errorf("%s: %d calls failed, the first with %s", name, res.errors, res.first)
 	}
-	after, err := r.cpu()
+	after, switchesAfter, err := r.usage()
 	return measure{
 		Name: name, Unit: "ops/s", Better: "more", Value: res.rate(), P50: ms(res.hist.quantile(0.5)), P99: ms(res.hist.quantile(0.99)),
-		CPU: ms(after-before) / float64(res.hist.total) * 1000,
+		CPU: ms(after-before) / float64(res.hist.total) * 1000, Switches: float64(switchesAfter-switchesBefore) / float64(res.hist.total),
 	}, err
 }
 
@@ -106,7 +111,7 @@ func (r *recorder) load(name string, l load) error {
 
 func (r *recorder) add(m measure) {
 	r.measures = append(r.measures, m)
-	fmt.Printf("  %-12s round %d  %-52s %12.1f %-8s p50 %8.3f ms  p99 %8.3f ms  cpu %7.1f ms/1000\n", r.subject, r.round, m.Name, m.Value, m.Unit, m.P50, m.P99, m.CPU)
+	fmt.Printf("  %-12s round %d  %-52s %12.1f %-8s p50 %8.3f ms  p99 %8.3f ms  cpu %7.1f µs/op  switches %6.2f/op\n", r.subject, r.round, m.Name, m.Value, m.Unit, m.P50, m.P99, m.CPU, m.Switches)
 }
 
 // fillKeys puts keys [0, n).

@@ -41,6 +41,8 @@ type Options struct {
 	UID uint32
 	// TLS makes both ports speak mutual TLS, with this certificate on all ends.
 	TLS *Certificate
+	// Under is a command that runs Bin in its own process, such as valgrind.
+	Under []string
 }
 
 func (o Options) url(addr string) string {
@@ -135,7 +137,8 @@ func (s *Server) spawn() error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(s.opts.Bin, s.Args()...)
+	command := slices.Concat(s.opts.Under, []string{s.opts.Bin}, s.Args())
+	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = CleanEnv()
 	// A child must not outlive a test run that is killed.

@@ -27,6 +27,22 @@ func CPU(pid int) (time.Duration, error) {
 	return time.Duration(user+system) * 10 * time.Millisecond, err
 }
 
+// ContextSwitches counts the voluntary and involuntary context switches of the
+// threads that a process has now.
+func ContextSwitches(pid int) (total int64, err error) {
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
+	for _, path := range threads {
+		// The thread may have exited since.
+		status, _ := os.ReadFile(path)
+		for line := range strings.Lines(string(status)) {
+			var switches int64
+			fmt.Sscanf(strings.TrimPrefix(line, "non"), "voluntary_ctxt_switches: %d", &switches)
+			total += switches
+		}
+	}
+	return total, err
+}
+
 // RSS is the resident memory of a process in bytes, and its peak.
 func RSS(pid int) (now, peak int64, err error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

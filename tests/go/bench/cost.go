@@ -1,0 +1,168 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"rusd/tests/harness"
+)
+
+const (
+	costKeys      = 1000
+	costValueSize = 256
+	// tickThread sends all ticks. Its work measures how many there were.
+	tickThread = "clock"
+)
+
+// clientHeaders are what etcd's Go client adds to a call with a deadline.
+var clientHeaders = [][2]string{{"user-agent", "grpc-go/1.76.0"}, {"client-api-version", "3.7"}, {"grpc-timeout", "600S"}}
+
+// costRow is a request, and the threads that work on it before its response.
+// The engine's threads are left out, because their batches depend on timing.
+type costRow struct {
+	name    string
+	make    func(int) operation
+	threads []string
+}
+
+var writeThreads = []string{"grpc", "raft", "mvcc"}
+
+var costRows = []costRow{
+	{"get", func(int) operation { return newGet(costKeys, false) }, []string{"grpc"}},
+	{"put", func(int) operation { return newPut(costKeys, costValueSize) }, writeThreads},
+	{"txn", func(int) operation { return newCompareAndPut(costKeys, costValueSize) }, writeThreads},
+}
+
+// cost counts the instructions and allocations of a request, and compares them
+// with the budget.
+func cost(args []string) error {
+	fs := flag.NewFlagSet("cost", flag.ExitOnError)
+	build := fs.String("build", "", "the build whose budget applies: debug or release; empty only prints the counts")
+	reason := fs.String("update", "", "record the counts as the budget, with this reason")
+	requests := fs.Int("requests", 40, "requests by which the long run exceeds the short one")
+	clients := fs.Int("clients", 1, "clients; with more than one, the counts depend on timing")
+	secure := fs.Bool("tls", false, "use mutual TLS; the counts then depend on the CPU")
+	deadline := fs.Bool("deadline", true, "send a deadline and the other headers of etcd's Go client")
+	keep := fs.String("profiles", "", "keep the callgrind profiles in a new directory under this one")
+	fs.Parse(args)
+	if *build != "" && (*clients != 1 || *secure || !*deadline) || *build == "" && *reason != "" {
+		return errors.New("-update needs -build, and -build excludes -clients, -tls and -deadline")
+	}
+	dir, err := os.MkdirTemp(*keep, "rusd-cost-")
+	if err != nil {
+		return err
+	}
+	if *keep == "" {
+		defer os.RemoveAll(dir)
+	}
+	opts := harness.Options{Bin: harness.SubjectBin(), Dir: dir}
+	l := load{clients: *clients, duration: time.Hour}
+	if *deadline {
+		l.headers = clientHeaders
+	}
+	if err := fillStore(opts); err != nil {
+		return err
+	}
+	if *secure {
+		opts.TLS = harness.NewAuthority(scratch(dir), "ca").Issue(scratch(dir), "bench")
+		l.tls = opts.TLS.Client()
+		l.tls.ServerName, l.tls.NextProtos = "localhost", []string{"h2"}
+	}
+	measured, err := countRequests(opts, l, *requests)
+	if err != nil || *build == "" {
+		return err
+	}
+	if *build != "release" && measured["get"].allocations == 0 {
+		return fmt.Errorf("%s made no call that is known as an allocation: use a binary with symbols and mimalloc", opts.Bin)
+	}
+	path := filepath.Join(harness.Root(), budgetFile)
+	budget, err := readBudget(path)
+	if err != nil {
+		return err
+	}
+	if *reason != "" {
+		return os.WriteFile(path, []byte(budget.with(*build, measured, *reason).String()), 0o644)
+	}
+	return budget.check(*build, measured, countsInstructions)
+}
+
+// fillStore leaves a data directory from which gets read the storage engine.
+func fillStore(opts harness.Options) error {
+	srv, err := harness.Start(opts)
+	if err != nil {
+		return err
+	}
+	defer srv.Close()
+	if _, err := fillKeys(srv.Addr, costKeys, costValueSize); err != nil {
+		return err
+	}
+	return srv.Terminate(harness.StartTimeout)
+}
+
+// countRequests measures each row. It subtracts a short run from a long one,
+// which removes the cost of the connection, and it subtracts the ticks.
+func countRequests(opts harness.Options, l load, requests int) (map[string]counts, error) {
+	// A long election timeout also lengthens the request timeout. Warnings about slow requests would add work.
+	opts.Flags = []string{"--election-timeout=50000", "--warning-apply-duration=1h", "--warning-unary-request-duration=1h"}
+	p, err := startProfiled(opts, opts.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer p.Close()
+	l.addr = p.Addr
+	send := func(row costRow, count int) func() error {
+		return func() error {
+			l.make, l.count = row.make, int64(count)
+			res, err := l.run()
+			if err == nil && res.errors > 0 {
+				err = fmt.Errorf("%s: %d calls failed, the first with %s", row.name, res.errors, res.first)
+			}
+			return err
+		}
+	}
+	names, err := p.threadNames()
+	if err != nil {
+		return nil, err
+	}
+	idle, err := p.during("idle", names, func() error { time.Sleep(time.Second); return nil })
+	if err != nil {
+		return nil, err
+	}
+	measured, short := map[string]counts{}, 5*l.clients
+	for _, row := range costRows {
+		// The first run initializes metrics and buffers.
+		if err := send(row, short)(); err != nil {
+			return nil, err
+		}
+		few, errFew := p.during(row.name+"-short", names, send(row, short))
+		many, errMany := p.during(row.name+"-long", names, send(row, short+requests))
+		if err := first(errFew, errMany); err != nil {
+			return nil, err
+		}
+		if measured[row.name], err = perRequest(row, idle, few, many, requests); err != nil {
+			return nil, err
+		}
+	}
+	return measured, nil
+}
+
+// perRequest prints the cost of one request on each thread, and returns the sum.
+func perRequest(row costRow, idle, few, many map[string]counts, requests int) (sum counts, err error) {
+	for _, thread := range slices.Concat(row.threads, []string{tickThread}) {
+		if many[thread].instructions == 0 {
+			return sum, fmt.Errorf("no thread named %s has worked on a %s: update the thread names in tests/go/bench/cost.go", thread, row.name)
+		}
+	}
+	idleRuns := (many[tickThread].instructions - few[tickThread].instructions) / idle[tickThread].instructions
+	for _, thread := range row.threads {
+		one := counts{}.plus(1/float64(requests), many[thread].plus(-1, few[thread]).plus(-idleRuns, idle[thread]))
+		fmt.Printf("%s, thread %-4s %9.0f instructions %6.1f allocations\n", row.name, thread, one.instructions, one.allocations)
+		sum = sum.plus(1, one)
+	}
+	return sum, nil
+}
