@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use rusd_bbolt::{Bucket, Reader, Source};
 use rusd_proto::ids::Revision;
 use rusd_state::StateMachine;
-use rusd_storage::engine::Engine;
+use rusd_storage::engine::{Engine, EngineError};
 use rusd_storage::{MvccOptions, MvccStore, RecordRevision};
 
 use crate::schema::{self, SmallTrees};
@@ -31,7 +31,7 @@ impl<'a> Image<'a> {
         Ok(Self { reader, buckets })
     }
 
-    fn bucket(&self, name: &'static str) -> Result<&Bucket, BackupError> {
+    pub(crate) fn bucket(&self, name: &'static str) -> Result<&Bucket, BackupError> {
         let found = self
             .buckets
             .iter()
@@ -63,8 +63,14 @@ impl<'a> Image<'a> {
             mut standing,
             roster,
             mut rest,
+            conf: _,
         } = self.small_trees()?;
-        let newest = self.load_keys(&*engine, progress)?;
+        let mut newest = Revision(1);
+        let load = |records: &mut Loaded<'_>| engine.bulk_load(records);
+        let _all = self.load_keys(&[], load, progress, &mut |revision, _, _| {
+            newest = newest.max(revision.main);
+            Ok(true)
+        })?;
         // A compaction may have removed the newest record, if that was a tombstone.
         standing.revision = newest.max(standing.compacted.unwrap_or_default());
         standing.write(&mut rest);
@@ -73,7 +79,7 @@ impl<'a> Image<'a> {
         Ok(StateMachine::open(MvccStore::open(engine, options)?)?)
     }
 
-    fn small_trees(&self) -> Result<SmallTrees, BackupError> {
+    pub(crate) fn small_trees(&self) -> Result<SmallTrees, BackupError> {
         let version = self.storage_version()?;
         if !matches!(&*version, "" | "3.5.0") && !schema::STORAGE_VERSIONS.contains(&&*version) {
             return Err(BackupError::Version(version));
@@ -91,42 +97,50 @@ impl<'a> Image<'a> {
         Ok(trees)
     }
 
-    /// Returns the newest revision. An engine is fastest when it gets all records in one call, so that has a thread.
-    fn load_keys(
+    /// Gives `load` the records after a key of the backend, as long as `admit` says yes. Returns whether that was all.
+    /// An engine is fastest when it gets all records in one call, so `load` has a thread.
+    pub(crate) fn load_keys(
         &self,
-        engine: &dyn Engine,
+        after: &[u8],
+        load: impl FnOnce(&mut Loaded<'_>) -> Result<(), EngineError> + Send,
         progress: Progress<'_>,
-    ) -> Result<Revision, BackupError> {
+        admit: &mut Admit<'_>,
+    ) -> Result<bool, BackupError> {
         let (steps, queue) = sync_channel::<Vec<_>>(STEPS_AHEAD);
         thread::scope(|scope| {
-            let load = || engine.bulk_load(&mut queue.into_iter().flatten());
+            let load = || load(&mut queue.into_iter().flatten());
             let loader = thread::Builder::new().name("image-load".to_owned());
             let loader = loader.spawn_scoped(scope, load)?;
-            let newest = self.read_keys(steps, progress);
+            let is_all = self.read_keys(after, steps, progress, admit);
             loader
                 .join()
                 .unwrap_or_else(|bug| panic::resume_unwind(bug))?;
-            newest
+            is_all
         })
     }
 
     fn read_keys(
         &self,
+        after: &[u8],
         steps: SyncSender<Vec<(Bytes, Bytes)>>,
         progress: Progress<'_>,
-    ) -> Result<Revision, BackupError> {
+        admit: &mut Admit<'_>,
+    ) -> Result<bool, BackupError> {
         let send = |step| {
             steps
                 .send(step)
                 .map_err(|_| io::Error::other("the engine takes no more"))
         };
-        let (mut step, mut buffer, mut newest) = (Vec::new(), BytesMut::new(), Revision(1));
-        self.reader.scan(self.bucket(schema::KEY)?, |key, value| {
+        let (mut step, mut buffer) = (Vec::new(), BytesMut::new());
+        let bucket = self.bucket(schema::KEY)?;
+        let scanned = self.reader.scan_after(bucket, after, |key, value| {
             let read = RecordRevision::from_wire_key(key);
             let (revision, tombstone) =
                 read.ok_or_else(|| BackupError::record(schema::KEY, key))?;
-            newest = newest.max(revision.main);
             let (key, length) = revision.engine_key(tombstone);
+            if !admit(revision, &key[..length], value)? {
+                return Err(Halt(None));
+            }
             if buffer.capacity() < length + value.len() {
                 send(mem::take(&mut step))?;
                 buffer = BytesMut::with_capacity(STEP_BYTES.max(length + value.len()));
@@ -135,9 +149,26 @@ impl<'a> Image<'a> {
             buffer.extend_from_slice(&key[..length]);
             buffer.extend_from_slice(value);
             step.push((buffer.split_to(length).freeze(), buffer.split().freeze()));
-            Ok::<_, BackupError>(())
-        })?;
+            Ok(())
+        });
+        if let Err(Halt(Some(error))) = scanned {
+            return Err(error);
+        }
         send(step)?;
-        Ok(newest)
+        Ok(scanned.is_ok())
+    }
+}
+
+/// Records as an engine has them, ascending.
+pub(crate) type Loaded<'a> = dyn Iterator<Item = (Bytes, Bytes)> + 'a;
+/// Sees the revision, the engine's key and the value of a record, and says whether it is to be loaded.
+type Admit<'a> = dyn FnMut(RecordRevision, &[u8], &[u8]) -> Result<bool, BackupError> + 'a;
+
+/// Ends a scan, with or without an error.
+struct Halt(Option<BackupError>);
+
+impl<E: Into<BackupError>> From<E> for Halt {
+    fn from(error: E) -> Self {
+        Self(Some(error.into()))
     }
 }

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod adoption;
 mod checksum;
 mod error;
 mod export;

@@ -148,6 +148,19 @@ fn cluster(roster: &Roster) -> Records {
     cluster
 }
 
+fn read_conf(json: &[u8]) -> Option<ConfState> {
+    let conf: Value = serde_json::from_slice(json).ok()?;
+    let ids = |name: &str| {
+        let ids = conf[name].as_array().into_iter().flatten();
+        ids.map(Value::as_u64).collect::<Option<Vec<_>>>()
+    };
+    Some(ConfState {
+        voters: ids("voters")?,
+        learners: ids("learners")?,
+        ..ConfState::default()
+    })
+}
+
 /// What all buckets but `key` come to.
 #[derive(Default)]
 pub struct SmallTrees {
@@ -155,6 +168,8 @@ pub struct SmallTrees {
     pub standing: Standing,
     pub roster: Roster,
     pub rest: WriteBatch,
+    /// Raft's configuration after the last membership change that etcd applied, if the backend has it.
+    pub conf: Option<ConfState>,
 }
 
 impl SmallTrees {
@@ -164,6 +179,7 @@ impl SmallTrees {
             standing,
             roster,
             rest,
+            conf,
         } = self;
         let number = || value.try_into().ok().map(u64::from_be_bytes);
         let id = || u64::from_str_radix(str::from_utf8(key).ok()?, 16).ok();
@@ -174,7 +190,8 @@ impl SmallTrees {
                 let (revision, _) = RecordRevision::from_wire_key(value)?;
                 standing.compacted = standing.compacted.max(Some(revision.main));
             }
-            (META, CONF_STATE | STORAGE_VERSION) => {}
+            (META, CONF_STATE) => *conf = read_conf(value),
+            (META, STORAGE_VERSION) => {}
             (MEMBERS, _) => roster.members.push(MemberJson::decode(value).ok()?.into()),
             (REMOVED, _) => roster.removed.push(MemberId(id()?)),
             (CLUSTER, CLUSTER_VERSION) => {

@@ -10,6 +10,8 @@
 //! An entry replaces those from its index on. All that remain are applied, also beyond the logged commit index: etcd
 //! acknowledges before it notes that. The price is that a write whose client got no answer may take effect.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use prost::Message;
 use rusd_bbolt::Source;
@@ -21,31 +23,133 @@ use rusd_state::{Entry, EntryKind, StateMachine};
 
 use crate::BackupError;
 
-const IDS: i64 = 1;
-const ENTRY: i64 = 2;
-const HARD_STATE: i64 = 3;
-const CRC: i64 = 4;
-const SNAPSHOT: i64 = 5;
+pub(crate) const IDS: i64 = 1;
+pub(crate) const ENTRY: i64 = 2;
+pub(crate) const HARD_STATE: i64 = 3;
+pub(crate) const CRC: i64 = 4;
+pub(crate) const SNAPSHOT: i64 = 5;
 
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: usize = 512;
 /// etcd commits its backend ten times a second.
 const TAIL_BYTES_MAX: usize = 2 << 30;
+/// How much of a file is read at a time.
+const READ_BYTES: u64 = 1 << 20;
 
 #[derive(Message)]
-struct Record {
+pub(crate) struct Record {
     #[prost(int64, tag = "1")]
-    kind: i64,
+    pub kind: i64,
     #[prost(uint32, tag = "2")]
-    crc: u32,
+    pub crc: u32,
     #[prost(bytes = "bytes", tag = "3")]
-    data: Bytes,
+    pub data: Bytes,
 }
 
-#[derive(Message)]
-struct HardState {
+#[derive(Clone, Copy, Message)]
+pub(crate) struct HardState {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub vote: u64,
     #[prost(uint64, tag = "3")]
-    commit: u64,
+    pub commit: u64,
+}
+
+/// The verified records of one file.
+pub(crate) struct Records<'a> {
+    name: &'a str,
+    file: &'a dyn Source,
+    /// The last file may end in a write that a crash has torn.
+    is_last: bool,
+    /// Runs through all files. None before the first record: older files are removed.
+    pub crc: Option<u32>,
+    /// Where the frame that was read last begins.
+    at: u64,
+    /// Where the next one begins.
+    next: u64,
+    /// Where the last record is, without its frame.
+    pub span: Range<u64>,
+    size: u64,
+    buffer: Bytes,
+    buffer_at: u64,
+}
+
+impl<'a> Records<'a> {
+    pub fn new(
+        name: &'a str,
+        file: &'a dyn Source,
+        is_last: bool,
+        crc: Option<u32>,
+    ) -> Result<Self, BackupError> {
+        Ok(Self {
+            name,
+            file,
+            is_last,
+            crc,
+            at: 0,
+            next: 0,
+            span: 0..0,
+            size: file.size()?,
+            buffer: Bytes::new(),
+            buffer_at: 0,
+        })
+    }
+
+    /// The error for the frame that was read last.
+    pub fn damaged(&self) -> BackupError {
+        BackupError::Wal(format!("is damaged in {}, at byte {}", self.name, self.at))
+    }
+
+    /// The next record; None at the end.
+    pub fn read(&mut self) -> Result<Option<Record>, BackupError> {
+        self.at = self.next;
+        let word = self.bytes(self.at, 8)?.first_chunk().copied();
+        let Some(word) = word.filter(|word| *word != [0; 8]) else {
+            return self.end();
+        };
+        let (start, length) = (self.at + 8, u64::from_le_bytes(word) & (u64::MAX >> 8));
+        let padded = length.next_multiple_of(8);
+        if u64::from(word[7] & 0x7f) != padded - length {
+            return Err(self.damaged());
+        }
+        let frame = self.bytes(start, padded)?;
+        (self.span, self.next) = (start..start + length, start + padded);
+        let record = (length <= frame.len() as u64).then(|| frame.slice(..length as usize));
+        match record.and_then(|bytes| self.verified(bytes)) {
+            Some(record) => Ok(Some(record)),
+            None if self.is_last && (self.next > self.size || is_torn(&frame, start)) => self.end(),
+            None => Err(self.damaged()),
+        }
+    }
+
+    /// A file gets its name once its first records are synced, so it is never empty.
+    fn end(&self) -> Result<Option<Record>, BackupError> {
+        match self.at {
+            0 => Err(self.damaged()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Up to `length` bytes; fewer at the end of the file. Offsets never decrease.
+    fn bytes(&mut self, offset: u64, length: u64) -> Result<Bytes, BackupError> {
+        let offset = offset.min(self.size);
+        let length = length.min(self.size - offset);
+        if offset + length > self.buffer_at + self.buffer.len() as u64 {
+            let mut buffer = vec![0; length.max(READ_BYTES).min(self.size - offset) as usize];
+            self.file.fill(&mut buffer, offset)?;
+            (self.buffer, self.buffer_at) = (buffer.into(), offset);
+        }
+        let start = (offset - self.buffer_at) as usize;
+        Ok(self.buffer.slice(start..start + length as usize))
+    }
+
+    fn verified(&mut self, bytes: Bytes) -> Option<Record> {
+        let record = Record::decode(bytes).ok()?;
+        let before = self.crc.or((record.kind == CRC).then_some(record.crc))?;
+        self.crc = Some(record.crc);
+        (crc32c::crc32c_append(before, &record.data) == record.crc).then_some(record)
+    }
 }
 
 /// A request to etcd 2's store, bare or wrapped: either has this field, and no other request does.
@@ -85,45 +189,17 @@ impl Tail {
         file: &dyn Source,
         is_last: bool,
     ) -> Result<(), BackupError> {
-        let damaged = |at| BackupError::Wal(format!("is damaged in {name}, at byte {at}"));
-        let (size, mut at) = (file.size()?, 0);
-        while at + 8 <= size {
-            let mut word = [0; 8];
-            file.fill(&mut word, at)?;
-            let (start, length) = (at + 8, u64::from_le_bytes(word) & (u64::MAX >> 8));
-            if word == [0; 8] {
-                break;
-            }
-            let padded = length.next_multiple_of(8);
-            if u64::from(word[7] & 0x7f) != padded - length {
-                return Err(damaged(at));
-            }
-            let mut frame = vec![0; padded.min(size - start) as usize];
-            file.fill(&mut frame, start)?;
-            let record = frame
-                .get(..length as usize)
-                .and_then(|bytes| self.verified(bytes));
-            match record {
-                Some(record) => self.take(record).ok_or_else(|| damaged(at))?,
-                None if is_last && (start + padded > size || is_torn(&frame, start)) => break,
-                None => return Err(damaged(at)),
-            }
+        let mut records = Records::new(name, file, is_last, self.crc)?;
+        while let Some(record) = records.read()? {
+            self.take(record).ok_or_else(|| records.damaged())?;
             if self.bytes > TAIL_BYTES_MAX {
                 return Err(BackupError::Wal(
                     "is too far ahead of its backend".to_owned(),
                 ));
             }
-            at = start + padded;
         }
-        // A file gets its name once its first records are synced.
-        if at == 0 { Err(damaged(0)) } else { Ok(()) }
-    }
-
-    fn verified(&mut self, bytes: &[u8]) -> Option<Record> {
-        let record = Record::decode(bytes).ok()?;
-        let before = self.crc.or((record.kind == CRC).then_some(record.crc))?;
-        self.crc = Some(record.crc);
-        (crc32c::crc32c_append(before, &record.data) == record.crc).then_some(record)
+        self.crc = records.crc;
+        Ok(())
     }
 
     fn take(&mut self, record: Record) -> Option<()> {

@@ -116,6 +116,11 @@ impl<'a> Reader<'a> {
         self.meta.pages.saturating_mul(self.meta.page_bytes.into())
     }
 
+    /// The number of the newest transaction.
+    pub fn transaction(&self) -> u64 {
+        self.meta.transaction
+    }
+
     /// The buckets, in order of their names.
     pub fn buckets(&self) -> Result<Vec<Bucket>, ReadError> {
         let mut buckets = Vec::new();
@@ -141,9 +146,22 @@ impl<'a> Reader<'a> {
     pub fn scan<E: From<ReadError>>(
         &self,
         bucket: &Bucket,
+        visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.scan_after(bucket, &[], visit)
+    }
+
+    /// The same for the keys greater than `after`. Subtrees without such a key are not read.
+    pub fn scan_after<E: From<ReadError>>(
+        &self,
+        bucket: &Bucket,
+        after: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut walk = Walk::new(self, 0);
+        let mut walk = Walk {
+            after,
+            ..Walk::new(self, 0)
+        };
         match bucket.root {
             0 => walk.node(self.meta.root, &bucket.inline, 0, &mut visit),
             root => walk.page(root, 0, &mut visit),
@@ -161,6 +179,8 @@ struct Walk<'a> {
     pages_left: u64,
     /// Empty before the first, which no key is.
     last_key: Vec<u8>,
+    /// Keys up to this one are skipped.
+    after: &'a [u8],
 }
 
 impl<'a> Walk<'a> {
@@ -170,6 +190,7 @@ impl<'a> Walk<'a> {
             flags,
             pages_left: reader.meta.pages,
             last_key: Vec::new(),
+            after: &[],
         }
     }
 
@@ -222,10 +243,18 @@ impl<'a> Walk<'a> {
         let mut elements = (HEADER_BYTES..end).step_by(ELEMENT_BYTES);
         match header.kind {
             page::BRANCH if depth == DEPTH_MAX => Err(damaged("the tree is too deep")),
-            page::BRANCH if header.count > 0 => elements.try_for_each(|at| {
-                follow(page, &mut end, at, 0).ok_or_else(outside)?;
-                self.page(u64_at(page, at + 8).ok_or_else(outside)?, depth + 1, visit)
-            }),
+            page::BRANCH if header.count > 0 => {
+                let mut children = Vec::new();
+                for at in elements {
+                    let first_key = follow(page, &mut end, at, 0).ok_or_else(outside)?;
+                    if !self.after.is_empty() && first_key <= self.after {
+                        children.clear();
+                    }
+                    children.push(u64_at(page, at + 8).ok_or_else(outside)?);
+                }
+                let mut children = children.into_iter();
+                children.try_for_each(|child| self.page(child, depth + 1, visit))
+            }
             page::LEAF => elements.try_for_each(|at| {
                 let key = follow(page, &mut end, at, 4).ok_or_else(outside)?;
                 let value = take(page, &mut end, at + 12).ok_or_else(outside)?;
@@ -236,6 +265,9 @@ impl<'a> Walk<'a> {
                     return Err(damaged("its keys are out of order"));
                 }
                 key.clone_into(&mut self.last_key);
+                if key <= self.after {
+                    return Ok(());
+                }
                 visit(key, value)
             }),
             _ => Err(damaged("it is neither a branch nor a leaf")),

@@ -110,3 +110,21 @@ fn damage_is_named() {
         Err(ReadError::Short { .. })
     ));
 }
+
+#[test]
+fn a_scan_continues_after_any_key() {
+    let records = records(700, 300, 10);
+    let file = write(&records);
+    let reader = Reader::open(&file).unwrap();
+    let buckets = reader.buckets().unwrap();
+    let bucket = buckets.iter().find(|found| found.name == b"full").unwrap();
+    for (at, (after, _)) in records.iter().enumerate() {
+        let mut rest = records[at + 1..].iter();
+        let scanned = reader.scan_after(bucket, after, |key, _| {
+            assert_eq!(key, rest.next().unwrap().0);
+            Ok::<_, ReadError>(())
+        });
+        scanned.unwrap();
+        assert_eq!(rest.len(), 0);
+    }
+}

@@ -1,0 +1,298 @@
+//! The Raft log that etcd's WAL amounts to.
+//!
+//! The WAL is append-only. An entry replaces those from its index on. A snapshot record whose entry the log does not
+//! have was received from the leader, and replaces all entries that were written before it. It counts only once the
+//! commit index has reached it: etcd writes the record before the hard state.
+//!
+//! Only the places of entries are held in memory.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use prost::Message;
+use rusd_bbolt::Source;
+use rusd_proto::conf_change::ConfChange;
+use rusd_proto::etcdserverpb::InternalRaftRequest;
+use rusd_proto::ids::{ClusterId, MemberId};
+use rusd_proto::odd_entry::OddEntry;
+use rusd_proto::raftpb::{ConfState, Entry, EntryType};
+use rusd_proto::request::has_plain_password;
+use rusd_storage::LogPosition;
+
+use super::{RaftState, Refusal};
+use crate::BackupError;
+use crate::wal::{CRC, ENTRY, HARD_STATE, HardState, IDS, Record, Records, SNAPSHOT};
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct Ids {
+    #[prost(uint64, tag = "1")]
+    member: u64,
+    #[prost(uint64, tag = "2")]
+    cluster: u64,
+}
+
+/// A snapshot record.
+#[derive(Clone, Message)]
+pub(super) struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(message, optional, tag = "3")]
+    pub conf: Option<ConfState>,
+}
+
+#[derive(Message)]
+struct V2Request {
+    #[prost(string, tag = "2")]
+    method: String,
+    #[prost(string, tag = "3")]
+    path: String,
+}
+
+/// Where a record is. Later records are greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    file: u32,
+    offset: u64,
+    length: u32,
+}
+
+#[derive(Clone, Copy)]
+struct Slot {
+    index: u64,
+    term: u64,
+    place: Place,
+}
+
+#[derive(Default)]
+pub(super) struct Wal {
+    ids: Option<Ids>,
+    hard_state: HardState,
+    /// Entries before this one are not kept.
+    oldest: u64,
+    /// Consecutive entries.
+    slots: VecDeque<Slot>,
+    /// Committed snapshots, ascending.
+    snapshots: Vec<(Snapshot, Place)>,
+    /// The membership changes and their indexes. After [`settle`](Self::settle), the applied ones since the snapshot.
+    pub changes: Vec<(u64, Bytes)>,
+    /// The last entry that writes a key of the v2 API; 0 if there is none.
+    pub v2_write: u64,
+}
+
+fn refuse(error: BackupError) -> Refusal {
+    match error {
+        BackupError::Wal(reason) => Refusal::Wal(reason),
+        error => Refusal::Wal(format!("cannot be read: {error}")),
+    }
+}
+
+impl Wal {
+    /// Reads and verifies all files, for a backend that has applied the log through `applied`.
+    pub fn read<S: Source>(
+        files: &[(String, S)],
+        applied: u64,
+        catch_up_entries: u64,
+    ) -> Result<Self, Refusal> {
+        let mut wal = Self {
+            oldest: applied.saturating_sub(catch_up_entries),
+            ..Self::default()
+        };
+        let mut crc = None;
+        for ((name, file), number) in files.iter().zip(0u32..) {
+            let is_last = number as usize + 1 == files.len();
+            let mut records = Records::new(name, file, is_last, crc).map_err(refuse)?;
+            while let Some(record) = records.read().map_err(refuse)? {
+                let span = &records.span;
+                let place = u32::try_from(span.end - span.start).map(|length| Place {
+                    file: number,
+                    offset: span.start,
+                    length,
+                });
+                let taken = place.ok().and_then(|place| wal.take(record, place));
+                taken.ok_or_else(|| refuse(records.damaged()))?;
+            }
+            crc = records.crc;
+        }
+        let commit = wal.hard_state.commit.max(applied);
+        let snapshots = &mut wal.snapshots;
+        snapshots.retain(|(snapshot, _)| snapshot.index <= commit);
+        snapshots.sort_by_key(|(snapshot, _)| snapshot.index);
+        Ok(wal)
+    }
+
+    fn take(&mut self, record: Record, place: Place) -> Option<()> {
+        match record.kind {
+            ENTRY => {
+                let entry = Entry::decode(record.data).ok();
+                self.append(entry.filter(|entry| entry.index < 1 << 63)?, place);
+            }
+            HARD_STATE => self.hard_state = HardState::decode(record.data).ok()?,
+            IDS => {
+                let ids = Ids::decode(record.data).ok()?;
+                return (*self.ids.get_or_insert(ids) == ids).then_some(());
+            }
+            SNAPSHOT => {
+                let snapshot = Snapshot::decode(record.data).ok()?;
+                self.snapshots.push((snapshot, place));
+            }
+            CRC => {}
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn append(&mut self, entry: Entry, place: Place) {
+        let Entry { index, term, .. } = entry;
+        while self.slots.back().is_some_and(|slot| slot.index >= index) {
+            self.slots.pop_back();
+        }
+        // Only a received snapshot leaves a gap. Without one, `settle` misses entries.
+        if self.slots.back().is_some_and(|slot| slot.index + 1 < index) {
+            self.slots.clear();
+        }
+        if index >= self.oldest {
+            self.slots.push_back(Slot { index, term, place });
+        }
+        while self.changes.last().is_some_and(|(at, _)| *at >= index) {
+            self.changes.pop();
+        }
+        if entry.r#type != EntryType::EntryNormal as i32 {
+            let data = Bytes::copy_from_slice(&entry.data);
+            self.changes.push((index, data));
+        } else if writes_v2_key(entry.data) {
+            self.v2_write = index;
+        }
+    }
+
+    /// The newest committed snapshot; that of index 0 if there is none.
+    pub fn snapshot(&self) -> Snapshot {
+        let newest = self.snapshots.last();
+        newest.map_or_else(Snapshot::default, |(snapshot, _)| snapshot.clone())
+    }
+
+    fn term_at(&self, index: u64) -> Option<u64> {
+        let at = index.checked_sub(self.slots.front()?.index)?;
+        Some(self.slots.get(usize::try_from(at).ok()?)?.term)
+    }
+
+    /// Drops the entries that received snapshots replaced, and finds the entry before the first that remains.
+    fn truncate(&mut self) -> Option<LogPosition> {
+        let mut truncated = None;
+        for (Snapshot { index, term, .. }, place) in self.snapshots.clone() {
+            let is_before = self
+                .slots
+                .front()
+                .is_some_and(|first| index + 1 < first.index);
+            // The log never begins at 0: rusd could not rebuild etcd's state from the entries alone.
+            if index == 0 || is_before || self.term_at(index) == Some(term) {
+                continue;
+            }
+            let conflicts = self.term_at(index).is_some();
+            self.slots
+                .retain(|slot| slot.index > index && (!conflicts || slot.place > place));
+            truncated = Some(LogPosition { index, term });
+        }
+        let first = self.slots.front().map(|first| first.index);
+        let adjoins = |at: &LogPosition| first.is_none_or(|first| first == at.index + 1);
+        truncated.filter(adjoins).or_else(|| {
+            let Slot { index, term, .. } = self.slots.pop_front()?;
+            Some(LogPosition { index, term })
+        })
+    }
+
+    /// Checks that the log continues from the backend, which is at `backend`.
+    pub fn settle(&mut self, backend: LogPosition) -> Result<RaftState, Refusal> {
+        let unfit = |reason: String| Err(Refusal::Wal(reason));
+        let Some(ids) = self.ids.filter(|ids| ids.member != 0) else {
+            return unfit("does not name its member".to_owned());
+        };
+        let (index, truncated) = (backend.index, self.truncate().unwrap_or_default());
+        let last = self.slots.back();
+        let (last_index, last_term) = last.map_or((truncated.index, truncated.term), |slot| {
+            (slot.index, slot.term)
+        });
+        let at_start = (index == truncated.index && index > 0).then_some(truncated.term);
+        let Some(term) = self.term_at(index).or(at_start) else {
+            return unfit(format!("lacks entry {index}, where its backend is"));
+        };
+        // etcd 3.4 noted no term.
+        if ![0, term].contains(&backend.term) {
+            return unfit(format!(
+                "has term {term} at entry {index}, where its backend has term {}",
+                backend.term
+            ));
+        }
+        let hard_state = self.hard_state;
+        if hard_state.commit > last_index {
+            return unfit(format!(
+                "ends at entry {last_index}, but entry {} is committed",
+                hard_state.commit
+            ));
+        }
+        let since = self.snapshot().index;
+        self.changes.retain(|(at, _)| since < *at && *at <= index);
+        Ok(RaftState {
+            cluster: ClusterId(ids.cluster),
+            member: MemberId(ids.member),
+            // Entries are written before the hard state. If that was torn off, nothing was promised in their term.
+            term: hard_state.term.max(last_term),
+            vote: if last_term > hard_state.term {
+                0
+            } else {
+                hard_state.vote
+            },
+            // etcd does not sync a hard state in which only the commit index changed.
+            commit: hard_state.commit.max(index),
+            truncated,
+            applied: LogPosition { index, term },
+            last_index,
+        })
+    }
+
+    pub fn bytes(&self) -> u64 {
+        let lengths = self.slots.iter().map(|slot| u64::from(slot.place.length));
+        lengths.sum()
+    }
+
+    /// Reads the entries again.
+    pub fn entries<'a, S: Source>(
+        &'a self,
+        files: &'a [(String, S)],
+        applied: u64,
+    ) -> impl Iterator<Item = Result<Entry, Refusal>> {
+        self.slots.iter().map(move |&Slot { index, place, .. }| {
+            let changed = || Refusal::Wal(format!("changed at entry {index} while it was read"));
+            let (_, file) = files.get(place.file as usize).ok_or_else(changed)?;
+            let mut bytes = vec![0; place.length as usize];
+            let read = file.fill(&mut bytes, place.offset);
+            read.map_err(|error| refuse(error.into()))?;
+            let entry =
+                Record::decode(Bytes::from(bytes)).and_then(|record| Entry::decode(record.data));
+            match entry.ok().filter(|entry| entry.index == index) {
+                Some(entry) if index <= applied || can_apply(&entry) => Ok(entry),
+                Some(_) => Err(Refusal::Entry(index)),
+                None => Err(changed()),
+            }
+        })
+    }
+}
+
+/// The v2 API keeps its keys under `/1`.
+fn writes_v2_key(data: Bytes) -> bool {
+    V2Request::decode(data).is_ok_and(|request| {
+        matches!(&*request.method, "PUT" | "POST") && request.path.starts_with("/1/")
+    })
+}
+
+fn can_apply(entry: &Entry) -> bool {
+    if entry.r#type != EntryType::EntryNormal as i32 {
+        let is_known = entry.r#type == EntryType::EntryConfChange as i32;
+        return is_known && ConfChange::decode(&entry.data).is_ok();
+    }
+    match InternalRaftRequest::decode(entry.data.clone()) {
+        Ok(request) => !has_plain_password(&request),
+        Err(_) => OddEntry::read(&entry.data).is_some(),
+    }
+}
