@@ -26,6 +26,7 @@
 pub mod error;
 mod files;
 pub mod force;
+mod import;
 mod inherited;
 pub mod segment;
 pub mod state;
@@ -35,6 +36,7 @@ mod wire;
 pub mod writer;
 
 pub use error::{LogError, WAY_OUT};
+pub use import::Imported;
 pub use inherited::Inherited;
 pub use state::{Conf, Identity, Serial, Truncated, Vote};
 pub use tail::{LogTail, StableEntries};
