@@ -11,6 +11,7 @@
 //!   auth         logins, signing keys    password-*
 //! ```
 
+mod adoption;
 mod auth;
 mod bootstrap;
 mod clock;
@@ -31,10 +32,11 @@ use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker};
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
+pub(crate) use adoption::adopt;
 use bootstrap::{BootstrapError, BootstrapParts};
 use graph::{Graph, Unlinked};
-pub(crate) use parts::Parts;
-use parts::{NodeParts, RequestParts};
+use parts::RequestParts;
+pub(crate) use parts::{NodeParts, Parts};
 use peering::Peering;
 use rusd_messages::mvcc::Defragment;
 use rusd_messages::peers::AskLeader;

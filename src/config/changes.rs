@@ -29,6 +29,8 @@ pub struct Values {
     /// Whether `--report-version` is set, even if to 3.7.1.
     pub(super) is_version_given: bool,
     read_mode: ReadMode,
+    /// `--adopt-etcd-data`.
+    pub(super) adopts_etcd_data: bool,
 }
 
 /// A setting that has another value now.
@@ -63,6 +65,7 @@ impl Values {
                 .get::<String>("report-version")
                 .is_ok_and(|text| !text.is_empty()),
             read_mode: settings.get("read-mode")?,
+            adopts_etcd_data: settings.get("adopt-etcd-data")?,
         })
     }
 

@@ -58,6 +58,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// `--adopt-etcd-data`. It is no field of [`Member`], because programs construct that.
+    pub fn adopts_etcd_data(&self) -> bool {
+        self.values.adopts_etcd_data
+    }
+
     /// How long a request may take inside the server before its caller gets a timeout: a disk that stalls and two
     /// elections.
     pub fn request_timeout(&self) -> Duration {

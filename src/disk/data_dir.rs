@@ -14,8 +14,8 @@
 //! a directory here: etcd fails to open it, and stops before it writes anything.
 
 use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, names};
-use super::migration;
 use super::plan::{Found, Part};
+use super::{adoption, migration};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -33,10 +33,17 @@ const FILE_MODE: u32 = 0o600;
 pub enum DataDirError {
     /// etcd has made it.
     #[error(
-        "the data directory {path} was made by Go etcd, whose files rusd does not serve: import it with `rusdutl \
+        "the data directory {path} was made by Go etcd, whose files rusd does not serve. To convert it and continue as \
+         the same member, start with --adopt-etcd-data. To start a new cluster with its data, import it with `rusdutl \
          snapshot restore {path} --data-dir NEW`, and start with that --data-dir"
     )]
     GoEtcd { path: PathBuf },
+    /// `--adopt-etcd-data` refused it, or failed before it changed etcd's files.
+    #[error("cannot adopt etcd's data directory {path}, and its data is unchanged: {reason}")]
+    NotAdopted { path: PathBuf, reason: String },
+    /// An adoption has passed its commit point.
+    #[error("the adoption of etcd's data directory {path} is unfinished: {remedy}")]
+    Adopting { path: PathBuf, remedy: String },
     /// `rusdutl` was ended while it filled it.
     #[error(
         "the restore into the data directory {path} was not finished: empty the directory, and restore again"
@@ -167,9 +174,11 @@ impl DataDir {
         path.join("member").join(FORMAT_FILE).exists() || path.join(FORMAT_FILE).exists()
     }
 
-    /// Makes or opens `path`, and migrates it if it has format 1. The log goes to `log_dir` if that is given.
+    /// Makes or opens `path`, migrates it if it has format 1, and finishes an interrupted adoption. The log goes to
+    /// `log_dir` if that is given.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Self, DataDirError> {
         let layout = Layout::new(path, log_dir);
+        adoption::resume(&layout)?;
         // A refusal comes before anything is created.
         let (found, _) = layout.inspect()?;
         let is_new = !found.has_format && !found.has_data && !found.needs_old_lock();
@@ -245,7 +254,7 @@ pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Takes a directory of ours, whoever made it, and what is in it away from everybody else.
-fn make_private(path: &Path) -> Result<(), DataDirError> {
+pub(super) fn make_private(path: &Path) -> Result<(), DataDirError> {
     let failed = |source| io_error("make private", path, source);
     fs::set_permissions(path, Permissions::from_mode(MODE)).map_err(failed)?;
     for entry in fs::read_dir(path).map_err(failed)? {
@@ -268,7 +277,7 @@ fn old_lock(layout: &Layout, found: &Found) -> Result<Option<File>, DataDirError
 }
 
 /// Takes the lock file in `dir`, which belongs to the data directory `root`.
-fn lock(dir: &Path, root: &Path) -> Result<File, DataDirError> {
+pub(super) fn lock(dir: &Path, root: &Path) -> Result<File, DataDirError> {
     let path = dir.join(LOCK_FILE);
     let mut file = OpenOptions::new()
         .read(true)

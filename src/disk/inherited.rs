@@ -19,7 +19,6 @@ pub(crate) fn of(survey: &Survey) -> Inherited {
 impl Survey {
     /// Stores the apply mode in an adopted state, whose engine has all that it has applied, and the version to report
     /// in its log. The caller makes the engine durable.
-    #[allow(dead_code)]
     pub(crate) fn store(&self, log: &mut Log, machine: &mut StateMachine) -> Result<(), DiskError> {
         let modes = self.modes_at(machine.applied().0.0);
         machine.assume_modes(modes).map_err(RecoveryError::State)?;

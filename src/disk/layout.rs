@@ -72,6 +72,12 @@ impl Layout {
 
     /// What is there and the next step; or why the directory is refused.
     pub(super) fn inspect(&self) -> Result<(Found, Option<Step>), DataDirError> {
+        if super::adoption::is_committed(self) {
+            return Err(DataDirError::Adopting {
+                path: self.root.clone(),
+                remedy: "start rusd on it, with the same --wal-dir, to finish it".to_owned(),
+            });
+        }
         let found = self.find()?;
         match plan::next(&found) {
             Ok(step) => Ok((found, step)),
@@ -196,7 +202,7 @@ fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Whether two paths lead to one directory.
-fn is_same(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     let resolved = fs::canonicalize(one).ok();
     one == other || resolved.is_some() && resolved == fs::canonicalize(other).ok()
 }
@@ -268,6 +274,6 @@ pub(super) fn has_log(dir: &Path) -> Result<bool, DataDirError> {
     Ok(false)
 }
 
-fn has_etcd_log(dir: &Path) -> Result<bool, DataDirError> {
+pub(super) fn has_etcd_log(dir: &Path) -> Result<bool, DataDirError> {
     Ok(names(dir)?.iter().any(|name| name.ends_with(".wal")))
 }

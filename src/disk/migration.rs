@@ -129,7 +129,7 @@ fn sync_member(layout: &Layout) -> Result<(), DataDirError> {
     sync(&layout.root)
 }
 
-fn sync(dir: &Path) -> Result<(), DataDirError> {
+pub(super) fn sync(dir: &Path) -> Result<(), DataDirError> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())
         .map_err(|source| io_error("sync", dir, source))

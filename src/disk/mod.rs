@@ -3,6 +3,7 @@
 //! ```text
 //!   DataDir    the directory is ours, and nobody else's  (data_dir)
 //!              created or migrated step by step          (layout, plan, migration)
+//!              or converted from etcd's                  (adoption)
 //!   Log        opened                                    (log)
 //!   storage    opened, or rebuilt from the log           (recovery)
 //!              or else to be fetched from another member (others)
@@ -11,6 +12,7 @@
 //! Everything here happens before the first actor starts, on the thread that starts the member; or in
 //! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline, stopped).
 
+pub(crate) mod adoption;
 pub(crate) mod compatibility;
 mod data_dir;
 mod error;

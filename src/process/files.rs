@@ -1,5 +1,7 @@
-//! Who may read the files that the process makes.
+//! Who may read the files that the process makes, and whether another process has locked a file.
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 
 /// Nobody but the owner.
@@ -20,4 +22,14 @@ pub fn make_files_private() {
 /// to say. `None` if that was not called.
 pub fn socket_mode() -> Option<u32> {
     UMASK_BEFORE.get().map(|before| 0o777 & !before)
+}
+
+/// Whether another process holds an fcntl(2) write lock on a file, as etcd does on its WAL. flock(2) misses those.
+pub(crate) fn has_record_lock(file: &File) -> bool {
+    // SAFETY: the struct consists of integers, for which zero is valid. A start and a length of 0 cover the whole file.
+    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+    lock.l_type = libc::F_RDLCK as libc::c_short;
+    // SAFETY: the descriptor is open while `file` is borrowed, and F_GETLK writes only to the struct that it is given.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLK, &raw mut lock) };
+    result == 0 && lock.l_type != libc::F_UNLCK as libc::c_short
 }

@@ -13,6 +13,7 @@ mod notify;
 mod signals;
 
 pub use end::{install_panic_hook, storage_is_open};
+pub(crate) use files::has_record_lock;
 pub use files::{make_files_private, socket_mode};
 pub use limits::{
     lock_memory, open_files, open_files_limit, page_bytes, raise_open_files_limit,

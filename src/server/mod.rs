@@ -12,11 +12,12 @@ pub use error::ServeError;
 use crate::api;
 use crate::config::{Config, MetricsDetail};
 use crate::disk::DataDir;
+use crate::disk::adoption::Locked;
 use crate::http::{Http, Surface};
-use crate::node::{Node, Parts};
+use crate::node::{self, Node, NodeParts, Parts};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
-use crate::tls::Endpoints;
+use crate::tls::{Connector, Endpoints};
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
 use std::io;
@@ -44,12 +45,15 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::health::init();
     crate::http::metrics::init();
     crate::process_metrics::init();
+    let adopts = config.adopts_etcd_data();
     let parts = Parts::of(config);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
-    let data_dir = DataDir::open(&parts.data_dir, parts.wal_dir.as_deref())?;
+    let locked = Locked::open(&parts.data_dir, parts.wal_dir.as_deref(), adopts)?;
+    // The directory stays locked until the runtime has stopped.
+    let mut held = None;
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let runtime = runtime("grpc", threads)?;
-    let ended = runtime.block_on(serve(parts, &data_dir, &mut signal))?;
+    let ended = runtime.block_on(serve(parts, locked, &mut held, &mut signal))?;
     runtime.shutdown_timeout(DRAIN_TIMEOUT);
     Ok(ended)
 }
@@ -97,7 +101,8 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 /// Serves until something ends it.
 async fn serve(
     parts: Parts,
-    data_dir: &DataDir,
+    locked: Locked,
+    held: &mut Option<DataDir>,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
     let has_gateway = parts.listen.gateway;
@@ -114,10 +119,10 @@ async fn serve(
         server.accept(listener, None, Some(probes.clone()));
     }
     let connector = tls.connector.with_local_address(parts.local_address);
-    // A member without data may wait long for others.
+    // An adoption may take long, and a member without data may wait long for others.
     let mut node = tokio::select! {
-        node = Node::launch(parts.node, data_dir, connector) => match node {
-            Err(error) if error.report_removal() => return Ok(Ended::Removed),
+        node = launch(parts.node, locked, held, connector) => match node {
+            Err(ServeError::Node(error)) if error.report_removal() => return Ok(Ended::Removed),
             node => node?,
         },
         signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
@@ -159,6 +164,20 @@ async fn serve(
     };
     shut_down(ended, server, node).await;
     Ok(ended)
+}
+
+/// Adopts etcd's directory if there is one, and starts the node.
+async fn launch(
+    parts: NodeParts,
+    locked: Locked,
+    held: &mut Option<DataDir>,
+    connector: Connector,
+) -> Result<Node, ServeError> {
+    let data_dir = match locked {
+        Locked::Rusd(data_dir) => data_dir,
+        Locked::Etcd(etcd) => node::adopt(etcd, &parts, &connector).await?,
+    };
+    Ok(Node::launch(parts, held.insert(data_dir), connector).await?)
 }
 
 /// Stops serving, so that the other members can continue without this one.

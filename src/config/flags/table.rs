@@ -235,6 +235,9 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Do not sync writes to disk. A power failure can then lose acknowledged writes.";
     }
     Rusd {
+        "adopt-etcd-data", Bool, "false", Works,
+            "If the data directory is that of a stopped etcd member, convert it and continue as the same member. No \
+             effect on any other directory.";
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
             "Storage engine. redb has bounded memory use. store is also bounded, compresses data and bypasses the \
              page cache. sled keeps the working set in memory. auto: the engine that created the data directory, or \

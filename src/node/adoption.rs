@@ -1,0 +1,60 @@
+//! Runs `--adopt-etcd-data` before the node starts, while the server answers probes and signals.
+
+use super::NodeParts;
+use crate::disk::adoption::{EtcdDir, Settings};
+use crate::disk::{DataDir, DataDirError};
+use crate::peer::Survey;
+use crate::tls::Connector;
+use std::path::Path;
+use std::{io, thread};
+use tokio::sync::oneshot;
+
+/// Checks etcd's directory and the other members, converts the directory and opens the result.
+pub(crate) async fn adopt(
+    etcd: EtcdDir,
+    parts: &NodeParts,
+    connector: &Connector,
+) -> Result<DataDir, DataDirError> {
+    let settings = Settings::new(parts.disk.clone(), parts.actors.raft.catch_up_entries);
+    let path = etcd.path().to_owned();
+    let checked = on_thread(&path, move || etcd.check(settings)).await?;
+    let (others, cluster_version) = (checked.others(), checked.cluster_version());
+    let given = parts
+        .requests
+        .is_version_given
+        .then_some(parts.requests.version);
+    let takes_etcd = parts.peers.takes_etcd;
+    let survey = Survey::take(
+        connector,
+        &others,
+        cluster_version.as_deref(),
+        takes_etcd,
+        given,
+    );
+    let survey = survey.await.map_err(|misfit| DataDirError::NotAdopted {
+        path: path.clone(),
+        reason: misfit.to_string(),
+    })?;
+    on_thread(&path, move || checked.convert(survey)).await
+}
+
+/// Unlike a blocking task, the thread does not delay the exit of the process. The work may be killed at any point.
+async fn on_thread<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce() -> Result<T, DataDirError> + Send + 'static,
+) -> Result<T, DataDirError> {
+    let failed = |source| DataDirError::Io {
+        doing: "run the thread that adopts",
+        path: path.to_owned(),
+        source,
+        remedy: "",
+    };
+    let (sender, result) = oneshot::channel();
+    let builder = thread::Builder::new().name("adoption".to_owned());
+    builder
+        .spawn(move || drop(sender.send(work())))
+        .map_err(failed)?;
+    result
+        .await
+        .map_err(|gone| failed(io::Error::other(gone)))?
+}
