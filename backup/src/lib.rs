@@ -15,6 +15,7 @@ mod error;
 mod export;
 mod image;
 mod refound;
+pub mod rusd_only;
 mod schema;
 mod status;
 mod v2_roster;

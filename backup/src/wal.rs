@@ -10,6 +10,8 @@
 //! An entry replaces those from its index on. All that remain are applied, also beyond the logged commit index: etcd
 //! acknowledges before it notes that. The price is that a write whose client got no answer may take effect.
 
+mod writer;
+
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -22,6 +24,8 @@ use rusd_proto::{EtcdError, raftpb};
 use rusd_state::{Entry, EntryKind, StateMachine};
 
 use crate::BackupError;
+
+pub use writer::{SEGMENT_BYTES, WalWriter, snap_file};
 
 pub(crate) const IDS: i64 = 1;
 pub(crate) const ENTRY: i64 = 2;
@@ -54,6 +58,34 @@ pub(crate) struct HardState {
     pub vote: u64,
     #[prost(uint64, tag = "3")]
     pub commit: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Ids {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster: u64,
+}
+
+/// A snapshot record.
+#[derive(Clone, Message)]
+pub(crate) struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(message, optional, tag = "3")]
+    pub conf: Option<raftpb::ConfState>,
+}
+
+/// The file in `member/snap` that belongs to a snapshot record. It holds a `raftpb.Snapshot`.
+#[derive(Message)]
+pub(crate) struct SnapFile {
+    #[prost(uint32, tag = "1")]
+    pub crc: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub data: Bytes,
 }
 
 /// The verified records of one file.

@@ -49,6 +49,12 @@ pub enum DataDirError {
         "the restore into the data directory {path} was not finished: empty the directory, and restore again"
     )]
     Unfinished { path: PathBuf },
+    /// `rusdutl revert` was interrupted after its commit point.
+    #[error(
+        "the revert of the data directory {path} to etcd was interrupted: run `rusdutl revert` again, with the same \
+         --data-dir and --wal-dir"
+    )]
+    Reverting { path: PathBuf },
     /// Another process has it.
     #[error(
         "the data directory {path} is in use by another process (pid {pid}): stop that process or choose another \

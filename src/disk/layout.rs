@@ -19,6 +19,9 @@ pub(super) const FORMAT_1: &str = "rusd data format 1\n";
 /// What a migration replaces that with.
 pub(super) const MARK: &str = "rusd data format 2, in member/\n";
 
+/// The content of `member/FORMAT` from the commit point of `rusdutl revert` until its end.
+pub(super) const REVERTING: &str = "rusd data, being reverted to etcd\n";
+
 /// What `member/` may hold before it has a format. `lost+found` lies at the root of a fresh file system.
 const MEMBER_NAMES: [&str; 5] = [LOCK_FILE, "FORMAT.tmp", "lost+found", "snap", "wal"];
 /// Bytes that are read of a file to tell what it is.
@@ -89,6 +92,10 @@ impl Layout {
         if is_member(&self.root) {
             let path = self.root.clone();
             return Err(DataDirError::IsMember { path });
+        }
+        if matches!(format_of(&self.member, &[REVERTING]), Ok(Some(_))) {
+            let path = self.root.clone();
+            return Err(DataDirError::Reverting { path });
         }
         let top = match format_of(&self.root, &[FORMAT_1, MARK])? {
             None => Top::Absent,

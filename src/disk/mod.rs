@@ -27,6 +27,7 @@ mod plan;
 mod promise;
 mod recovery;
 mod restore;
+mod revert;
 mod stopped;
 
 pub use data_dir::DataDir;
@@ -37,6 +38,7 @@ pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
 pub use restore::Restoring;
+pub use revert::{Checked, Revert, RevertError};
 pub use stopped::Stopped;
 
 use crate::config::{Cluster, Storage, StorageEngine};

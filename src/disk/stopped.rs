@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Deeper than the directories of any engine. It ends a loop of symbolic links.
-const DEPTH_MAX: usize = 8;
+pub(super) const DEPTH_MAX: usize = 8;
 
 /// The directory of a stopped member, in either format. No server starts on it meanwhile.
 #[derive(Debug)]
@@ -142,7 +142,7 @@ fn lock_shared(path: &Path, root: &Path) -> Result<Option<File>, OfflineError> {
 }
 
 /// Copies directories and regular files, except storage that was moved aside as damaged. The copies are writable.
-fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
+pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
     fs::create_dir(to).map_err(OfflineError::at(to))?;
     let mut names = layout::names(from)?;
     names.retain(|name| !name.starts_with("damaged-"));

@@ -32,6 +32,7 @@ pub mod auth;
 mod check;
 mod digest;
 pub mod error;
+pub mod etcd_limits;
 pub mod kv;
 pub mod lease;
 pub mod machine;

@@ -257,6 +257,7 @@ const ROOMS: &[Room] = &[
             "domain",
             "flate2",
             "flume",
+            "fs2",
             "futures-core",
             "futures-util",
             "httlib-huffman",

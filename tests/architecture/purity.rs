@@ -12,6 +12,7 @@ const CORES: &[&str] = &[
     "state/src/",
     "src/disk/adoption/plan.rs",
     "src/disk/plan.rs",
+    "src/disk/revert/plan.rs",
     "storage/src/budget.rs",
     "storage/src/index/",
     "storage/src/key_range.rs",

@@ -15,32 +15,15 @@ use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_proto::odd_entry::OddEntry;
-use rusd_proto::raftpb::{ConfState, Entry, EntryType};
+use rusd_proto::raftpb::{Entry, EntryType};
 use rusd_proto::request::has_plain_password;
 use rusd_storage::LogPosition;
 
 use super::{RaftState, Refusal};
 use crate::BackupError;
-use crate::wal::{CRC, ENTRY, HARD_STATE, HardState, IDS, Record, Records, SNAPSHOT};
-
-#[derive(Clone, Copy, PartialEq, Message)]
-struct Ids {
-    #[prost(uint64, tag = "1")]
-    member: u64,
-    #[prost(uint64, tag = "2")]
-    cluster: u64,
-}
-
-/// A snapshot record.
-#[derive(Clone, Message)]
-pub(super) struct Snapshot {
-    #[prost(uint64, tag = "1")]
-    pub index: u64,
-    #[prost(uint64, tag = "2")]
-    pub term: u64,
-    #[prost(message, optional, tag = "3")]
-    pub conf: Option<ConfState>,
-}
+use crate::wal::{
+    CRC, ENTRY, HARD_STATE, HardState, IDS, Ids, Record, Records, SNAPSHOT, Snapshot,
+};
 
 #[derive(Message)]
 struct V2Request {

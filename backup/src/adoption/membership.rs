@@ -22,21 +22,14 @@ use rusd_storage::engine::WriteBatch;
 use rusd_storage::mvcc::Standing;
 use serde_json::Value;
 
-use super::log::{Snapshot, Wal};
+use super::log::Wal;
 use super::{Refusal, machine_of};
 use crate::schema::{SmallTrees, conf_state};
 use crate::v2_roster;
+use crate::wal::{SnapFile, Snapshot};
 
 /// A snapshot file of an unused v2 store has a few kilobytes.
 const SNAP_FILE_BYTES_MAX: u64 = 64 << 20;
-
-#[derive(Message)]
-struct SnapFile {
-    #[prost(uint32, tag = "1")]
-    crc: u32,
-    #[prost(bytes = "bytes", tag = "2")]
-    data: Bytes,
-}
 
 /// The members table, and the members that are learners to Raft.
 pub(super) fn resolve<S: Source>(

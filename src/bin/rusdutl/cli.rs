@@ -196,6 +196,20 @@ fn snapshot() -> Command {
         ])
 }
 
+fn revert() -> Command {
+    let target = flag(
+        "target-version",
+        "The etcd version that will run on it [default: the cluster version]",
+    );
+    Command::new("revert")
+        .about("Converts the data directory of a stopped member to etcd's format, in place")
+        .args([
+            data_dir(),
+            wal_dir(),
+            target.value_parser(["3.5", "3.6", "3.7"]),
+        ])
+}
+
 /// Parses a command line, which begins with the program.
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> clap::error::Result<ArgMatches> {
     let command = command();
@@ -243,6 +257,7 @@ pub fn command() -> Command {
             Command::new("check")
                 .about("Verifies a data directory and prints each problem with its remedy")
                 .args([data_dir(), wal_dir()]),
+            revert(),
             Command::new("completion")
                 .about("Prints a shell completion script")
                 .arg(shell.required(true)),

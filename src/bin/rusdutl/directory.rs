@@ -11,7 +11,7 @@ use std::time::Instant;
 const ENGINE: [&str; 3] = ["engine", "engine", "Engine"];
 
 /// An empty `--data-dir` is the working directory.
-fn data_dir(args: Args<'_>) -> &Path {
+pub fn data_dir(args: Args<'_>) -> &Path {
     args.path("data-dir").unwrap_or(Path::new("."))
 }
 

@@ -9,6 +9,7 @@ mod cli;
 mod directory;
 mod events;
 mod output;
+mod revert;
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)] // It defines a function of the C library.
 #[path = "../../sled_sync.rs"]
@@ -51,6 +52,7 @@ fn run(args: Args<'_>) -> Result {
         "hashkv" => snapshot::hash_kv(args),
         "defrag" => directory::defrag(args),
         "migrate" => directory::migrate(args),
+        "revert" => revert::run(args),
         "check" => directory::check(args),
         "completion" => {
             let (shell, mut script): (&clap_complete::Shell, _) = (args.get("SHELL")?, Vec::new());

@@ -74,6 +74,16 @@ impl Log {
         state::remover(&self.lost)
     }
 
+    /// The term, the vote and the commit index that were last written.
+    pub fn vote(&self) -> Vote {
+        self.vote
+    }
+
+    /// The member's newest start.
+    pub fn incarnation(&self) -> rusd_proto::Incarnation {
+        self.incarnation
+    }
+
     /// Whether forcing has begun and not finished.
     pub fn is_forcing(&self) -> bool {
         self.lost == FORCING_NOTE
