@@ -57,14 +57,18 @@ func (l *ledger) preload(keys int64) {
 	l.acknowledged, l.preloaded = nil, l.attempts.Load()
 }
 
-func (l *ledger) summary() string {
-	puts := l.acknowledged
-	var took []time.Duration
-	var gap time.Duration
+// delays are how long each put took, and the longest time without an acknowledgement.
+func delays(puts []entry) (took []time.Duration, gap time.Duration) {
 	for i, e := range puts {
 		took = append(took, e.done.Sub(e.due))
 		gap = max(gap, e.done.Sub(puts[max(0, i-1)].done))
 	}
+	return took, gap
+}
+
+func (l *ledger) summary() string {
+	puts := l.acknowledged
+	took, gap := delays(puts)
 	slices.Sort(took)
 	n := len(puts)
 	row := fmt.Sprintf("%.0f s | %d | %d", puts[n-1].done.Sub(puts[0].due).Seconds(), n, int(l.attempts.Load()-l.preloaded)-n)

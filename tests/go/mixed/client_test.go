@@ -60,15 +60,18 @@ func (c *client) step() {
 		if dice -= step.percent; dice >= 0 {
 			continue
 		}
+		// A member may change its kind during the call.
+		isRusd := c.at.isRusd.Load()
 		outcome, err := step.name, step.take(c)
+		isRusd = isRusd && c.at.isRusd.Load()
 		if err != nil {
 			outcome = status.Code(err).String()
 		}
-		if c.at.isRusd {
+		if isRusd {
 			c.locked(func() { c.tally[outcome]++ })
 		}
 		// A user may have been added while the call was under way.
-		if c.at.isRusd && slices.Contains(inexcusable, status.Code(err)) && !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+		if isRusd && slices.Contains(inexcusable, status.Code(err)) && !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
 			c.t.Errorf("%s at %s: %v", step.name, c.at.name, err)
 		}
 		if err != nil || rand.N(10) == 0 {

@@ -18,8 +18,8 @@ import (
 
 const (
 	guidePutsPerSecond = 25
-	// guideSetup is the chapter whose commands come before those of any other.
-	guideSetup = "Before you start"
+	// guideSetup is the chapter whose commands come before those of the later ones.
+	guideSetup = "Preparing the other methods"
 	// guideRetryTime is how long the guide's function retry repeats a command.
 	guideRetryTime = time.Minute
 )
@@ -27,13 +27,17 @@ const (
 // TestGuide follows docs/migrate.md, from etcd to rusd and back.
 func TestGuide(t *testing.T) {
 	t.Parallel()
-	ways := map[string]func(*operator){"Rolling migration": (*operator).byMembers, "Snapshot migration": (*operator).bySnapshot}
+	ways := map[string]func(*operator){
+		"In-place migration": (*operator).inPlace, "Member replacement": (*operator).byMembers, "Snapshot migration": (*operator).bySnapshot,
+	}
 	for _, etcd := range etcds {
 		for chapter, move := range ways {
 			t.Run(chapter+" "+string(etcd), func(t *testing.T) {
 				namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
 					o := newOperator(t, etcd, chapter)
-					o.follow(chapter)
+					if len(o.sections[chapter]) > 0 {
+						o.follow(chapter)
+					}
 					move(o)
 					for heading := range o.sections {
 						if !slices.Contains(o.followed, heading) {
@@ -43,6 +47,19 @@ func TestGuide(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func (o *operator) inPlace() {
+	o.dataDirs = "/var/lib/etcd"
+	for _, heading := range []string{"Move to rusd", "Move back to etcd"} {
+		o.ledger.write(guidePutsPerSecond)
+		for i, m := range o.Members {
+			o.host = m
+			o.run(fmt.Sprintf("HOST=10.0.0.%d FLAGS='%s'", i+1, strings.Join(m.Args(), " ")))
+			o.follow(heading)
+		}
+		o.settle()
 	}
 }
 
@@ -96,17 +113,21 @@ type operator struct {
 	home string
 	// host is the member whose machine the shell is on.
 	host *h.Member
+	// dataDirs is the path in the guide that stands for the host's data directory.
+	dataDirs string
 }
 
 func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 	// Like any cluster that has served for a while, it has not all of its log.
 	o := &operator{Cluster: &h.Cluster{Flags: []string{shortLog}}, t: t, sections: readGuide(t, chapter), home: t.TempDir()}
+	o.dataDirs = "/var/lib"
 	closeLater(t, o.Cluster)
 	namespace.IP(t, "link set lo up")
 	namespace.IP(t, "address add 10.0.0.254/24 dev lo")
 	server, tool := etcd.programs()
 	for name, program := range map[string]string{
 		"etcd": server, "etcdutl": tool, "etcdctl": h.EtcdctlBin(), "rusd": h.SubjectBin(), "rusdutl": h.RusdutlBin(),
+		"rusdctl": h.RusdctlBin(),
 	} {
 		h.Check(t, os.Symlink(program, filepath.Join(o.home, name)))
 	}
@@ -115,7 +136,8 @@ func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 		o.run(command)
 	}
 	for n := 1; n <= 3; n++ {
-		o.host = o.reserve(n, server)
+		h.Check(t, os.WriteFile(o.service(n), fmt.Appendf(nil, "#!/bin/sh\nexec '%s' \"$@\"\n", server), 0o700))
+		o.logIn(n)
 	}
 	found(t, o.Cluster)
 	addUser(t, o.host, "alice")
@@ -161,10 +183,13 @@ func (o *operator) follow(headings ...string) {
 		}
 		o.followed = append(o.followed, heading)
 		for _, command := range o.sections[heading] {
-			command = strings.ReplaceAll(command, "/var/lib", o.host.DataDir())
-			if serverCommand.MatchString(command) {
+			command = strings.ReplaceAll(command, o.dataDirs, o.host.DataDir())
+			switch {
+			case serverCommand.MatchString(command):
 				o.serve(command)
-			} else {
+			case strings.HasPrefix(command, "systemctl stop "):
+				h.Check(o.t, o.host.Terminate(h.Patience))
+			default:
 				o.run(command)
 			}
 		}
@@ -173,7 +198,7 @@ func (o *operator) follow(headings ...string) {
 
 func (o *operator) serve(command string) {
 	variables := h.Need(os.ReadFile(filepath.Join(o.home, "variables")))(o.t)
-	h.Check(o.t, os.WriteFile(o.service(len(o.Members)), fmt.Appendf(nil, "#!/bin/bash -u\n%s\nexec %s\n", variables, command), 0o700))
+	h.Check(o.t, os.WriteFile(o.service(slices.Index(o.Members, o.host)+1), fmt.Appendf(nil, "#!/bin/bash -u\n%s\nexec %s\n", variables, command), 0o700))
 	h.Check(o.t, o.host.Relaunch())
 }
 

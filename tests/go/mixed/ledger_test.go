@@ -30,13 +30,15 @@ type ledger struct {
 	client  *clientv3.Client
 	lease   clientv3.LeaseID
 	writers *group
+	// base is the revision before its first put.
+	base int64
 	// attempts counts the puts that were sent, preloaded those before a benchmark.
 	attempts  atomic.Int64
 	preloaded int64
 
 	mu           sync.Mutex
 	acknowledged []entry
-	// watched has the key of each revision from 2 on.
+	// watched has the key of each revision after base.
 	watched []string
 }
 
@@ -50,9 +52,10 @@ func openLedger(t testing.TB, members []*h.Member) *ledger {
 	l := &ledger{t: t, client: h.Need(clientv3.New(clientv3.Config{Endpoints: addrs(members), Logger: zap.NewNop()}))(t)}
 	t.Cleanup(func() { l.client.Close() })
 	l.lease = h.Need(l.client.Grant(within(t, h.Patience), lastingTTL))(t).ID
+	l.base = h.Need(l.client.Get(within(t, h.Patience), "entry/"))(t).Header.Revision
 	g := newGroup(t)
 	g.Go(func() {
-		for response := range l.client.Watch(g.ctx, "", clientv3.WithPrefix(), clientv3.WithRev(2)) {
+		for response := range l.client.Watch(g.ctx, "", clientv3.WithPrefix(), clientv3.WithRev(l.base+1)) {
 			if response.Err() != nil && g.ctx.Err() == nil {
 				t.Errorf("the watch ends: %v", response.Err())
 			}
@@ -142,9 +145,9 @@ func (l *ledger) await(what string, goal int, count func() int) {
 func (l *ledger) audit() {
 	l.t.Helper()
 	l.writers.stop()
-	all := h.Need(l.client.Get(within(l.t, h.Patience), "", clientv3.WithPrefix(), clientv3.WithKeysOnly()))(l.t)
-	if all.Count != all.Header.Revision-1 {
-		l.t.Fatalf("%d keys have taken %d revisions", all.Count, all.Header.Revision-1)
+	all := h.Need(l.client.Get(within(l.t, h.Patience), "entry/", clientv3.WithPrefix(), clientv3.WithKeysOnly()))(l.t)
+	if all.Count != all.Header.Revision-l.base {
+		l.t.Fatalf("%d keys have taken %d revisions", all.Count, all.Header.Revision-l.base)
 	}
 	l.await("events have come", len(all.Kvs), func() int { return len(l.watched) })
 	l.mu.Lock()
@@ -152,7 +155,7 @@ func (l *ledger) audit() {
 	stored := map[string]int64{}
 	for _, kv := range all.Kvs {
 		stored[string(kv.Key)] = kv.ModRevision
-		if shown := l.watched[kv.ModRevision-2]; shown != string(kv.Key) {
+		if shown := l.watched[kv.ModRevision-l.base-1]; shown != string(kv.Key) {
 			l.t.Fatalf("the watch showed %s in the place of %v", shown, kv)
 		}
 	}

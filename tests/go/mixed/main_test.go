@@ -8,6 +8,7 @@ import (
 	"flag"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,9 +26,14 @@ func TestMain(m *testing.M) {
 type kind string
 
 const (
+	etcd35 kind = "etcd-3.5"
 	etcd36 kind = "etcd-3.6"
 	etcd37 kind = "etcd-3.7"
 	rusd   kind = "rusd"
+	// Older patches. They have no tool.
+	etcd3521 kind = "etcd-3.5.21"
+	etcd365  kind = "etcd-3.6.5"
+	etcd370  kind = "etcd-3.7.0"
 )
 
 var etcds = []kind{etcd36, etcd37}
@@ -35,13 +41,16 @@ var etcds = []kind{etcd36, etcd37}
 // programs are the server and its tool.
 func (k kind) programs() (server, tool string) {
 	switch k {
-	case etcd36:
-		return h.EtcdBin() + "-3.6", h.EtcdutlBin() + "-3.6"
+	case rusd:
+		return h.SubjectBin(), h.RusdutlBin()
 	case etcd37:
 		return h.EtcdBin(), h.EtcdutlBin()
 	}
-	return h.SubjectBin(), h.RusdutlBin()
+	return h.EtcdBin() + strings.TrimPrefix(string(k), "etcd"), h.EtcdutlBin() + "-" + k.minor()
 }
+
+// minor is the version of an etcd, as 3.6.
+func (k kind) minor() string { return strings.TrimPrefix(string(k), "etcd-")[:3] }
 
 func (k kind) options() h.Options {
 	server, _ := k.programs()

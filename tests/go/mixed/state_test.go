@@ -126,7 +126,10 @@ func authOf(t testing.TB, m *h.Member) []string {
 		}
 	}
 	for _, name := range insist(t, auth.RoleList, &pb.AuthRoleListRequest{}).Roles {
-		lines = append(lines, fmt.Sprint("role ", name, insist(t, auth.RoleGet, &pb.AuthRoleGetRequest{Role: name}).Perm))
+		// Since 3.6, the role root shows a fixed permission instead of the stored ones.
+		if name != "root" {
+			lines = append(lines, fmt.Sprint("role ", name, insist(t, auth.RoleGet, &pb.AuthRoleGetRequest{Role: name}).Perm))
+		}
 	}
 	return lines
 }

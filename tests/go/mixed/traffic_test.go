@@ -3,6 +3,7 @@ package mixed
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -22,6 +23,8 @@ type traffic struct {
 	t     *testing.T
 	began time.Time
 	kinds map[*h.Member]kind
+	// hasEtcd3521 says that the members which are not rusd run that patch.
+	hasEtcd3521 bool
 	// unique numbers values and leases.
 	unique atomic.Int64
 	// chronicler is the watcher whose events are the history. Nothing is
@@ -41,7 +44,7 @@ type traffic struct {
 // target is a member that clients use. Its watcher never goes elsewhere.
 type target struct {
 	name    string
-	isRusd  bool
+	isRusd  atomic.Bool
 	conn    *grpc.ClientConn
 	watcher *watcher
 }
@@ -78,6 +81,7 @@ func newTraffic(t *testing.T) *traffic {
 func startTraffic(t *testing.T, kinds map[*h.Member]kind, period time.Duration) *traffic {
 	tr := newTraffic(t)
 	tr.kinds = kinds
+	tr.hasEtcd3521 = slices.Contains(slices.Collect(maps.Values(kinds)), etcd3521)
 	for m := range kinds {
 		tr.use(m)
 	}
@@ -100,7 +104,8 @@ func (tr *traffic) locked(do func()) {
 func (tr *traffic) nowUs() int64 { return time.Since(tr.began).Microseconds() }
 
 func (tr *traffic) use(m *h.Member) {
-	at := &target{name: m.Name, isRusd: tr.kinds[m] == rusd, conn: h.Need(h.DialTLS(m.Addr, m.TLS()))(tr.t)}
+	at := &target{name: m.Name, conn: h.Need(h.DialTLS(m.Addr, m.TLS()))(tr.t)}
+	at.isRusd.Store(tr.kinds[m] == rusd)
 	tr.t.Cleanup(func() { at.conn.Close() })
 	at.watcher = tr.startResident(at)
 	tr.locked(func() { tr.targets = append(tr.targets, at) })

@@ -74,6 +74,11 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 		if err != nil {
 			return
 		}
+		// A member of etcd 3.5.21 that lags reports progress below the start of the watch.
+		isProgress := len(response.Events) == 0 && !response.Canceled
+		if w.hasEtcd3521 && !at.isRusd.Load() && isProgress && response.Header.Revision < create.StartRevision-1 {
+			continue
+		}
 		seen.responses, seen.receivedUs = append(seen.responses, response), append(seen.receivedUs, w.nowUs())
 		if w == w.chronicler {
 			w.record.history = append(w.record.history, response.Events...)

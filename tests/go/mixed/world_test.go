@@ -43,16 +43,20 @@ type world struct {
 
 func newWorld(t *testing.T, etcd kind, secure bool) *world {
 	w := &world{
-		Cluster: &h.Cluster{Flags: []string{"--bcrypt-cost=4", "--watch-progress-notify-interval=200ms"}},
+		Cluster: &h.Cluster{Flags: []string{"--bcrypt-cost=4"}},
 		t:       t, etcd: etcd, network: namespace.NewNetwork(t),
 		kinds: map[*h.Member]kind{}, volumes: map[*h.Member]*namespace.Volume{},
 	}
 	// Whoever leads also compares the members by itself, and raises an alarm.
-	w.Flags = append(w.Flags, "--corrupt-check-time=2s", "--compact-hash-check-time=3s", "--feature-gates=CompactHashCheck=true")
+	prefix, gate := "--", "--feature-gates=CompactHashCheck=true"
+	if etcd.minor() == "3.5" {
+		prefix, gate = "--experimental-", "--experimental-compact-hash-check-enabled"
+	}
+	w.Flags = append(w.Flags, gate, prefix+"corrupt-check-time=2s", prefix+"compact-hash-check-time=3s", prefix+"watch-progress-notify-interval=200ms")
 	if secure {
 		w.root = h.NewAuthority(t, "ca").Issue(t, "root", func(c *h.Certificate) {
-			// Three members, and the test itself.
-			for _, host := range []byte{1, 2, 3, 254} {
+			// Four members, and the test itself.
+			for _, host := range []byte{1, 2, 3, 4, 254} {
 				c.IPAddresses = append(c.IPAddresses, net.IPv4(10, 0, 0, host), net.IPv4(10, 0, 1, host))
 			}
 		})
@@ -63,16 +67,25 @@ func newWorld(t *testing.T, etcd kind, secure bool) *world {
 
 func (w *world) reserve(k kind) *h.Member {
 	options := k.options()
-	options.TLS = w.root
 	if k == rusd {
-		options.Flags = []string{"--engine-persist-interval=500ms", "--raft-log-segment-bytes=1048576"}
+		options.Flags = w.rusdFlags()
 		if w.etcd == etcd36 {
 			options.Flags = append(options.Flags, "--report-version=3.6.14")
 		}
-		if w.root != nil {
-			options.Flags = append(options.Flags, "--compare-user=root", "--compare-password="+password)
-		}
 	}
+	return w.reserveWith(k, options)
+}
+
+func (w *world) rusdFlags() []string {
+	flags := []string{"--engine-persist-interval=500ms", "--raft-log-segment-bytes=1048576"}
+	if w.root != nil {
+		flags = append(flags, "--compare-user=root", "--compare-password="+password)
+	}
+	return flags
+}
+
+func (w *world) reserveWith(k kind, options h.Options) *h.Member {
+	options.TLS = w.root
 	if w.traffic == nil {
 		// Founders add a member without five seconds of waiting.
 		options.Flags = append(options.Flags, "--strict-reconfig-check=false")
@@ -86,12 +99,16 @@ func (w *world) reserve(k kind) *h.Member {
 
 // start founds the cluster, and starts clients that take a step in each period.
 func (w *world) start(period time.Duration) {
+	w.found()
+	w.traffic = startTraffic(w.t, w.kinds, period)
+}
+
+func (w *world) found() {
 	found(w.t, w.Cluster)
 	addUser(w.t, w.present[0], "root")
 	if w.root != nil {
 		insist(w.t, pb.NewAuthClient(w.present[0].Conn).AuthEnable, &pb.AuthEnableRequest{})
 	}
-	w.traffic = startTraffic(w.t, w.kinds, period)
 }
 
 func (w *world) without(m *h.Member) []*h.Member {
