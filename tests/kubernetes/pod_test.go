@@ -45,6 +45,9 @@ func (p *pod) start() {
 	log := must(os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644))
 	defer log.Close()
 	cmd := &exec.Cmd{Path: p.program, Args: p.Command, Dir: "/", Env: harness.CleanEnv(), Stdout: log, Stderr: log}
+	for _, variable := range p.Env {
+		cmd.Env = append(cmd.Env, variable.Name+"="+variable.Value)
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Chroot: p.root}
 	started, ended := make(chan error), make(chan struct{})
 	go func() {
