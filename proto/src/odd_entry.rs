@@ -107,7 +107,9 @@ struct V2Request {
 
 /// Whether an entry is a v2 request that rusd can apply. Such a request has no header.
 pub(crate) fn is_known_v2(data: &Bytes) -> bool {
-    field(data, HEADER).is_none()
+    // `OddEntry::read` goes by the first field, which must be the method.
+    first_request_field(data) == Some(2)
+        && field(data, HEADER).is_none()
         && InternalRaftRequest::decode(data.clone()).is_err()
         && of_v2(data).is_some()
 }

@@ -1,5 +1,6 @@
 //! A proposal: `etcdserverpb.InternalRaftRequest`, the header id that finds its caller again, and the id's scheme.
 
+use crate::apply_mode::ApplyMode;
 use crate::etcdserverpb::InternalRaftRequest;
 use crate::ids::{MemberId, RequestId};
 use crate::kind::RequestKind;
@@ -79,13 +80,19 @@ pub fn has_plain_password(request: &InternalRaftRequest) -> bool {
         .any(|(plain, hashed)| !plain.is_empty() && hashed.is_empty())
 }
 
+fn sets_unknown_mode(request: &InternalRaftRequest) -> bool {
+    request.cluster_member_attr_set.is_some()
+        && matches!(ApplyMode::attached(request.header.as_ref()), Some(Err(_)))
+}
+
 /// Whether every member can apply an entry with this data: a request of a kind that it keeps, under an id. One that it
 /// cannot apply ends a member. The v2 requests that etcd 3.5 forwards have no header id.
 pub fn is_applicable(data: &Bytes) -> bool {
     let request = InternalRaftRequest::decode(data.clone());
     let is_odd = |_| matches!(OddEntry::read(data), Some(OddEntry::Request(_)));
-    request.map_or_else(is_odd, |request| !has_plain_password(&request))
-        && request_id(data).is_some_and(|id| id.0 != 0)
+    request.map_or_else(is_odd, |request| {
+        !has_plain_password(&request) && !sets_unknown_mode(&request)
+    }) && request_id(data).is_some_and(|id| id.0 != 0)
         && RequestKind::of(data) != RequestKind::Unknown
         || is_known_v2(data)
 }
@@ -182,7 +189,18 @@ mod tests {
             &encode(id, InternalRaftRequest::default())[..],
             &[0xf2, 0x7f, 0],
         ];
+        let unknown_mode = InternalRaftRequest {
+            header: Some(crate::etcdserverpb::RequestHeader {
+                username: "rusd:apply-mode=x".into(),
+                ..Default::default()
+            }),
+            cluster_member_attr_set: Some(Default::default()),
+            ..InternalRaftRequest::default()
+        };
         for data in [
+            encode(id, unknown_mode),
+            // A broken transaction in front of the fields of a v2 request.
+            Bytes::from_static(b"\x32\x01\xff\x12\x04QGET"),
             encode(id, add("plain", "")),
             encode(id, InternalRaftRequest::default()),
             encode(RequestId(0), put()),

@@ -95,6 +95,7 @@ impl Api {
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
         self.unary(Rpc::DeleteRange, caller, request.clone(), async {
             validate::delete_range(&request)?;
+            self.catch_up_for_mode(None).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.delete(&request)).await?;
             let cost_ns = cost::delete_ns(&**self.context.views.peek(), &request);
@@ -118,6 +119,7 @@ impl Api {
             if txn::is_read_only(&request) {
                 return Kv::of(&self.context).read_only_txn(caller, &request).await;
             }
+            self.catch_up_for_mode(Some(&request)).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.txn(&request)).await?;
             self.check_txn_for_mode(caller, &request).await?;

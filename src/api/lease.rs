@@ -60,6 +60,7 @@ impl Api {
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, EtcdError> {
         self.unary(Rpc::LeaseRevoke, caller, request, async {
+            self.catch_up_for_mode(None).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.authenticated()).await?;
             self.check_revoke_for_mode(caller, request.id).await?;

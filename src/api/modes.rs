@@ -24,6 +24,27 @@ impl Api {
         self.modes.load().current
     }
 
+    /// Catches up with the leader if the mode will not check a write's permissions when it is applied. The check before
+    /// the proposal is then the only one, and must see every acknowledged change of the users.
+    pub(super) async fn catch_up_for_mode(
+        &self,
+        txn: Option<&pb::TxnRequest>,
+    ) -> Result<(), EtcdError> {
+        let mode = self.mode();
+        let is_nested = |txn: &pb::TxnRequest| {
+            let mut operations = txn.success.iter().chain(&txn.failure);
+            operations.any(|it| matches!(it.request, Some(Request::RequestTxn(_))))
+        };
+        if mode.has(Quirk::NestedTxnUnchecked) && txn.is_some_and(is_nested)
+            || mode.has(Quirk::AlarmSuspendsAuth)
+                && !self.context.published.load().alarms.is_empty()
+        {
+            let auth = Authorizer::of(&self.context);
+            Box::pin(auth.consensus().linearize()).await?;
+        }
+        Ok(())
+    }
+
     /// Checks a write transaction against NOSPACE, and against the keys of its leases.
     pub(super) async fn check_txn_for_mode(
         &self,

@@ -39,7 +39,8 @@ impl Stored {
     fn keep(self, kept: Option<Release>, given: Option<Release>) -> Option<Release> {
         let of = |cluster: Option<Release>| self.mode.release(cluster?.minor);
         let Some(kept) = kept else {
-            return of(self.cluster).filter(|_| self.has_etcd && given.is_none());
+            let is_from_etcd = self.has_etcd || self.mode != ApplyMode::NEWEST;
+            return given.or(of(self.cluster)).filter(|_| is_from_etcd);
         };
         let lower = self.downgrade.filter(|target| *target < kept.cluster());
         let higher = self
@@ -87,7 +88,8 @@ mod tests {
         for (kept, given, cluster, downgrade, has_etcd, expected) in [
             ("", "", "3.6", "", false, ""),
             ("", "", "3.6", "", true, "3.6.14"),
-            ("", "3.7.1", "3.6", "", true, ""),
+            ("", "3.6.5", "3.6", "", true, "3.6.5"),
+            ("", "3.6.5", "3.6", "", false, ""),
             ("3.6.5", "", "3.6", "", false, "3.6.5"),
             ("3.6.5", "", "", "", false, "3.6.5"),
             ("3.6.5", "3.7.1", "3.6", "", false, "3.7.1"),

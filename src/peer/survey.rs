@@ -41,7 +41,7 @@ impl Survey {
         let met = neighbours::meet(connector, &urls, takes_etcd, TIMEOUT).await?;
         let survey =
             Self::for_adoption(&met, cluster_version.and_then(Release::of_cluster), given)?;
-        if survey.is_blind && !others.is_empty() {
+        if survey.is_blind && met.is_empty() && !others.is_empty() {
             warn!(
                 "no other member responded, so their etcd patch is unknown; this member uses the newest apply rules \
                  until it has connected to them"
@@ -68,14 +68,19 @@ impl Survey {
         // A higher minor version raises the cluster's, and says nothing about the patch that ran.
         let named = given.map(ReportedVersion::release);
         let named = named.filter(|named| cluster.is_none_or(|it| it == named.cluster()));
-        let modes = match named.and_then(ApplyMode::of) {
-            Some(mode) if met.is_empty() => Modes::constant(mode),
+        let named_mode = named.map(|it| ApplyMode::of(it).ok_or(Misfit::Unsupported(it)));
+        // A rusd member with the default modes may itself have been adopted while no other member ran.
+        let is_told = met
+            .iter()
+            .any(|one| !one.is_rusd || one.modes.is_none_or(Modes::is_stored));
+        let modes = match named_mode.transpose()? {
+            Some(mode) if !is_told => Modes::constant(mode),
             _ => modes(met)?,
         };
         Ok(Self {
             modes,
             version: given.or_else(|| version(met, cluster, modes)),
-            is_blind: met.is_empty() && named.is_none(),
+            is_blind: !is_told && named.is_none(),
         })
     }
 
@@ -212,7 +217,14 @@ mod tests {
         assert_eq!(adopted(&[], "3.5.0", None), expect("3.5.36", true));
         assert_eq!(adopted(&[], "3.6.0", Some("3.6.9")), expect("3.6.9", false));
         assert_eq!(adopted(&[], "3.6.0", Some("3.7.1")), expect("3.7.1", true));
+        let blind = [member("3.6.14", "3.6.0", Some(Modes::default()))];
+        assert_eq!(adopted(&blind, "3.6.0", None), expect("3.6.14", true));
+        assert_eq!(
+            adopted(&blind, "3.6.0", Some("3.6.5")),
+            expect("3.6.5", false)
+        );
         for (refused, reason) in [
+            (adopted(&[], "3.5.0", Some("3.5.20")), "version 3.5.20"),
             (
                 adopted(&[etcd("3.6.5"), etcd("3.6.9")], "3.6.0", None),
                 "3.6.5 at",
