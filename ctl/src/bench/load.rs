@@ -1,6 +1,6 @@
 //! The requests of a run. Each client sends its next request when the previous one has been answered.
 
-use super::options::{Options, Workload};
+use super::options::{DURATION_MAX, Options, Workload};
 use super::report::{Row, Samples};
 use crate::Result;
 use crate::client::{Client, Connection};
@@ -73,7 +73,10 @@ impl Load {
 
     /// Creates the keys, and waits until every endpoint has them.
     pub async fn fill(self: &Arc<Self>) -> Result<()> {
-        let (samples, _) = self.phase(Workload::Put, None, self.options.keys).await?;
+        let creating = self.phase(Workload::Put, None, self.options.keys);
+        let created = tokio::time::timeout(DURATION_MAX, creating).await;
+        let (samples, _) = created
+            .map_err(|_| "creating the keys takes over 1m: lower --keys, or raise --clients")??;
         if let Some(error) = samples.first_error {
             return Err(format!("cannot create the keys: {error}"));
         }

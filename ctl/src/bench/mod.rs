@@ -81,7 +81,7 @@ async fn bench(
     };
     report.bytes_written = options.bytes_of(load.puts());
     let cleaned = signals
-        .interrupt(session::clean_up(settings, lease, &prefix))
+        .finish(session::clean_up(settings, lease, &prefix))
         .await;
     report.cleanup_error = cleaned.err().map(|error| {
         format!(
@@ -124,6 +124,22 @@ impl Signals {
             streams,
             status: None,
         })
+    }
+
+    /// Lets a step end unless this is the second signal. A closing terminal can send SIGHUP twice, so that never counts.
+    async fn finish<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut step = std::pin::pin!(step);
+        loop {
+            let [_, interrupt, terminate] = &mut self.streams;
+            let number: u8 = tokio::select! {
+                outcome = &mut step => return outcome,
+                _ = interrupt.recv() => 2,
+                _ = terminate.recv() => 15,
+            };
+            if self.status.replace(128 + number).is_some() {
+                return Err("interrupted".into());
+            }
+        }
     }
 
     async fn interrupt<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {

@@ -11,7 +11,7 @@ Their history takes space until the cluster's next compaction.
 The exit status is 0 on success, 1 if a check, a request or the cleanup failed, 2 for an invalid flag or file,
 and 128 plus the signal's number after an interrupt.";
 
-const DURATION_MAX: Duration = Duration::from_secs(60);
+pub const DURATION_MAX: Duration = Duration::from_secs(60);
 const PREFIX_BYTES_MAX: usize = 256;
 /// What follows `--prefix` in a key: the ID of the run, a slash, and the key's number.
 const SUFFIX_BYTES: u64 = 32 + 1 + 6;

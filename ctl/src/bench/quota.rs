@@ -4,7 +4,7 @@ use super::note;
 use crate::client::{Client, Connection, Url};
 use crate::metrics::Metrics;
 use crate::{Result, text};
-use rusd_proto::etcdserverpb::StatusResponse;
+use rusd_proto::etcdserverpb::{Member, StatusResponse};
 
 /// A B-tree's pages may be half empty.
 const AMPLIFICATION: i128 = 2;
@@ -50,15 +50,16 @@ pub async fn check(client: &Client, endpoints: &[Connection], bytes_max: u64) ->
     let Some(first) = endpoints.first() else {
         return Ok(());
     };
-    let members = client.members(first, false).await.map(|it| it.members);
-    let members = members.unwrap_or_else(|error| {
+    let listed = client.members(first, false).await.unwrap_or_else(|error| {
         note(&format!(
             "Warning: only the quotas of --endpoints were checked: {error}"
         ));
-        Vec::new()
+        Default::default()
     });
-    for member in members.iter().filter(|it| !checked.contains(&it.id)) {
-        match space_at_any(client, &member.client_ur_ls).await {
+    let cluster = listed.header.unwrap_or_default().cluster_id;
+    let needs_tls = client.has_token() && endpoints.iter().any(|it| it.url.tls);
+    for member in listed.members.iter().filter(|it| !checked.contains(&it.id)) {
+        match space_at_any(client, cluster, member, needs_tls).await {
             Ok((url, space)) => space.admits(&url, bytes_max)?,
             Err(error) => note(&format!(
                 "Warning: the quota of member {:x} was not checked: {error}",
@@ -69,13 +70,25 @@ pub async fn check(client: &Client, endpoints: &[Connection], bytes_max: u64) ->
     Ok(())
 }
 
-async fn space_at_any(client: &Client, urls: &[String]) -> Result<(Url, Space)> {
+async fn space_at_any(
+    client: &Client,
+    cluster: u64,
+    member: &Member,
+    needs_tls: bool,
+) -> Result<(Url, Space)> {
     let mut outcome = Err("it has no client URL".to_owned());
-    for url in urls {
+    for url in &member.client_ur_ls {
         let attempt = async {
             let url = Url::parse(url, false)?;
-            let status = client.status(&client.connect(&url).await?).await.ok();
-            let space = space(client, &url, status.as_ref()).await?;
+            if needs_tls && !url.tls {
+                return Err(format!("the token is not sent to {url} without TLS"));
+            }
+            let status = client.status(&client.connect(&url).await?).await?;
+            let ids = status.header.map(|it| (it.cluster_id, it.member_id));
+            if ids != Some((cluster, member.id)) {
+                return Err(format!("another member responds at {url}"));
+            }
+            let space = space(client, &url, Some(&status)).await?;
             Ok((url, space))
         };
         outcome = attempt.await;
