@@ -17,6 +17,9 @@ case $build in
     *) echo "usage: $0 debug|release [-update REASON]" >&2 && exit 2 ;;
 esac
 command -v valgrind >/dev/null || { echo "valgrind is missing: install it, or run .ci/run tools" >&2 && exit 1; }
+if [[ -n ${RUSD_BIN:-} && " $* " == *" -update"* && ! $RUSD_BIN -ef target/$build/rusd ]]; then
+    echo "-update records target/$build/rusd, but RUSD_BIN is $RUSD_BIN: unset it" >&2 && exit 2
+fi
 if [[ -z ${RUSD_BIN:-} ]]; then
     cargo "${cargo[@]}" --locked
     export RUSD_BIN=$PWD/target/$build/rusd

@@ -114,7 +114,10 @@ fn is_short(txn: &TxnRequest) -> bool {
         Some(Operation::RequestPut(_)) | None => true,
         Some(Operation::RequestTxn(_)) => false,
     };
-    txn.compare.len() + txn.success.len() + txn.failure.len() <= SHORT_TXN_PARTS_MAX
+    let parts = txn.compare.len() + txn.success.len() + txn.failure.len();
+    // A read-only transaction reads on its task, and each key may miss the cache.
+    parts <= SHORT_TXN_PARTS_MAX
+        && (parts <= 1 || !rusd_state::kv::txn::is_read_only(txn))
         && txn
             .compare
             .iter()

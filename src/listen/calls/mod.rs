@@ -83,6 +83,9 @@ struct Shared {
     spawned: Arc<()>,
 }
 
+// `GatheringIo` has always been unwind safe, and `AtomicWaker` stays usable after a panic.
+impl std::panic::RefUnwindSafe for Shared {}
+
 impl Shared {
     fn set(&self, bit: u8) {
         // With any bit set, the task is running or has been woken.

@@ -14,6 +14,8 @@ const (
 	budgetHeader = "# The cost of one request on x86-64. See \"Request budget\" in CONTRIBUTING.md.\n# build\trequest\tinstructions\tallocations\treason for the last change\n"
 	// budgetMargin is the share by which a count may exceed the recorded one.
 	budgetMargin = 0.05
+	// allocationMargin is narrower, so that one more allocation in a get fails.
+	allocationMargin = 0.025
 	// countsInstructions is false on CPUs with another instruction set than that of the budget.
 	countsInstructions = runtime.GOARCH == "amd64"
 )
@@ -66,14 +68,14 @@ func (b budget) with(build string, measured map[string]counts, reason string) bu
 // or has no budget.
 func (b budget) check(build string, measured map[string]counts, withInstructions bool) error {
 	var problems []string
-	compare := func(request, unit string, got, recorded float64) {
+	compare := func(request, unit string, got, recorded, margin float64) {
 		change := got/recorded - 1
 		line := fmt.Sprintf("a %s takes %.1f %s, %+.1f %% against its budget of %.1f", request, got, unit, 100*change, recorded)
-		if change < -budgetMargin {
+		if change < -margin {
 			line += "; lower the budget to keep this gain"
 		}
 		fmt.Println(line)
-		if !(change <= budgetMargin) {
+		if !(change <= margin) {
 			problems = append(problems, line)
 		}
 	}
@@ -84,17 +86,17 @@ func (b budget) check(build string, measured map[string]counts, withInstructions
 			continue
 		}
 		if withInstructions {
-			compare(row.name, "instructions", measured[row.name].instructions, b[at].instructions)
+			compare(row.name, "instructions", measured[row.name].instructions, b[at].instructions, budgetMargin)
 		}
 		// The release build is stripped, so its allocations cannot be counted.
 		if b[at].allocations > 0 {
-			compare(row.name, "allocations", measured[row.name].allocations, b[at].allocations)
+			compare(row.name, "allocations", measured[row.name].allocations, b[at].allocations, allocationMargin)
 		}
 	}
 	if problems == nil {
 		return nil
 	}
 	return errors.New("\nerror: " + strings.Join(problems, "\nerror: ") + fmt.Sprintf(
-		"\nThe margin is %.0f %%. If the cost is justified, run\n    scripts/request-cost.sh %s -update 'THE REASON'\nand commit %s.",
-		100*budgetMargin, build, budgetFile))
+		"\nThe margin is %.0f %% for instructions and %.1f %% for allocations. If the cost is justified, run\n    scripts/request-cost.sh %s -update 'THE REASON'\nand commit %s.",
+		100*budgetMargin, 100*allocationMargin, build, budgetFile))
 }

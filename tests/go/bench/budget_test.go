@@ -27,7 +27,7 @@ func TestACountAboveTheMarginFailsAndNamesTheRemedy(t *testing.T) {
 		withInstructions bool
 		want             string
 	}{
-		{"debug", costing(2090, 41), true, ""},
+		{"debug", costing(2090, 40.8), true, ""},
 		{"debug", costing(1000, 20), true, ""},
 		{"debug", costing(2200, 40), false, ""},
 		{"debug", costing(2200, 40), true, "a put takes 2200.0 instructions, +10.0 %"},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -115,6 +116,10 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 	}
 	defer p.Close()
 	l.addr = p.Addr
+	names, err := p.threadNames()
+	if err != nil {
+		return nil, err
+	}
 	send := func(row costRow, count int) func() error {
 		return func() error {
 			l.make, l.count = row.make, int64(count)
@@ -122,12 +127,11 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 			if err == nil && res.errors > 0 {
 				err = fmt.Errorf("%s: %d calls failed, the first with %s", row.name, res.errors, res.first)
 			}
-			return err
+			// The work may have moved to a thread that has just started.
+			now, errNames := p.threadNames()
+			maps.Copy(names, now)
+			return first(err, errNames)
 		}
-	}
-	names, err := p.threadNames()
-	if err != nil {
-		return nil, err
 	}
 	idle, err := p.during("idle", names, func() error { time.Sleep(time.Second); return nil })
 	if err != nil {
