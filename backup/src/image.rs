@@ -79,6 +79,11 @@ impl<'a> Image<'a> {
         Ok(StateMachine::open(MvccStore::open(engine, options)?)?)
     }
 
+    /// The voters and learners of the Raft configuration that the backend records, if it records one.
+    pub fn configuration(&self) -> Result<Option<rusd_proto::raftpb::ConfState>, BackupError> {
+        Ok(self.small_trees()?.conf)
+    }
+
     pub(crate) fn small_trees(&self) -> Result<SmallTrees, BackupError> {
         let version = self.storage_version()?;
         if !matches!(&*version, "" | "3.5.0") && !schema::STORAGE_VERSIONS.contains(&&*version) {

@@ -155,6 +155,33 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Call it after the last record. What ended the file was damage, not a torn write, if intact records follow it.
+    pub fn check_end(&mut self) -> Result<(), BackupError> {
+        let zeros = vec![0; READ_BYTES as usize];
+        let mut end = self.at;
+        for offset in (self.at..self.size).step_by(zeros.len()) {
+            let part = self.bytes(offset, READ_BYTES)?;
+            if part != zeros[..part.len()] {
+                end = offset + part.len() as u64;
+            }
+        }
+        let mut rest = vec![0; (end - self.at) as usize];
+        self.file.fill(&mut rest, self.at)?;
+        let rest = Bytes::from(rest);
+        let is_chained = |at| {
+            let (first, next) = frame_at(&rest, at)?;
+            let (second, _) = frame_at(&rest, next)?;
+            Some(crc32c::crc32c_append(first.crc, &second.data) == second.crc)
+        };
+        match (0..rest.len())
+            .step_by(8)
+            .any(|at| is_chained(at) == Some(true))
+        {
+            true => Err(self.damaged()),
+            false => Ok(()),
+        }
+    }
+
     /// A file gets its name once its first records are synced, so it is never empty.
     fn end(&self) -> Result<Option<Record>, BackupError> {
         match self.at {
@@ -182,6 +209,19 @@ impl<'a> Records<'a> {
         self.crc = Some(record.crc);
         (crc32c::crc32c_append(before, &record.data) == record.crc).then_some(record)
     }
+}
+
+/// The unverified entry or hard state whose frame begins at `at`, and where the next frame begins.
+fn frame_at(bytes: &Bytes, at: usize) -> Option<(Record, usize)> {
+    let word = u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?);
+    let (start, length) = (at + 8, usize::try_from(word & (u64::MAX >> 8)).ok()?);
+    let frame = bytes
+        .get(start..)?
+        .get(..length)
+        .filter(|it| !it.is_empty())?;
+    let record = Record::decode(bytes.slice_ref(frame)).ok()?;
+    let is_known = matches!(record.kind, ENTRY | HARD_STATE) && !record.data.is_empty();
+    is_known.then_some((record, start + length.next_multiple_of(8)))
 }
 
 /// A request to etcd 2's store, bare or wrapped: either has this field, and no other request does.

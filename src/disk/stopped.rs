@@ -141,11 +141,15 @@ fn lock_shared(path: &Path, root: &Path) -> Result<Option<File>, OfflineError> {
     }
 }
 
-/// Copies directories and regular files, except storage that was moved aside as damaged. The copies are writable.
+/// Copies directories and regular files, except what was moved aside. The copies are writable.
 pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
     fs::create_dir(to).map_err(OfflineError::at(to))?;
     let mut names = layout::names(from)?;
-    names.retain(|name| !name.starts_with("damaged-"));
+    names.retain(|name| {
+        !(name.starts_with("damaged-")
+            || name.starts_with("etcd-kept-")
+            || name.ends_with(".reverted"))
+    });
     for name in names {
         let (from, to) = (from.join(&name), to.join(&name));
         if from.is_dir() && depth > 0 {

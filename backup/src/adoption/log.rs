@@ -96,6 +96,7 @@ impl Wal {
                 let taken = place.ok().and_then(|place| wal.take(record, place));
                 taken.ok_or_else(|| refuse(records.damaged()))?;
             }
+            records.check_end().map_err(refuse)?;
             crc = records.crc;
         }
         let commit = wal.hard_state.commit.max(applied);

@@ -16,7 +16,7 @@ mod tests;
 pub(super) use switch::{is_committed, resume};
 
 use super::data_dir::{DataDir, DataDirError, io_error, lock, make_private};
-use super::layout::{Layout, has_etcd_log, is_same};
+use super::layout::{FORMAT_FILE, Layout, has_etcd_log, is_same};
 use super::plan::Part;
 use crate::peer::Survey;
 use crate::process::has_record_lock;
@@ -125,6 +125,14 @@ impl EtcdDir {
         settings: &Settings,
     ) -> Result<(Adoptee<File>, String), Failure> {
         let (wal_dir, default) = (places.wal.display(), self.layout.place(Part::Log));
+        let format = places.member.join(FORMAT_FILE);
+        if format.exists() {
+            let format = format.display();
+            return Err(format!(
+                "rusd's file {format} lies beside etcd's data. If that data is this member's newest, delete the file"
+            )
+            .into());
+        }
         let Some(wal_checksum) = switch::wal_checksum(places)? else {
             return Err(format!(
                 "{wal_dir} has no write-ahead log. Give the --wal-dir that etcd had"

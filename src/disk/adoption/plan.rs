@@ -137,7 +137,13 @@ fn keep<'a>(dir: &Path, kept: &str, names: impl Iterator<Item = &'a String>) -> 
         text: KEPT_NOTE,
     };
     let mut plan = vec![Create(kept.clone()), Sync(dir.to_owned()), note];
-    plan.extend(names.map(|name| Rename(dir.join(name), kept.join(format!("{name}.kept")))));
+    for name in names {
+        plan.push(Rename(dir.join(name), kept.join(format!("{name}.kept"))));
+        // The newest WAL file must be the last to go: a restart compares its checksum.
+        if name.ends_with(".wal") {
+            plan.extend([Sync(kept.clone()), Sync(dir.to_owned())]);
+        }
+    }
     plan.extend([Sync(kept), Sync(dir.to_owned())]);
     plan
 }

@@ -11,6 +11,7 @@ use crate::peer::handshake::Identity;
 use crate::peer::{join, neighbours};
 use rusd_messages::snapshot::{FailureKind, Outcome, Rescue, RescueStep, Step};
 use rusd_messages::{MemberId, fatal};
+use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_storage::engine::Replacement;
 use std::sync::Arc;
 use tracing::warn;
@@ -91,7 +92,7 @@ impl Rescuing<'_> {
         let source =
             neighbours::ask(&identity.connector, &vec![url.clone()].into(), PAGE_TIMEOUT).await;
         let release = source.and_then(|source| source.release());
-        let origin = Origin {
+        let mut origin = Origin {
             release: release
                 .ok_or_else(|| FetchError::Unfit("its version is unknown".to_owned()))?,
             ..Origin::default()
@@ -118,7 +119,24 @@ impl Rescuing<'_> {
         let (own, least) = (identity.member, damaged.log_begins_after);
         blocking(move || {
             rusd_backup::verify(&file)?;
+            let conf = rusd_backup::Image::open(&file)?.configuration()?;
+            origin
+                .learners
+                .extend(conf.iter().flat_map(|it| &it.learners));
             let machine = image::stage(&file, engine, &origin)?;
+            // etcd 3.5's table of members can be stale, and this image comes without the v2 store.
+            if let Some(conf) = conf {
+                let (index, term) = machine.applied();
+                let (index, term, conf_state) = (index.0, term.0, Some(conf));
+                image::check(
+                    &machine,
+                    SnapshotMetadata {
+                        conf_state,
+                        index,
+                        term,
+                    },
+                )?;
+            }
             let is_known = machine.members().get(own).is_some();
             match is_known && machine.applied().0 >= least {
                 true => Ok(()),

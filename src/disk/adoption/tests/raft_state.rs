@@ -75,6 +75,28 @@ fn a_torn_tail_is_dropped_and_an_entry_raises_the_term() {
 }
 
 #[test]
+fn a_zeroed_length_in_front_of_intact_records_is_not_a_torn_tail() {
+    let mut etcd = Etcd::with(&history(V, 5));
+    let at = etcd.files[0].len();
+    etcd.append(&puts(6..=7, 2)).hard_state(2, 0xb2, 7);
+    let mut bytes = etcd.files[0].clone();
+    bytes[at..at + 8].fill(0);
+    fs::write(etcd.wal_file(), bytes).unwrap();
+    assert_refused(&etcd, &format!("at byte {at}"));
+}
+
+#[test]
+fn a_format_file_beside_the_data_of_etcd_is_refused() {
+    let etcd = Etcd::with(&history(V, 5));
+    fs::write(
+        etcd.layout.member.join(FORMAT_FILE),
+        crate::disk::layout::FORMAT,
+    )
+    .unwrap();
+    assert_refused(&etcd, "FORMAT lies beside etcd's data");
+}
+
+#[test]
 fn a_received_snapshot_replaces_the_log_and_the_backend() {
     let leader = [history(V, 5), puts(6..=8, 3)].concat();
     // The old log ends before the snapshot, at it with another term, or beyond it.
