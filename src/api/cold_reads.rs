@@ -2,7 +2,8 @@
 //!
 //! A small read runs on its request's task, which the other calls of its connection may share. That is the fastest way
 //! for a cache hit, but it would make the misses of a connection wait for each other. So after a miss, small reads run
-//! on tokio's blocking pool, concurrently. They return to their tasks after a run of hits.
+//! on tokio's blocking pool, concurrently. They return to their tasks after a run of hits. A read never queues for
+//! the pool, because it may be a hit: while all turns are taken, it runs on its task.
 
 use super::context::reply_or_fatal;
 use rusd_proto::EtcdError;
@@ -10,11 +11,11 @@ use rusd_state::KvError;
 use rusd_storage::Views;
 use rusd_storage::engine::missed_recently;
 use std::sync::atomic::{AtomicU32, Ordering};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The hits in a row that end the detour. Together their detours cost about as much as one read of a fast disk.
 const HITS_TO_RETURN: u32 = 16;
-/// Reads that wait for the disk together. More wait for their turn.
+/// Reads on the pool at one time.
 const READS_MAX: usize = 64;
 
 /// For the whole process, like the disk that it describes.
@@ -26,10 +27,10 @@ pub(super) async fn read<R: Clone + Send + Sync + 'static, T: Send + 'static>(
     request: &R,
     read: fn(&Views, &R) -> Result<T, KvError>,
 ) -> Result<T, EtcdError> {
-    if READS.is_cold() {
+    if let Some(turn) = READS.turn() {
         let (views, request) = (views.clone(), request.clone());
         let work = move || (read(&views, &request), missed_recently());
-        return Box::pin(READS.on_the_pool(work))
+        return Box::pin(READS.on_the_pool(turn, work))
             .await?
             .map_err(reply_or_fatal);
     }
@@ -58,6 +59,14 @@ impl ColdReads {
         self.hits_left.load(Ordering::Relaxed) > 0
     }
 
+    /// A turn on the pool, if reads are cold and one is free.
+    fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        if !self.is_cold() {
+            return None;
+        }
+        self.turns.try_acquire().ok()
+    }
+
     fn note(&self, missed: bool) {
         let next = |left: u32| {
             if missed {
@@ -74,9 +83,9 @@ impl ColdReads {
     /// `work` returns its answer, and whether it has waited for the disk.
     async fn on_the_pool<T: Send + 'static>(
         &'static self,
+        turn: SemaphorePermit<'static>,
         work: impl FnOnce() -> (T, bool) + Send + 'static,
     ) -> Result<T, EtcdError> {
-        let turn = self.turns.acquire().await;
         let done = tokio::task::spawn_blocking(move || {
             // Held here, so that reads whose callers have gone still count.
             let _turn = turn;
@@ -99,12 +108,25 @@ mod tests {
     async fn the_misses_of_one_task_wait_together_and_a_run_of_hits_ends_the_detour() {
         static READS: ColdReads = ColdReads::new();
         let disk = Arc::new(Barrier::new(2));
-        let miss = |disk: Arc<Barrier>| READS.on_the_pool(move || (disk.wait(), true));
+        READS.note(true);
+        let miss = |disk: Arc<Barrier>| {
+            READS.on_the_pool(READS.turn().unwrap(), move || (disk.wait(), true))
+        };
         tokio::try_join!(miss(disk.clone()), miss(disk)).unwrap();
         for _ in 0..HITS_TO_RETURN {
-            assert!(READS.is_cold());
-            READS.on_the_pool(|| ((), false)).await.unwrap();
+            let turn = READS.turn().unwrap();
+            READS.on_the_pool(turn, || ((), false)).await.unwrap();
         }
-        assert!(!READS.is_cold());
+        assert!(READS.turn().is_none());
+    }
+
+    #[test]
+    fn a_read_does_not_queue_behind_the_misses_of_others() {
+        let reads = ColdReads::new();
+        reads.note(true);
+        let mut turns: Vec<_> = (0..READS_MAX).map(|_| reads.turn().unwrap()).collect();
+        assert!(reads.turn().is_none());
+        turns.pop();
+        assert!(reads.turn().is_some());
     }
 }
