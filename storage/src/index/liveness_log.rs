@@ -16,6 +16,8 @@ use crate::key_range::KeyRange;
 const CHUNK_ENTRIES: usize = 1024;
 /// Key bytes at which a chunk is closed early.
 const CHUNK_BYTES: usize = 64 << 10;
+/// Bulk deletes that are remembered. One more makes the ring forget everything.
+const GAPS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
@@ -43,11 +45,41 @@ impl Chunk {
     }
 }
 
+/// Deaths that were too many to note: those of a bulk delete.
+#[derive(Debug)]
+struct Gap {
+    main: Revision,
+    /// No key that died is below this one.
+    first: Vec<u8>,
+    /// No key that died is above this one. None is unbounded.
+    last: Option<Vec<u8>>,
+}
+
+impl Gap {
+    fn overlaps(&self, range: &KeyRange) -> bool {
+        !range.is_past(&self.first)
+            && self
+                .last
+                .as_ref()
+                .is_none_or(|last| range.start() <= &last[..])
+    }
+}
+
 #[derive(Debug)]
 struct Ring {
     chunks: VecDeque<Arc<Chunk>>,
+    /// In order of revision.
+    gaps: Vec<Gap>,
     /// Nothing above this revision has been forgotten.
     complete_above: Revision,
+}
+
+impl Ring {
+    fn forget_through(&mut self, main: Revision) {
+        self.chunks.clear();
+        self.gaps.clear();
+        self.complete_above = self.complete_above.max(main);
+    }
 }
 
 /// The ring of births and deaths, shared by the writer and all views. Each view ignores what is newer than itself.
@@ -62,6 +94,7 @@ impl LivenessLog {
     pub(super) fn new(entries_max: usize) -> Self {
         let ring = Ring {
             chunks: VecDeque::new(),
+            gaps: Vec::new(),
             complete_above: Revision(0),
         };
         Self {
@@ -95,11 +128,14 @@ impl LivenessLog {
         }
     }
 
-    /// Forgets everything through `main`, which has more deaths than are worth noting.
-    pub(super) fn forget_through(&self, main: Revision) {
+    /// Notes that more keys died from `first` through `last` than are worth noting one by one. None is unbounded.
+    pub(super) fn push_gap(&self, main: Revision, first: &[u8], last: Option<&[u8]>) {
         let mut ring = self.ring.lock();
-        ring.chunks.clear();
-        ring.complete_above = main;
+        if ring.gaps.len() >= GAPS_MAX {
+            return ring.forget_through(main);
+        }
+        let (first, last) = (first.to_vec(), last.map(<[u8]>::to_vec));
+        ring.gaps.push(Gap { main, first, last });
     }
 
     /// Panics unless the log is bounded and in order, and its last word on each key is whether the key is alive.
@@ -110,24 +146,39 @@ impl LivenessLog {
             "the liveness log outgrows its bound"
         );
         let mut last_main = ring.complete_above;
-        let mut last_words: BTreeMap<&[u8], bool> = BTreeMap::new();
+        let mut last_words: BTreeMap<&[u8], Entry> = BTreeMap::new();
         for chunk in &ring.chunks {
             let end = chunk.entries.last().map_or(0, |last| last.end);
             assert_eq!(end as usize, chunk.keys.len(), "keys of a chunk");
             for (at, entry) in chunk.entries.iter().enumerate() {
                 assert!(last_main <= entry.main, "births and deaths out of order");
                 last_main = entry.main;
-                last_words.insert(chunk.key(at), entry.birth);
+                last_words.insert(chunk.key(at), *entry);
             }
         }
-        for (key, birth) in last_words {
-            assert_eq!(birth, is_alive(key), "the last word on a key");
+        for (key, entry) in last_words {
+            let range = KeyRange::One(key.to_vec().into());
+            let mut gaps = ring.gaps.iter();
+            if !gaps.any(|gap| gap.main >= entry.main && gap.overlaps(&range)) {
+                assert_eq!(entry.birth, is_alive(key), "the last word on a key");
+            }
         }
     }
 
-    /// Takes the newest entry back.
+    /// Takes the newest entry back. If its revision has a gap, which has no entries to take back, forgets everything.
     pub(super) fn pop(&self) {
         let mut ring = self.ring.lock();
+        let newest = ring
+            .chunks
+            .iter()
+            .rev()
+            .find_map(|chunk| chunk.entries.last());
+        let newest = newest.map(|entry| entry.main);
+        if let Some(main) = ring.gaps.last().map(|gap| gap.main)
+            && newest.is_none_or(|newest| newest <= main)
+        {
+            return ring.forget_through(main);
+        }
         while let Some(chunk) = ring.chunks.back_mut().map(Arc::make_mut) {
             if chunk.entries.pop().is_some() {
                 let end = chunk.entries.last().map_or(0, |entry| entry.end);
@@ -139,7 +190,7 @@ impl LivenessLog {
     }
 
     /// Births less deaths in the range, at the revisions in `(after, through]`. `None` if the ring does not reach
-    /// back that far, or would take more than `entries_max` steps.
+    /// back that far, has a gap in the range, or would take more than `entries_max` steps.
     pub(super) fn balance(
         &self,
         range: &KeyRange,
@@ -149,7 +200,8 @@ impl LivenessLog {
     ) -> Option<i64> {
         let chunks: Vec<Arc<Chunk>> = {
             let ring = self.ring.lock();
-            if after < ring.complete_above {
+            let hides = |gap: &Gap| after < gap.main && gap.main <= through && gap.overlaps(range);
+            if after < ring.complete_above || ring.gaps.iter().any(hides) {
                 return None;
             }
             let ends_before =
@@ -237,6 +289,24 @@ mod tests {
             log.balance(&KeyRange::all(), Revision(forgotten), Revision(i64::MAX), 0),
             None
         );
+    }
+
+    #[test]
+    fn a_gap_hides_only_its_keys_and_its_revision() {
+        let log = LivenessLog::new(4096);
+        log.push(Revision(2), b"a", true);
+        log.push_gap(Revision(3), b"k", Some(&b"m"[..]));
+        log.push(Revision(3), b"m", false);
+        log.push(Revision(4), b"l", true);
+        let balance = |key: &'static str, after| {
+            log.balance(&KeyRange::One(key.into()), Revision(after), Revision(9), 99)
+        };
+        assert_eq!((balance("a", 1), balance("n", 1)), (Some(1), Some(0)));
+        assert_eq!((balance("l", 2), balance("l", 3)), (None, Some(1)));
+        log.pop();
+        assert_eq!((balance("a", 1), balance("l", 3)), (Some(1), Some(0)));
+        log.pop();
+        assert_eq!(balance("a", 1), None);
     }
 
     #[test]

@@ -201,7 +201,15 @@ impl KeyIndex {
             shared: Arc::clone(&self.view.shared),
         };
         self.view.tree.delete(&mut deletion, selection);
-        self.view.shared.liveness_log.forget_through(first.main);
+        let (start, last) = match selection {
+            Selection::Between(start, end) => (start, end),
+            Selection::Listed(keys) => (
+                keys.first().map(|key| &key[..]),
+                keys.last().map(|key| &key[..]),
+            ),
+        };
+        let log = &self.view.shared.liveness_log;
+        log.push_gap(first.main, start.unwrap_or_default(), last);
         deletion.next
     }
 
