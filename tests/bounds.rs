@@ -271,6 +271,15 @@ async fn kv_d01_a_bulk_delete_is_one_revision_with_every_event_and_survives_a_ki
         assert_eq!(counted.count(), keys);
     }
     assert_eq!(client.hash_kv(revision).await.unwrap().hash(), hash);
+
+    // Watches that resume across the delete get their own part of it.
+    for (watched, changed) in [(key(7), revision), ("other".to_owned(), revision + 1)] {
+        let options = WatchOptions::new().with_start_revision(revision);
+        let mut resumed = client.watch(watched, Some(options)).await.unwrap();
+        let events = next_events(&mut resumed).await;
+        assert_eq!(events.len(), 1);
+        assert_eq!(events[0].kv().unwrap().mod_revision(), changed);
+    }
 }
 
 async fn next_events(stream: &mut etcd_client::WatchStream) -> Vec<etcd_client::Event> {

@@ -10,6 +10,9 @@ use std::fmt;
 use super::choice::choice;
 use super::literal::parse_bool;
 
+/// The gate of automatic defragmentation. It is not a [`Gate`], because programs may match that enum exhaustively.
+const AUTO_DEFRAG: &str = "AutoDefrag";
+
 choice! {
     /// One feature gate, under etcd's name.
     Gate {
@@ -82,6 +85,7 @@ pub struct FeatureGates {
     named: BTreeMap<Gate, bool>,
     all_alpha: Option<bool>,
     all_beta: Option<bool>,
+    auto_defrag: Option<bool>,
 }
 
 impl FeatureGates {
@@ -102,6 +106,7 @@ impl FeatureGates {
             match name {
                 "AllAlpha" => gates.all_alpha = Some(enabled),
                 "AllBeta" => gates.all_beta = Some(enabled),
+                AUTO_DEFRAG => gates.auto_defrag = Some(enabled),
                 _ => {
                     let gate = Gate::of_word(name)
                         .ok_or_else(|| format!("unknown feature gate {name:?}"))?;
@@ -134,6 +139,11 @@ impl FeatureGates {
         of_stage.unwrap_or(gate.is_on_by_default())
     }
 
+    /// Whether a member defragments without a request. An addition of rusd, and on unless it is switched off by name.
+    pub fn auto_defrag(&self) -> bool {
+        self.auto_defrag.unwrap_or(true)
+    }
+
     /// The gates that were named one by one.
     pub(super) fn named(&self) -> impl Iterator<Item = (Gate, bool)> + '_ {
         self.named.iter().map(|(gate, enabled)| (*gate, *enabled))
@@ -161,7 +171,11 @@ impl FeatureGates {
 impl fmt::Display for FeatureGates {
     /// What was switched, in the form in which it is given; a group with all its gates.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups = [("AllAlpha", self.all_alpha), ("AllBeta", self.all_beta)];
+        let groups = [
+            ("AllAlpha", self.all_alpha),
+            ("AllBeta", self.all_beta),
+            (AUTO_DEFRAG, self.auto_defrag),
+        ];
         let groups = groups
             .into_iter()
             .filter_map(|(name, state)| Some((name, state?)));
@@ -234,6 +248,15 @@ mod tests {
              LeaseCheckpoint=false,LeaseCheckpointPersist=true,PriorityRequest=true,SetMemberLocalAddr=true,\
              StopGRPCServiceOnDefrag=true,TxnModeWriteWithSharedBuffer=false"
         );
+    }
+
+    #[test]
+    fn automatic_defragmentation_is_switched_off_only_by_name() {
+        let groups = FeatureGates::parse("AllAlpha=false,AllBeta=false").unwrap();
+        assert!(groups.auto_defrag());
+        let named = FeatureGates::parse("AutoDefrag=false").unwrap();
+        assert!(!named.auto_defrag());
+        assert_eq!(named.to_string(), "AutoDefrag=false");
     }
 
     proptest! {

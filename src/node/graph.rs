@@ -118,6 +118,7 @@ impl Unlinked {
         let ActorParts {
             raft,
             mvcc,
+            auto_defrag,
             reader_threads,
             watch,
             lease,
@@ -136,7 +137,7 @@ impl Unlinked {
         if read_lease {
             raft.enable_read_lease(clock, connections.clone());
         }
-        let mvcc = mvcc::start(&threads.mvcc, disk.machine, disk.setup, mvcc)?;
+        let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
@@ -209,9 +210,9 @@ impl Unlinked {
         let proposer = Proposer::new(raft.propose.clone(), self.request_ids.clone());
         let Publications { auth, tokens, .. } = self.publications.clone();
         let auth = self.auth.connect(proposer.clone(), auth, tokens);
-        let watch = self.watch.connect(watch::Links {
-            history: readers::spawn_history(&self.publications.views)?,
-        });
+        let demand = self.watch.demand.clone();
+        let history = readers::spawn_history_for(&self.publications.views, demand)?;
+        let watch = self.watch.connect(watch::Links { history });
         let lease = self.lease.connect(lease::Links {
             proposer: proposer.clone(),
         });

@@ -73,6 +73,8 @@ pub(super) struct PeerParts {
 pub(super) struct ActorParts {
     pub(super) raft: RaftParts,
     pub(super) mvcc: MvccConfig,
+    /// Whether the engine is defragmented without a request.
+    pub(super) auto_defrag: bool,
     pub(super) reader_threads: usize,
     pub(super) watch: WatchConfig,
     pub(super) lease: LeaseConfig,
@@ -152,6 +154,7 @@ impl Parts {
         let actors = ActorParts {
             raft: raft_parts(raft, read_lease, &gates),
             mvcc,
+            auto_defrag: gates.auto_defrag(),
             reader_threads,
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),

@@ -32,7 +32,7 @@ pub mod turns;
 
 pub use core::{Core, Effect, Write};
 pub use engine::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
-pub use start::{Links, MvccConfig, Ports, Publications, Started, start};
+pub use start::{Links, MvccConfig, Ports, Publications, Started, start, start_with};
 
 // Paths of release 0f808c7.
 pub use engine::{self as engine_writer, checkpoint, copy as rewrite};

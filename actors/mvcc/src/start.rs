@@ -168,9 +168,21 @@ pub struct Started {
 /// system gives no thread.
 pub fn start(
     arbiter: &ArbiterHandle,
+    machine: StateMachine,
+    setup: EngineSetup,
+    config: MvccConfig,
+) -> io::Result<Started> {
+    start_with(arbiter, machine, setup, config, false)
+}
+
+/// As [`start()`]. With `auto_defragment`, the engine is also defragmented without a request, once most of its data is
+/// gone.
+pub fn start_with(
+    arbiter: &ArbiterHandle,
     mut machine: StateMachine,
     setup: EngineSetup,
     config: MvccConfig,
+    auto_defragment: bool,
 ) -> io::Result<Started> {
     metrics::init();
     machine.store_mut().enable_bulk_deletes(BULK_KEYS_MIN);
@@ -197,8 +209,9 @@ pub fn start(
     Ok(Started {
         ports: Ports::of(&address),
         publications,
-        writer: EngineWriter::spawn(
+        writer: EngineWriter::spawn_with(
             setup,
+            auto_defragment,
             engine_ports.wrote,
             engine_ports.replaced,
             engine_ports.persisted,

@@ -118,6 +118,7 @@ impl Watch {
         let Some(request) = self.hub.history_request() else {
             return;
         };
+        self.demand.set_history_keys(self.hub.history_keys());
         let told = connected.links.history.tell(History {
             token: request.token,
             from_revision: request.from_revision,
@@ -168,10 +169,7 @@ impl Watch {
 receive! { Watch:
     // They are passed on when the mailbox is empty, so that a burst is sent together.
     Committed => |watch, committed, context| watch.input(context, |hub| hub.committed(committed.revisions));
-    OpenStream => |watch, open, context| {
-        watch.open(open);
-        watch.turn(context);
-    };
+    OpenStream => |watch, open, context| { watch.open(open); watch.turn(context) };
     FromStream => |watch, from, context| watch.input(context, |hub| hub.request(from.stream, from.request));
     SinkReady => |watch, ready, context| watch.input(context, |hub| hub.sink_ready(ready.stream));
     WakeThrough => |watch, through, context| watch.wake_through = Some(through.port);

@@ -11,7 +11,9 @@ use crate::hub::{HistoryRequest, Hub, Page};
 use crate::limits::ROUNDS_PER_TURN;
 use crate::matching::Matching;
 use crate::watcher::State;
+use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::watch::{Content, Response, RevisionEvents, part_of_one};
+use std::sync::Arc;
 
 /// Whole revisions of the past, as much as one response may hold.
 struct Part<'r> {
@@ -22,6 +24,8 @@ struct Part<'r> {
     next: i64,
     /// Whether previous records were looked up.
     with_previous: bool,
+    /// If set, the events of other keys may be missing.
+    keys: Option<&'r KeySet>,
 }
 
 /// What became of a watcher's turn.
@@ -70,6 +74,7 @@ impl Hub {
             from,
             next: last.revision + 1,
             with_previous: self.ring.covers(from, true),
+            keys: None,
         };
         self.serve(&part, State::Recent);
         true
@@ -135,6 +140,7 @@ impl Hub {
                 from,
                 next,
                 with_previous: page.with_previous,
+                keys: page.keys.as_deref(),
             };
             self.serve(&part, State::Old);
             if more.is_empty() {
@@ -194,7 +200,14 @@ impl Hub {
         {
             return Served::Elsewhere;
         }
-        let entry = self.groups.get(watcher.group).entry;
+        let group = self.groups.get(watcher.group);
+        if let Some(keys) = part.keys
+            && let (first, last) = group.range().bounds()
+            && !keys.covers(first, last.map(|last| &last[..]))
+        {
+            return Served::Elsewhere;
+        }
+        let entry = group.entry;
         let batch = entry.and_then(|entry| matching.batch(entry as usize, watcher.wants));
         let Some((events, _)) = batch.and_then(|batch| batch.from(next)) else {
             return Served::Done;
@@ -216,6 +229,19 @@ impl Hub {
         self.events_sent += count;
         self.mark_dirty(stream);
         Served::Done
+    }
+
+    /// The keys of the old watchers whose next revision is `revision`, and whose streams have room.
+    fn keys_waiting_at(&self, revision: i64) -> KeySet {
+        let streams = self.ready.iter().map(|stream| &self.streams[*stream]);
+        let intervals = streams
+            .filter(|stream| !stream.blocked)
+            .flat_map(|stream| &stream.old)
+            .map(|key| &self.watchers[*key])
+            .filter(|watcher| watcher.next_revision == revision)
+            .map(|watcher| self.groups.get(watcher.group).range().bounds())
+            .map(|(first, last)| (first.clone(), last.cloned()));
+        KeySet::new(intervals.collect())
     }
 
     /// Asks for history, unless it is asked already. The next request is on behalf of somebody else.
@@ -245,6 +271,7 @@ impl Hub {
                 with_previous: self.previous_wanted() > 0,
             };
             self.next_token += 1;
+            self.asked_keys = Arc::new(self.keys_waiting_at(request.from_revision));
             self.asked = Some(request);
             self.to_ask = Some(request);
             return;

@@ -12,11 +12,13 @@ use crate::ring::{Ring, revision_bytes};
 use crate::slab::Slab;
 use crate::stream::Stream;
 use crate::watcher::{State, Watcher};
+use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{
     Content, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
 };
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::task::Waker;
 
 /// Settings of the hub. All but the first two have their values in [`limits`]; tests make them small.
@@ -81,6 +83,8 @@ pub(crate) struct Page {
     pub(crate) next: i64,
     pub(crate) with_previous: bool,
     pub(crate) revisions: Vec<RevisionEvents>,
+    /// If set, the page may lack the events of other keys.
+    pub(crate) keys: Option<Arc<KeySet>>,
 }
 
 /// How much there is of what.
@@ -123,6 +127,7 @@ pub struct Hub {
     wakers: Vec<Waker>,
     pub(crate) page: Option<Page>,
     pub(crate) asked: Option<HistoryRequest>,
+    pub(crate) asked_keys: Arc<KeySet>,
     pub(crate) to_ask: Option<HistoryRequest>,
     pub(crate) retry_at_tick: bool,
     pub(crate) next_token: u64,
@@ -153,6 +158,7 @@ impl Hub {
             wakers: Vec::new(),
             page: None,
             asked: None,
+            asked_keys: Arc::default(),
             to_ask: None,
             retry_at_tick: false,
             next_token: 0,
@@ -262,6 +268,7 @@ impl Hub {
         self.dirty = Vec::new();
         self.page = None;
         self.asked = None;
+        self.asked_keys = Arc::default();
         self.to_ask = None;
     }
 
@@ -458,6 +465,7 @@ impl Hub {
                     next,
                     with_previous: asked.with_previous,
                     revisions: found.revisions,
+                    keys: (next == asked.from_revision + 1).then(|| self.asked_keys.clone()),
                 });
                 for stream in &self.ready {
                     self.streams[*stream].page_is_news = true;
@@ -481,6 +489,12 @@ impl Hub {
     /// The page of history that is wanted, if any; to be passed on once.
     pub fn history_request(&mut self) -> Option<HistoryRequest> {
         self.to_ask.take()
+    }
+
+    /// The keys of the watchers that wait for the first revision of the latest request. A page that ends after that
+    /// revision may leave out the events of other keys.
+    pub fn history_keys(&self) -> Arc<KeySet> {
+        self.asked_keys.clone()
     }
 
     /// The wakers to call after a [`turn`](Self::turn): the streams that were handed something.

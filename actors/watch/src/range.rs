@@ -35,6 +35,14 @@ impl Range {
         }
     }
 
+    /// Its first key, and a key that none of its keys is above. None is unbounded.
+    pub(crate) fn bounds(&self) -> (&Bytes, Option<&Bytes>) {
+        match self {
+            Self::One(key) => (key, Some(key)),
+            Self::Interval(start, end) => (start, end.as_ref()),
+        }
+    }
+
     /// The bytes of its keys.
     pub fn key_bytes(&self) -> usize {
         match self {

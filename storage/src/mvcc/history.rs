@@ -2,13 +2,16 @@
 
 use rusd_proto::ids::Revision;
 
-use super::page::PageEnd;
+use super::page::{Page, PageEnd};
 use super::ring::StoredRecord;
 use super::view::ReadView;
 use super::{Change, ChangeKind};
 use crate::error::{StorageError, StorageResult};
 use crate::record::Fields;
 use crate::revision::{At, RecordRevision};
+
+/// Says whether the changes of a key are wanted.
+type Wanted<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// A page of history, whole revisions only (W-12).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +55,61 @@ impl ReadView {
         max_bytes: usize,
         with_previous: bool,
     ) -> StorageResult<HistoryPage> {
-        let (from, through) = (from.into(), through.into());
+        self.history_from(from.into(), through.into(), max_bytes, with_previous, None)
+    }
+
+    /// As [`history`](Self::history), in memory that does not grow with the changes that nobody wants. A revision that
+    /// does not fit in the page is left to the next page. If it is the first, the page has only that revision, and of
+    /// it only the keys that are `wanted`. All other pages have every key.
+    pub fn history_of(
+        &self,
+        from: Revision,
+        through: Revision,
+        max_bytes: usize,
+        with_previous: bool,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> StorageResult<HistoryPage> {
+        self.history_from(from, through, max_bytes, with_previous, Some(wanted))
+    }
+
+    /// The records of a page of [`history_of`](Self::history_of).
+    fn wanted_records(
+        &self,
+        first: RecordRevision,
+        through: Revision,
+        max_bytes: usize,
+        wanted: Wanted<'_>,
+    ) -> StorageResult<Page> {
+        let read = |from, through| self.shared.page(from, through, max_bytes, PageEnd::Record);
+        let mut page = read(first, through)?;
+        let next = page.next.main;
+        if next > first.main {
+            page.records.retain(|record| record.revision.main < next);
+            return Ok(page);
+        }
+        let mut kept = Vec::new();
+        loop {
+            for record in page.records.drain(..) {
+                if wanted(&record.event[Fields::read(&record.event)?.key]) {
+                    kept.push(record);
+                }
+            }
+            if page.next.main > first.main {
+                page.records = kept;
+                return Ok(page);
+            }
+            page = read(page.next, first.main)?;
+        }
+    }
+
+    fn history_from(
+        &self,
+        from: Revision,
+        through: Revision,
+        max_bytes: usize,
+        with_previous: bool,
+        wanted: Option<Wanted<'_>>,
+    ) -> StorageResult<HistoryPage> {
         if from < self.compacted {
             return Err(StorageError::Compacted);
         }
@@ -65,9 +122,12 @@ impl ReadView {
             });
         }
         let first = RecordRevision { main: from, sub: 0 };
-        let found = self
-            .shared
-            .page(first, through, max_bytes, PageEnd::Revision)?;
+        let found = match wanted {
+            Some(wanted) => self.wanted_records(first, through, max_bytes, wanted)?,
+            None => self
+                .shared
+                .page(first, through, max_bytes, PageEnd::Revision)?,
+        };
         let mut page = HistoryPage {
             changes: Vec::new(),
             next_revision: found.next.main,

@@ -326,3 +326,29 @@ fn records_above_the_applied_revision_are_discarded_only_if_marked_unfinished() 
     assert_eq!((store.revision(), store.sizes().keys), (Revision(2), 1));
     assert_eq!(content(&*engine), before);
 }
+
+#[test]
+fn history_keeps_only_the_wanted_keys_of_a_revision_that_is_larger_than_a_page() {
+    let mut side = Side::open(Arc::new(Memory::new()), 2);
+    side.txn(&[Write::Put(0, KEYS, 1)], true);
+    side.txn(&[Write::Put(0, 1, 1)], true);
+    side.txn(&[Write::DeleteRange(0, KEYS)], true);
+    side.txn(&[Write::Put(0, 1, 1)], true);
+    // From the ring, and then from the engine.
+    for _ in 0..2 {
+        side.store.publish();
+        let view = side.store.views().load();
+        let page = |from| {
+            let wanted = |one: &[u8]| [key(7), key(KEYS - 1)].iter().any(|key| key == one);
+            let page = view.history_of(Revision(from), Revision(5), 4096, true, &wanted);
+            let page = page.unwrap();
+            let changes = page.changes.iter().flat_map(|(_, changes)| changes);
+            let keys: Vec<Bytes> = changes.map(|change| change.key.clone()).collect();
+            (keys, page.next_revision.0)
+        };
+        assert_eq!(page(3), (vec![key(0)], 4));
+        assert_eq!(page(4), (vec![key(7), key(KEYS - 1)], 5));
+        assert_eq!(page(5), (vec![key(0)], 6));
+        side.write(usize::MAX);
+    }
+}

@@ -13,9 +13,10 @@
 //! Each says its part before it looks at the other's, all in one order (`SeqCst`), so at least one of them sees the
 //! other's: a revision is told, or the hub knew of it before the stream opened, or both, which does no harm.
 
+use super::key_set::KeySet;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The bounds of the keys that one revision has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +36,7 @@ pub struct WatchDemand {
     previous: AtomicUsize,
     published: AtomicI64,
     span: Mutex<Option<KeySpan>>,
+    history_keys: Mutex<Option<Arc<KeySet>>>,
 }
 
 impl WatchDemand {
@@ -53,6 +55,19 @@ impl WatchDemand {
     pub fn span(&self, revision: i64) -> Option<KeySpan> {
         let span = self.span.lock().unwrap_or_else(PoisonError::into_inner);
         span.clone().filter(|span| span.revision == revision)
+    }
+
+    /// Hub, before it asks for history: the keys that it needs if the page has only one revision. The hub discards the
+    /// answers to earlier requests, so only the latest set is kept.
+    pub fn set_history_keys(&self, keys: Arc<KeySet>) {
+        let slot = self.history_keys.lock();
+        *slot.unwrap_or_else(PoisonError::into_inner) = Some(keys);
+    }
+
+    /// Reader of history: the keys of the hub's latest request.
+    pub fn history_keys(&self) -> Option<Arc<KeySet>> {
+        let slot = self.history_keys.lock();
+        slot.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Hub: its first stream opens, and is counted until [`set`](Self::set) counts again. Says which revision was

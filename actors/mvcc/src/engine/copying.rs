@@ -9,7 +9,7 @@ use crate::readers::priority::lower_priority;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{CheckpointFile, EngineError, Proven, Rewrite, WriteBatch};
+use rusd_storage::engine::{CheckpointFile, EngineError, Proven, Rewrite, WriteBatch, check_room};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -57,7 +57,19 @@ pub(super) struct Proof {
 }
 
 impl Writer {
+    /// Fails if the disk has too little room for an automatic defragmentation.
+    fn check_room(&self) -> Result<(), EngineError> {
+        match self.core.room_bytes() {
+            Some(bytes) => check_room(&self.engines.engine_dir(), bytes),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn begin_copy(&mut self, purpose: Purpose) {
+        if let Err(error) = self.check_room() {
+            tracing::warn!(%error, "skipped an automatic defragmentation; free disk space, then run `etcdctl defrag`");
+            return self.core.copy_refused(error.to_string());
+        }
         let live = self.engine.clone();
         let begun = match purpose {
             Purpose::Defragmentation => self.engines.begin_rewrite().map(|target| {
@@ -87,6 +99,9 @@ impl Writer {
     }
 
     pub(super) fn copy_page(&mut self) {
+        if let Err(error) = self.check_room() {
+            return self.copy_failed(CopyError::Copy(error));
+        }
         let Some(copying) = &mut self.copying else {
             return;
         };

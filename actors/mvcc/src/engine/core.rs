@@ -100,6 +100,10 @@ struct Copying {
     purpose: Purpose,
     /// Who waits for it.
     replies: Vec<Defragmented>,
+    /// It is a defragmentation that began without a request.
+    is_automatic: bool,
+    /// A page of it has been copied.
+    has_begun: bool,
     started_ms: u64,
     /// When the next page is due.
     next_page_ms: u64,
@@ -150,6 +154,19 @@ impl Core {
         }
     }
 
+    /// Turns automatic defragmentation off.
+    pub fn defragment_only_on_request(&mut self) {
+        self.shrinking.disable();
+    }
+
+    /// For an automatic defragmentation: the disk space that must be free before [`Action::BeginCopy`] and each
+    /// [`Action::CopyPage`]. Without it, the copy is to be reported as refused or failed.
+    pub fn room_bytes(&self) -> Option<u64> {
+        let copying = self.copying.as_ref()?;
+        let is_unrequested = copying.is_automatic && copying.replies.is_empty();
+        is_unrequested.then(|| self.shrinking.room_bytes(copying.has_begun))
+    }
+
     /// What is to be done now. `work_waits`: whether there is work that has not been taken in yet.
     pub fn next(&mut self, now_ms: u64, work_waits: bool) -> Action {
         self.now_ms = self.now_ms.max(now_ms);
@@ -192,7 +209,7 @@ impl Core {
     pub fn installed(&mut self, progress: Progress) {
         self.copy_failed("the state of another member has replaced this one's".to_owned());
         self.progress = progress;
-        self.shrinking = Shrinking::new(progress.sizes.used_bytes());
+        self.shrinking.reset(progress.sizes.used_bytes());
         self.checkpoints.company(progress.has_company);
         self.checkpoints
             .log_was_reset(Index(progress.applied.index));
@@ -218,6 +235,7 @@ impl Core {
     /// [`Action::CopyPage`] is done. With `finished` the copy holds what the live engine holds.
     pub fn page_copied(&mut self, finished: bool) {
         if let Some(copying) = &mut self.copying {
+            copying.has_begun = true;
             copying.finished = finished;
         }
     }
@@ -335,10 +353,12 @@ impl Core {
 
     fn begin(&mut self, purpose: Purpose, replies: Vec<Defragmented>) -> Action {
         if purpose == Purpose::Defragmentation {
-            self.shrinking.rewriting();
+            self.shrinking.reset(self.progress.sizes.used_bytes());
         }
         self.copying = Some(Copying {
             purpose,
+            is_automatic: false,
+            has_begun: false,
             replies,
             started_ms: self.now_ms,
             next_page_ms: self.now_ms,
@@ -358,7 +378,13 @@ impl Core {
 
     fn shrink_if_due(&mut self) -> Option<Action> {
         let is_due = self.copying.is_none() && self.shrinking.due_at_ms()? <= self.now_ms;
-        is_due.then(|| self.begin(Purpose::Defragmentation, Vec::new()))
+        if !is_due {
+            return None;
+        }
+        self.shrinking.back_off();
+        let begin = self.begin(Purpose::Defragmentation, Vec::new());
+        self.copying.as_mut()?.is_automatic = true;
+        Some(begin)
     }
 
     fn checkpoint_if_due(&mut self) -> Option<Action> {

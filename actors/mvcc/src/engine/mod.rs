@@ -137,6 +137,17 @@ impl EngineWriter {
         replaced: Port<EngineReplaced>,
         persisted: Port<EnginePersisted>,
     ) -> io::Result<Self> {
+        Self::spawn_with(setup, false, wrote, replaced, persisted)
+    }
+
+    /// As [`spawn`](Self::spawn). With `auto_defragment`, the engine is also defragmented without a request.
+    pub(crate) fn spawn_with(
+        setup: EngineSetup,
+        auto_defragment: bool,
+        wrote: Port<EngineWrote>,
+        replaced: Port<EngineReplaced>,
+        persisted: Port<EnginePersisted>,
+    ) -> io::Result<Self> {
         let (work, queue) = flume::bounded(QUEUED_WORK);
         let EngineSetup {
             engines,
@@ -150,8 +161,12 @@ impl EngineWriter {
             (Index(checkpoint.index), age)
         });
         let schedule = Schedule::new(checkpoints, found, 0);
+        let mut core = Core::new(persist, schedule, progress);
+        if !auto_defragment {
+            core.defragment_only_on_request();
+        }
         let writer = Writer {
-            core: Core::new(persist, schedule, progress),
+            core,
             epoch: Instant::now(),
             engine: engines.engine(),
             engines,

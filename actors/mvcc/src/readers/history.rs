@@ -1,13 +1,17 @@
 //! Past events for the watch hub, a page at a time.
 
 use crate::events::{event, previous_of_all};
+use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::reader::History;
-use rusd_messages::watch::{HistoryError, HistoryPage, HistoryRevisions, RevisionEvents};
+use rusd_messages::watch::{
+    HistoryError, HistoryPage, HistoryRevisions, RevisionEvents, WatchDemand,
+};
 use rusd_messages::{Delivery, Port, fatal};
 use rusd_proto::ids::Revision;
 use rusd_storage::engine::EngineError;
 use rusd_storage::{Change, ReadAt, ReadView, StorageError, StorageResult, Views};
 use std::io;
+use std::sync::Arc;
 
 /// The hub has one page outstanding at a time.
 const HISTORY_QUEUE: usize = 16;
@@ -16,6 +20,12 @@ const PREVIOUS_BATCH: usize = 256;
 
 /// Starts the reader of history. An error if the operating system gives no thread.
 pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
+    spawn_history_for(views, Arc::default())
+}
+
+/// As [`spawn_history`]. Of a revision that is larger than a page, it keeps only the keys that the hub names in
+/// `demand`.
+pub fn spawn_history_for(views: &Views, demand: Arc<WatchDemand>) -> io::Result<Port<History>> {
     let (port, queue) = Port::<History>::to_thread("history", HISTORY_QUEUE);
     let views = views.clone();
     std::thread::Builder::new()
@@ -23,7 +33,8 @@ pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
         .spawn(move || {
             for request in queue {
                 let request = Delivery::open(request);
-                let Some(result) = history(&views, &request) else {
+                let keys = demand.history_keys();
+                let Some(result) = history_of(&views, &request, keys.as_deref()) else {
                     return;
                 };
                 let page = HistoryPage {
@@ -41,8 +52,16 @@ pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
 /// A page of past events, from the newest view; None if the member is stopping. Compaction is the only error: an engine
 /// that fails otherwise ends the process.
 pub fn history(views: &Views, request: &History) -> Option<Result<HistoryRevisions, HistoryError>> {
+    history_of(views, request, None)
+}
+
+fn history_of(
+    views: &Views,
+    request: &History,
+    keys: Option<&KeySet>,
+) -> Option<Result<HistoryRevisions, HistoryError>> {
     let view = views.load();
-    match history_page(&view, request) {
+    match history_page(&view, request, keys) {
         Ok(page) => Some(Ok(page)),
         // A view that compaction has overtaken cannot read what it promised; neither can a newer one.
         Err(StorageError::Compacted | StorageError::Superseded) => {
@@ -55,12 +74,17 @@ pub fn history(views: &Views, request: &History) -> Option<Result<HistoryRevisio
     }
 }
 
-fn history_page(view: &ReadView, request: &History) -> StorageResult<HistoryRevisions> {
-    let page = view.history(
+fn history_page(
+    view: &ReadView,
+    request: &History,
+    keys: Option<&KeySet>,
+) -> StorageResult<HistoryRevisions> {
+    let page = view.history_of(
         Revision(request.from_revision),
         Revision(request.through_revision),
         request.max_bytes,
         request.with_previous,
+        &|key| keys.is_none_or(|keys| keys.contains(key)),
     )?;
     let changes = page.changes.iter().flat_map(|(_, changes)| changes);
     let changes: Vec<&Change> = changes.collect();

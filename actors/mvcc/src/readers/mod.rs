@@ -16,7 +16,7 @@ mod history;
 #[allow(unsafe_code)] // Setting the priority of a thread is a call of the C library.
 pub(crate) mod priority;
 
-pub use history::{history, spawn_history};
+pub use history::{history, spawn_history, spawn_history_for};
 
 use crate::turns::Turns;
 use rusd_messages::reader::Read;

@@ -8,6 +8,7 @@
 //! * `world [pages=N] [page=MS] [busy] [no-copy] [no-page] [no-end] [reads]`: a copy has so many pages of so many
 //!   milliseconds; the last persist still runs; a copy cannot be begun, a page copied, a checkpoint completed; it takes
 //!   until `was-read` to read one back.
+//! * `on-request` turns automatic defragmentation off.
 //! * `at MS [work]`: asks until there is nothing more to do, `work` if some waits to be taken in.
 
 use super::named;
@@ -109,7 +110,10 @@ impl Runner {
         for _ in 0..ACTIONS_MAX {
             let action = self.core.next(self.now_ms, work_waits);
             let ends = matches!(action, Action::Wait { .. } | Action::Close(_));
-            let shown = shown(&action);
+            let mut shown = shown(&action);
+            if let Some(bytes) = self.core.room_bytes() {
+                write!(shown, " if {bytes} bytes are free").unwrap();
+            }
             writeln!(output, "{}ms: {shown}", self.now_ms).unwrap();
             self.perform(action);
             if ends {
@@ -222,6 +226,7 @@ impl goldenscript::Runner for Runner {
                 self.index = number("index", 0)?;
                 self.core.installed(self.progress(is("company")));
             }
+            "on-request" => self.core.defragment_only_on_request(),
             "was-read" => self.core.checkpoint_completed(true),
             "close" => self.core.close(Reply::ignored()),
             "world" => {

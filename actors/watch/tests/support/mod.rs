@@ -175,13 +175,23 @@ impl Rig {
         }
     }
 
-    /// Answers the hub's question from the store.
+    /// Answers the hub's question from the store. A page of one revision has only the keys that the hub has named.
     pub fn answer(&mut self) -> bool {
         let Some(request) = self.asked.take() else {
             return false;
         };
-        self.hub
-            .history_page(request.token, self.store.page(&request));
+        let mut page = self.store.page(&request);
+        if let Ok(page) = &mut page
+            && page.next_revision == request.from_revision + 1
+        {
+            let keys = self.hub.history_keys();
+            for revision in &mut page.revisions {
+                let events = revision.events.iter();
+                let events = events.filter(|event| keys.contains(&event.key));
+                revision.events = events.cloned().collect();
+            }
+        }
+        self.hub.history_page(request.token, page);
         true
     }
 
