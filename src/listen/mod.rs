@@ -6,16 +6,19 @@
 
 pub mod authority;
 mod calls;
+pub(crate) mod eager;
 mod frames;
 pub mod gather;
 pub mod guests;
 pub mod handshakes;
 pub mod keepalive;
 pub mod memory;
+mod placement;
 mod sequel;
 mod window;
 
 pub(crate) use calls::own_task;
+pub(crate) use placement::Placement;
 pub use sequel::Sequel;
 
 use crate::api::{Peer, PeerAddress};
@@ -306,6 +309,18 @@ pub async fn serve<S: ConnectionService>(
     tls: Option<Arc<Handshakes>>,
     make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
     options: ServeOptions,
+    stop: watch::Receiver<bool>,
+) {
+    serve_on(Placement::Shared, listener, tls, make, options, stop).await;
+}
+
+/// As [`serve`], with the connections on other threads.
+pub(crate) async fn serve_on<S: ConnectionService>(
+    placement: Placement,
+    listener: Listener,
+    tls: Option<Arc<Handshakes>>,
+    make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
+    options: ServeOptions,
     mut stop: watch::Receiver<bool>,
 ) {
     let open = OpenConnections::default();
@@ -330,6 +345,8 @@ pub async fn serve<S: ConnectionService>(
             () = stopped(&mut stop) => break,
             accepted = listener.accept() => accepted,
         };
+        let place = placement.choose();
+        let accepted = accepted.and_then(|(connection, peer)| Ok((place.adopt(connection)?, peer)));
         let (connection, mut peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -341,17 +358,17 @@ pub async fn serve<S: ConnectionService>(
         let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
         tokio::spawn(async move {
             let _open = (permit, guard);
-            match (tls, connection) {
-                (None, Connection::Tcp(io)) => serving(peer).run(io).await,
-                (None, other) => serving(peer).run(other.boxed()).await,
+            let served: BoxFuture<'static, ()> = match (tls, connection) {
+                (None, Connection::Tcp(io)) => Box::pin(serving(peer).run(io)),
+                (None, other) => Box::pin(serving(peer).run(other.boxed())),
                 (Some(tls), connection) => {
                     // In a box, or every connection would have room for a handshake all its life.
                     let admitted = Box::pin(tls.admit(connection.boxed(), &mut peer)).await;
-                    if let Some(io) = admitted {
-                        serving(peer).run(io).await;
-                    }
+                    let Some(io) = admitted else { return };
+                    Box::pin(serving(peer).run(io))
                 }
-            }
+            };
+            place.run(served).await;
         });
     }
     drop(listener);

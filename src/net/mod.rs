@@ -5,7 +5,9 @@
 
 mod connect;
 mod names;
+mod reregister;
 
 pub(crate) use connect::connect;
 pub use names::check_with_names;
 pub(crate) use names::{Retries, is_unresolved, lookup};
+pub(crate) use reregister::Reregister;

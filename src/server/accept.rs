@@ -7,7 +7,7 @@ use crate::api::Peer;
 use crate::http::{Client, Http};
 use crate::listen::guests::Guests;
 use crate::listen::memory::Memory;
-use crate::listen::{self, Sequel, ServeOptions};
+use crate::listen::{self, Placement, Sequel, ServeOptions};
 use crate::peer::PeerServer;
 use crate::rpc::{self, Grpc};
 use std::sync::Arc;
@@ -22,6 +22,8 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The listeners at work.
 pub(super) struct Server {
     options: ServeOptions,
+    /// Where connections run that may carry gRPC.
+    clients: Placement,
     memory: Arc<Memory>,
     served: JoinSet<()>,
     /// The same for other members. Their streams never end, so nobody waits for them.
@@ -32,9 +34,10 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(options: ServeOptions) -> Self {
+    pub(super) fn new(options: ServeOptions, clients: Placement) -> Self {
         Self {
             options,
+            clients,
             memory: Arc::default(),
             served: JoinSet::new(),
             peers: JoinSet::new(),
@@ -45,6 +48,10 @@ impl Server {
 
     /// Serves gRPC, HTTP or both on a listener.
     pub(super) fn accept(&mut self, listener: Bound, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
+        let placement = match grpc {
+            Some(_) => self.clients.clone(),
+            None => Placement::Shared,
+        };
         let memory = self.memory.clone();
         let app = move |peer: Arc<Peer>| {
             let share = memory.share();
@@ -60,7 +67,8 @@ impl Server {
             }
         };
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
-        self.served.spawn(listen::serve(
+        self.served.spawn(listen::serve_on(
+            placement,
             listener.socket,
             listener.tls,
             app,
@@ -82,7 +90,8 @@ impl Server {
             peers: peers.clone(),
             guest: guests.enter(),
         };
-        self.peers.spawn(listen::serve(
+        self.peers.spawn(listen::serve_on(
+            Placement::Eager,
             listener.socket,
             listener.tls,
             serve,

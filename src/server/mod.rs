@@ -6,6 +6,7 @@ mod disk_waits;
 mod dispatch;
 mod error;
 mod limits;
+mod runtimes;
 
 pub use error::ServeError;
 
@@ -14,16 +15,16 @@ use crate::config::{Config, MetricsDetail};
 use crate::disk::DataDir;
 use crate::disk::adoption::Locked;
 use crate::http::{Http, Surface};
+use crate::listen::Placement;
 use crate::node::{self, Node, NodeParts, Parts};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::{Connector, Endpoints};
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
+use runtimes::{Runtimes, runtime};
 use std::io;
-use std::num::NonZero;
 use std::sync::{Arc, OnceLock};
-use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 use tracing::info;
@@ -49,26 +50,13 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     let parts = Parts::of(config);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
     let locked = Locked::open(&parts.data_dir, parts.wal_dir.as_deref(), adopts)?;
-    // The directory stays locked until the runtime has stopped.
+    // The directory stays locked until the runtimes have stopped.
     let mut held = None;
-    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let runtime = runtime("grpc", threads)?;
-    let ended = runtime.block_on(serve(parts, locked, &mut held, &mut signal))?;
-    runtime.shutdown_timeout(DRAIN_TIMEOUT);
+    let runtimes = Runtimes::start()?;
+    let serving = serve(parts, locked, &mut held, runtimes.clients(), &mut signal);
+    let ended = runtimes.shared.block_on(serving)?;
+    runtimes.shut_down(DRAIN_TIMEOUT);
     Ok(ended)
-}
-
-fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .thread_name(name)
-        .worker_threads(threads)
-        .on_thread_start(disk_waits::hand_over_before_waiting)
-        .enable_all()
-        .build()
-        .map_err(|source| ServeError::System {
-            doing: "start the runtime",
-            source,
-        })
 }
 
 /// What ends a server.
@@ -103,12 +91,13 @@ async fn serve(
     parts: Parts,
     locked: Locked,
     held: &mut Option<DataDir>,
+    clients: Placement,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
     let has_gateway = parts.listen.gateway;
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (listeners, options, origins) = bind_all(parts.listen, &tls)?;
-    let mut server = Server::new(options);
+    let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
     let pprof = operations.serves_pprof;
     let joined = Arc::new(OnceLock::new());

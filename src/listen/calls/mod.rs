@@ -14,6 +14,7 @@
 //! A call that streams or may take long moves to a task of its own with [`own_task`], so that it does not delay the
 //! other calls of its connection.
 
+use super::placement;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
@@ -24,6 +25,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+use tokio::runtime::Handle;
 
 /// Calls that are started, and calls that are finished, before the connection is polled again.
 const BATCH_CALLS_MAX: usize = 32;
@@ -110,15 +112,15 @@ impl Shared {
         let mut accepted = self.accepted();
         if accepted.len() >= ACCEPTED_MAX {
             drop(accepted);
-            return self.spawn(call);
+            return self.spawn(call, &placement::overflow());
         }
         accepted.push_back(call);
         self.set(ACCEPTED);
     }
 
-    fn spawn(&self, call: BoxFuture<'static, ()>) {
+    fn spawn(&self, call: BoxFuture<'static, ()>, runtime: &Handle) {
         let spawned = self.spawned.clone();
-        tokio::spawn(call.map(move |()| drop(spawned)));
+        runtime.spawn(call.map(move |()| drop(spawned)));
     }
 }
 
@@ -255,7 +257,7 @@ impl Calls {
         for _ in 0..BATCH_CALLS_MAX {
             let mut context = Context::from_waker(&self.running_waker);
             match self.running.poll_next_unpin(&mut context) {
-                Poll::Ready(Some(Some(leaving))) => self.shared.spawn(leaving),
+                Poll::Ready(Some(Some(leaving))) => self.shared.spawn(leaving, &Handle::current()),
                 Poll::Ready(Some(None)) => {}
                 // The set wakes itself whenever it has polled all of its calls.
                 Poll::Pending if self.shared.take(RUNNING) => {}

@@ -1,0 +1,53 @@
+//! The runtimes that serve the network. `listen/placement.rs` says why there are several.
+
+use super::{ServeError, disk_waits};
+use crate::listen::Placement;
+use std::num::NonZero;
+use std::time::{Duration, Instant};
+use tokio::runtime::{Builder, Runtime};
+
+/// One runtime for each CPU, and one that has a worker for each CPU.
+pub(super) struct Runtimes {
+    /// Listeners, TLS handshakes, the peer port and background tasks.
+    pub(super) shared: Runtime,
+    /// Client connections.
+    grpc: Vec<Runtime>,
+}
+
+impl Runtimes {
+    pub(super) fn start() -> Result<Self, ServeError> {
+        let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
+        // Not `new_current_thread`: that runs a connection after each reply from another thread, not after all of them.
+        let grpc = (0..cpus).map(|_| runtime("grpc", 1));
+        Ok(Self {
+            shared: runtime("shared", cpus)?,
+            grpc: grpc.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Where client connections run.
+    pub(super) fn clients(&self) -> Placement {
+        Placement::spread(self.grpc.iter().map(|runtime| runtime.handle().clone()))
+    }
+
+    /// Drops all tasks, and waits for blocking ones for at most `timeout` in all.
+    pub(super) fn shut_down(self, timeout: Duration) {
+        let started = Instant::now();
+        for runtime in self.grpc.into_iter().chain([self.shared]) {
+            runtime.shutdown_timeout(timeout.saturating_sub(started.elapsed()));
+        }
+    }
+}
+
+pub(super) fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
+    Builder::new_multi_thread()
+        .thread_name(name)
+        .worker_threads(threads)
+        .on_thread_start(disk_waits::hand_over_before_waiting)
+        .enable_all()
+        .build()
+        .map_err(|source| ServeError::System {
+            doing: "start the runtime",
+            source,
+        })
+}
