@@ -651,6 +651,7 @@ impl Runner for World {
 }
 
 rusd_kit::run_dir!("tests/scripts", World::default(), [
+    a_commit_is_not_acknowledged
     bootstrap
     proposals_share_a_write
     persistence_is_asynchronous

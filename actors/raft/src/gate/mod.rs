@@ -13,11 +13,13 @@
 //! * It tells read rounds apart by what their readers call them. `reads` has names of its own for them.
 //! * Before it campaigns, it reads everything that waits to be applied; and it draws timeouts from the thread's
 //!   generator. `elections` lets it campaign only while that is little, and draws them from the member's seed.
+//! * It acknowledges appends that only announce a commit. `acks` leaves those responses out.
 //! * It holds back all messages of a follower until its disk has caught up. `ready` does so with those that promise
 //!   something.
 //! * It goes on sending to a follower whose window is full and stays so. `flow` has it begin again.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
 
+mod acks;
 mod admission;
 mod elections;
 mod flow;
@@ -32,6 +34,7 @@ pub(crate) use membership::Membership;
 use crate::core::CoreConfig;
 use crate::limits;
 use crate::log::{Conf, LogTail, ReadyNumber, Truncated};
+use acks::Acks;
 use elections::Elections;
 use flow::Flow;
 use promise::Promise;
@@ -56,6 +59,7 @@ pub(crate) struct Gate {
     membership: Membership,
     /// Members that a connection stands with, whether the configuration has them yet or not.
     connected: BTreeSet<MemberId>,
+    acks: Acks,
     elections: Elections,
     flow: Flow,
     rounds: RoundNames,
@@ -84,6 +88,7 @@ impl Gate {
             node,
             membership,
             connected: BTreeSet::new(),
+            acks: Acks::default(),
             elections: Elections::new(config),
             flow: Flow::default(),
             rounds: RoundNames::default(),
@@ -110,8 +115,7 @@ impl Gate {
             Ok(()) if message.get_msg_type() == MessageType::MsgPropose => self.submit(message),
             Ok(()) => {
                 self.before_step(&mut message);
-                // What is left of its errors: answers that come after their member was removed.
-                self.node.step(message).map_err(|_| Refusal::Stale)
+                self.step_admitted(message)
             }
         };
         if let Err(refusal) = taken {
@@ -123,6 +127,20 @@ impl Gate {
             self.refusals.count(refusal);
         }
         taken
+    }
+
+    fn step_admitted(&mut self, message: Message) -> Result<(), Refusal> {
+        let is_empty =
+            message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
+        let (committed, queued) = (self.committed(), self.raft().msgs.len());
+        // What is left of its errors: answers that come after their member was removed.
+        self.node.step(message).map_err(|_| Refusal::Stale)?;
+        let only_commits = is_empty && self.committed() > committed;
+        let messages = &mut self.node.raft.msgs;
+        if messages.len() > queued {
+            messages.pop_if(|response| self.acks.is_redundant(response, only_commits));
+        }
+        Ok(())
     }
 
     /// Counts a message that did not come here.
