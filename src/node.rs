@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   thread       what runs on it
-//!   grpc-*       handlers (tokio, several)
-//!   raft         consensus               log-writer      raft-engine, fdatasync
+//!   grpc         client connections      shared          listeners, TLS handshakes, the peer port
+//!   raft         consensus, peer streams log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
 //!   timers       lease, compactor, members, consistency, snapshot

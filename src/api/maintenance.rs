@@ -151,6 +151,8 @@ impl Maintenance<'_> {
         let sizes = self.consensus().views().peek().sizes();
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let published = self.published().load();
+        // Raft learns of applied entries up to a tick late.
+        let applied = raft.applied().max(*self.consensus().applied().borrow());
         pb::StatusResponse {
             header: Some(self.consensus().header()),
             version: self.versions().server.clone(),
@@ -158,7 +160,7 @@ impl Maintenance<'_> {
             db_size_in_use: bytes(sizes.reported_bytes()),
             leader: raft.leader().map_or(0, |leader| leader.0),
             raft_index: raft.committed().0,
-            raft_applied_index: raft.applied().0,
+            raft_applied_index: applied.0,
             raft_term: raft.term().0,
             errors: self.errors(),
             is_learner: raft.is_learner(),

@@ -5,6 +5,7 @@
 //! task is running, that task continues the work. The task also handles timers and socket events.
 
 use futures_util::future::BoxFuture;
+use futures_util::task::AtomicWaker;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
@@ -15,20 +16,21 @@ use tokio::task::coop::unconstrained;
 const POLLS_MAX: usize = 3;
 
 tokio::task_local! {
-    static POLLER: Waker;
+    static POLLER: Arc<Poller>;
 }
 
-/// A waker that polls the current connection on the thread that calls it. None outside of [`run`].
-///
-/// Its caller must hold no lock that the connection takes, and must have queued only a little work.
-pub(crate) fn poller() -> Option<Waker> {
-    POLLER.try_with(Waker::clone).ok()
+/// The poller of the current connection. None outside of [`run`].
+pub(crate) fn poller() -> Option<Arc<Poller>> {
+    POLLER.try_with(Arc::clone).ok()
 }
 
 /// Runs a connection to its end.
 pub(super) async fn run(connection: BoxFuture<'static, ()>) {
     let task = Arc::new_cyclic(|task| {
-        let poller = Waker::from(Arc::new(Poller(task.clone())));
+        let poller = Arc::new(Poller {
+            task: task.clone(),
+            body: AtomicWaker::new(),
+        });
         Task {
             connection: Mutex::new(Some(Box::pin(POLLER.scope(poller, connection)))),
             relay: Arc::default(),
@@ -60,13 +62,15 @@ impl Task {
         Poll::Ready(())
     }
 
-    fn poll_from_outside(&self) {
+    fn poll_from_outside(&self, body: &AtomicWaker) {
         let Ok(mut connection) = self.connection.try_lock() else {
-            return self.relay.wake_by_ref();
+            return body.wake();
         };
         // New timers belong to the connection's runtime, and its I/O does not spend the budget of the caller's task.
         let _entered = self.runtime.enter();
         let mut polling = unconstrained(poll_fn(|_| self.poll(&mut connection)));
+        self.relay.lock().was_woken = Some(false);
+        body.wake();
         let mut has_ended = false;
         for _ in 0..POLLS_MAX {
             self.relay.lock().was_woken = Some(false);
@@ -85,12 +89,25 @@ impl Task {
     }
 }
 
-struct Poller(Weak<Task>);
+/// As a waker, it polls a connection on the thread that calls it. That thread must hold no lock that the connection
+/// takes, and must have queued only a little work.
+#[derive(Debug)]
+pub(crate) struct Poller {
+    task: Weak<Task>,
+    body: AtomicWaker,
+}
+
+impl Poller {
+    /// Call it in each poll of the response body. A layer in between may poll the body only after this waker was woken.
+    pub(crate) fn register(&self, body: &Waker) {
+        self.body.register(body);
+    }
+}
 
 impl Wake for Poller {
     fn wake(self: Arc<Self>) {
-        if let Some(task) = self.0.upgrade() {
-            task.poll_from_outside();
+        if let Some(task) = self.task.upgrade() {
+            task.poll_from_outside(&self.body);
         }
     }
 }
@@ -145,7 +162,7 @@ mod tests {
         let (pollers, polls) = std::sync::mpsc::channel();
         let mut count = 0;
         let connection = poll_fn(move |context| {
-            pollers.send(poller().unwrap()).unwrap();
+            pollers.send(Waker::from(poller().unwrap())).unwrap();
             count += 1;
             match count {
                 1 => Poll::Pending,
@@ -178,6 +195,21 @@ mod tests {
         };
         assert_eq!(outside(flush), (2, 0, false));
         assert!(poller().is_none());
+    }
+
+    #[tokio::test]
+    async fn the_waker_of_the_body_is_woken_before_the_poll() {
+        let (body, (polls, polled)) = (Arc::new(Wakes::default()), std::sync::mpsc::channel());
+        let mut task = Box::pin(run(Box::pin(poll_fn(move |_| {
+            let poller = poller().unwrap();
+            poller.register(&Waker::from(body.clone()));
+            polls.send((poller, body.0.load(SeqCst))).unwrap();
+            Poll::Pending
+        }))));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(task.as_mut().poll(&mut context).is_pending());
+        Waker::from(polled.try_recv().unwrap().0).wake();
+        assert_eq!(polled.try_recv().unwrap().1, 1);
     }
 
     #[tokio::test]

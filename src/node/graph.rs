@@ -30,6 +30,7 @@ use rusd_watch as watch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
@@ -42,6 +43,7 @@ const RESTORE_CHECK_MS: u64 = 1_000;
 /// Every actor, started, and none linked to another.
 pub struct Unlinked {
     pub(super) raft: raft::Started,
+    raft_runtime: Handle,
     auth: auth::Started,
     credentials: Credentials,
     mvcc: mvcc::Started,
@@ -71,6 +73,8 @@ pub struct Graph {
     pub credentials: Credentials,
     /// What Raft receives.
     pub raft: raft::Ports,
+    /// The runtime of its thread.
+    pub raft_runtime: Handle,
     /// The state machine.
     pub mvcc: mvcc::Ports,
     /// The watch hub.
@@ -147,6 +151,7 @@ impl Unlinked {
             auth,
             credentials,
             raft,
+            raft_runtime: threads.raft_runtime.clone(),
             mvcc,
             watch: watch::start(&threads.watch, watch),
             lease: lease::start(
@@ -181,7 +186,7 @@ impl Unlinked {
         let (compactor, members) = (&self.compactor.ports, &self.members.ports);
         let consistency = &self.consistency.ports;
         mvcc::Links {
-            applied: raft.applied.clone(),
+            applied: self.raft.deferring_ports().applied,
             conf_applied: raft.conf_applied.clone(),
             engine_persisted: raft.engine_persisted.clone(),
             committed: watch.committed.clone(),
@@ -232,7 +237,9 @@ impl Unlinked {
         });
         let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
         let mvcc = self.mvcc.connect(links);
-        let raft = self.raft.connect(raft::Links {
+        // The proposals of one actor must stay in order. Those of clients have none.
+        let raft = self.raft.deferring_ports();
+        self.raft.connect(raft::Links {
             apply: mvcc.apply.clone(),
             role_changed: vec![
                 lease.role.clone(),
@@ -247,6 +254,7 @@ impl Unlinked {
             auth,
             credentials: self.credentials,
             raft,
+            raft_runtime: self.raft_runtime,
             mvcc,
             watch,
             lease,

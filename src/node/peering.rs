@@ -158,6 +158,7 @@ fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
     let polling = peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
     tokio::spawn(polling);
     Peers::new(shared, graph.outbox.clone())
+        .reading_on(graph.raft_runtime.clone())
         .reporting_to(verdicts)
         .forced(was_forced)
         .gated_by(modes)

@@ -3,6 +3,7 @@
 use actix_rt::{Arbiter, ArbiterHandle, System};
 use std::io;
 use std::thread::JoinHandle;
+use tokio::runtime::Handle;
 
 /// One for each heavy actor, one for the light ones, and one that holds them together.
 pub struct Threads {
@@ -10,6 +11,8 @@ pub struct Threads {
     system_thread: JoinHandle<()>,
     /// Consensus.
     pub raft: ArbiterHandle,
+    /// The runtime of that thread, which also reads the streams of other members.
+    pub raft_runtime: Handle,
     /// The state machine.
     pub mvcc: ArbiterHandle,
     /// The watch hub.
@@ -39,10 +42,13 @@ impl Threads {
             })?;
         let (system, [raft, mvcc, watch, timers, auth]) =
             started.recv().map_err(io::Error::other)?;
+        let (sender, runtime) = std::sync::mpsc::channel();
+        raft.spawn_fn(move || drop(sender.send(Handle::current())));
         Ok(Self {
             system,
             system_thread,
             raft,
+            raft_runtime: runtime.recv().map_err(io::Error::other)?,
             mvcc,
             watch,
             timers,

@@ -3,6 +3,8 @@
 use crate::config::EtcdUrl;
 use crate::tls::Connector;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
@@ -10,9 +12,13 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 use thiserror::Error;
+use tokio::runtime::Handle;
 
 /// Where a member is asked to compare itself.
 pub const AGREEMENT_PATH: &str = "/rusd/agreement";
@@ -132,6 +138,41 @@ where
     // Ends with the last answer's body.
     tokio::spawn(connection);
     Ok(sender)
+}
+
+/// Connects for a stream that a task of `runtime` will read. The connection has no task of its own.
+pub async fn connect_stream(
+    connector: &Connector,
+    url: &EtcdUrl,
+    timeout: Duration,
+    runtime: &Handle,
+) -> Result<(Connection, Driver), DialError> {
+    let io = tokio::time::timeout(timeout, connector.connect_for(url, Some(runtime))).await;
+    let io = io.map_err(|_| DialError::Timeout(timeout))??;
+    let (sender, connection) = http1::handshake(TokioIo::new(io)).await?;
+    // Its error also reaches the request or the body.
+    Ok((sender, Driver(connection.map(drop).boxed().fuse())))
+}
+
+/// The I/O of a connection from [`connect_stream`].
+///
+/// hyper hands over one chunk of a body at a time. A reader that does the I/O itself gets all chunks that have arrived
+/// before it yields, so that Raft sees them as one batch.
+pub struct Driver(Fuse<BoxFuture<'static, ()>>);
+
+impl Driver {
+    /// Does the I/O until `awaited` resolves, which is a response of this connection or a part of its body.
+    pub async fn until<T>(&mut self, awaited: impl Future<Output = T>) -> T {
+        let mut awaited = pin!(awaited);
+        poll_fn(|context| {
+            if let Poll::Ready(done) = awaited.as_mut().poll(context) {
+                return Poll::Ready(done);
+            }
+            let _ended = self.0.poll_unpin(context);
+            awaited.as_mut().poll(context)
+        })
+        .await
+    }
 }
 
 /// A request to another member.

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -32,6 +33,7 @@ pub struct Peers {
     verdicts: Verdicts,
     was_forced: bool,
     modes: Arc<ModeGate>,
+    reading: Option<Handle>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -53,9 +55,16 @@ impl Peers {
             verdicts: Verdicts::default(),
             was_forced: false,
             modes: Arc::default(),
+            reading: None,
             outbox,
             peers: Mutex::default(),
         }
+    }
+
+    /// Reads established streams on `runtime`. On Raft's, a message wakes one thread and not two.
+    pub(crate) fn reading_on(mut self, runtime: Handle) -> Self {
+        self.reading = Some(runtime);
+        self
     }
 
     /// Sends what peers say about this member to the members actor.
@@ -200,6 +209,7 @@ impl Peers {
             self.shared.clone(),
             self.verdicts.clone(),
             self.modes.clone(),
+            self.reading.clone().unwrap_or_else(Handle::current),
         ));
         Peer {
             tasks: remote.connect(&queue),

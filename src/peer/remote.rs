@@ -1,7 +1,7 @@
 //! What this member does about one other member, for as long as both belong to the cluster: dials its two streams,
 //! sends single messages while the other side has not dialled ours, and remembers since when they are connected.
 
-use super::dial::{self, DialError};
+use super::dial::{self, DialError, Driver};
 use super::frame::{Frame, FrameError};
 use super::handshake::{self, LOST_DATA};
 use super::modes::ModeGate;
@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -50,6 +51,8 @@ pub struct Remote {
     shared: Shared,
     verdicts: Verdicts,
     modes: Arc<ModeGate>,
+    /// Where established streams are read.
+    reading: Handle,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
     url: AtomicUsize,
@@ -157,12 +160,14 @@ impl Remote {
         shared: Shared,
         verdicts: Verdicts,
         modes: Arc<ModeGate>,
+        reading: Handle,
     ) -> Self {
         Self {
             id,
             shared,
             verdicts,
             modes,
+            reading,
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
@@ -298,13 +303,11 @@ impl Remote {
     }
 
     async fn stream(
-        &self,
+        self: &Arc<Self>,
         kind: Kind,
         logged: &mut Logged,
     ) -> Result<std::convert::Infallible, StreamEnd> {
-        let own = self.shared.identity.member;
-        let path = format!("/raft/stream/{}/{own}", kind.name());
-        let response = self.request(Method::GET, &path, Bytes::new()).await?;
+        let (response, mut driver) = self.dial_stream(kind).await?;
         let status = response.status();
         if status != StatusCode::OK {
             if self
@@ -315,7 +318,7 @@ impl Remote {
                 return Err(StreamEnd::Removed);
             }
             let cluster = events::cluster_text(response.headers());
-            let body = dial::reason(&dial::small_body(response).await?);
+            let body = dial::reason(&driver.until(dial::small_body(response)).await?);
             if (status, body.as_str()) == (LOST_DATA.status, LOST_DATA.body) {
                 return Err(StreamEnd::KnowsMore);
             }
@@ -336,30 +339,76 @@ impl Remote {
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
-        let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
         let _open = Open::new(self, response.headers());
         self.report(Verdict::NoObjection).await;
+        // Dropping the set ends the reader.
+        let mut reader = JoinSet::new();
+        reader.spawn_on(
+            self.clone().read(kind, response.into_body(), driver),
+            &self.reading,
+        );
+        let Some(Ok(Err(end))) = reader.join_next().await else {
+            return Err(StreamEnd::Stopping);
+        };
+        let silence = match end {
+            StreamEnd::Silent => SILENCE_MAX,
+            _ => Duration::ZERO,
+        };
+        if opened.elapsed() > SILENCE_MAX + silence {
+            // It has held: this end is news.
+            logged.failure.clear();
+        }
+        Err(end)
+    }
+
+    async fn dial_stream(
+        &self,
+        kind: Kind,
+    ) -> Result<(http::Response<hyper::body::Incoming>, Driver), DialError> {
+        let (own, timeout) = (&self.shared.identity, self.shared.dial_timeout);
+        let url = self.url().ok_or(DialError::NoAddress)?;
+        let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
+        let request = dial::compose(
+            own.of_request(self.id),
+            &url,
+            Method::GET,
+            &path,
+            Bytes::new(),
+        )?;
+        let (mut connection, mut driver) =
+            dial::connect_stream(&own.connector, &url, timeout, &self.reading).await?;
+        let response = driver
+            .until(self.response(&mut connection, request))
+            .await?;
+        Ok((response, driver))
+    }
+
+    /// Reads an established stream until it ends. It may share Raft's thread, so it must never block.
+    async fn read(
+        self: Arc<Self>,
+        kind: Kind,
+        mut body: hyper::body::Incoming,
+        mut driver: Driver,
+    ) -> Result<std::convert::Infallible, StreamEnd> {
+        let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
         let waiting = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        let mut incoming = Incoming::new(kind, self.id, own);
-        let mut body = response.into_body();
+        let mut incoming = Incoming::new(kind, self.id, self.shared.identity.member);
         loop {
-            let frame = tokio::time::timeout(SILENCE_MAX, body.frame())
+            let frame = tokio::time::timeout(SILENCE_MAX, driver.until(body.frame()))
                 .await
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
-            if opened.elapsed() > SILENCE_MAX {
-                // It holds: the next end is news.
-                logged.failure.clear();
-            }
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);
             incoming.push(data);
             while let Some(frame) = incoming.next_frame()? {
-                if let Frame::Message(message) = frame {
-                    if !self.may_say(&message) {
-                        return Err(StreamEnd::Impostor);
+                match frame {
+                    // Delivering a message spends the task's budget too, so no flood of frames keeps the thread.
+                    Frame::Heartbeat => tokio::task::coop::consume_budget().await,
+                    Frame::Message(message) if self.may_say(&message) => {
+                        self.deliver(*message, &waiting).await?
                     }
-                    self.deliver(*message, &waiting).await?;
+                    Frame::Message(_) => return Err(StreamEnd::Impostor),
                 }
             }
         }
@@ -518,8 +567,16 @@ impl Remote {
         let request = dial::compose(headers, &url, method, path, body)?;
         let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
         let mut connection = dial::connect(connector, &url, timeout).await?;
+        self.response(&mut connection, request).await
+    }
+
+    async fn response(
+        &self,
+        connection: &mut dial::Connection,
+        request: http::Request<http_body_util::Full<Bytes>>,
+    ) -> Result<http::Response<hyper::body::Incoming>, DialError> {
         // The peer may look up the names in this member's certificate before it responds.
-        let timeout = timeout.max(SILENCE_MAX);
+        let timeout = self.shared.dial_timeout.max(SILENCE_MAX);
         let response = tokio::time::timeout(timeout, connection.send_request(request)).await;
         Ok(response.map_err(|_| DialError::Timeout(timeout))??)
     }

@@ -3,6 +3,7 @@
 
 use super::frame::{Frame, FrameError};
 use super::{appends, messages, metrics};
+use crate::listen::eager::{self, Poller};
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame as BodyFrame};
 use prometheus::IntCounter;
@@ -11,6 +12,7 @@ use rusd_messages::cells::outbox::{Link, LinkReader};
 use rusd_proto::raftpb::Message;
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -84,6 +86,7 @@ impl Encoder {
 #[derive(Debug)]
 pub struct Outgoing {
     reader: LinkReader,
+    poller: Option<Arc<Poller>>,
     encoder: Encoder,
     heartbeat: Interval,
     sent_bytes: IntCounter,
@@ -92,10 +95,15 @@ pub struct Outgoing {
 impl Outgoing {
     /// A stream that drains the queue of the member that asked for it.
     pub fn new(kind: Kind, to: MemberId, reader: LinkReader) -> Self {
+        let poller = eager::poller();
+        if let Some(poller) = &poller {
+            reader.flush_with(poller.clone().into());
+        }
         let mut heartbeat = interval(HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             reader,
+            poller,
             encoder: match kind {
                 Kind::Messages => Encoder::Messages,
                 Kind::Appends => Encoder::Appends(appends::Encoder::default()),
@@ -115,6 +123,9 @@ impl Body for Outgoing {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<BodyFrame<Bytes>, Infallible>>> {
         let this = self.get_mut();
+        if let Some(poller) = &this.poller {
+            poller.register(context.waker());
+        }
         let mut out = BytesMut::new();
         while this.heartbeat.poll_tick(context).is_ready() {
             this.encoder.heartbeat(&mut out);

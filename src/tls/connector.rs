@@ -5,6 +5,7 @@ use super::credentials::Credentials;
 use super::reason::Reason;
 use super::{Stream, TlsError};
 use crate::config::{EtcdUrl, Security};
+use crate::net::Reregister;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -12,6 +13,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use tokio::net::UnixStream;
+use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 
 /// Connects to URLs of any scheme. By default it shows no certificate, and trusts whom the system trusts.
@@ -36,11 +38,32 @@ impl Connector {
 
     /// Connects, with TLS if the URL asks for it. The caller bounds the time.
     pub async fn connect(&self, url: &EtcdUrl) -> io::Result<Box<dyn Stream>> {
-        let stream: Box<dyn Stream> = match url.unix_path() {
-            Some(path) => Box::new(UnixStream::connect(path).await?),
+        self.connect_for(url, None).await
+    }
+
+    /// As [`connect`](Self::connect), for a task of another runtime. The handshake still runs in the caller's task.
+    pub(crate) async fn connect_for(
+        &self,
+        url: &EtcdUrl,
+        runtime: Option<&Handle>,
+    ) -> io::Result<Box<dyn Stream>> {
+        fn boxed(
+            socket: impl Stream + Reregister,
+            runtime: Option<&Handle>,
+        ) -> io::Result<Box<dyn Stream>> {
+            Ok(Box::new(match runtime {
+                Some(runtime) => socket.reregister(runtime)?,
+                None => socket,
+            }))
+        }
+        let stream = match url.unix_path() {
+            Some(path) => boxed(UnixStream::connect(path).await?, runtime)?,
             None => {
-                let host = url.host().unwrap_or_default();
-                Box::new(crate::net::connect(host, url.port().unwrap_or_default(), self.1).await?)
+                let (host, port) = (
+                    url.host().unwrap_or_default(),
+                    url.port().unwrap_or_default(),
+                );
+                boxed(crate::net::connect(host, port, self.1).await?, runtime)?
             }
         };
         if !url.scheme().is_tls() {

@@ -148,6 +148,7 @@ const ROOMS: &[Room] = &[
             "raft-engine",
             "slog",
             "thiserror",
+            "tokio",
             "tracing",
         ],
         ours_for_tests: &["rusd-kit"],

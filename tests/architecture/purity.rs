@@ -79,6 +79,7 @@ const CORES: &[&str] = &[
 /// What is between a core and the world.
 const SHELLS: &[&str] = &[
     "actors/raft/src/actor.rs",
+    "actors/raft/src/deferring.rs",
     "actors/raft/src/inbox.rs",
     "actors/raft/src/lease_inputs.rs",
     "actors/raft/src/lib.rs",
@@ -95,6 +96,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/writer.rs",
     "actors/raft/src/metrics.rs",
     "actors/raft/src/report.rs",
+    "actors/raft/src/sending.rs",
     "actors/raft/src/start.rs",
     "actors/mvcc/src/actor.rs",
     "actors/mvcc/src/connection.rs",

@@ -4,7 +4,7 @@
 //! answer carries a [`Reply`]. Dropping a `Reply` unanswered gives its caller an error, never a hang.
 //!
 //! ```text
-//!   transport/   port, reply, receive, probe: how a message travels
+//!   transport/   port, deferred, reply, receive, probe: how a message travels
 //!   cells/       what is published instead of asked for, and who writes it
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers: messages to each; common: to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
@@ -50,6 +50,7 @@ pub use renewer::{Renewer, Renewing};
 pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};
 pub use seldom::Seldom;
 pub use timed::Timed;
+pub use transport::deferred::Deferred;
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};

@@ -6,21 +6,12 @@
 
 use crate::core::{Core, Effect};
 use crate::limits;
-use crate::log::LogWriter;
 use crate::log::writer::failed;
 use crate::report::Report;
-use crate::start::{Connect, RaftConfig};
-use crate::wire;
+use crate::sending;
+use crate::start::{Connect, RaftConfig, Running};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
-use raft::eraftpb::{Message, MessageType};
-use rusd_messages::peers::SendSnapshot;
-use rusd_messages::{Index, MemberId, Term, fatal};
-
-/// What is closed when the actor stops.
-struct Running {
-    core: Core,
-    writer: LogWriter,
-}
+use rusd_messages::fatal;
 
 /// Do what the inputs so far have made possible.
 struct Drive;
@@ -37,6 +28,7 @@ pub(crate) struct Raft {
     effects: Vec<Effect>,
     inputs: usize,
     input_bytes: usize,
+    inputs_since_yield: usize,
     scheduled: bool,
     report: Report,
     config: RaftConfig,
@@ -53,13 +45,14 @@ impl Actor for Raft {
 }
 
 impl Raft {
-    pub(crate) fn new(core: Core, writer: LogWriter, config: RaftConfig) -> Self {
+    pub(crate) fn new(running: Running, config: RaftConfig) -> Self {
         Self {
-            running: Some(Running { core, writer }),
+            running: Some(running),
             connected: None,
             effects: Vec::new(),
             inputs: 0,
             input_bytes: 0,
+            inputs_since_yield: 0,
             scheduled: false,
             report: Report::default(),
             config,
@@ -77,7 +70,12 @@ impl Raft {
         let Some(running) = &mut self.running else {
             return;
         };
+        running.deferring.give(&mut running.core);
         give(&mut running.core);
+        self.inputs_since_yield += 1;
+        if self.inputs_since_yield >= limits::YIELD_INPUTS_MAX {
+            self.yield_thread(context);
+        }
         self.inputs += 1;
         self.input_bytes += bytes;
         if self.inputs >= limits::DRIVE_INPUTS_MAX || self.input_bytes >= limits::DRIVE_BYTES_MAX {
@@ -86,6 +84,21 @@ impl Raft {
             self.scheduled = true;
             context.notify(Drive);
         }
+    }
+
+    /// Makes the next input take all deferred ones with it.
+    pub(crate) fn releasing(&mut self) -> &mut Self {
+        if let Some(running) = &self.running {
+            running.deferring.release();
+        }
+        self
+    }
+
+    /// Lets the thread read the sockets of other members. actix leaves it only when the mailbox is empty, and the
+    /// mailbox fills again during each write.
+    fn yield_thread(&mut self, context: &mut Context<Self>) {
+        self.inputs_since_yield = 0;
+        context.wait(actix::fut::wrap_future(tokio::task::yield_now()));
     }
 
     fn drive(&mut self, context: &mut Context<Self>) {
@@ -98,11 +111,12 @@ impl Raft {
         while let Some(running) = &mut self.running {
             running.core.drive(&mut effects);
             self.report.publish(running.core.counts());
-            let mut written_inline = false;
+            let mut has_new_input = running.deferring.update(&mut running.core);
+            sending::join_sends(&mut effects);
             for effect in effects.drain(..) {
-                written_inline |= self.perform(effect, context);
+                has_new_input |= self.perform(effect, context);
             }
-            if !written_inline {
+            if !has_new_input {
                 break;
             }
         }
@@ -123,6 +137,7 @@ impl Raft {
                         failed(&error);
                     }
                     running.core.persisted(append.ready);
+                    self.yield_thread(context);
                     return true;
                 }
                 connected.thread.append(append);
@@ -142,26 +157,7 @@ impl Raft {
                 let error = running.writer.lost_data(lost.to_string());
                 fatal("taking part in the cluster", &error)
             }
-            Effect::Send(mut messages) => {
-                let is_snapshot =
-                    |message: &mut Message| message.get_msg_type() == MessageType::MsgSnapshot;
-                for message in messages.extract_if(.., is_snapshot) {
-                    let member = MemberId(message.to);
-                    let wanted = SendSnapshot {
-                        member,
-                        term: Term(message.term),
-                        log_begins_after: Index(message.get_snapshot().get_metadata().index),
-                    };
-                    // Asked for again after the next heartbeat.
-                    if connected.links.send_snapshot.tell(wanted).is_err() {
-                        running.core.snapshot_sent(member, false);
-                    }
-                }
-                let messages = messages.into_iter().map(wire::sent).collect();
-                for member in connected.links.outbox.post(messages) {
-                    running.core.unreachable(member);
-                }
-            }
+            Effect::Send(messages) => sending::send(messages, &connected.links, &mut running.core),
             Effect::Stopped(reply) => {
                 let thread = self.connected.take().map(|connected| connected.thread);
                 if let Some(thread) = thread {

@@ -48,6 +48,6 @@ receive! { Raft:
     OfferSnapshot => |raft, offer, context| raft.input(0, context, |core| core.offer_snapshot(offer));
     SnapshotInstalled => |raft, done, context| raft.input(0, context, |core| core.snapshot_installed(done.reply));
     TransferLeader => |raft, transfer, context| raft.input(0, context, |core| core.transfer_leader(transfer));
-    Tick => |raft, tick, context| raft.input(0, context, |core| core.tick(tick.now_ms));
-    Stop => |raft, stop, context| raft.input(0, context, |core| core.stop(stop.reply));
+    Tick => |raft, tick, context| raft.releasing().input(0, context, |core| core.tick(tick.now_ms));
+    Stop => |raft, stop, context| raft.releasing().input(0, context, |core| core.stop(stop.reply));
 }

@@ -39,6 +39,7 @@
 mod actor;
 pub mod conf_change;
 pub mod core;
+mod deferring;
 mod gate;
 mod inbox;
 mod lease_inputs;
@@ -46,6 +47,7 @@ pub mod limits;
 pub mod log;
 pub mod metrics;
 mod report;
+mod sending;
 mod start;
 mod wire;
 

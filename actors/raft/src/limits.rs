@@ -95,6 +95,12 @@ pub const DRIVE_INPUTS_MAX: usize = 256;
 /// As [`DRIVE_INPUTS_MAX`], in bytes.
 pub const DRIVE_BYTES_MAX: usize = 1 << 20;
 
+/// Proposals or reads that a busy client thread collects before Raft gets them: well under a millisecond of its work.
+pub const DEFERRED_BATCH_MAX: usize = 32;
+
+/// The shell yields its thread to the readers of peer streams at the latest after this many inputs: a few milliseconds.
+pub const YIELD_INPUTS_MAX: usize = 4_096;
+
 /// A batch of at most this many bytes is written by the Raft thread itself, unless it leads others.
 pub const INLINE_BYTES_MAX: usize = 1 << 20;
 

@@ -12,6 +12,7 @@
 
 use crate::actor::Raft;
 use crate::core::Core;
+use crate::deferring::Deferring;
 use crate::lease_inputs::LeaseInputs;
 use crate::limits;
 use crate::log::LogWriter;
@@ -41,6 +42,13 @@ pub struct Links {
     pub send_snapshot: Port<SendSnapshot>,
     /// Messages for other members.
     pub outbox: Arc<Outbox>,
+}
+
+/// What the actor works with until it stops.
+pub(crate) struct Running {
+    pub(crate) core: Core,
+    pub(crate) writer: LogWriter,
+    pub(crate) deferring: Deferring,
 }
 
 /// Sent once, by [`Started::connect`].
@@ -92,10 +100,17 @@ pub struct Started {
     /// Its doors, usable before it is connected: what comes in early waits.
     pub ports: Ports,
     address: Addr<Raft>,
+    deferring: Deferring,
     thread: WriterThread,
 }
 
 impl Started {
+    /// Ports whose credits, proposals and reads wake Raft only if it can act on them. Otherwise they wait for its next
+    /// input, at most a tick, and may pass earlier messages. The applied index in Raft's status lags by as much.
+    pub fn deferring_ports(&self) -> Ports {
+        self.deferring.ports(self.ports.clone())
+    }
+
     /// A port for the rulings of the members actor: see [`Core::await_admission`].
     pub fn rulings(&self) -> Port<Ruling> {
         Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
@@ -140,7 +155,13 @@ pub fn start(
 ) -> std::io::Result<Started> {
     metrics::init();
     let thread_writer = writer.another();
-    let address = Raft::start_in_arbiter(arbiter, move |_| Raft::new(core, writer, config));
+    let deferring = Deferring::default();
+    let running = Running {
+        core,
+        writer,
+        deferring: deferring.clone(),
+    };
+    let address = Raft::start_in_arbiter(arbiter, move |_| Raft::new(running, config));
     let persisted = Port::new("raft_persisted", limits::CONTROL_QUEUE, &address);
     let thread = WriterThread::start(thread_writer, persisted)?;
     let ports = Ports {
@@ -167,6 +188,7 @@ pub fn start(
     Ok(Started {
         ports,
         address,
+        deferring,
         thread,
     })
 }

@@ -26,6 +26,7 @@ const LONG: Duration = Duration::from_secs(30);
 /// A server's worth of neighbours around one Raft actor.
 struct Node {
     ports: Ports,
+    deferring: Ports,
     apply: Probe<Apply>,
     roles: Probe<RoleChanged>,
     status: Arc<RaftStatus>,
@@ -59,6 +60,7 @@ impl Node {
         let (apply, apply_probe) = Port::probe(1_000);
         let (role_changed, roles) = Port::probe(1_000);
         let started = start(&arbiter.handle(), core, writer, RaftConfig::default()).unwrap();
+        let deferring = started.deferring_ports();
         let ports = started.connect(Links {
             apply,
             role_changed: vec![role_changed],
@@ -67,6 +69,7 @@ impl Node {
         });
         Self {
             ports,
+            deferring,
             apply: apply_probe,
             roles,
             status,
@@ -268,4 +271,60 @@ impl WaitOrApplied for Pending<ApplyResult> {
             .iter()
             .any(|apply| apply.entries.iter().any(|entry| entry.reply.is_some()))
     }
+}
+
+#[test]
+fn deferred_credits_never_hold_up_entries_and_are_taken_before_the_next_input() {
+    let dir = tempfile::tempdir().unwrap();
+    with_system(|| {
+        let mut node = Node::start(dir.path(), 0);
+        node.ports = node.deferring.clone();
+        node.wait_for_leadership();
+        let ask = |node: &Node| {
+            let (reply, pending) = Reply::channel();
+            node.ports.read_index.tell(ReadIndex { reply }).unwrap();
+            pending.wait().unwrap().unwrap().0
+        };
+        // No tick comes, so only credits can release the entries beyond the first credits.
+        let count = 2 * rusd_raft::limits::APPLY_CREDIT_ENTRIES as u64;
+        let last = node.applied + count;
+        let _pending: Vec<_> = (1..=count).map(|id| node.propose(id)).collect();
+        while ask(&node) < last {}
+        while node.applied < last {
+            node.apply();
+        }
+
+        let _pending = node.propose(count + 1);
+        node.apply();
+        let until = std::time::Instant::now() + LONG;
+        while node.status.applied().0 <= last {
+            assert!(std::time::Instant::now() < until, "the credits are lost");
+            ask(&node);
+        }
+        node.stop();
+    });
+}
+
+#[test]
+fn other_tasks_of_the_thread_run_between_writes_while_the_mailbox_is_never_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    with_system(|| {
+        let mut node = Node::start(dir.path(), 0);
+        node.wait_for_leadership();
+        let ((held, is_held), (release, released)) = (flume::bounded(1), flume::bounded(1));
+        let (report, reported) = flume::bounded(1);
+        let status = node.status.clone();
+        node.arbiter.spawn_fn(move || {
+            held.send(()).unwrap();
+            released.recv().unwrap();
+            tokio::spawn(async move { report.send(status.committed().0).unwrap() });
+        });
+        is_held.recv().unwrap();
+        let count = 8 * rusd_raft::limits::DRIVE_INPUTS_MAX as u64;
+        let _pending: Vec<_> = (1..=count).map(|id| node.propose(id)).collect();
+        release.send(()).unwrap();
+        let committed = reported.recv_timeout(LONG).unwrap();
+        assert!(committed < node.applied + count / 2, "{committed}");
+        node.stop();
+    });
 }

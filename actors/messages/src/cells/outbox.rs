@@ -25,6 +25,9 @@ use std::task::{Context, Poll, Waker};
 /// this is for members that do not read.
 const LANE_BYTES_MAX: [usize; LANES] = [1 << 20, 4 << 20, 64 << 20, 64 << 20];
 
+/// What Raft's thread writes to a connection itself at most. Encoding and encrypting more is left to the link's task.
+const FLUSH_BYTES_MAX: usize = 64 << 10;
+
 const LANES: usize = 4;
 
 /// What a message waits behind.
@@ -84,6 +87,8 @@ struct Queue {
     attached: [Option<u64>; LINKS],
     last_reader: u64,
     wakers: [Option<Waker>; LINKS],
+    /// See [`LinkReader::flush_with`].
+    flushers: [Option<Waker>; LINKS],
     closed: bool,
 }
 
@@ -122,16 +127,22 @@ impl Queue {
         }
     }
 
-    /// The readers that have something to do.
-    fn wake(&mut self) -> Vec<Waker> {
-        let busy: Vec<usize> = Lane::ALL
-            .into_iter()
-            .filter(|lane| !self.lanes[*lane as usize].is_empty())
-            .map(|lane| self.link_of(lane) as usize)
-            .collect();
-        busy.into_iter()
-            .filter_map(|link| self.wakers[link].take())
-            .collect()
+    /// The readers that have something to do. With `may_flush`, a link that has little to send is flushed instead.
+    fn wake(&mut self, may_flush: bool) -> [Option<Waker>; LINKS] {
+        let mut bytes = [None; LINKS];
+        for lane in Lane::ALL {
+            if !self.lanes[lane as usize].is_empty() {
+                *bytes[self.link_of(lane) as usize].get_or_insert(0) += self.bytes[lane as usize];
+            }
+        }
+        std::array::from_fn(|link| {
+            let bytes: usize = bytes[link]?;
+            let waker = self.wakers[link].take()?;
+            match &self.flushers[link] {
+                Some(flusher) if may_flush && bytes <= FLUSH_BYTES_MAX => Some(flusher.clone()),
+                _ => Some(waker),
+            }
+        })
     }
 
     fn wake_all(&mut self) -> Vec<Waker> {
@@ -156,6 +167,7 @@ impl PeerQueue {
             queue.last_reader += 1;
             let number = queue.last_reader;
             queue.attached[link as usize] = Some(number);
+            queue.flushers[link as usize] = None;
             (number, queue.wake_all())
         };
         wakers.into_iter().for_each(Waker::wake);
@@ -185,6 +197,15 @@ pub struct LinkReader {
 }
 
 impl LinkReader {
+    /// Makes [`Outbox::post`] wake `flusher` instead of the reader's task, when the reader waits and little is queued.
+    /// `flusher` must poll the reader or wake its task. It runs on the posting thread and must not block.
+    pub fn flush_with(&self, flusher: Waker) {
+        let mut queue = self.queue.lock();
+        if queue.attached[self.link as usize] == Some(self.number) {
+            queue.flushers[self.link as usize] = Some(flusher);
+        }
+    }
+
     /// The next message for this link; None when a later reader has taken its place, or the member is gone.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Message>> {
         let mut queue = self.queue.lock();
@@ -219,9 +240,9 @@ impl Drop for LinkReader {
                 return;
             }
             *attached = None;
-            queue.wake()
+            queue.wake(false)
         };
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
@@ -243,8 +264,8 @@ impl Outbox {
             }
         }
         for queue in told.values() {
-            let wakers = queue.lock().wake();
-            wakers.into_iter().for_each(Waker::wake);
+            let wakers = queue.lock().wake(true);
+            wakers.into_iter().flatten().for_each(Waker::wake);
         }
         unreachable
     }
@@ -332,6 +353,39 @@ mod tests {
         outbox.post(vec![message(MsgApp), message(MsgVote)]);
         assert_eq!(all(&mut requests), []);
         assert_eq!(all(&mut messages), [MsgVote, MsgApp]);
+    }
+
+    #[test]
+    fn little_is_flushed_by_the_poster_and_much_wakes_the_task() {
+        struct Named(&'static str, flume::Sender<&'static str>);
+        impl std::task::Wake for Named {
+            fn wake(self: Arc<Self>) {
+                self.1.send(self.0).unwrap();
+            }
+        }
+        let (wakes, woken) = flume::unbounded();
+        let waker = |name| Waker::from(Arc::new(Named(name, wakes.clone())));
+        let outbox = Outbox::default();
+        let queue = outbox.open(THERE);
+        let post = |bytes| {
+            outbox.post(vec![with_bytes(MessageType::MsgApp, bytes)]);
+            woken.try_iter().collect::<Vec<_>>()
+        };
+        let task = waker("task");
+        let drain = |reader: &mut LinkReader| {
+            while reader.poll_next(&mut Context::from_waker(&task)).is_ready() {}
+        };
+        let mut reader = queue.attach(Link::Appends);
+        reader.flush_with(waker("flusher"));
+        drain(&mut reader);
+        assert_eq!(post(256), ["flusher"]);
+        assert!(post(256).is_empty(), "the reader has not caught up");
+        drain(&mut reader);
+        assert_eq!(post(FLUSH_BYTES_MAX), ["task"]);
+        let mut successor = queue.attach(Link::Appends);
+        reader.flush_with(waker("replaced"));
+        drain(&mut successor);
+        assert_eq!(post(256), ["task"]);
     }
 
     #[test]

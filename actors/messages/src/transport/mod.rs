@@ -1,6 +1,7 @@
 //! How a message travels: [`port`] is the way to an actor, [`reply`] the way back, `receive!` the actor's end, and
 //! [`probe`] stands in for an actor in a test.
 
+pub mod deferred;
 pub mod port;
 pub mod probe;
 mod receive;

@@ -4,6 +4,7 @@
 //! dropped `send` future takes its message back), so a port always uses `do_send` and keeps its own count:
 //! up at [`Port::tell`], down when the receiver opens the [`Delivery`].
 
+use super::deferred::{Deferred, Staging};
 use crate::metrics;
 use actix::{Actor, Addr, Handler, Recipient};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
@@ -131,10 +132,33 @@ impl<M: Send + 'static> Clone for Sink<M> {
     }
 }
 
+impl<M: Send + 'static> Sink<M> {
+    fn is_open(&self) -> bool {
+        match self {
+            Self::Actor(recipient) => recipient.connected(),
+            Self::Queue(sender) => !sender.is_disconnected(),
+        }
+    }
+
+    fn post(&self, delivery: Delivery<M>) -> Result<(), Refused<M>> {
+        match self {
+            Self::Actor(recipient) if recipient.connected() => {
+                recipient.do_send(delivery);
+                Ok(())
+            }
+            Self::Actor(_) => Err(Refused::Closed(delivery.open())),
+            Self::Queue(sender) => sender
+                .send(delivery)
+                .map_err(|flume::SendError(delivery)| Refused::Closed(delivery.open())),
+        }
+    }
+}
+
 /// The way to one actor for one kind of message.
 pub struct Port<M: Send + 'static> {
     sink: Sink<M>,
     limit: Arc<Limit>,
+    staging: Option<Arc<Staging<M>>>,
 }
 
 impl<M: Send + 'static> Clone for Port<M> {
@@ -142,6 +166,7 @@ impl<M: Send + 'static> Clone for Port<M> {
         Self {
             sink: self.sink.clone(),
             limit: self.limit.clone(),
+            staging: self.staging.clone(),
         }
     }
 }
@@ -197,7 +222,16 @@ impl<M: Send + 'static> Port<M> {
         Self {
             sink,
             limit: Arc::new(limit),
+            staging: None,
         }
+    }
+
+    /// The same port, but it wakes its receiver once for up to `batch_max` messages, or not at all: see [`Deferred`].
+    pub fn deferring(mut self, deferred: Deferred<M>, batch_max: usize) -> Self {
+        let sink = self.sink.clone();
+        let post = move |delivery| drop(sink.post(delivery));
+        self.staging = Some(Arc::new(Staging::new(deferred, batch_max, post)));
+        self
     }
 
     /// Messages told and not yet opened.
@@ -234,15 +268,12 @@ impl<M: Send + 'static> Port<M> {
             message,
             permit: Permit { limit, bytes },
         };
-        match &self.sink {
-            Sink::Actor(recipient) if recipient.connected() => {
-                recipient.do_send(delivery);
+        match &self.staging {
+            Some(staging) if self.sink.is_open() => {
+                staging.stage(delivery);
                 Ok(())
             }
-            Sink::Actor(_) => Err(Refused::Closed(delivery.open())),
-            Sink::Queue(sender) => sender
-                .send(delivery)
-                .map_err(|flume::SendError(delivery)| Refused::Closed(delivery.open())),
+            _ => self.sink.post(delivery),
         }
     }
 }

@@ -44,6 +44,7 @@ mod proposals;
 mod read_lease;
 mod reads;
 mod snapshot;
+mod waiting;
 
 use crate::gate::{Gate, Refusal, Standing};
 use crate::limits;

@@ -103,6 +103,11 @@ impl Reads {
         parts.iter().flat_map(|part| part.to_be_bytes()).collect()
     }
 
+    /// Whether a round is in flight.
+    pub(super) fn has_round(&self) -> bool {
+        self.round.is_some()
+    }
+
     /// Whether anybody waits.
     pub(super) fn any(&self) -> bool {
         self.round.is_some() || !self.next.is_empty()

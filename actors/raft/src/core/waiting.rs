@@ -1,0 +1,28 @@
+//! Which inputs can wait for the next other input. The shell does not wake its thread for them.
+
+use super::Core;
+
+impl Core {
+    /// Whether nothing waits for [`Core::applied`], which then only updates the status.
+    pub(crate) fn credits_can_wait(&self) -> bool {
+        let has_leader = match self.gate.leads() {
+            true => self.led_term == Some(self.standing.term),
+            false => self.standing.leader.is_some(),
+        };
+        has_leader
+            && !self.is_passive()
+            && self.applying.barrier().is_none()
+            && self.applying.handed_through() >= self.gate.committed()
+    }
+
+    /// Whether the writer thread is writing this leader's log. A new proposal cannot be applied before the next write,
+    /// and by waiting for that it shares its messages to the followers with others.
+    pub(crate) fn proposals_can_wait(&self) -> bool {
+        self.in_flight.is_some() && !self.may_wait_for_disk() && !self.is_passive()
+    }
+
+    /// Whether a read round is in flight. A new read has to wait for the next one.
+    pub(crate) fn reads_can_wait(&self) -> bool {
+        self.reads.has_round()
+    }
+}

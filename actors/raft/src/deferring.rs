@@ -1,0 +1,58 @@
+//! Inputs that do not wake Raft's thread while the core says that they can wait. They are given to the core before the
+//! next other input, which is a tick at the latest.
+//!
+//! Proposals and reads also arrive in batches. Raft would otherwise run writes and rounds back to back for a few each.
+
+use crate::core::Core;
+use crate::limits::DEFERRED_BATCH_MAX;
+use crate::start::Ports;
+use rusd_messages::Deferred;
+use rusd_messages::raft::{Applied, Propose, ReadIndex};
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deferring {
+    credits: Deferred<Applied>,
+    proposals: Deferred<Propose>,
+    reads: Deferred<ReadIndex>,
+}
+
+impl Deferring {
+    /// The same ports, of which three defer.
+    pub(crate) fn ports(&self, ports: Ports) -> Ports {
+        Ports {
+            applied: ports.applied.deferring(self.credits.clone(), 1),
+            propose: ports
+                .propose
+                .deferring(self.proposals.clone(), DEFERRED_BATCH_MAX),
+            read_index: ports
+                .read_index
+                .deferring(self.reads.clone(), DEFERRED_BATCH_MAX),
+            ..ports
+        }
+    }
+
+    /// Stops waiting for the senders to complete their batches.
+    pub(crate) fn release(&self) {
+        self.proposals.release();
+        self.reads.release();
+    }
+
+    /// Gives the core all that is released.
+    pub(crate) fn give(&self, core: &mut Core) {
+        self.credits.take().for_each(|it| core.applied(it.through));
+        self.proposals.take().for_each(|it| core.propose(it));
+        self.reads.take().for_each(|it| core.read_index(it));
+    }
+
+    /// Call it after each drive. True if the core was given inputs that cannot wait, and must be driven again.
+    pub(crate) fn update(&self, core: &mut Core) -> bool {
+        let is_due = self.credits.defer(core.credits_can_wait())
+            | self.proposals.defer(core.proposals_can_wait())
+            | self.reads.defer(core.reads_can_wait());
+        if is_due {
+            self.give(core);
+        }
+        is_due
+    }
+}
