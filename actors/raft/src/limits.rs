@@ -59,6 +59,12 @@ pub const SENDING_ENTRIES_MAX: u64 = 1 << 22;
 /// The same in bytes.
 pub const SENDING_BYTES_MAX: u64 = 4 << 30;
 
+/// Entries that are retained for a backup that is behind. Beyond that, it starts again from a base snapshot.
+pub const BACKUP_ENTRIES_MAX: u64 = 1 << 20;
+
+/// The same in bytes.
+pub const BACKUP_BYTES_MAX: u64 = 1 << 30;
+
 /// A truncation waits this long for entries that are written anyway; then it is written alone.
 pub const TRUNCATION_DELAY_MS_MAX: u64 = 1_000;
 

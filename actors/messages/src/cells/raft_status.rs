@@ -14,6 +14,8 @@ pub struct RaftStatus {
     applied: AtomicU64,
     reads_are_local: AtomicBool,
     is_learner: AtomicBool,
+    /// The first entry that the backup needs; 0 without a backup. The backup actor writes it, and Raft reads it.
+    log_hold: AtomicU64,
     /// When a leader was elected last.
     pub elected: Moment,
     /// The last tick that the Raft thread has taken.
@@ -77,6 +79,20 @@ impl RaftStatus {
         } else {
             EtcdError::Timeout
         }
+    }
+
+    /// The entry after which the backup needs the log, if there is a backup.
+    pub fn log_hold(&self) -> Option<Index> {
+        self.log_hold
+            .load(Ordering::Acquire)
+            .checked_sub(1)
+            .map(Index)
+    }
+
+    /// Asks Raft to retain the entries after `index`.
+    pub fn set_log_hold(&self, index: Index) {
+        self.log_hold
+            .store(index.0.saturating_add(1), Ordering::Release);
     }
 
     /// Whether this member has no vote yet.

@@ -1,4 +1,4 @@
-//! How far the log may be cut, as far as other members go.
+//! How far the log may be cut, as far as other members and the backup go.
 
 use crate::limits;
 use rusd_messages::{Index, MemberId};
@@ -54,6 +54,12 @@ impl KeptLog {
         let by_bytes = mark.and_then(|at| self.marks.get(at));
         let by_bytes = by_bytes.map_or(0, |(index, _)| *index);
         by_bytes.max(last.0.saturating_sub(entries))
+    }
+
+    /// The entry through which the log may be truncated if the backup needs the entries after `hold`.
+    pub(super) fn held(&self, last: Index, hold: Index) -> u64 {
+        let bound = self.bound(last, limits::BACKUP_ENTRIES_MAX, limits::BACKUP_BYTES_MAX);
+        hold.0.max(bound)
     }
 
     /// A member is being sent a snapshot, which the log, that begins after `truncated`, goes on from.
@@ -145,6 +151,20 @@ mod tests {
         let (last, slowest) = (Index(900), Index(893));
         let cut = KeptLog::default().cut(last, last, slowest, |_| None);
         assert_eq!(cut, slowest);
+    }
+
+    #[test]
+    fn the_backup_holds_the_log_within_a_bound() {
+        let mut log = KeptLog::default();
+        assert_eq!(log.held(Index(900), Index(7)), 7);
+        let last = Index(3 * limits::BACKUP_ENTRIES_MAX);
+        assert_eq!(
+            last.0 - log.held(last, Index(7)),
+            limits::BACKUP_ENTRIES_MAX
+        );
+        let megabytes = limits::BACKUP_BYTES_MAX >> 20;
+        (1..=2 * megabytes).for_each(|index| log.wrote(index, 1 << 20));
+        assert!(log.held(Index(2 * megabytes), Index(7)).abs_diff(megabytes) <= 2);
     }
 
     #[test]

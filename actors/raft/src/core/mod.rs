@@ -472,6 +472,9 @@ impl Core {
                 .min(least)
                 .0;
         }
+        if let Some(hold) = self.status.log_hold() {
+            index = index.min(self.kept_log.held(self.gate.last(), hold));
+        }
         if index <= self.gate.log().truncated().index || self.install.is_some() {
             return;
         }

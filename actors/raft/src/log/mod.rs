@@ -28,6 +28,7 @@ mod files;
 pub mod force;
 mod import;
 mod inherited;
+pub mod reader;
 pub mod segment;
 pub mod state;
 pub mod tail;
