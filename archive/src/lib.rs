@@ -1,1 +1,43 @@
-//! The archive of a continuous backup: its format and its object store.
+//! The archive of a continuous backup: its format, its object store, and replay.
+//!
+//! An archive holds *timelines*. A timeline is an unbroken run of one cluster's Raft log, with base snapshots of the
+//! state at some of its entries. Replaying the log from a base reproduces the state after any later entry.
+//!
+//! ```text
+//!   names      the names of objects, which carry all that listing, merging and retention need
+//!   catalog    a listing as timelines and restorable windows        plan     what to merge and to delete
+//!   claim      the first object of a timeline                       segment  log entries
+//!   base       base snapshots                                       sealing  compression and encryption
+//!   location   URLs                                                 objects  the store as a trait; store implements it
+//!   replay     applies segments to a base                           archive  restore, verify and history
+//! ```
+//!
+//! Every call blocks. None may be made inside an async runtime.
+
+#![forbid(unsafe_code)]
+
+mod archive;
+pub mod base;
+mod catalog;
+mod claim;
+mod error;
+mod location;
+mod names;
+mod objects;
+pub mod plan;
+mod replay;
+mod sealing;
+pub mod segment;
+mod store;
+pub mod time;
+
+pub use archive::{Archive, KeyChange, Restored, Temporary, Verified};
+pub use catalog::{Catalog, Target, Timeline, Window};
+pub use claim::Claim;
+pub use error::{ArchiveError, Kind, Result};
+pub use location::Location;
+pub use names::{Anchor, Base, LogObject, Point, Shape, Tip, log_name_prefix};
+pub use objects::{Fill, Listed, Objects};
+pub use rusd_storage::KeyRange;
+pub use sealing::{Identities, Recipients};
+pub use store::{Access, Store};

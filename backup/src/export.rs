@@ -19,6 +19,7 @@ pub struct Export {
     roster: Roster,
     /// Known after the first pass.
     head: Option<Head>,
+    hash_kv: Option<u32>,
     /// None after the last piece, and after an error.
     pass: Option<Pass>,
 }
@@ -45,6 +46,7 @@ impl Export {
             roster: Roster::of(&snapshot)?,
             snapshot,
             head: None,
+            hash_kv: None,
             pass: Some(Pass::new()),
         })
     }
@@ -81,6 +83,11 @@ impl Export {
         self.head.map(Head::file_bytes)
     }
 
+    /// The HashKV of the state. It is known when [`total_bytes`](Self::total_bytes) is.
+    pub fn hash_kv(&self) -> Option<u32> {
+        self.hash_kv
+    }
+
     fn step(&mut self, Pass { mut writer, cursor }: Pass) -> Result<Bytes, BackupError> {
         let page = self.snapshot.page(&cursor, STEP_BYTES)?;
         for (key, value) in &page.records {
@@ -91,6 +98,7 @@ impl Export {
             writer.put(&key[..length], value)?;
         }
         if page.is_last {
+            self.hash_kv = page.next.hash;
             return self.end_pass(writer);
         }
         let (pages, cursor) = (writer.take(), page.next);

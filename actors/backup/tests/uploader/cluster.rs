@@ -1,0 +1,405 @@
+//! A committed log with its model, and members that apply it, truncate it and back it up.
+
+use crate::store::{EPOCH_MS, Store};
+use rusd_archive::plan::Policy;
+use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
+use rusd_archive::{Archive, Identities, KeyRange, Recipients, Restored, Result, Target, base};
+use rusd_model::{Model, request};
+use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_proto::ids::{Index, RequestId, Term};
+use rusd_state::{EntryKind, StateMachine};
+use rusd_storage::engine::Memory;
+use rusd_storage::{MvccOptions, MvccStore, ReadAt};
+use rusd_uploader::{Config, Core, Effect, Job, Member, Outcome, Sample, Worker};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The upload interval, and the length of a step.
+pub const INTERVAL_MS: u64 = 100;
+pub const RETENTION_MS: u64 = 12_000;
+/// A leader that has no backup, such as a member of etcd.
+pub const ETCD: u64 = 9;
+/// Segments end between two marks whenever a member is further ahead than this.
+const READ_ENTRIES_MAX: u64 = 7;
+
+/// A committed entry, and the model's state after it.
+pub struct Committed {
+    pub entry: Entry,
+    pub time_ms: u64,
+    pub revision: i64,
+    pub leases: BTreeSet<i64>,
+}
+
+pub struct Node {
+    pub id: u64,
+    pub machine: StateMachine,
+    pub core: Core,
+    /// The leader that it knows of.
+    pub leader: Option<u64>,
+    pub is_cut_off: bool,
+    pub skew_ms: u64,
+    pub begins_after: u64,
+    hold: u64,
+    started_ms: u64,
+    /// With the time at which each is performed, and whether the process that asked for it still runs.
+    jobs: Vec<(u64, Job, bool)>,
+    outcomes: Vec<(u64, Outcome)>,
+}
+
+pub struct Cluster<'a> {
+    pub store: &'a Store,
+    pub config: Config,
+    pub recipients: Recipients,
+    pub log: Vec<Committed>,
+    pub model: Model,
+    pub nodes: Vec<Node>,
+    /// How many of 100 jobs and outcomes are delayed by seconds.
+    pub stalling_percent: u64,
+    /// The entries that a log retains for the backup.
+    pub held_max: u64,
+    /// Changes an effect of a node's core, to inject a bug.
+    pub tamper: fn(&Node, &mut Effect),
+}
+
+/// A node as its worker sees it.
+struct View<'a>(&'a Cluster<'a>, &'a Node);
+
+pub fn empty_machine() -> StateMachine {
+    let store = MvccStore::open(Arc::new(Memory::new()), MvccOptions::default());
+    StateMachine::open(store.unwrap()).unwrap()
+}
+
+pub fn apply(machine: &mut StateMachine, entry: &Entry) {
+    let entry = rusd_state::Entry {
+        index: Index(machine.applied().0.0 + 1),
+        term: Term(entry.term),
+        kind: EntryKind::Request,
+        data: entry.data.clone(),
+        wanted: false,
+    };
+    machine.apply(entry).unwrap();
+    machine.seal();
+    machine.publish();
+    if let Some(sealed) = machine.take_sealed() {
+        machine.engine().write(&sealed.batch).unwrap();
+        machine.wrote(sealed.seq);
+    }
+    if let Some(hash) = machine.take_compaction_hash() {
+        hash.run().unwrap();
+        while !machine.compact_step(1_000).unwrap().finished {}
+    }
+}
+
+pub fn put(key: u64, value: u64, lease: i64) -> InternalRaftRequest {
+    request::put(pb::PutRequest {
+        key: format!("k{key}").into(),
+        value: format!("value {value}").into(),
+        lease,
+        ..pb::PutRequest::default()
+    })
+}
+
+pub fn config() -> Config {
+    Config {
+        member: 1,
+        cluster: 0xc1,
+        claim_id: 1,
+        restored_from: None,
+        policy: Policy {
+            interval_ms: INTERVAL_MS,
+            retention_ms: Some(RETENTION_MS),
+        },
+    }
+}
+
+pub fn restore(
+    store: &Store,
+    keys: Identities,
+    target: Target,
+    timeline: Option<u32>,
+) -> Result<Restored> {
+    let scratch = std::env::temp_dir();
+    store.reliably(|| {
+        let mut archive = Archive::open(store, keys, &scratch)?;
+        archive.restore((target, timeline), Arc::new(Memory::new()), &|_| {})
+    })
+}
+
+impl Node {
+    pub fn applied(&self) -> u64 {
+        self.machine.applied().0.0
+    }
+}
+
+impl<'a> Cluster<'a> {
+    /// Members 1 to `size`, of which 1 leads.
+    pub fn new(store: &'a Store, size: u64, config: Config) -> Self {
+        let node = |id| Node {
+            id,
+            machine: empty_machine(),
+            core: Core::new(config, 0),
+            leader: Some(1),
+            is_cut_off: false,
+            skew_ms: 0,
+            begins_after: 0,
+            hold: 0,
+            started_ms: 0,
+            jobs: Vec::new(),
+            outcomes: Vec::new(),
+        };
+        let mut cluster = Self {
+            store,
+            config,
+            recipients: Recipients::default(),
+            log: Vec::new(),
+            model: Model::new(),
+            nodes: (1..=size).map(node).collect(),
+            stalling_percent: 0,
+            held_max: u64::MAX,
+            tamper: |_, _| {},
+        };
+        (0..cluster.nodes.len()).for_each(|at| cluster.restart(at));
+        cluster.commit(Some(put(0, 0, 0)));
+        cluster
+    }
+
+    /// The process ends. Its requests to the store may still take effect.
+    pub fn restart(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        let config = Config {
+            member: node.id,
+            claim_id: self.store.below(u64::MAX),
+            ..self.config
+        };
+        node.core = Core::new(config, node.begins_after);
+        (node.hold, node.started_ms) = (node.begins_after, self.store.now_ms.get());
+        node.jobs.iter_mut().for_each(|job| job.2 = false);
+        node.outcomes.clear();
+    }
+
+    pub fn elect(&mut self, leader: u64) {
+        let reachable = self.nodes.iter_mut().filter(|node| !node.is_cut_off);
+        reachable.for_each(|node| node.leader = Some(leader));
+        self.commit(None);
+    }
+
+    /// Commits a request, or a new leader's empty entry.
+    pub fn commit(&mut self, request: Option<InternalRaftRequest>) {
+        let data = request.map(|request| {
+            let _reply = self.model.apply(&request);
+            rusd_proto::request::encode(RequestId(1 + self.store.below(u64::MAX)), request)
+        });
+        self.log.push(Committed {
+            entry: Entry {
+                term: 1,
+                is_conf_change: false,
+                data: data.unwrap_or_default(),
+            },
+            time_ms: EPOCH_MS + self.store.now_ms.get(),
+            revision: self.model.revision,
+            leases: self.model.leases.keys().copied().collect(),
+        });
+    }
+
+    pub fn write(&mut self) {
+        let below = |end| self.store.below(end);
+        let (key, lease) = (below(12), 1 + below(3).cast_signed());
+        let request = match below(40) {
+            0 => request::compact(pb::CompactionRequest {
+                revision: self.model.revision,
+                physical: false,
+            }),
+            1..3 => request::revoke(lease),
+            3..6 => request::grant(lease, 100),
+            6..12 => request::delete(pb::DeleteRangeRequest {
+                key: format!("k{key}").into(),
+                ..pb::DeleteRangeRequest::default()
+            }),
+            12..20 => put(key, below(1_000), lease),
+            _ => put(key, below(1_000), 0),
+        };
+        self.commit(Some(request));
+    }
+
+    fn due_ms(&self) -> u64 {
+        let stalls = self.store.below(100) < self.stalling_percent;
+        self.store.now_ms.get() + if stalls { self.store.below(3_000) } else { 0 }
+    }
+
+    /// Lets an interval pass, with so many writes in each, for this long.
+    pub fn run(&mut self, ms: u64, writes: u64) {
+        for _ in 0..ms / INTERVAL_MS {
+            self.store.advance(INTERVAL_MS);
+            (0..writes).for_each(|_| self.write());
+            self.step();
+        }
+    }
+
+    /// Runs every node without advancing the time.
+    pub fn step(&mut self) {
+        for at in 0..self.nodes.len() {
+            let node = &mut self.nodes[at];
+            while !node.is_cut_off && node.applied() < self.log.len() as u64 {
+                let next = &self.log[node.applied() as usize];
+                apply(&mut node.machine, &next.entry);
+            }
+            let held = node.hold.max(node.applied().saturating_sub(self.held_max));
+            node.begins_after = node.begins_after.max(held.min(node.applied()));
+            let view = View(self, &self.nodes[at]);
+            let (now_ms, sample) = (view.now_ms(), view.sample());
+            self.nodes[at].core.tick(now_ms, sample);
+            // A job leads to at most a few others before the core waits for a tick.
+            for _ in 0..6 {
+                self.work(at);
+            }
+        }
+    }
+
+    fn work(&mut self, at: usize) {
+        let now_ms = self.store.now_ms.get();
+        for mut effect in self.nodes[at].core.effects() {
+            (self.tamper)(&self.nodes[at], &mut effect);
+            let due_ms = self.due_ms();
+            let node = &mut self.nodes[at];
+            match effect {
+                Effect::Hold(index) => node.hold = index,
+                Effect::Run(job) => {
+                    let is_rival =
+                        |other: &(u64, Job, bool)| other.2 && other.1.is_slow() == job.is_slow();
+                    assert!(!node.jobs.iter().any(is_rival), "two jobs for one worker");
+                    node.jobs.push((due_ms, job, true));
+                }
+            }
+        }
+        let due: Vec<_> = self.nodes[at]
+            .jobs
+            .extract_if(.., |job| job.0 <= now_ms)
+            .collect();
+        for (_, job, is_awaited) in due {
+            let worker = Worker {
+                id: self.nodes[at].id,
+                member: &View(self, &self.nodes[at]),
+                objects: self.store,
+                recipients: &self.recipients,
+                is_canceled: &|| false,
+            };
+            let outcome = worker.perform(job);
+            let due_ms = self.due_ms();
+            self.nodes[at]
+                .outcomes
+                .extend(is_awaited.then_some((due_ms, outcome)));
+        }
+        let node = &mut self.nodes[at];
+        for (_, outcome) in node.outcomes.extract_if(.., |outcome| outcome.0 <= now_ms) {
+            node.core.done(outcome);
+        }
+    }
+
+    pub fn uploaders(&self) -> Vec<u64> {
+        let uploading = self
+            .nodes
+            .iter()
+            .filter(|node| node.core.status().is_uploading);
+        uploading.map(|node| node.id).collect()
+    }
+
+    /// Checks a restored state against the model, and returns its last entry.
+    pub fn check(&self, restored: &Restored) -> &Committed {
+        let last = &self.log[restored.machine.applied().0.0 as usize - 1];
+        let mut keys = Vec::new();
+        let read = restored.read(&KeyRange::all(), &mut |kv| {
+            keys.push(kv);
+            true
+        });
+        read.unwrap();
+        let leases = restored
+            .machine
+            .leases()
+            .iter()
+            .map(|(id, _)| id.0)
+            .collect();
+        let expected = (
+            last.revision,
+            self.model.alive(b"\0", b"\0", last.revision),
+            &last.leases,
+        );
+        assert_eq!(
+            (restored.point.revision, keys, &leases),
+            expected,
+            "a restore differs from the model"
+        );
+        last
+    }
+
+    /// Checks that the newest restorable point is the cluster's present state.
+    pub fn check_newest(&self) {
+        let restored = restore(self.store, Identities::default(), Target::Newest, None).unwrap();
+        self.check(&restored);
+        assert_eq!(
+            restored.point.index,
+            self.log.len() as u64,
+            "the archive is behind"
+        );
+    }
+}
+
+impl Member for View<'_> {
+    fn sample(&self) -> Sample {
+        let Self(cluster, node) = self;
+        Sample {
+            mark: Mark {
+                index: node.applied(),
+                time_ms: EPOCH_MS + cluster.store.now_ms.get() + node.skew_ms,
+                revision: node.machine.keys().revision().0,
+                keys: node.machine.sizes().keys,
+            },
+            log_begins_after: node.begins_after,
+            leader: node.leader,
+            members: cluster.nodes.len() as u64,
+            rank: node.id - 1,
+        }
+    }
+
+    fn hold(&self, _: u64) {
+        panic!("only the shell holds the log");
+    }
+
+    fn entries(&self, after: u64, through: u64, _: u64) -> Result<Option<Vec<Entry>>> {
+        assert!(
+            after < through && through <= self.1.applied(),
+            "entries are read before they are applied"
+        );
+        let entries = &self.0.log[after as usize..through.min(after + READ_ENTRIES_MAX) as usize];
+        Ok((after >= self.1.begins_after)
+            .then(|| entries.iter().map(|it| it.entry.clone()).collect()))
+    }
+
+    fn commit_index(&self) -> Option<u64> {
+        (!self.1.is_cut_off).then_some(self.0.log.len() as u64)
+    }
+
+    fn describe(&self, segment: &mut Segment) {
+        let machine = &self.1.machine;
+        segment.digest = machine.digest_at(Index(segment.last())).unwrap().by_name();
+        let hashes = machine.views().compaction_hashes().into_iter().take(2);
+        let compactions = hashes.map(|hash| Compaction {
+            revision: hash.revision.0,
+            previous: hash.compact_revision.0,
+            hash: hash.hash,
+        });
+        segment.compactions = compactions.collect();
+    }
+
+    fn pin(&self) -> Result<base::Source> {
+        let machine = &self.1.machine;
+        Ok(base::Source {
+            snapshot: rusd_backup::snapshot_of(machine).unwrap(),
+            digest: machine.digest_at(machine.applied().0).unwrap().by_name(),
+            time_ms: self.sample().mark.time_ms,
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.0.store.now_ms.get() - self.1.started_ms
+    }
+}

@@ -1,0 +1,235 @@
+//! A restore from a bad archive fails, and names the object and the last good point.
+
+use crate::cluster::{Cluster, apply, config, put, restore};
+use crate::store::{EPOCH_MS, Store};
+use age::pq::Identity;
+use age::secrecy::ExposeSecret;
+use rusd_archive::segment::Entry;
+use rusd_archive::{Archive, Identities, KeyRange, LogObject, Recipients, Shape, Target};
+use rusd_proto::ids::RequestId;
+use rusd_proto::request::encode;
+use std::io::Write;
+
+fn keys(identity: &Identity) -> Identities {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    writeln!(file, "{}", identity.to_string().expose_secret()).unwrap();
+    Identities::read(Some(file.path())).unwrap()
+}
+
+/// An archive of one base, one pack, some segments and an idle object.
+fn filled<'a>(store: &'a Store, identity: Option<&Identity>) -> (Cluster<'a>, Vec<LogObject>) {
+    let mut config = config();
+    config.policy.retention_ms = None;
+    let mut cluster = Cluster::new(store, 1, config);
+    let recipients = Vec::from_iter(identity.map(|it| it.to_public().to_string()));
+    cluster.recipients = Recipients::parse(&recipients).unwrap();
+    cluster.run(500, 3);
+    cluster.run(12_000, 0);
+    cluster.run(500, 3);
+    cluster.run(200, 0);
+    let catalog = store.catalog();
+    let chain = catalog.timeline(1).chain(catalog.windows()[0].start.index);
+    assert_eq!((chain[0].shape, chain.len()), (Shape::Pack, 6));
+    (cluster, chain)
+}
+
+fn refusal(store: &Store, keys: Identities) -> String {
+    let restored = restore(store, keys, Target::Newest, None);
+    restored.err().expect("the restore has succeeded").text
+}
+
+#[test]
+fn an_encrypted_archive_is_merged_without_the_key_and_restored_only_with_it() {
+    let (store, identity) = (Store::new(0), Identity::generate());
+    let (cluster, _) = filled(&store, Some(&identity));
+    let restored = restore(&store, keys(&identity), Target::Newest, None).unwrap();
+    assert_eq!(cluster.check(&restored).revision, cluster.model.revision);
+    let base = store.catalog().timeline(1).bases[0].name();
+    for keys in [Identities::default(), keys(&Identity::generate())] {
+        let text = refusal(&store, keys);
+        assert!(
+            text.contains(&base) && text.contains("--backup-identity"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn every_altered_or_truncated_object_is_named() {
+    for identity in [None, Some(Identity::generate())] {
+        let store = Store::new(0);
+        let (_, chain) = filled(&store, identity.as_ref());
+        let base = store.catalog().timeline(1).bases[0].name();
+        for name in [base, chain[0].name(), chain[5].name()] {
+            let whole = store.objects.borrow()[&name].clone();
+            let length = whole.0.len();
+            for (at, is_cut) in [
+                (0, true),
+                (length - 1, true),
+                (5, false),
+                (length / 2, false),
+                (length - 1, false),
+            ] {
+                let mut bytes = whole.0.to_vec();
+                bytes[at] ^= 0x10;
+                bytes.truncate(if is_cut { at } else { length });
+                store
+                    .objects
+                    .borrow_mut()
+                    .insert(name.clone(), (bytes.into(), 0));
+                let text = refusal(&store, identity.as_ref().map(keys).unwrap_or_default());
+                assert!(
+                    text.contains(&name)
+                        && ["good point", "header is damaged"]
+                            .iter()
+                            .any(|it| text.contains(it)),
+                    "{at} {is_cut}: {text}"
+                );
+            }
+            store.objects.borrow_mut().insert(name, whole);
+        }
+    }
+}
+
+#[test]
+fn a_missing_segment_is_noticed_even_if_it_is_the_last() {
+    for at in [2, 5] {
+        let store = Store::new(0);
+        let (cluster, chain) = filled(&store, None);
+        store.objects.borrow_mut().remove(&chain[at].name());
+        let (text, good) = (
+            refusal(&store, Identities::default()),
+            chain[at - 1].tip.point,
+        );
+        let entries = format!(
+            "entries {} to {} is missing",
+            good.index + 1,
+            chain[at].last()
+        );
+        assert!(
+            text.contains(&entries) && text.contains(&good.to_string()),
+            "{text}"
+        );
+        let restored = restore(
+            &store,
+            Identities::default(),
+            Target::Revision(good.revision),
+            None,
+        );
+        assert_eq!(cluster.check(&restored.unwrap()).revision, good.revision);
+    }
+}
+
+#[test]
+fn a_missing_base_or_claim_and_a_later_format_are_refused() {
+    let store = Store::new(0);
+    filled(&store, None);
+    let (base, claim) = (
+        store.catalog().timeline(1).bases[0].name(),
+        "00000001/timeline.json",
+    );
+    store
+        .objects
+        .borrow_mut()
+        .insert(claim.to_owned(), (r#"{"format":2}"#.into(), 0));
+    assert!(refusal(&store, Identities::default()).contains("archive format 2"));
+    store.objects.borrow_mut().remove(claim);
+    assert!(refusal(&store, Identities::default()).contains(claim));
+    store.objects.borrow_mut().remove(&base);
+    assert!(refusal(&store, Identities::default()).contains("has no base snapshot"));
+}
+
+#[test]
+fn swapped_renamed_and_foreign_objects_are_refused() {
+    let (store, other) = (Store::new(0), Store::new(1));
+    let ((_, chain), (_, foreign)) = (filled(&store, None), filled(&other, None));
+    let own = store.objects.borrow_mut().remove(&chain[2].name()).unwrap();
+    let (crc, later) = (
+        chain[3].crc,
+        store.objects.borrow()[&chain[3].name()].clone(),
+    );
+    for (object, stored, reason) in [
+        (chain[2], later.clone(), "checksum"),
+        (
+            LogObject { crc, ..chain[2] },
+            later,
+            "other entries than its name says",
+        ),
+        (
+            foreign[2],
+            other.objects.borrow()[&foreign[2].name()].clone(),
+            "another timeline or archive",
+        ),
+    ] {
+        store.objects.borrow_mut().insert(object.name(), stored);
+        let (text, good) = (
+            refusal(&store, Identities::default()),
+            chain[1].tip.point.to_string(),
+        );
+        assert!(
+            [&object.name(), reason, &good]
+                .iter()
+                .all(|it| text.contains(it)),
+            "{text}"
+        );
+        store.objects.borrow_mut().remove(&object.name());
+    }
+    store.objects.borrow_mut().insert(chain[2].name(), own);
+    for target in [
+        Target::Time(EPOCH_MS),
+        Target::Time(EPOCH_MS + 60_000),
+        Target::Revision(9_999),
+    ] {
+        let text = restore(&store, Identities::default(), target, None)
+            .err()
+            .unwrap()
+            .text;
+        assert!(
+            text.contains("outside the restorable windows") && text.contains("point"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn verify_finds_a_member_whose_data_differs_from_its_log() {
+    let (store, scratch) = (Store::new(0), std::env::temp_dir());
+    let mut cluster = Cluster::new(&store, 1, config());
+    cluster.run(1_000, 1);
+    cluster.commit(Some(put(99, 1, 0)));
+    let wrong = Entry {
+        term: 1,
+        is_conf_change: false,
+        data: encode(RequestId(1), put(99, 2, 0)),
+    };
+    apply(&mut cluster.nodes[0].machine, &wrong);
+    cluster.run(6_000, 0);
+    let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
+    let text = archive.verify(None, &|_| {}).unwrap_err().text;
+    assert!(text.contains("the HashKV differs"), "{text}");
+}
+
+#[test]
+fn history_has_compacted_changes_and_survives_a_merge_during_the_replay() {
+    let (store, scratch) = (Store::new(0), std::env::temp_dir());
+    let (mut cluster, _) = filled(&store, None);
+    cluster.run(3_000, 3);
+    let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
+    cluster.run(12_000, 0);
+    let mut found = Vec::new();
+    let history = archive.history(&KeyRange::prefix("k"), None, &|_| {}, &mut |change| {
+        found.push((
+            change.kv.mod_revision,
+            (!change.is_delete).then_some(change.kv),
+        ));
+    });
+    history.unwrap();
+    let events = cluster.model.events().iter();
+    assert_eq!(
+        found,
+        events
+            .map(|it| (it.revision, it.kv.clone()))
+            .collect::<Vec<_>>()
+    );
+    assert!(cluster.model.compacted > 2);
+}

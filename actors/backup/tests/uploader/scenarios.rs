@@ -1,0 +1,229 @@
+//! One situation at a time, without random faults.
+
+use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, restore};
+use crate::store::{EPOCH_MS, Store};
+use rusd_archive::{Identities, Kind, Target};
+use rusd_uploader::Config;
+
+fn started(store: &Store, size: u64) -> Cluster<'_> {
+    let mut cluster = Cluster::new(store, size, config());
+    cluster.run(2_000, 1);
+    cluster
+}
+
+fn timelines(store: &Store) -> Vec<u32> {
+    store.catalog().timelines.into_keys().collect()
+}
+
+fn failure(cluster: &Cluster<'_>) -> Option<Kind> {
+    cluster.nodes[0].core.status().failure
+}
+
+/// Runs two clusters on one archive.
+fn run_both(busy: &mut Cluster<'_>, other: &mut Cluster<'_>, ms: u64, writes: u64) {
+    for _ in 0..ms / INTERVAL_MS {
+        busy.run(INTERVAL_MS, writes);
+        other.step();
+    }
+}
+
+#[test]
+fn a_restore_to_a_time_has_exactly_the_writes_until_then() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.run(9_000, 2);
+    for time_ms in (EPOCH_MS + 150..EPOCH_MS + 11_000).step_by(700) {
+        let restored = restore(&store, Identities::default(), Target::Time(time_ms), None).unwrap();
+        cluster.check(&restored);
+        let expected = cluster.log.partition_point(|it| it.time_ms <= time_ms);
+        assert_eq!(restored.point.index, expected as u64);
+    }
+}
+
+#[test]
+fn a_new_leader_continues_within_an_interval_and_times_never_go_back() {
+    let store = Store::new(0);
+    let mut cluster = Cluster::new(&store, 3, config());
+    cluster.nodes[0].skew_ms = 3_000;
+    cluster.run(2_000, 1);
+    cluster.nodes[0].is_cut_off = true;
+    cluster.elect(2);
+    cluster.run(INTERVAL_MS, 1);
+    cluster.check_newest();
+    cluster.nodes[0].leader = None;
+    cluster.run(3_500, 1);
+    let chain = store.catalog().timeline(1).chain(2);
+    assert!(chain.len() > 1 && chain.is_sorted_by_key(|object| object.tip.point.time_ms));
+    cluster.run(4_000, 1);
+    assert_eq!((cluster.uploaders(), timelines(&store)), (vec![2], vec![1]));
+}
+
+#[test]
+fn one_follower_uploads_under_an_etcd_leader_and_another_replaces_it() {
+    let store = Store::new(0);
+    let mut cluster = Cluster::new(&store, 3, config());
+    cluster.elect(ETCD);
+    cluster.run(4_000, 1);
+    assert_eq!(cluster.uploaders(), [1]);
+    cluster.nodes[0].is_cut_off = true;
+    cluster.run(3_000, 1);
+    cluster.check_newest();
+    cluster.run(4_000, 1);
+    assert_eq!((cluster.uploaders(), timelines(&store)), (vec![2], vec![1]));
+    cluster.check_newest();
+}
+
+#[test]
+fn a_follower_supplies_the_entries_that_the_leader_lacks() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 3);
+    store.failing_percent.set(100);
+    cluster.run(2_000, 1);
+    cluster.nodes[0].begins_after = cluster.nodes[0].applied();
+    store.failing_percent.set(0);
+    cluster.run(8_000, 1);
+    assert_eq!((cluster.uploaders(), timelines(&store)), (vec![1], vec![1]));
+    cluster.check_newest();
+}
+
+#[test]
+fn beyond_the_bound_a_dead_store_leaves_a_gap_and_a_new_base() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.held_max = 100;
+    store.failing_percent.set(100);
+    cluster.run(3_000, 5);
+    assert_eq!(failure(&cluster), Some(Kind::Unavailable));
+    let node = &cluster.nodes[0];
+    assert!(
+        node.applied() - node.begins_after < 100,
+        "the log is released"
+    );
+    store.failing_percent.set(0);
+    cluster.run(2_000, 1);
+    cluster.check_newest();
+    assert_eq!((failure(&cluster), timelines(&store)), (None, vec![1, 2]));
+    let in_gap = restore(
+        &store,
+        Identities::default(),
+        Target::Time(EPOCH_MS + 4_000),
+        None,
+    );
+    let last_good = store.catalog().windows()[0].end.to_string();
+    assert!(in_gap.err().unwrap().text.contains(&last_good));
+}
+
+#[test]
+fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 3);
+    cluster.run(2 * RETENTION_MS, 0);
+    let writes = store.writes.get();
+    cluster.run(600 * INTERVAL_MS, 0);
+    assert_eq!(store.writes.get() - writes, 10);
+    assert!(store.objects.borrow().len() <= 4);
+    for node in &cluster.nodes {
+        let age_ms = EPOCH_MS + store.now_ms.get() - node.core.status().newest_ms.unwrap();
+        assert!(age_ms <= 120 * INTERVAL_MS, "{age_ms}");
+    }
+    assert_eq!(cluster.uploaders(), [1]);
+    cluster.check_newest();
+}
+
+#[test]
+fn a_member_without_a_quorum_records_no_heartbeat() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.nodes[0].is_cut_off = true;
+    cluster.run(RETENTION_MS, 0);
+    assert_eq!(store.catalog().windows()[0].end.time_ms, EPOCH_MS + 2_000);
+}
+
+#[test]
+fn a_clock_that_jumps_ahead_deletes_nothing() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.run(5_000, 1);
+    let start = store.catalog().windows()[0].start;
+    cluster.nodes[0].skew_ms = 1 << 40;
+    cluster.restart(0);
+    cluster.run(1_000, 1);
+    assert_eq!(store.catalog().windows()[0].start, start);
+}
+
+#[test]
+fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
+    let store = Store::new(0);
+    drop(started(&store, 1));
+    let (cluster, writes) = (0xc2, store.writes.get());
+    let mut other = Cluster::new(
+        &store,
+        1,
+        Config {
+            cluster,
+            ..config()
+        },
+    );
+    other.run(5_000, 1);
+    assert_eq!(
+        (failure(&other), store.writes.get()),
+        (Some(Kind::Foreign), writes)
+    );
+    assert_eq!(other.nodes[0].core.status().newest_ms, None);
+    other.config.restored_from = Some(config().cluster);
+    other.restart(0);
+    other.run(2_000, 1);
+    assert_eq!((failure(&other), timelines(&store)), (None, vec![1, 2]));
+    other.check_newest();
+    let ambiguous = restore(&store, Identities::default(), Target::Revision(2), Some(2));
+    assert_eq!(ambiguous.err().unwrap().kind, Kind::Target);
+}
+
+#[test]
+fn a_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
+    let store = Store::new(0);
+    let mut first = started(&store, 1);
+    let mut second = Cluster::new(&store, 1, config());
+    run_both(&mut first, &mut second, 3_000, 1);
+    assert_eq!(
+        (failure(&second), timelines(&store)),
+        (Some(Kind::Foreign), vec![1])
+    );
+    run_both(&mut first, &mut second, 2_000, 0);
+    assert_eq!((failure(&second), timelines(&store)), (None, vec![1, 2]));
+    run_both(&mut first, &mut second, 10_000, 1);
+    assert_eq!(
+        (failure(&first), first.uploaders()),
+        (Some(Kind::Foreign), Vec::new())
+    );
+    assert_eq!(timelines(&store).last(), Some(&2));
+    second.check_newest();
+}
+
+#[test]
+fn an_archive_that_was_emptied_or_has_lost_an_object_becomes_restorable_again() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    store.objects.borrow_mut().clear();
+    cluster.run(2_000, 1);
+    cluster.check_newest();
+    let lost = store.catalog().timelines.last_key_value().unwrap().1.logs[8].name();
+    store.objects.borrow_mut().remove(&lost);
+    cluster.config.policy.retention_ms = None;
+    cluster.restart(0);
+    cluster.run(1_000, 1);
+    cluster.check_newest();
+}
+
+#[test]
+fn a_stopping_uploader_uploads_its_last_entries() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.commit(Some(put(1, 1, 0)));
+    cluster.step();
+    cluster.nodes[0].core.stop();
+    assert!(!cluster.nodes[0].core.has_stopped());
+    cluster.step();
+    assert!(cluster.nodes[0].core.has_stopped());
+    cluster.check_newest();
+}

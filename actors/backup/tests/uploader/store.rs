@@ -1,0 +1,151 @@
+//! An object store in memory. A request may fail, and a failed write may take effect at once or later.
+
+use bytes::Bytes;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use rusd_archive::{ArchiveError, Catalog, Fill, Kind, Listed, Objects, Result};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The wall clock when a run starts.
+pub const EPOCH_MS: u64 = 1_800_000_000_000;
+
+/// The name of an object, and its new contents or None to delete it.
+type Write = (String, Option<Bytes>);
+
+pub struct Store {
+    /// With the time of each write.
+    pub objects: RefCell<BTreeMap<String, (Bytes, u64)>>,
+    pub now_ms: Cell<u64>,
+    pub failing_percent: Cell<u64>,
+    pub writes: Cell<u64>,
+    late: RefCell<Vec<(u64, Write)>>,
+    random: RefCell<SmallRng>,
+}
+
+impl Store {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            objects: RefCell::default(),
+            now_ms: Cell::new(0),
+            failing_percent: Cell::new(0),
+            writes: Cell::new(0),
+            late: RefCell::default(),
+            random: RefCell::new(SmallRng::seed_from_u64(seed)),
+        }
+    }
+
+    /// The run's only source of randomness.
+    pub fn below(&self, end: u64) -> u64 {
+        self.random.borrow_mut().random_range(0..end)
+    }
+
+    pub fn advance(&self, ms: u64) {
+        let now_ms = self.now_ms.get() + ms;
+        self.now_ms.set(now_ms);
+        let mut late = self.late.borrow_mut();
+        for (_, write) in late.extract_if(.., |(due_ms, _)| *due_ms <= now_ms) {
+            let _exists = self.apply(write);
+        }
+    }
+
+    /// Runs a check without faults.
+    pub fn reliably<T>(&self, check: impl FnOnce() -> T) -> T {
+        let percent = self.failing_percent.replace(0);
+        let result = check();
+        self.failing_percent.set(percent);
+        result
+    }
+
+    pub fn catalog(&self) -> Catalog {
+        Catalog::new(self.reliably(|| self.list(None)).unwrap())
+    }
+
+    fn roll(&self) -> Result<()> {
+        match self.below(100) < self.failing_percent.get() {
+            true => Err(ArchiveError::new(Kind::Unavailable, "injected")),
+            false => Ok(()),
+        }
+    }
+
+    fn apply(&self, (name, bytes): Write) -> Result<()> {
+        let mut objects = self.objects.borrow_mut();
+        match bytes {
+            Some(_) if objects.contains_key(&name) => {
+                return Err(ArchiveError::new(Kind::Exists, name));
+            }
+            Some(bytes) => {
+                self.writes.set(self.writes.get() + 1);
+                objects.insert(name, (bytes, EPOCH_MS + self.now_ms.get()))
+            }
+            None => objects.remove(&name),
+        };
+        Ok(())
+    }
+
+    fn write(&self, write: Write) -> Result<()> {
+        let Err(error) = self.roll() else {
+            return self.apply(write);
+        };
+        match self.below(3) {
+            _ if self.failing_percent.get() == 100 => {}
+            0 => drop(self.apply(write)),
+            1 => self
+                .late
+                .borrow_mut()
+                .push((self.now_ms.get() + self.below(3_000), write)),
+            _ => {}
+        }
+        Err(error)
+    }
+}
+
+impl Objects for Store {
+    fn list(&self, after: Option<&str>) -> Result<Vec<Listed>> {
+        self.roll()?;
+        let objects = self.objects.borrow();
+        let listed = objects
+            .iter()
+            .filter(|(name, _)| Some(name.as_str()) > after);
+        let listed = listed.map(|(name, (bytes, stored_ms))| Listed {
+            name: name.clone(),
+            bytes: bytes.len() as u64,
+            stored_ms: *stored_ms,
+        });
+        Ok(listed.collect())
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.roll()?;
+        let objects = self.objects.borrow();
+        let missing = || ArchiveError::new(Kind::Missing, format!("cannot read {name}"));
+        let (bytes, _) = objects.get(name).ok_or_else(missing)?;
+        let range = range.map_or(0..bytes.len(), |it| it.start as usize..it.end as usize);
+        Ok(bytes.slice(range))
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
+        self.write((name.to_owned(), Some(bytes)))
+    }
+
+    fn stream(&self, name: &str, fill: Fill<'_>) -> Result<()> {
+        let mut bytes = Vec::new();
+        fill(&mut bytes)?;
+        self.create_once(name, bytes.into())
+    }
+
+    fn delete(&self, names: &[String]) -> Result<()> {
+        // One roll decides on the batch. If it fails, each deletion has its own fate.
+        let result = self.roll();
+        for name in names {
+            let write = (name.clone(), None);
+            let _failed = if result.is_ok() {
+                self.apply(write)
+            } else {
+                self.write(write)
+            };
+        }
+        result
+    }
+}

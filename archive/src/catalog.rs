@@ -1,0 +1,266 @@
+//! A listing as timelines, and the windows in which they are restorable.
+
+use crate::names::Named;
+use crate::{ArchiveError, Base, Kind, Listed, LogObject, Point, Result, Shape, Tip, time};
+use std::collections::BTreeMap;
+
+/// The objects of an archive. Names that rusd does not write are left out, and so are never deleted.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// By their numbers.
+    pub timelines: BTreeMap<u32, Timeline>,
+    /// When the newest object was written, by the store's clock.
+    pub stored_ms: u64,
+}
+
+/// The objects of one timeline.
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    /// When its claim was written, by the store's clock. None if it is missing.
+    pub claimed_ms: Option<u64>,
+    /// In the order of their points.
+    pub bases: Vec<Base>,
+    /// In the order of their first entries.
+    pub logs: Vec<LogObject>,
+}
+
+/// A range of states, each of which is restorable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    /// Its timeline.
+    pub timeline: u32,
+    /// The oldest state, which a base snapshot holds.
+    pub start: Point,
+    /// The newest.
+    pub end: Point,
+}
+
+/// The state to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The last one that was uploaded.
+    Newest,
+    /// The one at this time.
+    Time(u64),
+    /// The one directly after the write that made this revision.
+    Revision(i64),
+}
+
+impl Timeline {
+    /// The end of its log. None without log objects.
+    pub fn tip(&self) -> Option<Tip> {
+        self.logs.iter().map(|object| object.tip).max()
+    }
+
+    /// The fewest objects that hold the entries after `index`, up to the first entry that is missing.
+    pub fn chain(&self, mut index: u64) -> Vec<LogObject> {
+        let (mut chain, mut rest) = (Vec::new(), self.logs.iter().peekable());
+        loop {
+            let reachable = std::iter::from_fn(|| rest.next_if(|object| object.after <= index));
+            let best = reachable.max_by_key(|object| object.rank());
+            match best.filter(|object| object.last() > index) {
+                Some(object) => chain.push(*object),
+                None => return chain,
+            }
+            index = chain.last().map_or(index, LogObject::last);
+        }
+    }
+
+    /// Its windows, oldest first. There is more than one if entries are missing.
+    pub fn windows(&self) -> Vec<Window> {
+        let mut windows: Vec<Window> = Vec::new();
+        for base in &self.bases {
+            let start = base.point;
+            if windows.last().is_some_and(|it| it.end.index >= start.index) {
+                continue;
+            }
+            let chain = self.chain(start.index);
+            let index = chain.last().map_or(start.index, LogObject::last);
+            let points = self.logs.iter().map(|object| object.tip.point);
+            let points = points.chain(self.bases.iter().map(|base| base.point));
+            let mut end = Point { index, ..start };
+            // The last object may know less than an earlier one, if it ends between two marks.
+            for point in points.filter(|point| point.index <= index) {
+                end.time_ms = end.time_ms.max(point.time_ms);
+                end.revision = end.revision.max(point.revision);
+            }
+            windows.push(Window {
+                timeline: base.timeline,
+                start,
+                end,
+            });
+        }
+        windows
+    }
+
+    /// Fails if the log continues after a window, which means that an object is missing.
+    pub fn check_end(&self, window: &Window) -> Result<()> {
+        let end = window.end;
+        let Some(next) = self.logs.iter().find(|object| object.after > end.index) else {
+            return Ok(());
+        };
+        let (first, last, name) = (end.index + 1, next.after, next.name());
+        let text = format!(
+            "the object with the log entries {first} to {last} is missing before {name}. The last good point before \
+             it is {end}"
+        );
+        Err(ArchiveError::new(Kind::Damaged, text))
+    }
+
+    /// Whether the end of its log is restorable.
+    pub fn is_restorable(&self) -> bool {
+        let windows = self.windows();
+        windows.last().is_some_and(|it| self.check_end(it).is_ok())
+    }
+
+    /// Whether it holds more than a claim.
+    pub fn has_data(&self) -> bool {
+        !self.bases.is_empty() || self.logs.iter().any(|it| it.shape != Shape::Idle)
+    }
+
+    /// The size of its objects.
+    pub fn bytes(&self) -> u64 {
+        let logs = self.logs.iter().map(|object| object.bytes);
+        logs.chain(self.bases.iter().map(|base| base.bytes)).sum()
+    }
+
+    /// The base from which a target in the window needs the least replay.
+    fn base_for(&self, window: &Window, target: Target) -> Option<Base> {
+        let range = window.start.index..=window.end.index;
+        let mut bases = self.bases.iter();
+        let mut inside = bases.by_ref().filter(|it| range.contains(&it.point.index));
+        let first = inside.next();
+        let later = inside.rfind(|base| match target {
+            Target::Newest => true,
+            Target::Time(time_ms) => base.point.time_ms <= time_ms,
+            Target::Revision(revision) => base.point.revision < revision,
+        });
+        later.or(first).copied()
+    }
+}
+
+impl Window {
+    fn contains(&self, target: Target) -> bool {
+        let (start, end) = (self.start, self.end);
+        match target {
+            Target::Newest => true,
+            Target::Time(time_ms) => (start.time_ms..=end.time_ms).contains(&time_ms),
+            Target::Revision(revision) => (start.revision..=end.revision).contains(&revision),
+        }
+    }
+
+    fn ends_before(&self, target: Target) -> bool {
+        match target {
+            Target::Newest => true,
+            Target::Time(time_ms) => self.end.time_ms < time_ms,
+            Target::Revision(revision) => self.end.revision < revision,
+        }
+    }
+}
+
+impl Catalog {
+    /// Sorts a listing.
+    pub fn new(listing: Vec<Listed>) -> Self {
+        let mut catalog = Self::default();
+        for listed in listing {
+            let timelines = &mut catalog.timelines;
+            match Named::parse(&listed.name, listed.bytes) {
+                Some(Named::Claim(number)) => {
+                    timelines.entry(number).or_default().claimed_ms = Some(listed.stored_ms);
+                }
+                Some(Named::Base(it)) => timelines.entry(it.timeline).or_default().bases.push(it),
+                Some(Named::Log(it)) => timelines.entry(it.timeline).or_default().logs.push(it),
+                None => continue,
+            }
+            catalog.stored_ms = catalog.stored_ms.max(listed.stored_ms);
+        }
+        for timeline in catalog.timelines.values_mut() {
+            timeline.bases.sort_by_key(|it| (it.point, it.is_encrypted));
+            let order = |it: &LogObject| (it.after, std::cmp::Reverse(it.rank()));
+            timeline.logs.sort_by_key(order);
+        }
+        catalog
+    }
+
+    /// The windows of all timelines, oldest first.
+    pub fn windows(&self) -> Vec<Window> {
+        let timelines = self.timelines.values();
+        timelines.flat_map(Timeline::windows).collect()
+    }
+
+    /// The window that contains a target, and the base to replay from. `only` restricts the search to one timeline.
+    pub fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
+        let mut timelines = self.timelines.iter();
+        let is_wanted = |number: u32| only.is_none_or(|only| only == number);
+        let newest = timelines.rfind(|(number, it)| is_wanted(**number) && it.has_data());
+        let Some((&number, newest)) = newest else {
+            let place = only.map_or("the archive".to_owned(), |it| format!("timeline {it}"));
+            let text =
+                format!("{place} holds no backup: check the URL, and the log of the members");
+            return Err(ArchiveError::new(Kind::Target, text));
+        };
+        let mut windows = self.windows();
+        windows.retain(|window| is_wanted(window.timeline));
+        let mut matching = windows.iter().filter(|window| window.contains(target));
+        let window = matching.next_back();
+        if target == Target::Newest {
+            match window.filter(|window| window.timeline == number) {
+                Some(window) => newest.check_end(window)?,
+                None => return Err(no_base(number, window)),
+            }
+        }
+        let Some(&window) = window else {
+            return Err(self.outside(target, &windows));
+        };
+        let other = matching.rfind(|other| other.timeline != window.timeline);
+        if let (Target::Revision(revision), Some(other)) = (target, other) {
+            let (one, other) = (other.timeline, window.timeline);
+            let text = format!(
+                "revision {revision} is in timelines {one} and {other}: choose one with --timeline"
+            );
+            return Err(ArchiveError::new(Kind::Target, text));
+        }
+        let base = self.timeline(window.timeline).base_for(&window, target);
+        Ok((window, base.ok_or_else(|| no_base(window.timeline, None))?))
+    }
+
+    /// The objects of a timeline; none if it does not exist.
+    pub fn timeline(&self, number: u32) -> &Timeline {
+        static EMPTY: Timeline = Timeline {
+            claimed_ms: None,
+            bases: Vec::new(),
+            logs: Vec::new(),
+        };
+        self.timelines.get(&number).unwrap_or(&EMPTY)
+    }
+
+    fn outside(&self, target: Target, windows: &[Window]) -> ArchiveError {
+        let wanted = match target {
+            Target::Newest => "the newest point".to_owned(),
+            Target::Time(time_ms) => time::show(time_ms),
+            Target::Revision(revision) => format!("revision {revision}"),
+        };
+        let text = format!("{wanted} is outside the restorable windows");
+        let error = ArchiveError::new(Kind::Target, text);
+        let before = windows.iter().rfind(|window| window.ends_before(target));
+        match (before, windows.first()) {
+            (Some(window), _) => match self.timeline(window.timeline).check_end(window) {
+                Ok(()) => error.and(format!("The last good point before it is {}", window.end)),
+                Err(hole) => ArchiveError::new(Kind::Damaged, format!("{error}: {hole}")),
+            },
+            (None, Some(first)) => error.and(format!("The oldest point is {}", first.start)),
+            (None, None) => error.and("The archive has no base snapshot"),
+        }
+    }
+}
+
+pub(crate) fn no_base(timeline: u32, earlier: Option<&Window>) -> ArchiveError {
+    let text = format!("timeline {timeline} has no base snapshot: {timeline:08}/base/ is empty");
+    let error = ArchiveError::new(Kind::Damaged, text);
+    match earlier {
+        Some(Window { timeline, end, .. }) => error.and(format!(
+            "The last good point is {end}: give --timeline {timeline} to restore it"
+        )),
+        None => error,
+    }
+}

@@ -1,0 +1,74 @@
+//! The claim: the first object of a timeline. It is created by a conditional write, so each number has one owner.
+//!
+//! ```text
+//!   { "format": 1,
+//!     "timeline": number,
+//!     "id": u64,           random; each base snapshot and segment of the timeline repeats it
+//!     "cluster": u64,      the cluster ID
+//!     "member": u64,       the member that made the claim
+//!     "start": { "point":  { "index", "time_ms", "revision" },       the log continues from here
+//!                "anchor": { "index", "request" } } }
+//! ```
+
+use crate::names::claim_name;
+use crate::{ArchiveError, Kind, Objects, Result, Tip};
+use serde::{Deserialize, Serialize};
+
+/// The version of a timeline's format.
+const FORMAT: u32 = 1;
+
+/// The owner and the start of a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Its number.
+    pub timeline: u32,
+    /// Distinguishes it from timelines of that number in other archives.
+    pub id: u64,
+    /// The cluster ID.
+    pub cluster: u64,
+    /// The member that made the claim.
+    pub member: u64,
+    /// Where its log starts.
+    pub start: Tip,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    format: u32,
+    #[serde(flatten)]
+    rest: T,
+}
+
+#[derive(Deserialize)]
+struct Nothing {}
+
+impl Claim {
+    /// Creates the timeline. Fails with [`Kind::Exists`] if another claim has its number.
+    pub fn write(&self, objects: &dyn Objects) -> Result<()> {
+        let (format, rest) = (FORMAT, self);
+        let json = serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)?;
+        objects.create_once(&claim_name(self.timeline), json.into())
+    }
+
+    /// Reads the claim of a timeline.
+    pub fn read(objects: &dyn Objects, timeline: u32) -> Result<Self> {
+        let name = claim_name(timeline);
+        let json = objects.read(&name, None)?;
+        let damaged = |error| ArchiveError::damaged(&name, error);
+        let Versioned::<Nothing> { format, .. } = serde_json::from_slice(&json).map_err(damaged)?;
+        if format != FORMAT {
+            let text = format!(
+                "the object {name} has archive format {format}, and this version of rusd reads format {FORMAT}: use \
+                 the version that wrote it"
+            );
+            return Err(ArchiveError::new(Kind::Damaged, text));
+        }
+        let claim: Self = serde_json::from_slice(&json).map_err(damaged)?;
+        let Tip { point, anchor } = claim.start;
+        let is_possible = anchor.index <= point.index && point.index.max(point.time_ms) < 1 << 62;
+        if claim.timeline != timeline || !is_possible {
+            return Err(ArchiveError::damaged(&name, "its numbers are wrong"));
+        }
+        Ok(claim)
+    }
+}

@@ -1,0 +1,148 @@
+//! Decides what to merge and what to delete, from a listing alone.
+//!
+//! A plan stays safe however old its listing is. An object is deleted only if the listing has another that replaces it,
+//! or if it is outside the retention period. The parts of a new pack are therefore deleted by a later plan.
+
+use crate::names::claim_name;
+use crate::{Base, Catalog, LogObject, Shape, Timeline};
+
+/// The size up to which objects are merged.
+pub const PACK_BYTES_MAX: u64 = 16 << 20;
+/// The objects that one merge reads.
+const PACK_PARTS_MAX: usize = 256;
+/// The merges of one plan.
+const MERGES_MAX: usize = 16;
+/// Segments are merged by periods of this many upload intervals, and later by the square of it.
+pub const MERGE_INTERVALS: u64 = 60;
+/// The longest time between base snapshots while the data changes.
+const BASE_INTERVAL_MS_MAX: u64 = 24 * 3_600_000;
+/// A base is due when the log after the last one has twice its size, and at least this size.
+const BASE_LOG_BYTES_MIN: u64 = 64 << 20;
+
+/// The settings that a plan depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// The time between uploads.
+    pub interval_ms: u64,
+    /// How long a point stays restorable. None: for ever.
+    pub retention_ms: Option<u64>,
+}
+
+/// Work on an archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Runs of consecutive objects, each to become one pack.
+    pub merges: Vec<Vec<LogObject>>,
+    /// Base snapshots to delete. They go before the log that follows them.
+    pub bases: Vec<String>,
+    /// Log objects to delete.
+    pub logs: Vec<String>,
+    /// Claims of empty timelines to delete.
+    pub claims: Vec<String>,
+}
+
+impl Policy {
+    /// Whether a timeline needs a new base snapshot.
+    pub fn is_base_due(&self, timeline: &Timeline, now_ms: u64) -> bool {
+        let Some(base) = timeline.bases.last().filter(|_| timeline.is_restorable()) else {
+            return true;
+        };
+        let chain = timeline.chain(base.point.index);
+        let log_bytes: u64 = chain.iter().map(|object| object.bytes).sum();
+        let period_ms = self.retention_ms.map_or(u64::MAX, |it| it / 4);
+        let age_ms = now_ms.saturating_sub(base.point.time_ms);
+        let is_old = age_ms >= period_ms.min(BASE_INTERVAL_MS_MAX) && !chain.is_empty();
+        is_old || log_bytes >= BASE_LOG_BYTES_MIN.max(base.bytes.saturating_mul(2))
+    }
+
+    /// Plans the work that is due.
+    pub fn plan(&self, catalog: &Catalog, now_ms: u64) -> Plan {
+        // Both clocks must agree that an object has expired.
+        let earlier_ms = now_ms.min(catalog.stored_ms);
+        let cutoff_ms = self.retention_ms.and_then(|it| earlier_ms.checked_sub(it));
+        let mut timelines = catalog.timelines.iter();
+        let newest = timelines.rfind(|(_, timeline)| timeline.is_restorable());
+        let mut plan = Plan::default();
+        for (&number, timeline) in &catalog.timelines {
+            let is_superseded = newest.is_some_and(|(newest, _)| number < *newest);
+            if is_superseded && cutoff_ms.is_some_and(|cutoff_ms| end_ms(timeline) < cutoff_ms) {
+                plan.bases.extend(timeline.bases.iter().map(Base::name));
+                plan.logs.extend(timeline.logs.iter().map(LogObject::name));
+                if timeline.bases.is_empty() && timeline.logs.is_empty() {
+                    plan.claims.push(claim_name(number));
+                }
+                continue;
+            }
+            let floor = expire_bases(timeline, cutoff_ms, &mut plan);
+            let kept = expire_logs(timeline, floor, &mut plan);
+            self.merge(&kept, now_ms, &mut plan);
+        }
+        plan.merges.truncate(MERGES_MAX);
+        plan
+    }
+
+    /// The longest period of an object that is over.
+    fn period(&self, object: &LogObject, now_ms: u64) -> Option<(u64, u64)> {
+        let short_ms = self.interval_ms.max(1).saturating_mul(MERGE_INTERVALS);
+        let periods = [short_ms.saturating_mul(MERGE_INTERVALS), short_ms].into_iter();
+        let mut periods = periods.map(|length| (length, object.tip.point.time_ms / length));
+        periods.find(|(length, number)| *number < now_ms / length)
+    }
+
+    fn merge(&self, objects: &[LogObject], now_ms: u64, plan: &mut Plan) {
+        let period = |object: &LogObject| self.period(object, now_ms);
+        let mut run: Vec<LogObject> = Vec::new();
+        let mut end_run = |run: &mut Vec<LogObject>| {
+            let run = std::mem::take(run);
+            plan.merges.extend((run.len() > 1).then_some(run));
+        };
+        for object in objects {
+            let bytes = run.iter().map(|part| part.bytes).sum::<u64>() + object.bytes;
+            let fits = bytes <= PACK_BYTES_MAX && run.len() < PACK_PARTS_MAX;
+            let follows = |last: &LogObject| {
+                (object.after..object.last()).contains(&last.last())
+                    && period(last) == period(object)
+            };
+            if !(fits && run.last().is_some_and(follows)) {
+                end_run(&mut run);
+            }
+            run.extend(period(object).map(|_| *object));
+        }
+        end_run(&mut run);
+    }
+}
+
+/// The time of a timeline's newest object.
+fn end_ms(timeline: &Timeline) -> u64 {
+    let logs = timeline.logs.iter().map(|object| object.tip.point.time_ms);
+    let bases = timeline.bases.iter().map(|base| base.point.time_ms);
+    let newest = logs.chain(bases).max();
+    newest.or(timeline.claimed_ms).unwrap_or(0)
+}
+
+/// Keeps the base that a restore to the cutoff needs, and all later ones. Returns its index, or 0.
+fn expire_bases(timeline: &Timeline, cutoff_ms: Option<u64>, plan: &mut Plan) -> u64 {
+    let points = timeline.bases.iter().map(|base| base.point);
+    let old = points.filter(|point| Some(point.time_ms) <= cutoff_ms);
+    let floor = old.map(|point| point.index).max().unwrap_or(0);
+    let expired = timeline.bases.iter().filter(|it| it.point.index < floor);
+    plan.bases.extend(expired.map(Base::name));
+    floor
+}
+
+/// Deletes the objects through `floor`, and those that another contains. Returns the others that have entries.
+fn expire_logs(timeline: &Timeline, floor: u64, plan: &mut Plan) -> Vec<LogObject> {
+    let tip = timeline.tip();
+    let mut kept: Vec<LogObject> = Vec::new();
+    for object in &timeline.logs {
+        let is_contained = kept.last().is_some_and(|it| it.rank() > object.rank());
+        let is_needed = object.shape != Shape::Idle && object.last() > floor && !is_contained;
+        if is_needed {
+            kept.push(*object);
+        } else if Some(object.tip) != tip {
+            // The next upload continues from the tip.
+            plan.logs.push(object.name());
+        }
+    }
+    kept
+}

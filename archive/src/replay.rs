@@ -1,0 +1,322 @@
+//! Loads a base snapshot and applies segments to it. Every step is compared with what the live member recorded.
+
+use crate::base::Info;
+use crate::segment::{Compaction, Mark, Segment};
+use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target};
+use rusd_backup::{BackupError, Image};
+use rusd_proto::ids::{Index, Term};
+use rusd_state::{Effect, Entry, EntryKind, StateMachine};
+use rusd_storage::engine::{Engine, Tree, WriteBatch};
+use rusd_storage::{At, Change, MvccOptions, ReadAt};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::fs::File;
+use std::sync::Arc;
+
+/// The bytes of entries after which their results are written to the engine.
+const WRITE_BYTES: usize = 4 << 20;
+/// The bytes after which the engine is flushed, so that it does not keep them in memory.
+const PERSIST_BYTES: usize = 64 << 20;
+/// The records that one step of a compaction removes.
+const COMPACT_RECORDS: usize = 10_000;
+/// The live member records the hash of a compaction within a few segments.
+const COMPACTIONS_KEPT: usize = 64;
+
+/// Receives the changes of each entry, with the time by which the live member had applied it.
+pub(crate) type Observer<'a> = &'a mut dyn FnMut(&[Change], u64);
+
+/// Which records of the live member a replay compares.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checks {
+    None,
+    /// Those that cost nothing: revisions, numbers of keys and digests.
+    Cheap,
+    /// Also HashKV, which reads all keys each time.
+    Hashes,
+}
+
+pub(crate) struct Replay {
+    pub machine: StateMachine,
+    pub claim: Claim,
+    /// The last state that was marked.
+    pub point: Point,
+    /// The last one whose revision is known and has passed its checks.
+    pub good: Point,
+    /// How many values of HashKV have been compared.
+    pub hashes: u64,
+    checks: Checks,
+    /// Unknown until the first segment.
+    anchor: Option<Anchor>,
+    compactions: VecDeque<Compaction>,
+    unwritten_bytes: usize,
+    unpersisted_bytes: usize,
+}
+
+impl Replay {
+    /// Fills an empty engine from a base.
+    pub fn start(
+        claim: Claim,
+        base: &Base,
+        (info, file): &(Info, File),
+        engine: Arc<dyn Engine>,
+        checks: Checks,
+    ) -> Result<Self> {
+        let mut members = WriteBatch::new();
+        for record in &info.members {
+            members.put(Tree::Member.key(&record.key), record.value.clone());
+        }
+        engine.write(&members).map_err(ArchiveError::local)?;
+        let loaded =
+            Image::open(file).and_then(|it| it.load(engine, MvccOptions::default(), &|_| {}));
+        let machine = loaded.map_err(|error| match error {
+            BackupError::Io(_) | BackupError::Storage(_) => ArchiveError::local(error),
+            _ => ArchiveError::damaged(&base.name(), error),
+        })?;
+        let mut replay = Self {
+            machine,
+            claim,
+            point: base.point,
+            good: base.point,
+            hashes: 0,
+            checks,
+            anchor: None,
+            compactions: VecDeque::new(),
+            unwritten_bytes: 0,
+            unpersisted_bytes: 0,
+        };
+        replay.compare_base(base, info)?;
+        Ok(replay)
+    }
+
+    pub fn index(&self) -> u64 {
+        self.machine.applied().0.0
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.machine.keys().revision().0
+    }
+
+    /// Whether the replay has reached a revision target, or the entry `through`.
+    pub fn has_reached(&self, target: Target, through: u64) -> bool {
+        self.index() >= through || matches!(target, Target::Revision(it) if self.revision() >= it)
+    }
+
+    /// Compares the state with a base at the same index.
+    pub fn compare_base(&mut self, base: &Base, info: &Info) -> Result<()> {
+        let name = base.name();
+        let found = (self.index(), self.revision());
+        if found != (base.point.index, base.point.revision) {
+            return Err(differs(&name, "revision", base.point.revision, found.1));
+        }
+        self.compare_digest(&name, &info.digest)?;
+        if let Some(recorded) = info.hash.filter(|_| self.checks == Checks::Hashes) {
+            self.write()?;
+            let hash = self.machine.views().hash_kv(At::Newest);
+            self.compare_hash(&name, recorded, hash.map_err(ArchiveError::local)?.hash)?;
+        }
+        Ok(())
+    }
+
+    fn compare_hash(&mut self, name: &str, recorded: u32, found: u32) -> Result<()> {
+        self.hashes += 1;
+        match recorded == found {
+            true => Ok(()),
+            false => Err(differs(name, "HashKV", recorded, found)),
+        }
+    }
+
+    /// Compares the parts that both versions know. A restore replaces the membership, so that may differ.
+    fn compare_digest(&self, name: &str, recorded: &BTreeMap<String, String>) -> Result<()> {
+        let digest = self.machine.digest_at(Index(self.index()));
+        let parts = digest
+            .filter(|_| self.checks != Checks::None)
+            .map(|it| it.by_name());
+        for (part, found) in parts
+            .into_iter()
+            .flatten()
+            .filter(|it| it.0 != "membership")
+        {
+            if let Some(recorded) = recorded.get(&part).filter(|it| **it != found) {
+                return Err(differs(name, &format!("sum of {part}"), recorded, found));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the new entries of a segment of the object `name`. Returns whether the target is reached.
+    pub fn apply(
+        &mut self,
+        name: &str,
+        segment: &Segment,
+        (target, through): (Target, u64),
+        observe: Observer<'_>,
+    ) -> Result<bool> {
+        if segment.last() <= self.index() {
+            return Ok(false);
+        }
+        let anchor = segment.anchor_at(self.index());
+        if segment.after > self.index() || self.anchor.is_some_and(|own| own != anchor) {
+            return Err(ArchiveError::damaged(
+                name,
+                "it does not continue the log before it",
+            ));
+        }
+        self.machine.limit_learners(segment.learners_max);
+        self.machine.raise_leases_to(segment.lease_ttl_min_s);
+        let is_done = self.apply_marks(name, segment, (target, through), observe)?;
+        self.anchor = Some(segment.anchor_at(self.index()));
+        if self.index() == segment.last() {
+            self.compare_digest(name, &segment.digest)?;
+            for recorded in &segment.compactions {
+                let is_same = |it: &Compaction| {
+                    (it.revision, it.previous) == (recorded.revision, recorded.previous)
+                };
+                let at = self.compactions.iter().position(is_same);
+                if let Some(own) = at.and_then(|at| self.compactions.remove(at)) {
+                    self.compare_hash(name, recorded.hash, own.hash)?;
+                }
+            }
+        }
+        self.good = self.point;
+        Ok(is_done)
+    }
+
+    fn apply_marks(
+        &mut self,
+        name: &str,
+        segment: &Segment,
+        (target, through): (Target, u64),
+        observe: Observer<'_>,
+    ) -> Result<bool> {
+        for mark in &segment.marks {
+            if mark.index <= self.index() {
+                continue;
+            }
+            if matches!(target, Target::Time(time_ms) if mark.time_ms > time_ms) {
+                return Ok(true);
+            }
+            while self.index() < mark.index && !self.has_reached(target, through) {
+                self.apply_next(name, segment, mark.time_ms, observe)?;
+            }
+            if self.index() == mark.index {
+                self.compare_mark(name, mark)?;
+            }
+            self.point = Point {
+                index: self.index(),
+                time_ms: self.point.time_ms.max(mark.time_ms),
+                revision: self.revision(),
+            };
+            if self.has_reached(target, through) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn compare_mark(&self, name: &str, mark: &Mark) -> Result<()> {
+        let keys = self.machine.sizes().keys;
+        match mark.revision {
+            _ if self.checks == Checks::None => Ok(()),
+            0 => Ok(()),
+            revision if revision != self.revision() => {
+                Err(differs(name, "revision", revision, self.revision()))
+            }
+            _ if mark.keys != keys => Err(differs(name, "number of keys", mark.keys, keys)),
+            _ => Ok(()),
+        }
+    }
+
+    fn apply_next(
+        &mut self,
+        name: &str,
+        segment: &Segment,
+        time_ms: u64,
+        observe: Observer<'_>,
+    ) -> Result<()> {
+        let at = usize::try_from(self.index() - segment.after).ok();
+        let entry = at.and_then(|at| segment.entries.get(at));
+        let entry =
+            entry.ok_or_else(|| ArchiveError::damaged(name, "a mark lies beyond its entries"))?;
+        let applied = self.machine.apply(Entry {
+            index: Index(self.index() + 1),
+            term: Term(entry.term),
+            kind: match entry.is_conf_change {
+                true => EntryKind::ConfChange,
+                false => EntryKind::Request,
+            },
+            data: entry.data.clone(),
+            wanted: false,
+        });
+        let failed =
+            |error| ArchiveError::local(format!("cannot apply the object {name}: {error}"));
+        let Some(applied) = applied.map_err(failed)? else {
+            return Ok(());
+        };
+        observe(&applied.changes, time_ms);
+        let changed: usize = applied.changes.iter().map(|it| it.record.len()).sum();
+        self.unwritten_bytes += changed.max(entry.data.len()) + size_of::<Change>();
+        if applied
+            .effects
+            .iter()
+            .any(|it| matches!(it, Effect::Compacted { .. }))
+        {
+            self.compact()?;
+        } else if self.unwritten_bytes >= WRITE_BYTES {
+            self.write()?;
+        }
+        Ok(())
+    }
+
+    /// Removes what a compaction has superseded, so that memory stays at the size of the live member's.
+    fn compact(&mut self) -> Result<()> {
+        self.write()?;
+        let hash = self.machine.take_compaction_hash();
+        if let Some(hash) = hash.filter(|_| self.checks == Checks::Hashes) {
+            let hash = hash.run().map_err(ArchiveError::local)?;
+            if self.compactions.len() == COMPACTIONS_KEPT {
+                self.compactions.pop_front();
+            }
+            self.compactions.push_back(Compaction {
+                revision: hash.revision.0,
+                previous: hash.compact_revision.0,
+                hash: hash.hash,
+            });
+        }
+        loop {
+            let step = self.machine.compact_step(COMPACT_RECORDS);
+            let step = step.map_err(ArchiveError::local)?;
+            self.write()?;
+            if step.finished || step.blocked {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Gives the engine everything that was applied, and publishes it.
+    pub fn write(&mut self) -> Result<()> {
+        let machine = &mut self.machine;
+        machine.seal();
+        machine.publish();
+        self.unwritten_bytes = 0;
+        if let Some(sealed) = machine.take_sealed() {
+            machine
+                .engine()
+                .write(&sealed.batch)
+                .map_err(ArchiveError::local)?;
+            machine.wrote(sealed.seq);
+            self.unpersisted_bytes += sealed.bytes;
+        }
+        if self.unpersisted_bytes >= PERSIST_BYTES {
+            self.unpersisted_bytes = 0;
+            machine.engine().persist().map_err(ArchiveError::local)?;
+        }
+        Ok(())
+    }
+}
+
+fn differs(name: &str, what: &str, recorded: impl Display, found: impl Display) -> ArchiveError {
+    let text = format!(
+        "the {what} differs at the object {name}: the cluster recorded {recorded}, and the replay has {found}"
+    );
+    ArchiveError::new(Kind::Damaged, text)
+}

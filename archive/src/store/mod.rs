@@ -1,0 +1,271 @@
+//! A directory or an S3 bucket as [`Objects`], through the `object_store` crate.
+
+mod s3;
+
+use crate::location::Place;
+use crate::{ArchiveError, Fill, Kind, Listed, Location, Objects, Result};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
+use std::io::{self, Write};
+use std::ops::Range;
+use tokio::runtime::{Builder, Runtime};
+
+/// The size of a part of a multipart upload. S3 accepts 10,000 parts.
+const PART_BYTES: usize = 8 << 20;
+/// A listing with more objects is not that of an archive.
+const OBJECTS_MAX: usize = 2_000_000;
+/// The length at which the text of a store's error is cut.
+const ERROR_CHARS_MAX: usize = 600;
+
+/// The user of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// A running member. It creates a missing directory, and retries little, because it tries again later anyway.
+    Upload,
+    /// A restore. The directory must exist, and requests are retried for a minute.
+    Restore,
+}
+
+/// An open store. Drop it outside any async runtime.
+pub struct Store {
+    inner: Box<dyn ObjectStore>,
+    /// Texts that no error may contain.
+    secrets: Vec<String>,
+    runtime: Runtime,
+}
+
+impl Store {
+    /// Opens a store with the process's `AWS_*` variables. It sends no request yet.
+    pub fn open(location: &Location, access: Access) -> Result<Self> {
+        let variables = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Self::open_with(location, access, variables)
+    }
+
+    /// As [`open`](Self::open), with these environment variables.
+    pub fn open_with(
+        location: &Location,
+        access: Access,
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self> {
+        let (inner, secrets) = match &location.place {
+            Place::Directory(path) => (directory(path, access)?, Vec::new()),
+            Place::Bucket(bucket) => s3::open(bucket, access, variables)?,
+        };
+        let mut runtime = Builder::new_multi_thread();
+        let runtime = runtime.thread_name("backup-io").worker_threads(1);
+        let runtime = runtime.enable_all().build().map_err(ArchiveError::local)?;
+        Ok(Self {
+            inner,
+            secrets,
+            runtime,
+        })
+    }
+
+    fn error(&self, doing: &str, name: &str, error: &object_store::Error) -> ArchiveError {
+        use object_store::Error::{AlreadyExists, NotFound, PermissionDenied, Unauthenticated};
+        let reason = describe(error, &self.secrets);
+        let has = |texts: &[&str]| texts.iter().any(|text| reason.contains(text));
+        let kind = match error {
+            NotFound { .. } => Kind::Missing,
+            AlreadyExists { .. } => Kind::Exists,
+            PermissionDenied { .. } | Unauthenticated { .. } => Kind::Denied,
+            // The crate does not classify the errors of a listing, or those of the file system.
+            _ if has(&["403 Forbidden", "401 Unauthorized", "Permission denied"]) => Kind::Denied,
+            _ if has(&["404 Not Found"]) => Kind::Missing,
+            _ => Kind::Unavailable,
+        };
+        ArchiveError::new(kind, format!("cannot {doing} {name}: {reason}"))
+    }
+
+    fn run<T>(
+        &self,
+        doing: &str,
+        name: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T> {
+        let response = self.runtime.block_on(request);
+        response.map_err(|error| self.error(doing, name, &error))
+    }
+}
+
+fn directory(path: &std::path::Path, access: Access) -> Result<Box<dyn ObjectStore>> {
+    let failed = |kind, reason: &dyn std::fmt::Display| {
+        let text = format!("cannot use the directory {}: {reason}", path.display());
+        ArchiveError::new(kind, text)
+    };
+    let found = match access {
+        Access::Upload => std::fs::create_dir_all(path),
+        Access::Restore => std::fs::read_dir(path).map(drop),
+    };
+    found.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => failed(Kind::Denied, &error),
+        _ => failed(Kind::Missing, &error),
+    })?;
+    let store = LocalFileSystem::new_with_prefix(path);
+    let store = store.map_err(|error| failed(Kind::Missing, &error))?;
+    Ok(Box::new(store.with_fsync(true)))
+}
+
+/// An error and its root cause. Of a response body only the error code is kept: S3 quotes the signed request in it.
+fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> String {
+    let mut text = error.to_string();
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let root = causes.last().map(ToString::to_string).unwrap_or_default();
+    if !text.contains(&root) {
+        text = format!("{text}: {root}");
+    }
+    if let Some((head, body)) = text.split_once('<') {
+        let code = body.split_once("Code>").and_then(|it| it.1.split_once('<'));
+        text = format!("{head}{}", code.map_or("", |it| it.0));
+    }
+    for secret in secrets {
+        text = text.replace(secret, "(hidden)");
+    }
+    let shown = text.chars().take(ERROR_CHARS_MAX);
+    shown
+        .map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
+}
+
+impl Objects for Store {
+    fn list(&self, after: Option<&str>) -> Result<Vec<Listed>> {
+        let listing = self.run("list", "the archive", async {
+            let mut stream = match after {
+                Some(after) => self.inner.list_with_offset(None, &Path::from(after)),
+                None => self.inner.list(None),
+            };
+            let mut listing = Vec::new();
+            while listing.len() <= OBJECTS_MAX
+                && let Some(object) = stream.next().await.transpose()?
+            {
+                listing.push(Listed {
+                    name: object.location.to_string(),
+                    bytes: object.size,
+                    stored_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
+                });
+            }
+            Ok(listing)
+        })?;
+        match listing.len() <= OBJECTS_MAX {
+            true => Ok(listing),
+            false => Err(ArchiveError::settings(format!(
+                "the archive has more than {OBJECTS_MAX} objects: give it a prefix of its own"
+            ))),
+        }
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let path = Path::from(name);
+        self.run("read", name, async {
+            match range {
+                Some(range) => self.inner.get_range(&path, range).await,
+                None => self.inner.get(&path).await?.bytes().await,
+            }
+        })
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let path = Path::from(name);
+        let put = self
+            .inner
+            .put_opts(&path, bytes.into(), PutMode::Create.into());
+        self.run("write", name, put).map(drop)
+    }
+
+    fn stream(&self, name: &str, fill: Fill<'_>) -> Result<()> {
+        let mut parts = Parts {
+            store: self,
+            name,
+            buffer: Vec::new(),
+            upload: None,
+            failure: None,
+        };
+        let filled = fill(&mut parts);
+        let written = parts.failure.take().map_or(filled, Err);
+        let written = written.and_then(|()| parts.finish());
+        if let (Err(_), Some(upload)) = (&written, &mut parts.upload) {
+            // If this fails too, the parts stay until a lifecycle rule of the bucket removes them.
+            let _left = self.runtime.block_on(upload.abort());
+        }
+        written
+    }
+
+    fn delete(&self, names: &[String]) -> Result<()> {
+        let Some(first) = names.first() else {
+            return Ok(());
+        };
+        let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
+        self.run("delete the objects from", first, async {
+            let paths = futures_util::stream::iter(paths).boxed();
+            let mut results = self.inner.delete_stream(paths);
+            while let Some(result) = results.next().await {
+                match result {
+                    Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Writes an object in parts of equal size, or in one request if it is small.
+struct Parts<'a> {
+    store: &'a Store,
+    name: &'a str,
+    buffer: Vec<u8>,
+    upload: Option<Box<dyn MultipartUpload>>,
+    /// The store's error, which a writer cannot return.
+    failure: Option<ArchiveError>,
+}
+
+impl Parts<'_> {
+    fn send(&mut self) -> Result<()> {
+        let (store, path) = (self.store, Path::from(self.name));
+        store.run("write", self.name, async {
+            let upload = match self.upload.take() {
+                Some(upload) => upload,
+                None => store.inner.put_multipart(&path).await?,
+            };
+            let part = std::mem::take(&mut self.buffer);
+            self.upload.insert(upload).put_part(part.into()).await
+        })
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        if self.upload.is_some() && !self.buffer.is_empty() {
+            self.send()?;
+        }
+        match &mut self.upload {
+            Some(upload) => self
+                .store
+                .run("write", self.name, upload.complete())
+                .map(drop),
+            None => self
+                .store
+                .create_once(self.name, std::mem::take(&mut self.buffer).into()),
+        }
+    }
+}
+
+impl Write for Parts<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.failure.is_none() && self.buffer.len() == PART_BYTES {
+            self.failure = self.send().err();
+        }
+        if self.failure.is_some() {
+            return Err(io::Error::other("the store has failed"));
+        }
+        let count = bytes.len().min(PART_BYTES - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,256 @@
+//! URLs, times, credentials and the stores. The format is tested with the uploader, in `actors/backup/tests`.
+
+#![allow(clippy::unwrap_used, clippy::panic, missing_docs)]
+
+use prost::Message;
+use rusd_archive::segment::{Entry, Mark, Segment};
+use rusd_archive::{
+    Access, ArchiveError, Claim, Kind, Location, Objects, Recipients, Store, Tip, time,
+};
+use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_proto::ids::RequestId;
+use rusd_proto::request::encode;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::mpsc;
+
+const EMPTY_LISTING: &str = "<ListBucketResult></ListBucketResult>";
+
+fn directory_store(directory: &tempfile::TempDir) -> Store {
+    let url = format!("file://{}/new%20archive", directory.path().display());
+    Store::open(&url.parse().unwrap(), Access::Upload).unwrap()
+}
+
+fn open(url: &str, variables: &[(&str, &str)]) -> Result<Store, ArchiveError> {
+    let variables = variables
+        .iter()
+        .map(|it| (it.0.to_owned(), it.1.to_owned()));
+    Store::open_with(&url.parse().unwrap(), Access::Upload, variables)
+}
+
+/// An HTTP server on loopback. Returns its URL and the heads of the requests that it has received.
+fn mock(respond: fn(&str) -> (u16, String)) -> (String, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, requests) = mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().take(20).map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head = lines
+                .take_while(|line| !line.is_empty())
+                .collect::<Vec<_>>()
+                .join("\n");
+            let (status, body) = respond(&head);
+            let _test_over = sender.send(head);
+            let length = body.len();
+            write!(
+                stream,
+                "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            )
+            .unwrap();
+        }
+    });
+    (url, requests)
+}
+
+#[test]
+fn times_are_absolute_with_a_zone_or_count_back() {
+    let now_ms = 1_769_860_800_250;
+    assert_eq!(time::show(now_ms), "2026-01-31T12:00:00.250Z");
+    assert_eq!(time::parse(&time::show(now_ms), 0), Ok(now_ms));
+    assert_eq!(
+        time::parse("2026-01-31T13:00:00+01:00", 0),
+        Ok(now_ms - 250)
+    );
+    assert_eq!(time::parse("-1m30s", now_ms), Ok(now_ms - 90_000));
+    for text in ["2026-01-31T12:00:00", "10m", "--5s", "-999999h", ""] {
+        assert!(time::parse(text, now_ms).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_wrong_url_or_key_is_refused_without_repeating_it() {
+    for text in [
+        "/SECRET",
+        "file://SECRET/relative",
+        "file:SECRET",
+        "file:///",
+        "gs://SECRET/p",
+        "s3:///SECRET",
+        "s3://id:SECRET@b/p",
+        "s3://b:9000/SECRET",
+        "s3://b/p?key=SECRET",
+        "s3://b/p?path-style=SECRET",
+        "s3://b/p?endpoint=http://id:SECRET@host",
+    ] {
+        let error = text.parse::<Location>().unwrap_err();
+        let text = error.text.replace("AWS_SECRET_ACCESS_KEY", "");
+        assert!(!text.contains("SECRET"), "{error}");
+    }
+    let error = Recipients::parse(&["AGE-SECRET-KEY-1".to_owned()]).unwrap_err();
+    assert!(!error.text.contains("SECRET"), "{error}");
+}
+
+#[test]
+fn the_metadata_service_is_asked_only_if_the_url_says_so() {
+    let (metadata, asked) = mock(|head| match head.split(' ').nth(1).unwrap() {
+        path if path.ends_with("/role") => {
+            let json = r#"{"AccessKeyId":"FROMMOCK","SecretAccessKey":"s","Token":"t",
+                           "Expiration":"2999-01-01T00:00:00Z"}"#;
+            (200, json.to_owned())
+        }
+        _ => (200, "role".to_owned()),
+    });
+    let (s3, requests) = mock(|_| (200, EMPTY_LISTING.to_owned()));
+    let (url, variable) = (
+        format!("s3://b/p?endpoint={s3}"),
+        ("AWS_METADATA_ENDPOINT", &*metadata),
+    );
+    for other in [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_ROLE_ARN", "role"),
+    ] {
+        let error = open(&url, &[variable, other]).err().unwrap();
+        assert!(error.text.contains("instance-credentials=true"), "{error}");
+    }
+    let keys = [
+        variable,
+        ("AWS_ACCESS_KEY_ID", "STATIC\n"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+    ];
+    assert_eq!(open(&url, &keys).unwrap().list(None), Ok(Vec::new()));
+    let head = requests.recv().unwrap();
+    assert!(
+        head.starts_with("GET /b?") && head.contains("Credential=STATIC/"),
+        "{head}"
+    );
+    assert_eq!(asked.try_iter().count(), 0);
+
+    let store = open(&format!("{url}&instance-credentials=true"), &[variable]);
+    assert_eq!(store.unwrap().list(None), Ok(Vec::new()));
+    assert!(requests.recv().unwrap().contains("Credential=FROMMOCK/"));
+}
+
+#[test]
+fn an_error_has_no_credentials_even_if_the_server_quotes_them() {
+    let (s3, _requests) = mock(|head| match head.contains("list-type") {
+        true => (
+            403,
+            format!("<Error><Code>SignatureDoesNotMatch</Code><Request>{head}</Request></Error>"),
+        ),
+        false => (403, head.to_owned()),
+    });
+    let mut variables = [
+        ("AWS_ENDPOINT_URL", &*s3),
+        ("AWS_ACCESS_KEY_ID", "SECRET-ID"),
+        ("AWS_SECRET_ACCESS_KEY", "SECRET-KEY"),
+        ("AWS_SESSION_TOKEN", "SECRET-TOKEN"),
+    ];
+    let store = open("s3://b/p", &variables).unwrap();
+    let errors = [
+        store.list(None).unwrap_err(),
+        store.read("x", None).unwrap_err(),
+    ];
+    assert!(
+        errors[0].text.contains("SignatureDoesNotMatch"),
+        "{errors:?}"
+    );
+    for error in errors {
+        assert!(
+            error.kind == Kind::Denied && !error.text.contains("SECRET"),
+            "{error:?}"
+        );
+    }
+    variables[3].1 = "SECRET\nTOKEN";
+    let error = open("s3://b/p", &variables).err().unwrap();
+    assert!(
+        error.text.starts_with("AWS_SESSION_TOKEN contains"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_directory_has_conditional_writes_and_no_partial_objects() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = directory_store(&directory);
+    store.create("a/1", "one".into()).unwrap();
+    assert_eq!(
+        store.create_once("a/1", "two".into()).unwrap_err().kind,
+        Kind::Exists
+    );
+    assert_eq!(store.create_once("a/1", "one".into()), Ok(()));
+    let large = vec![7; 17 << 20];
+    let failed = store.stream("a/2", &mut |output| {
+        output.write_all(&large).unwrap();
+        Err(ArchiveError::local("canceled"))
+    });
+    assert_eq!(failed, Err(ArchiveError::local("canceled")));
+    let written = store.stream("a/3", &mut |output| {
+        output.write_all(&large).map_err(ArchiveError::local)
+    });
+    assert!(written.is_ok() && store.read("a/3", None).unwrap() == large);
+    assert_eq!(
+        std::fs::read_dir(directory.path().join("new archive/a"))
+            .unwrap()
+            .count(),
+        2
+    );
+    assert_eq!(store.list(Some("a/1")).unwrap().len(), 1);
+    assert_eq!(store.delete(&["a/2".to_owned(), "a/3".to_owned()]), Ok(()));
+    assert_eq!(store.read("a/3", None).unwrap_err().kind, Kind::Missing);
+}
+
+#[test]
+fn a_segment_has_no_token_and_no_password() {
+    let (name, password, hashed_password) =
+        ("u".to_owned(), "SECRET".to_owned(), "HASH".to_owned());
+    let mut requests = [(); 3].map(|()| InternalRaftRequest::default());
+    requests[0].authenticate = Some(pb::InternalAuthenticateRequest {
+        name: name.clone(),
+        password: password.clone(),
+        simple_token: "SECRET".to_owned(),
+    });
+    requests[1].auth_user_add = Some(pb::AuthUserAddRequest {
+        name: name.clone(),
+        password: password.clone(),
+        hashed_password: hashed_password.clone(),
+        options: None,
+    });
+    requests[2].auth_user_change_password = Some(pb::AuthUserChangePasswordRequest {
+        name,
+        password,
+        hashed_password,
+    });
+    let entries = requests.map(|request| Entry {
+        data: encode(RequestId(7), request),
+        ..Entry::default()
+    });
+    let claim = Claim {
+        timeline: 1,
+        id: 1,
+        cluster: 1,
+        member: 1,
+        start: Tip::default(),
+    };
+    let mark = Mark {
+        index: 3,
+        ..Mark::default()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let (store, segment) = (
+        directory_store(&directory),
+        Segment::new(&claim, claim.start, entries.into(), &[mark]),
+    );
+    let object = segment
+        .write(&store, &Recipients::default(), claim.start, 1)
+        .unwrap();
+    let stored = zstd::decode_all(&store.read(&object.name(), None).unwrap()[..]).unwrap();
+    assert_eq!(stored, segment.encode_to_vec());
+    let text = String::from_utf8_lossy(&stored);
+    assert_eq!(
+        (text.matches("SECRET").count(), text.matches("HASH").count()),
+        (0, 2)
+    );
+    assert_eq!(object.tip.anchor.request, 7);
+}
