@@ -7,12 +7,13 @@
 //!   raft         consensus, peer streams log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
-//!   timers       lease, compactor, members, consistency, snapshot
+//!   timers       lease, compactor, members, consistency, snapshot, backup     backup-log, backup-base
 //!   auth         logins, signing keys    password-*
 //! ```
 
 mod adoption;
 mod auth;
+mod backup;
 mod bootstrap;
 mod clock;
 mod embedded;
@@ -154,6 +155,7 @@ impl Node {
             mut facts,
             heartbeat_interval,
             peers,
+            backup,
         } = parts;
         let auth = auth::AuthParts::load(auth).map_err(NodeError::Credentials)?;
         // No start has begun while the state is fetched, and nobody asks which it is.
@@ -168,14 +170,16 @@ impl Node {
         let clock = Clock::start();
         let participation = supervision::participation(&disk, &requests, clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
+        let backup = backup::prepare(backup, &disk, data_dir);
         let actors = Unlinked::start(actors, auth, disk, &threads, clock, &marker)?;
+        let backup = backup.start(&actors, &threads, clock)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests);
         let graph = actors.link()?;
         if has_grown {
             rewrite(&graph);
         }
-        let ticking = clock::start(clock, graph.ticks(heartbeat_interval))?;
-        let stops = graph.stops();
+        let ticking = clock::start(clock, backup.with_ticks(graph.ticks(heartbeat_interval)))?;
+        let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
         let peering = Peering::start(
             peers,

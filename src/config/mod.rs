@@ -18,6 +18,7 @@
 //! to log is itself part of the configuration.
 
 mod auth;
+mod backup;
 mod build;
 mod changes;
 mod choice;
@@ -54,6 +55,7 @@ use std::path::Path;
 
 use cli::{GivenFlag, Request};
 
+pub use backup::Backup;
 pub use changes::{Change, Values};
 pub use cluster::{Resolve, default_route_host, same_addresses, system_resolver};
 pub use duration::parse as parse_duration;

@@ -38,6 +38,7 @@ pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
 pub use restore::Restoring;
+pub(crate) use restore::restored_from;
 pub use revert::{Checked, Revert, RevertError};
 pub use stopped::Stopped;
 

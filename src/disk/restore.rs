@@ -4,7 +4,7 @@
 //! member could come to the data, and each that joins is sent the state in turn.
 
 use super::DataDir;
-use super::layout::UNFINISHED;
+use super::layout::{FORMAT_FILE, LOCK_FILE, UNFINISHED};
 use super::offline::OfflineError;
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
@@ -17,6 +17,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// A file in the storage directory with the ID of the cluster whose archive the member was restored from.
+const ORIGIN: &str = "RESTORED_FROM";
+/// What the mark of an unfinished restore contains if the server itself has begun it.
+const UNATTENDED: &[u8] = b"--restore-if-empty\n";
 
 /// A data directory while it is filled.
 pub struct Restoring {
@@ -37,7 +42,65 @@ fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
     Ok(paths.filter(|path| !path.ends_with("lost+found")).collect())
 }
 
+/// The cluster whose archive this member was restored from, and which it may therefore continue.
+pub(crate) fn restored_from(dir: &DataDir) -> Option<u64> {
+    let text = fs::read_to_string(dir.store.join(ORIGIN)).ok()?;
+    u64::from_str_radix(text.trim(), 16).ok()
+}
+
+/// Removes `member/` of a restore that has not finished.
+fn remove(member: &Path) -> Result<(), OfflineError> {
+    for name in ["snap", "wal", "FORMAT"] {
+        engine::destroy(&member.join(name))?;
+    }
+    // The mark goes last.
+    Ok(engine::destroy(member)?)
+}
+
 impl Restoring {
+    /// Whether no member has ever had data in the directory. Removes what a failed start or an interrupted
+    /// `--restore-if-empty` has left.
+    pub(crate) fn clear_if_unused(
+        path: &Path,
+        log_dir: Option<&Path>,
+    ) -> Result<bool, OfflineError> {
+        let member = path.join("member");
+        let lock = File::open(member.join(LOCK_FILE)).ok();
+        if path.join(FORMAT_FILE).exists() || lock.as_ref().is_some_and(|it| it.try_lock().is_err())
+        {
+            return Ok(false);
+        }
+        let is_ours = |file: &PathBuf| {
+            [LOCK_FILE, FORMAT_FILE, "snap", "wal"]
+                .iter()
+                .any(|it| file.ends_with(it))
+        };
+        let is_empty = |dir: &Path| contents(dir).is_ok_and(|files| files.is_empty());
+        let is_unused = contents(&member)?.iter().all(is_ours)
+            && contents(&member.join("snap"))?
+                .iter()
+                .all(|file| file.ends_with("db"))
+            && is_empty(&member.join("snap/db"))
+            && is_empty(&member.join("wal"))
+            && log_dir.is_none_or(is_empty);
+        let is_interrupted = fs::read(member.join(UNFINISHED)).is_ok_and(|mark| mark == UNATTENDED);
+        if (is_unused || is_interrupted) && !is_empty(&member) {
+            remove(&member)?;
+        }
+        Ok(is_unused || is_interrupted)
+    }
+
+    /// Lets the next start discard this restore if it is interrupted.
+    pub(crate) fn mark_unattended(&self) -> Result<(), OfflineError> {
+        replace_file(&self.path, UNFINISHED, UNATTENDED).map_err(OfflineError::at(&self.path))
+    }
+
+    /// Records that the data comes from the archive of this cluster.
+    pub fn note_origin(&self, cluster: u64) -> Result<(), OfflineError> {
+        let (store, text) = (&self.dir.store, format!("{cluster:x}\n"));
+        replace_file(store, ORIGIN, text.as_bytes()).map_err(OfflineError::at(store))
+    }
+
     /// Takes directories that are empty, or not there.
     pub fn begin(
         path: &Path,
@@ -92,10 +155,6 @@ impl Restoring {
     pub fn abandon(self) -> Result<(), OfflineError> {
         // A full disk may be why: nobody wants what cannot be written.
         let _closed = self.engine().close();
-        for name in ["snap", "wal", "FORMAT"] {
-            engine::destroy(&self.path.join(name))?;
-        }
-        // The mark goes last.
-        Ok(engine::destroy(&self.path)?)
+        remove(&self.path)
     }
 }

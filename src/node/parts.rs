@@ -5,6 +5,7 @@
 //! variable, and one that is passed on and not read is a field that nobody reads. Both are warnings, and warnings fail
 //! the build.
 
+use super::backup::BackupParts;
 use super::bootstrap::BootstrapParts;
 use super::millis;
 use crate::api::context::{Limits, Tunable};
@@ -55,6 +56,7 @@ pub(crate) struct NodeParts {
     pub(super) facts: Facts,
     pub(super) heartbeat_interval: Duration,
     pub(super) peers: PeerParts,
+    pub(super) backup: Option<BackupParts>,
 }
 
 /// What the connections to other members are told.
@@ -136,6 +138,7 @@ impl Parts {
             watch,
             logging: _,
             operations,
+            backup,
             values,
             metrics,
             gates,
@@ -164,11 +167,11 @@ impl Parts {
         };
         let requests = request_parts(reported_version, is_version_given, limits, &cluster, &gates);
         let peers = peer_parts(&cluster, &tls, &gates);
-        let disk = disk_settings(storage, &cluster, &requests.limits);
         let node = NodeParts {
+            backup: backup.map(|config| backup_parts(config, &requests)),
             log,
+            disk: disk_settings(storage, &cluster, &requests.limits),
             bootstrap: bootstrap_parts(name, cluster, &requests, &peers),
-            disk,
             actors,
             requests,
             auth,
@@ -186,6 +189,24 @@ impl Parts {
             operations: (operations, values),
             node,
         }
+    }
+}
+
+impl NodeParts {
+    /// Has the backup continue the timeline that `--restore-if-empty` has claimed, if any.
+    pub(crate) fn continue_claim(&mut self, claim_id: Option<u64>) {
+        if let Some((backup, claim_id)) = self.backup.as_mut().zip(claim_id) {
+            backup.claim_id = claim_id;
+        }
+    }
+}
+
+fn backup_parts(config: config::Backup, requests: &RequestParts) -> BackupParts {
+    BackupParts {
+        config,
+        claim_id: rand::random(),
+        learners_max: requests.learners_max,
+        lease_ttl_min_s: requests.limits.min_lease_ttl_s,
     }
 }
 

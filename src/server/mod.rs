@@ -6,6 +6,7 @@ mod disk_waits;
 mod dispatch;
 mod error;
 mod limits;
+mod restore;
 mod runtimes;
 
 pub use error::ServeError;
@@ -47,7 +48,9 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::metrics::init();
     crate::process_metrics::init();
     let adopts = config.adopts_etcd_data();
-    let parts = Parts::of(config);
+    let claim_id = restore::if_empty(&config)?;
+    let mut parts = Parts::of(config);
+    parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
     let locked = Locked::open(&parts.data_dir, parts.wal_dir.as_deref(), adopts)?;
     // The directory stays locked until the runtimes have stopped.

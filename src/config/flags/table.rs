@@ -269,6 +269,16 @@ pub(super) const TABLE: &[Flag] = sections! {
         "nospace-clear-percent", Uint(32), "0", Works,
             "Disarm this member's NOSPACE alarm when the data is down to this percentage of the quota. At most 95. 0: \
              never disarm it automatically.";
+        "backup-url", Text, "", Works,
+            "Back up continuously to this archive: file:///DIRECTORY or s3://BUCKET/PREFIX. Set the same value on all \
+             members. Empty: no backup.";
+        "backup-interval", Duration, "1s", Works, "Interval between uploads of committed changes, from 10ms to 1h.";
+        "backup-retention", Duration, "168h", Works, "How long every point stays restorable. 0: for ever.";
+        "backup-recipient", List, "", Works, "Encrypt the backup to these age public keys. Empty: no encryption.";
+        "restore-if-empty", Bool, "false", Works,
+            "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
+             dead. An unreadable archive stops the start.";
+        "backup-identity", Text, "", Works, "Path to the age private key that --restore-if-empty decrypts with.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
              no audit log.";

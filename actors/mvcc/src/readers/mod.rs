@@ -19,7 +19,6 @@ pub(crate) mod priority;
 pub use history::{history, spawn_history, spawn_history_for};
 pub use priority::lower_priority;
 
-
 use crate::turns::Turns;
 use rusd_messages::reader::Read;
 use rusd_messages::{Delivery, Port};

@@ -1,0 +1,21 @@
+# Prometheus rules for what only rusd has. Use them beside etcd's monitoring mixin. As there, a job is one cluster.
+groups:
+  - name: rusd
+    rules:
+      - alert: rusdBackupStale
+        # A member that does not upload learns of new points with a delay, so the youngest value counts.
+        expr: min by (job) (rusd_backup_age_seconds) > 300 + 2 * max by (job) (rusd_backup_interval_seconds)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The continuous backup is behind.
+          description: 'The newest restorable point of "{{ $labels.job }}" is {{ $value | humanizeDuration }} old.'
+      - alert: rusdBackupFailing
+        expr: rusd_backup_failing > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The continuous backup fails on a member.
+          description: 'The backup fails on {{ $labels.instance }} ({{ $labels.reason }}). Its log has the error.'

@@ -1,0 +1,213 @@
+//! Starts the backup actor, and shows it this member: the log, the published state, and pins.
+
+use super::clock::{COARSE_TICK, unix_ms};
+use super::graph::Unlinked;
+use super::millis;
+use super::threads::Threads;
+use crate::config;
+use crate::disk::{self, DataDir, Disk};
+use rusd_archive::plan::Policy;
+use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
+use rusd_archive::{ArchiveError, Result, base};
+use rusd_messages::mvcc::{CommittedEntry, Digest, DigestAt, EntryKind, PinState};
+use rusd_messages::raft::ReadIndex;
+use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
+use rusd_mvcc::Publications;
+use rusd_raft::log::reader::LogReader;
+use rusd_storage::ReadAt;
+use rusd_uploader::{Config, Member, Ports, Sample, Settings};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::info;
+
+/// A segment repeats the hashes of this many compactions. A hash is ready some time after its entry is applied.
+const COMPACTIONS_RECORDED: usize = 2;
+
+/// What the backup is told.
+pub(super) struct BackupParts {
+    pub config: config::Backup,
+    /// Identifies the timelines that this process claims.
+    pub claim_id: u64,
+    pub learners_max: u32,
+    pub lease_ttl_min_s: i64,
+}
+
+/// The backup's part of the disk, taken before the actors get the rest. None without `--backup-url`.
+pub(super) struct Prepared(Option<(BackupParts, Config, LogReader)>);
+
+/// The running actor and the period of its ticks. None without `--backup-url`.
+pub(super) struct Running(Option<(Ports, Duration)>);
+
+pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
+    Prepared(parts.map(|parts| {
+        let config = Config {
+            member: disk.identity.member.0,
+            cluster: disk.identity.cluster.0,
+            claim_id: parts.claim_id,
+            restored_from: disk::restored_from(data_dir),
+            policy: Policy {
+                interval_ms: millis(parts.config.interval),
+                retention_ms: parts.config.retention.map(millis),
+            },
+        };
+        (parts, config, disk.log.reader())
+    }))
+}
+
+impl Prepared {
+    /// Starts the actor. Raft is not linked yet, so it has truncated nothing that the backup needs.
+    pub fn start(self, actors: &Unlinked, threads: &Threads, clock: Clock) -> io::Result<Running> {
+        let Some((parts, config, log)) = self.0 else {
+            return Ok(Running(None));
+        };
+        let config::Backup {
+            location,
+            interval,
+            recipients,
+            ..
+        } = parts.config;
+        info!(url = %location, encrypted = !recipients.is_empty(), "continuous backup is enabled");
+        let member = LiveMember {
+            id: config.member,
+            log,
+            status: actors.status.clone(),
+            publications: actors.publications.clone(),
+            read_index: actors.raft.ports.read_index.clone(),
+            mvcc: actors.mvcc.ports.clone(),
+            learners_max: parts.learners_max,
+            lease_ttl_min_s: parts.lease_ttl_min_s,
+            clock,
+        };
+        let settings = Settings {
+            config,
+            location,
+            recipients,
+            lower_priority: rusd_mvcc::readers::lower_priority,
+        };
+        let ports = rusd_uploader::start(&threads.timers, settings, Arc::new(member))?;
+        Ok(Running(Some((ports, interval.min(COARSE_TICK)))))
+    }
+}
+
+impl Running {
+    /// Adds the actor to those that get ticks.
+    pub fn with_ticks(
+        &self,
+        mut ticks: Vec<(Duration, Port<Tick>)>,
+    ) -> Vec<(Duration, Port<Tick>)> {
+        ticks.extend(
+            self.0
+                .iter()
+                .map(|(ports, period)| (*period, ports.tick.clone())),
+        );
+        ticks
+    }
+
+    /// Makes the actor stop before the others, while the log is still open.
+    pub fn with_stops(&self, stops: Vec<Port<Stop>>) -> Vec<Port<Stop>> {
+        let own = self.0.iter().map(|(ports, _)| ports.stop.clone());
+        own.chain(stops).collect()
+    }
+}
+
+struct LiveMember {
+    id: u64,
+    log: LogReader,
+    status: Arc<RaftStatus>,
+    publications: Publications,
+    read_index: Port<ReadIndex>,
+    mvcc: rusd_mvcc::Ports,
+    learners_max: u32,
+    lease_ttl_min_s: i64,
+    clock: Clock,
+}
+
+/// Sends a request to an actor and blocks for the reply.
+fn ask<M: Send, T>(port: &Port<M>, request: impl FnOnce(Reply<T>) -> M) -> Option<T> {
+    let (reply, pending) = Reply::channel();
+    port.tell(request(reply)).ok()?;
+    pending.wait().ok()
+}
+
+impl LiveMember {
+    fn digest(&self, index: Index) -> Digest {
+        let digest = ask(&self.mvcc.digest_at, |reply| DigestAt { index, reply });
+        digest.flatten().unwrap_or_default()
+    }
+}
+
+impl Member for LiveMember {
+    fn sample(&self) -> Sample {
+        let view = self.publications.views.load();
+        let applied = view.applied_index();
+        // While a snapshot is installed, the view is ahead of a log whose last entries may never have been committed.
+        let is_in_log = applied <= self.status.committed().0;
+        let published = self.publications.published.load();
+        let lower = published.members.iter().filter(|it| it.id < self.id);
+        Sample {
+            mark: Mark {
+                index: if is_in_log { applied } else { 0 },
+                time_ms: unix_ms(),
+                revision: view.revision().0,
+                keys: view.sizes().keys,
+            },
+            log_begins_after: self.log.begins_after().map_or(applied, |index| index.0),
+            leader: self.status.leader().map(|leader| leader.0),
+            members: published.members.len() as u64,
+            rank: lower.count() as u64,
+        }
+    }
+
+    fn hold(&self, index: u64) {
+        self.status.set_log_hold(Index(index));
+    }
+
+    fn entries(&self, after: u64, through: u64, bytes_max: u64) -> Result<Option<Vec<Entry>>> {
+        let entry = |entry: CommittedEntry| Entry {
+            term: entry.term.0,
+            is_conf_change: entry.kind == EntryKind::ConfChange,
+            data: entry.data,
+        };
+        let entries = self.log.entries(Index(after), Index(through), bytes_max);
+        let entries = entries.map_err(ArchiveError::local)?;
+        Ok(entries.map(|entries| entries.into_iter().map(entry).collect()))
+    }
+
+    fn commit_index(&self) -> Option<u64> {
+        let index = ask(&self.read_index, |reply| ReadIndex { reply })?;
+        index.ok().map(|index| index.0)
+    }
+
+    fn describe(&self, segment: &mut Segment) {
+        let hashes = self.publications.views.compaction_hashes();
+        let compactions = hashes
+            .iter()
+            .take(COMPACTIONS_RECORDED)
+            .map(|hash| Compaction {
+                revision: hash.revision.0,
+                previous: hash.compact_revision.0,
+                hash: hash.hash,
+            });
+        segment.compactions = compactions.collect();
+        segment.digest = self.digest(Index(segment.last()));
+        segment.learners_max = self.learners_max;
+        segment.lease_ttl_min_s = self.lease_ttl_min_s;
+    }
+
+    fn pin(&self) -> Result<base::Source> {
+        let pin = ask(&self.mvcc.pin, |reply| PinState { reply });
+        let pin = pin.ok_or_else(|| {
+            ArchiveError::local("the member's state is being replaced by a snapshot")
+        })?;
+        Ok(base::Source {
+            time_ms: unix_ms(),
+            digest: self.digest(pin.index()),
+            snapshot: pin.into_snapshot(),
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+}

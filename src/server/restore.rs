@@ -1,0 +1,129 @@
+//! `--restore-if-empty`: a single member without data restores itself from its archive before it starts.
+
+use super::ServeError;
+use crate::config::{Backup, Config, InitialClusterState};
+use crate::disk::Restoring;
+use rusd_archive::{
+    Access, Archive, Catalog, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
+};
+use rusd_backup::refound;
+use rusd_proto::derived_ids;
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::MemberId;
+use rusd_storage::engine::EngineOptions;
+use std::collections::BTreeSet;
+use std::io;
+use std::num::NonZeroU64;
+use tracing::{info, warn};
+
+/// Raises the revision beyond any that the lost member may have returned, so that every watcher starts again.
+const BUMP: Option<NonZeroU64> = NonZeroU64::new(1_000_000_000);
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Restores the member if that is configured and it has no data. Returns the ID of the claim of its new timeline.
+pub(super) fn if_empty(config: &Config) -> std::result::Result<Option<u64>, ServeError> {
+    let Some(backup) = config.backup.as_ref().filter(|it| it.restore_if_empty) else {
+        return Ok(None);
+    };
+    restore(config, backup).map_err(|error| ServeError::System {
+        doing: "restore from --backup-url, as --restore-if-empty asks",
+        source: io::Error::other(error),
+    })
+}
+
+fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
+    let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+    if !Restoring::clear_if_unused(path, wal_dir)? {
+        return Ok(None);
+    }
+    let own = sole_member(config)?;
+    let keys = Identities::read(backup.identity.as_deref())?;
+    let store = Store::open(&backup.location, Access::Restore)?;
+    let catalog = Catalog::new(store.list(None)?);
+    if !catalog.timelines.values().any(|it| it.has_data()) {
+        info!(url = %backup.location, "the archive holds no backup; starting without data");
+        return Ok(None);
+    }
+    info!(url = %backup.location, "restoring the newest point of the archive");
+    // `auto` is not the name of an engine.
+    let engine = config.storage.engine.as_str().parse().unwrap_or_default();
+    let dir = Restoring::begin(path, wal_dir, &EngineOptions::new(engine))?;
+    let (member, scratch) = (MemberId(own.id), path.join("member"));
+    let cluster = derived_ids::cluster_id(&[member]);
+    let fill = || -> Result<_> {
+        dir.mark_unattended()?;
+        let mut archive = Archive::open(&store, keys, &scratch)?;
+        // The claim fails if another process starts a timeline after this listing.
+        let (&last, timeline) = archive
+            .catalog()
+            .timelines
+            .last_key_value()
+            .ok_or("the archive is empty")?;
+        let end_ms = timeline.tip().map_or(0, |tip| tip.point.time_ms);
+        let Restored {
+            machine,
+            claim,
+            point,
+        } = archive.restore((Target::Newest, None), dir.engine(), &|_| {})?;
+        check_membership(&own, machine.members().list())?;
+        dir.note_origin(claim.cluster)?;
+        let standing = refound(machine, vec![own.clone()], BUMP)?;
+        let start = Point {
+            index: standing.applied.index,
+            time_ms: time::now_ms().max(end_ms + 1),
+            revision: standing.revision.0,
+        };
+        let claim = Claim {
+            timeline: last + 1,
+            id: rand::random(),
+            cluster: cluster.0,
+            member: member.0,
+            start: Tip {
+                point: start,
+                ..Tip::default()
+            },
+        };
+        claim.write(&store)?;
+        warn!(restored = %point, revision = start.revision, timeline = claim.timeline, "restored from the archive");
+        Ok((claim.id, standing.applied))
+    };
+    match fill() {
+        Ok((claim_id, applied)) => {
+            dir.finish(cluster, member, vec![own], applied)?;
+            Ok(Some(claim_id))
+        }
+        Err(error) => {
+            // What stays is marked as unfinished.
+            let _left = dir.abandon();
+            Err(error)
+        }
+    }
+}
+
+/// This member, if it is configured to bootstrap a cluster of its own.
+fn sole_member(config: &Config) -> Result<Member> {
+    let cluster = &config.cluster;
+    let is_new = cluster.discovery.is_none() && cluster.initial_state == InitialClusterState::New;
+    match &cluster.initial.founders(&cluster.token)[..] {
+        [own] if is_new && own.name == config.member.name => Ok(own.clone()),
+        _ => Err("it needs a new single-member cluster: list only this member in --initial-cluster, or restore each \
+                  member with `rusdutl backup restore`"
+            .into()),
+    }
+}
+
+/// Other members of the archived cluster could still be running, with newer data.
+fn check_membership(own: &Member, archived: &[Member]) -> Result<()> {
+    let urls = |member: &Member| member.peer_ur_ls.iter().cloned().collect::<BTreeSet<_>>();
+    if matches!(archived, [only] if only.name == own.name && urls(only) == urls(own)) {
+        return Ok(());
+    }
+    let show = |member: &Member| format!("{:?} at {:?}", member.name, member.peer_ur_ls);
+    let archived: Vec<String> = archived.iter().map(show).collect();
+    let (archived, own) = (archived.join(", "), show(own));
+    Err(format!(
+        "the archive's last members are {archived}, not {own} alone: restore with `rusdutl backup restore`"
+    )
+    .into())
+}
