@@ -57,12 +57,12 @@ impl<'a> Args<'a> {
     }
 }
 
-fn flag(name: &'static str, help: &'static str) -> Arg {
+pub fn flag(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).help(help)
 }
 
 /// As Go has them: `--name`, or `--name=false`.
-fn switch(name: &'static str, help: &'static str) -> Arg {
+pub fn switch(name: &'static str, help: &'static str) -> Arg {
     flag(name, help)
         .num_args(0..=1)
         .require_equals(true)
@@ -139,40 +139,45 @@ fn restore() -> Command {
     Command::new("restore")
         .about("Creates a data directory for a member of a new cluster")
         .args(source(SOURCE))
-        .args([
-            dir(
-                "data-dir",
-                "The data directory to create [default: NAME.etcd]",
-            ),
-            wal_dir(),
-            engine().default_value("redb"),
-            flag("name", "The name of this member").default_value("default"),
-            flag(
-                "initial-cluster",
-                "All members of the new cluster: name=url,...",
-            )
-            .default_value("default=http://localhost:2380")
-            .value_parser(InitialCluster::parse),
-            flag(
-                "initial-cluster-token",
-                "The token from which the new cluster and member IDs are derived",
-            )
-            .default_value("etcd-cluster"),
-            flag(
-                "initial-advertise-peer-urls",
-                "The peer URLs of this member",
-            )
-            .default_value("http://localhost:2380")
-            .value_parser(str::parse::<Urls>),
-            flag(
-                "bump-revision",
-                "Increase the revision by this amount; needs --mark-compacted",
-            )
-            .default_value("0")
-            .value_parser(unsigned),
-            switch("mark-compacted", "Mark the bumped revision as compacted"),
-            flag("initial-memory-map-size", "No effect: no file is mapped").value_parser(unsigned),
-        ])
+        .args(restore_flags())
+}
+
+/// The flags that describe a member of a new cluster.
+pub fn restore_flags() -> [Arg; 10] {
+    [
+        dir(
+            "data-dir",
+            "The data directory to create [default: NAME.etcd]",
+        ),
+        wal_dir(),
+        engine().default_value("redb"),
+        flag("name", "The name of this member").default_value("default"),
+        flag(
+            "initial-cluster",
+            "All members of the new cluster: name=url,...",
+        )
+        .default_value("default=http://localhost:2380")
+        .value_parser(InitialCluster::parse),
+        flag(
+            "initial-cluster-token",
+            "The token from which the new cluster and member IDs are derived",
+        )
+        .default_value("etcd-cluster"),
+        flag(
+            "initial-advertise-peer-urls",
+            "The peer URLs of this member",
+        )
+        .default_value("http://localhost:2380")
+        .value_parser(str::parse::<Urls>),
+        flag(
+            "bump-revision",
+            "Increase the revision by this amount; needs --mark-compacted",
+        )
+        .default_value("0")
+        .value_parser(unsigned),
+        switch("mark-compacted", "Mark the bumped revision as compacted"),
+        flag("initial-memory-map-size", "No effect: no file is mapped").value_parser(unsigned),
+    ]
 }
 
 fn snapshot() -> Command {
@@ -238,6 +243,7 @@ pub fn command() -> Command {
         ])
         .subcommands([
             snapshot(),
+            crate::backup::command(),
             Command::new("hashkv")
                 .about("Prints the hash of the keys and their history")
                 .args(source("A snapshot, or a data directory of rusd or of etcd"))

@@ -5,6 +5,7 @@
 
 #![deny(unsafe_code)]
 
+mod backup;
 mod cli;
 mod directory;
 mod events;
@@ -46,6 +47,7 @@ fn run(args: Args<'_>) -> Result {
     let args = Args(args);
     match name {
         "snapshot" => run(args),
+        "backup" => backup::run(args),
         "status" => snapshot::status(args),
         "restore" => snapshot::restore(args),
         "export" => snapshot::export(args),

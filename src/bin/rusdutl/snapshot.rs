@@ -17,7 +17,7 @@ use std::env::temp_dir;
 use std::fs::File;
 use std::io::Write;
 use std::num::NonZeroU64;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const HASH: [&str; 3] = ["hash", "hash", "Hash"];
 const REVISION: [&str; 3] = ["revision", "revision", "Revision"];
@@ -60,65 +60,105 @@ fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
 }
 
 pub fn restore(args: Args<'_>) -> Result {
-    let bump = NonZeroU64::new(*args.get("bump-revision")?);
-    if bump.is_some() != args.is_set("mark-compacted") {
-        // It begins with etcdutl's words.
-        return Err("--mark-compacted required if --revision-bump > 0: --mark-compacted and a --bump-revision above 0 \
-                    go together. Give both, or neither".into());
-    }
-    let (members, cluster, own) = founders(args)?;
+    let cluster = NewCluster::of(args)?;
     let source = Source::open(args, HashCheck::Required)?;
-    if source.is_directory() && members.len() > 1 {
+    if source.is_directory() && !cluster.is_single() {
         return Err("all members must start with the same data, and the directories of two members may differ: make a \
             snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
-    let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
-    let (path, wal_dir) = (
-        args.path("data-dir").unwrap_or(&default),
-        args.path("wal-dir"),
-    );
-    let options = EngineOptions::new(*args.get("storage-engine")?);
-    let dir = Restoring::begin(path, wal_dir, &options)?;
-    let map_bytes = args.optional("initial-memory-map-size").copied();
-    let logged = events::restore_fields(args.get::<PathBuf>("SOURCE")?, path, wal_dir, map_bytes);
-    events::info("restoring snapshot", &logged);
-    let filled = source
-        .load(dir.engine(), &path.join("member"))
-        .and_then(|machine| {
+    cluster.restore(args, args.get::<PathBuf>("SOURCE")?, |dir, scratch| {
+        source.load(dir.engine(), scratch)
+    })
+}
+
+/// The cluster that a restore creates.
+pub struct NewCluster {
+    members: Vec<Member>,
+    cluster: ClusterId,
+    own: MemberId,
+    bump: Option<NonZeroU64>,
+}
+
+impl NewCluster {
+    pub fn of(args: Args<'_>) -> Result<Self> {
+        let bump = NonZeroU64::new(*args.get("bump-revision")?);
+        if bump.is_some() != args.is_set("mark-compacted") {
+            // It begins with etcdutl's words.
+            return Err("--mark-compacted required if --revision-bump > 0: --mark-compacted and a --bump-revision above \
+                        0 go together. Give both, or neither".into());
+        }
+        let (members, cluster, own) = founders(args)?;
+        Ok(Self {
+            members,
+            cluster,
+            own,
+            bump,
+        })
+    }
+
+    pub fn is_single(&self) -> bool {
+        self.members.len() == 1
+    }
+
+    /// Creates this member's data directory. `load` fills its engine, and may use the directory that it is given.
+    pub fn restore(
+        self,
+        args: Args<'_>,
+        source: &Path,
+        load: impl FnOnce(&Restoring, &Path) -> Result<StateMachine>,
+    ) -> Result {
+        let Self {
+            members,
+            cluster,
+            own,
+            bump,
+        } = self;
+        let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
+        let (path, wal_dir) = (
+            args.path("data-dir").unwrap_or(&default),
+            args.path("wal-dir"),
+        );
+        let options = EngineOptions::new(*args.get("storage-engine")?);
+        let dir = Restoring::begin(path, wal_dir, &options)?;
+        let map_bytes = args.optional("initial-memory-map-size").copied();
+        let logged = events::restore_fields(source, path, wal_dir, map_bytes);
+        events::info("restoring snapshot", &logged);
+        let filled = load(&dir, &path.join("member")).and_then(|machine| {
             events::info("Trimming membership information from the backend...", &[]);
             Ok((
                 machine.sizes().keys,
                 refound(machine, members.clone(), bump)?,
             ))
         });
-    let (keys, standing) = match filled {
-        Ok(filled) => filled,
-        Err(error) => {
-            // What stays is marked as unfinished.
-            let _left = dir.abandon();
-            return Err(error);
+        let (keys, standing) = match filled {
+            Ok(filled) => filled,
+            Err(error) => {
+                // What stays is marked as unfinished.
+                let _left = dir.abandon();
+                return Err(error);
+            }
+        };
+        with_progress("syncing", None, |_| {
+            dir.finish(cluster, own, members.clone(), standing.applied)
+        })?;
+        if let Some(bump) = bump {
+            events::bumped(standing.revision.0, bump.get());
         }
-    };
-    with_progress("syncing", None, |_| {
-        dir.finish(cluster, own, members.clone(), standing.applied)
-    })?;
-    if let Some(bump) = bump {
-        events::bumped(standing.revision.0, bump.get());
-    }
-    events::added_members(cluster, members);
-    events::info("restored snapshot", &logged);
+        events::added_members(cluster, members);
+        events::info("restored snapshot", &logged);
 
-    let (revision, path) = (standing.revision, path.display());
-    let fields = [
-        Field::new(REVISION, revision.0),
-        Field::new(KEYS, keys),
-        Field::new(["memberId", "member", "Member"], own.to_string()),
-        Field::new(["clusterId", "cluster", "Cluster"], cluster.to_string()),
-    ];
-    let said = format!(
-        "restored {keys} keys at revision {revision} to {path}: member {own} of cluster {cluster}"
-    );
-    print(args, &fields, Some(said))
+        let (revision, path) = (standing.revision, path.display());
+        let fields = [
+            Field::new(REVISION, revision.0),
+            Field::new(KEYS, keys),
+            Field::new(["memberId", "member", "Member"], own.to_string()),
+            Field::new(["clusterId", "cluster", "Cluster"], cluster.to_string()),
+        ];
+        let said = format!(
+            "restored {keys} keys at revision {revision} to {path}: member {own} of cluster {cluster}"
+        );
+        print(args, &fields, Some(said))
+    }
 }
 
 /// Writes a state as a snapshot, for the etcd of the version `minor` if that is given.
@@ -140,28 +180,40 @@ fn write_snapshot(machine: &StateMachine, minor: Option<&String>, file: &mut imp
 }
 
 pub fn export(args: Args<'_>) -> Result {
-    let path = std::path::absolute(args.get::<PathBuf>("FILE")?)?;
-    let dir = path.parent().filter(|_| !path.exists());
-    let dir = dir.ok_or_else(|| at(&path)("it exists already: choose another name"))?;
+    let file = SnapshotFile::new(args.get::<PathBuf>("FILE")?)?;
     let source = Source::open(args, HashCheck::Required)?;
-    let mut file = tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir).map_err(at(dir))?;
-    let keys = source.with_state(dir, |machine| {
+    source.with_state(file.dir(), |machine| file.save(args, machine))
+}
+
+/// The absolute path of a snapshot file that does not exist yet.
+pub struct SnapshotFile(PathBuf);
+
+impl SnapshotFile {
+    pub fn new(path: &Path) -> Result<Self> {
+        let path = std::path::absolute(path)?;
+        if path.exists() {
+            return Err(at(&path)("it exists already: choose another name").into());
+        }
+        Ok(Self(path))
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.0.parent().unwrap_or(&self.0)
+    }
+
+    /// Creates the file, whole or not at all, and prints the result.
+    pub fn save(&self, args: Args<'_>, machine: &StateMachine) -> Result {
+        let (path, dir, keys) = (&self.0, self.dir(), machine.sizes().keys);
+        let mut file = tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir).map_err(at(dir))?;
         write_snapshot(machine, args.optional("target-version"), &mut file)?;
-        Ok(machine.sizes().keys)
-    })?;
-    file.as_file().sync_all().map_err(at(&path))?;
-    let bytes = file
-        .persist_noclobber(&path)
-        .map_err(at(&path))?
-        .metadata()?
-        .len();
-    File::open(dir)?.sync_all().map_err(at(dir))?;
-    let said = format!("saved {keys} keys to {} ({})", path.display(), size(bytes));
-    print(
-        args,
-        &[Field::new(KEYS, keys), Field::bytes(SIZE, bytes)],
-        Some(said),
-    )
+        file.as_file().sync_all().map_err(at(path))?;
+        let file = file.persist_noclobber(path).map_err(at(path))?;
+        let bytes = file.metadata()?.len();
+        File::open(dir)?.sync_all().map_err(at(dir))?;
+        let said = format!("saved {keys} keys to {} ({})", path.display(), size(bytes));
+        let fields = [Field::new(KEYS, keys), Field::bytes(SIZE, bytes)];
+        print(args, &fields, Some(said))
+    }
 }
 
 pub fn hash_kv(args: Args<'_>) -> Result {

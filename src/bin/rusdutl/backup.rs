@@ -1,0 +1,373 @@
+//! `rusdutl backup`: the commands that read the archive of a continuous backup. None of them writes to it.
+
+use crate::Result;
+use crate::cli::{self, Args, flag, switch};
+use crate::output::{size, with_progress};
+use crate::snapshot::{NewCluster, SnapshotFile};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use clap::{Arg, ArgGroup, Command, value_parser};
+use rusd_archive::{
+    Access, Archive, Identities, KeyChange, Location, Point, Restored, Store, Target, Window, time,
+};
+use rusd_proto::mvccpb::KeyValue;
+use rusd_storage::KeyRange;
+use serde_json::{Value, json};
+use std::env::temp_dir;
+use std::ffi::OsString;
+use std::io::{self, BufWriter, Write, stdout};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+fn url() -> Arg {
+    let help = "The archive, as given to --backup-url";
+    Arg::new("URL").help(help).required(true)
+}
+
+/// A command that replays the archive.
+fn replaying(name: &'static str, about: &'static str) -> Command {
+    Command::new(name).about(about).args([
+        url(),
+        flag(
+            "backup-identity",
+            "A file with the age private key of an encrypted archive",
+        )
+        .value_name("FILE")
+        .value_parser(value_parser!(PathBuf)),
+        flag(
+            "timeline",
+            "Use only this timeline; `backup list` shows the numbers",
+        )
+        .value_parser(value_parser!(u32)),
+    ])
+}
+
+fn with_target(command: Command) -> Command {
+    let time = flag(
+        "to-time",
+        "The time, in RFC 3339 or relative like -10m [default: the newest point]",
+    );
+    let revision = flag("to-revision", "The revision").value_parser(value_parser!(i64).range(1..));
+    let group = ArgGroup::new("target").args(["to-time", "to-revision"]);
+    command.args([time, revision]).group(group)
+}
+
+fn with_key(command: Command) -> Command {
+    let key = Arg::new("KEY").help("The key").required(true);
+    command.args([
+        key.value_parser(value_parser!(OsString)),
+        switch("prefix", "All keys that start with KEY"),
+    ])
+}
+
+pub fn command() -> Command {
+    let directory_flags = cli::restore_flags();
+    let output = flag(
+        "output",
+        "Create a snapshot file instead of a data directory",
+    )
+    .value_name("FILE")
+    .value_parser(value_parser!(PathBuf))
+    .conflicts_with_all(directory_flags.iter().map(Arg::get_id));
+    let skip = switch(
+        "skip-hash-check",
+        "Accept a replay that differs from what the cluster recorded; checksums are still verified",
+    );
+    Command::new("backup")
+        .about("Restores and inspects a continuous backup")
+        .subcommand_required(true)
+        .subcommands([
+            with_target(replaying(
+                "restore",
+                "Creates a data directory or a snapshot of any restorable point",
+            ))
+            .args(directory_flags)
+            .args([output, skip]),
+            Command::new("list")
+                .about("Prints the restorable windows and the gaps between them")
+                .arg(url()),
+            replaying(
+                "verify",
+                "Replays every window and compares it with the hashes that the cluster recorded",
+            ),
+            with_key(with_target(replaying("get", "Prints keys as they were"))),
+            with_key(replaying(
+                "history",
+                "Prints the changes of keys, including compacted ones",
+            )),
+        ])
+}
+
+pub fn run(args: Args<'_>) -> Result {
+    let (name, args) = args.0.subcommand().ok_or("a command is missing")?;
+    let args = Args(args);
+    let location: Location = args.get::<String>("URL")?.parse()?;
+    let store = Store::open(&location, Access::Restore)?;
+    match name {
+        "restore" if args.path("output").is_some() => restore_file(args, &store),
+        "restore" => restore_directory(args, &store, &location),
+        "list" => list(args, &store),
+        "verify" => verify(args, &store),
+        "get" => get(args, &store),
+        _ => history(args, &store),
+    }
+}
+
+fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
+    let keys = Identities::read(args.path("backup-identity"))?;
+    let mut archive = Archive::open(store, keys, scratch)?;
+    if args.is_set("skip-hash-check") {
+        archive.skip_comparisons();
+    }
+    Ok(archive)
+}
+
+fn timeline(args: Args<'_>) -> Option<u32> {
+    args.optional("timeline").copied()
+}
+
+fn target(args: Args<'_>) -> Result<(Target, Option<u32>)> {
+    let target = match (
+        args.optional::<String>("to-time"),
+        args.optional("to-revision"),
+    ) {
+        (Some(text), _) => Target::Time(time::parse(text, time::now_ms())?),
+        (None, Some(revision)) => Target::Revision(*revision),
+        (None, None) => Target::Newest,
+    };
+    Ok((target, timeline(args)))
+}
+
+fn range(args: Args<'_>) -> Result<KeyRange> {
+    let key = args.get::<OsString>("KEY")?.clone().into_vec();
+    Ok(match args.is_set("prefix") {
+        true => KeyRange::prefix(key),
+        false => KeyRange::One(key.into()),
+    })
+}
+
+fn is_json(args: Args<'_>) -> Result<bool> {
+    match args.get::<String>("write-out")?.as_str() {
+        "json" => Ok(true),
+        "simple" | "table" => Ok(false),
+        other => {
+            Err(format!("this command has no output format {other}: use simple or json").into())
+        }
+    }
+}
+
+fn report(restored: &Restored) {
+    let (point, timeline) = (restored.point, restored.claim.timeline);
+    eprintln!("replayed timeline {timeline} to {point}");
+}
+
+/// Replays to the target in a temporary engine below `scratch`, and works on the state.
+fn with_state<T>(
+    args: Args<'_>,
+    store: &Store,
+    scratch: &Path,
+    work: impl FnOnce(&Restored) -> Result<T>,
+) -> Result<T> {
+    let (mut archive, (target, timeline)) = (open(args, store, scratch)?, target(args)?);
+    let bytes = archive.bytes_to(target, timeline)?;
+    let replayed = with_progress("replaying", Some(bytes), |progress| {
+        archive.restore_temporary((target, timeline), progress)
+    })?;
+    report(&replayed.restored);
+    work(&replayed.restored)
+}
+
+fn restore_file(args: Args<'_>, store: &Store) -> Result {
+    let file = SnapshotFile::new(args.get::<PathBuf>("output")?)?;
+    with_state(args, store, file.dir(), |restored| {
+        file.save(args, &restored.machine)
+    })
+}
+
+fn restore_directory(args: Args<'_>, store: &Store, location: &Location) -> Result {
+    let (cluster, (target, timeline)) = (NewCluster::of(args)?, target(args)?);
+    let is_relative = args
+        .optional::<String>("to-time")
+        .is_some_and(|it| it.starts_with('-'));
+    if is_relative && !cluster.is_single() {
+        return Err("all members must start with the same data, and a relative --to-time differs for each: give an \
+                    absolute time"
+            .into());
+    }
+    cluster.restore(args, Path::new(&location.to_string()), |dir, scratch| {
+        let mut archive = open(args, store, scratch)?;
+        let bytes = archive.bytes_to(target, timeline)?;
+        let restored = with_progress("replaying", Some(bytes), |progress| {
+            archive.restore((target, timeline), dir.engine(), progress)
+        })?;
+        report(&restored);
+        // The new cluster may take over from whichever cluster uses the archive now.
+        dir.note_origin(archive.newest_claim().unwrap_or(restored.claim).cluster)?;
+        Ok(restored.machine)
+    })
+}
+
+fn point_json(point: Point) -> Value {
+    json!({"time": time::show(point.time_ms), "revision": point.revision, "index": point.index})
+}
+
+fn window_json(window: &Window) -> Value {
+    json!({"timeline": window.timeline, "from": point_json(window.start), "to": point_json(window.end)})
+}
+
+fn window_text(window: &Window) -> String {
+    format!(
+        "timeline {}: {} to {}",
+        window.timeline, window.start, window.end
+    )
+}
+
+fn list(args: Args<'_>, store: &Store) -> Result {
+    let scratch = temp_dir();
+    let archive = open(args, store, &scratch)?;
+    let (mut lines, mut windows, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+    let mut previous: Option<Window> = None;
+    for window in archive.catalog().windows() {
+        if let Some(previous) = previous {
+            let (from, to) = (
+                time::show(previous.end.time_ms),
+                time::show(window.start.time_ms),
+            );
+            lines.push(format!("gap: {from} to {to}"));
+            gaps.push(json!({"from": from, "to": to}));
+        }
+        lines.push(window_text(&window));
+        windows.push(window_json(&window));
+        previous = Some(window);
+    }
+    let timelines = archive.catalog().timelines.values();
+    let objects: usize = timelines
+        .clone()
+        .map(|it| it.bases.len() + it.logs.len())
+        .sum();
+    let bases: usize = timelines.clone().map(|it| it.bases.len()).sum();
+    let bytes: u64 = timelines.map(|it| it.bytes()).sum();
+    lines.push(format!(
+        "{objects} objects, {bases} of them base snapshots, {}",
+        size(bytes)
+    ));
+    let problem = archive.check_complete(None).err().map(|error| error.text);
+    let text = match is_json(args)? {
+        true => json!({
+            "windows": windows, "gaps": gaps, "objects": objects, "bases": bases, "bytes": bytes, "problem": problem,
+        })
+        .to_string(),
+        false => lines.join("\n"),
+    };
+    writeln!(stdout(), "{text}")?;
+    if let Some(problem) = problem {
+        eprintln!("Warning: {problem}");
+    }
+    Ok(())
+}
+
+fn verify(args: Args<'_>, store: &Store) -> Result {
+    let (scratch, is_json) = (temp_dir(), is_json(args)?);
+    let mut archive = open(args, store, &scratch)?;
+    archive.check_complete(timeline(args))?;
+    let mut timelines = archive.catalog().timelines.clone();
+    timelines.retain(|number, _| timeline(args).is_none_or(|only| only == *number));
+    let bytes = timelines.values().map(|it| it.bytes()).sum();
+    let verified = with_progress("verifying", Some(bytes), |progress| {
+        archive.verify(timeline(args), progress)
+    })?;
+    let (mut lines, mut windows) = (Vec::new(), Vec::new());
+    for it in verified {
+        lines.push(format!(
+            "{}: ok, {} hashes compared",
+            window_text(&it.window),
+            it.hashes
+        ));
+        let mut window = window_json(&it.window);
+        window["hashes"] = it.hashes.into();
+        windows.push(window);
+    }
+    let text = if is_json {
+        json!({"windows": windows}).to_string()
+    } else {
+        lines.join("\n")
+    };
+    Ok(writeln!(stdout(), "{text}")?)
+}
+
+/// As `etcdctl -w json` prints it.
+fn kv_json(kv: &KeyValue) -> Value {
+    json!({
+        "key": BASE64_STANDARD.encode(&kv.key),
+        "create_revision": kv.create_revision,
+        "mod_revision": kv.mod_revision,
+        "version": kv.version,
+        "value": BASE64_STANDARD.encode(&kv.value),
+        "lease": kv.lease,
+    })
+}
+
+fn get(args: Args<'_>, store: &Store) -> Result {
+    let (range, is_json) = (range(args)?, is_json(args)?);
+    with_state(args, store, &temp_dir(), |restored| {
+        let (mut output, mut count, mut written) = (BufWriter::new(stdout().lock()), 0_u64, Ok(()));
+        if is_json {
+            write!(
+                output,
+                r#"{{"header":{{"revision":{}}},"kvs":["#,
+                restored.point.revision
+            )?;
+        }
+        restored.read(&range, &mut |kv| {
+            written = match is_json {
+                true => write!(
+                    output,
+                    "{}{}",
+                    if count > 0 { "," } else { "" },
+                    kv_json(&kv)
+                ),
+                false => output.write_all(&[&kv.key[..], b"\n", &kv.value[..], b"\n"].concat()),
+            };
+            count += 1;
+            written.is_ok()
+        })?;
+        written?;
+        if is_json {
+            writeln!(output, r#"],"count":{count}}}"#)?;
+        }
+        Ok(output.flush()?)
+    })
+}
+
+fn write_change(change: &KeyChange, is_json: bool) -> io::Result<()> {
+    let (timeline, kv, time) = (change.timeline, &change.kv, change.time_ms.map(time::show));
+    let kind = if change.is_delete { "DELETE" } else { "PUT" };
+    if is_json {
+        let line = json!({"timeline": timeline, "time": time, "type": kind, "kv": kv_json(kv)});
+        return writeln!(stdout(), "{line}");
+    }
+    let (time, revision, key) = (
+        time.as_deref().unwrap_or("-"),
+        kv.mod_revision,
+        kv.key.escape_ascii(),
+    );
+    let value = (!change.is_delete).then(|| format!("\t{}", kv.value.escape_ascii()));
+    writeln!(
+        stdout(),
+        "{timeline}\t{revision}\t{time}\t{kind}\t{key}{}",
+        value.unwrap_or_default()
+    )
+}
+
+fn history(args: Args<'_>, store: &Store) -> Result {
+    let (scratch, range, is_json) = (temp_dir(), range(args)?, is_json(args)?);
+    let (mut archive, mut written) = (open(args, store, &scratch)?, Ok(()));
+    with_progress("replaying", None, |progress| {
+        archive.history(&range, timeline(args), progress, &mut |change| {
+            if written.is_ok() {
+                written = write_change(&change, is_json);
+            }
+        })
+    })?;
+    written?;
+    Ok(archive.check_complete(timeline(args))?)
+}
