@@ -67,6 +67,7 @@ pub fn command() -> Command {
                 .after_help(NOTES)
                 .arg(skip_hash),
             crate::bench::command(),
+            crate::undelete::command(),
             Command::new("completion")
                 .about("Prints shell completions")
                 .arg(shell),

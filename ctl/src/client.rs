@@ -1,5 +1,7 @@
 //! Connections to members: gRPC calls and HTTP GET, each with a timeout.
 
+mod kv;
+
 use crate::Result;
 use crate::cli::Settings;
 use crate::tls::{Expiry, Presented, Purpose, Tls};

@@ -9,6 +9,7 @@ mod doctor;
 mod metrics;
 mod text;
 mod tls;
+mod undelete;
 
 use clap::ArgMatches;
 use std::io::{ErrorKind, Write, stdout};
@@ -44,6 +45,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             }
         }
         Some(("bench", args)) => (output, status) = bench::run(args)?,
+        Some(("undelete", args)) => {
+            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
+            (output, status) = undelete::run(&settings, args)?;
+        }
         Some(("completion", args)) => {
             let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
             clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);

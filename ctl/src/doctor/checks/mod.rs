@@ -2,6 +2,7 @@
 
 mod adoption;
 mod availability;
+mod backup;
 mod data;
 mod resources;
 mod settings;
@@ -50,7 +51,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 12] = [
+const CHECKS: [(&str, Check); 13] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -63,6 +64,7 @@ const CHECKS: [(&str, Check); 12] = [
     ("quota", resources::quota),
     ("disk", resources::disk),
     ("network", resources::network),
+    ("backup", backup::continuous),
 ];
 
 pub fn diagnose(cluster: &Cluster) -> Report {

@@ -249,3 +249,42 @@ fn a_member_is_adopted_only_among_supported_patches_that_agree() {
         assert_eq!(verdicts.collect::<String>(), *expected, "{kinds:?}");
     }
 }
+
+#[test]
+fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
+    let findings = |cluster: &Cluster| -> Vec<_> {
+        let found = diagnose(cluster).findings.into_iter();
+        let found = found.filter(|it| it.check == "backup");
+        found.map(|it| (it.level, it.message)).collect()
+    };
+    let mut cluster = healthy(3);
+    assert_eq!(findings(&cluster), []);
+    for (id, line, level, text) in [
+        (
+            1,
+            "rusd_backup_age_seconds 900",
+            Warning,
+            "no restorable point",
+        ),
+        (
+            1,
+            "rusd_backup_newest_point_timestamp_seconds 5",
+            Warning,
+            "900 s old",
+        ),
+        (2, "rusd_backup_age_seconds 2", Level::Ok, "2 s old"),
+        (
+            1,
+            r#"rusd_backup_failing{reason="denied"} 1"#,
+            Warning,
+            "on m1: the store denies",
+        ),
+    ] {
+        add_metric(&mut cluster, id, line);
+        let found = findings(&cluster);
+        assert!(
+            found[0].0 == level && found[0].1.contains(text),
+            "{found:?}"
+        );
+    }
+}
