@@ -6,7 +6,7 @@
 #   scripts/bench.sh                 the full comparison (about an hour; the machine should be idle)
 #   scripts/bench.sh --short         one round of one second a load, small store: to see that it works
 #   scripts/bench.sh -only 'put, '   only some rows; any flag of `bench compare` may be given
-#   scripts/bench.sh backup          save and restore of a million keys (or -keys N), instead
+#   scripts/bench.sh backup          continuous backup, then save and restore of a million keys (or -keys N), instead
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (hours, and 52 GB of disk); -h lists the sizes
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
 #

@@ -51,6 +51,7 @@ step_go_tools() {
     scripts/go-tools.sh
     scripts/older-etcd.sh
     scripts/clients.sh
+    scripts/seaweedfs.sh
     go -C tests/go test -vet=off -run '^$' ./... >/dev/null
 }
 

@@ -10,6 +10,9 @@ history, leases, and users and roles if the binary supports them. In a killed on
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
 listens on PORT + 2 and PORT + 3.
 
+With `backup` as the engine it writes backup.tar.gz instead: the archive of a continuous backup, with `expected.txt` and
+the private key `key.txt`. The archive has packs, and a plain and an encrypted part. That needs age-keygen.
+
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
 """
 
@@ -182,8 +185,33 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
         for file in member.data.rglob("*"):
             if file.is_file() and file.stat().st_size > 0:
                 subprocess.run(["fallocate", "--dig-holes", file], check=True)
-        options = ["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-I", "gzip -9 -n"]
-        subprocess.run(["tar", *options, "-cf", archive, "-C", directory, "data", "expected.txt"], check=True)
+        pack(archive, directory, "data", "expected.txt")
+
+
+def make_backup(binary: str, archive: Path) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        member, key = Member(binary, "redb", directory), directory / "key.txt"
+        subprocess.run(["age-keygen", "-o", key], check=True)
+        recipient = subprocess.run(["age-keygen", "-y", key], stdout=subprocess.PIPE, text=True, check=True).stdout
+        flags = [f"--backup-url=file://{directory}/archive", "--backup-interval=50ms"]
+        with member.running(*flags):
+            member.wait_for("uploaded a base snapshot")
+            write_keys(member, "a")
+            member.ctl("compaction", 5, "--physical")
+            write_auth(member)
+        with member.running(*flags, f"--backup-recipient={recipient.strip()}", "--backup-retention=1m"):
+            write_keys(member, "b")
+            member.wait_for("uploaded a base snapshot")
+            member.ctl("compaction", 7, "--physical")
+            member.transaction(["del a/000", "put a/001 third"])
+            (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
+        pack(archive, directory, "archive", "expected.txt", "key.txt")
+
+
+def pack(archive: Path, directory: Path, *names: str) -> None:
+    options = ["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-I", "gzip -9 -n"]
+    subprocess.run(["tar", *options, "-cf", archive, "-C", directory, *names], check=True)
 
 
 def main() -> None:
@@ -192,6 +220,9 @@ def main() -> None:
     binary, output = sys.argv[1], Path(sys.argv[2])
     output.mkdir(parents=True, exist_ok=True)
     for engine in sys.argv[3:] or ["redb", "sled", "store"]:
+        if engine == "backup":
+            make_backup(binary, output / "backup.tar.gz")
+            continue
         for ending in ("stopped", "killed"):
             make(binary, engine, ending, output / f"data-{engine}-{ending}.tar.gz")
 

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// What begins a path of the tree in running text.
-const ROOTS: [&str; 16] = [
-    ".ci/", "actors/", "backup/", "bbolt/", "benches/", "config/", "docs/", "engine/", "fuzz/",
-    "proto/", "scripts/", "src/", "state/", "storage/", "tests/", ".cargo/",
+const ROOTS: [&str; 17] = [
+    ".ci/", "actors/", "archive/", "backup/", "bbolt/", "benches/", "config/", "docs/", "engine/",
+    "fuzz/", "proto/", "scripts/", "src/", "state/", "storage/", "tests/", ".cargo/",
 ];
 
 fn root() -> &'static Path {

@@ -20,6 +20,7 @@ const ALL: &[&str] = &[
     "state/src/",
     "bbolt/src/",
     "backup/src/",
+    "archive/src/",
     "actors/",
 ];
 
@@ -83,6 +84,8 @@ const BORDERS: &[Border] = &[
         why: "only the node knows concrete actors",
     },
     Border { name: "rusd_auth", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_uploader", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "object_store", outside: ALL, home: &["archive/src/store/"], why: "the archive hides its client" },
     Border { name: "rusd_raft", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_mvcc", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
@@ -114,6 +117,7 @@ const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
 /// File, a part of the finding, why.
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("archive/src/lib.rs", "store::", "its own module, not the crate"),
     ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
     ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
     ("storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),

@@ -119,6 +119,40 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
+        name: "rusd-archive",
+        ours: &["rusd-backup", "rusd-proto", "rusd-state", "rusd-storage"],
+        foreign: &[
+            "age",
+            "bytes",
+            "crc32c",
+            "futures-util",
+            "jiff",
+            "object_store",
+            "prost",
+            "serde",
+            "serde_json",
+            "tempfile",
+            "thiserror",
+            "tokio",
+            "url",
+            "zstd",
+        ],
+        ours_for_tests: &[],
+    },
+    Room {
+        name: "rusd-uploader",
+        ours: &["rusd-archive", "rusd-messages"],
+        foreign: &["actix", "flume", "prometheus", "tracing"],
+        ours_for_tests: &[
+            "rusd-backup",
+            "rusd-kit",
+            "rusd-model",
+            "rusd-proto",
+            "rusd-state",
+            "rusd-storage",
+        ],
+    },
+    Room {
         name: "rusd-messages",
         ours: &["rusd-proto"],
         foreign: &[
@@ -229,6 +263,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd",
         ours: &[
+            "rusd-archive",
             "rusd-auth",
             "rusd-backup",
             "rusd-compactor",
@@ -242,12 +277,14 @@ const ROOMS: &[Room] = &[
             "rusd-snapshot",
             "rusd-state",
             "rusd-storage",
+            "rusd-uploader",
             "rusd-watch",
         ],
         foreign: &[
             "actix-rt",
             "arc-swap",
             "aws-lc-rs",
+            "base64",
             "bytes",
             "clap",
             "clap_complete",
@@ -309,7 +346,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusdctl",
-        ours: &["rusd-proto"],
+        ours: &["rusd-archive", "rusd-proto"],
         foreign: &[
             "clap",
             "clap_complete",
@@ -320,6 +357,7 @@ const ROOMS: &[Room] = &[
             "hyper",
             "hyper-util",
             "jiff",
+            "prost",
             "rustls",
             "rustls-native-certs",
             "serde",
@@ -389,6 +427,7 @@ const FOR_TESTS: &[&str] = &[
 /// Others' crates that the tests of one room use.
 const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "actix"),
+    ("rusd", "age"),
     ("rusd", "crc32fast"),
     ("rusd", "etcd-client"),
     ("rusd", "h2"),
@@ -399,6 +438,7 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "raft"),
     ("rusd", "toml"),
     ("rusd-raft", "actix-rt"),
+    ("rusd-uploader", "age"),
 ];
 
 /// Others' crates that a build script uses.

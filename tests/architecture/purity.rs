@@ -7,6 +7,11 @@ use crate::tree::{Name, Source, Violation, names};
 
 /// A file, or a folder with everything below it.
 const CORES: &[&str] = &[
+    "actors/backup/src/core/",
+    "actors/backup/src/job.rs",
+    "archive/src/catalog.rs",
+    "archive/src/names.rs",
+    "archive/src/plan.rs",
     "ctl/src/doctor/checks/",
     "proto/src/",
     "state/src/",
@@ -78,6 +83,11 @@ const CORES: &[&str] = &[
 
 /// What is between a core and the world.
 const SHELLS: &[&str] = &[
+    "actors/backup/src/actor.rs",
+    "actors/backup/src/lib.rs",
+    "actors/backup/src/metrics.rs",
+    "actors/backup/src/start.rs",
+    "actors/backup/src/worker.rs",
     "actors/raft/src/actor.rs",
     "actors/raft/src/deferring.rs",
     "actors/raft/src/inbox.rs",
@@ -89,6 +99,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/inherited.rs",
     "actors/raft/src/log/import.rs",
     "actors/raft/src/log/mod.rs",
+    "actors/raft/src/log/reader.rs",
     "actors/raft/src/log/segment.rs",
     "actors/raft/src/log/segment/",
     "actors/raft/src/log/state.rs",
@@ -148,6 +159,7 @@ const SHELLS: &[&str] = &[
 
 /// In these folders every file is a core or a shell. (Messages are letters and the ways that they travel.)
 const CHOSEN: &[&str] = &[
+    "actors/backup/src/",
     "actors/raft/src/",
     "actors/mvcc/src/",
     "actors/watch/src/",

@@ -2,6 +2,7 @@
 //! can tell them from one store when processes die and stand still and the network between them breaks.
 //!
 //! ```text
+//! backup     continuous backup, and restores from it
 //! behaviour  one situation at a time
 //! corruption a member with other data
 //! discovery  members that find each other
@@ -22,6 +23,7 @@
 //! ```
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod backup;
 mod behaviour;
 mod corruption;
 mod discovery;

@@ -157,3 +157,30 @@ async fn directories_with_an_apply_mode_open_whole() {
     ];
     open_all_logging("apply-modes", &["redb"], &logged).await;
 }
+
+/// Verification replays from the oldest base snapshot, so it also checks that old entries still have the same results.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_format_1_is_restored_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |program: &str, args: &[&str]| {
+        let status = Command::new(program)
+            .args(args)
+            .current_dir(&directory)
+            .status();
+        assert!(status.unwrap().success(), "{program} {args:?}");
+    };
+    run(
+        "tar",
+        &["-xzf", &format!("{RELEASES}/archive-1/backup.tar.gz")],
+    );
+    let url = format!("file://{}/archive", directory.path().display());
+    let (tool, key) = (env!("CARGO_BIN_EXE_rusdutl"), "--backup-identity=key.txt");
+    run(tool, &["backup", "verify", &url, key]);
+    run(tool, &["backup", "restore", &url, key, "--data-dir=data"]);
+    let server = Server::start(&directory.path().join("data"), &Options::default());
+    let (found, _) = contents(&mut login(&server, "root").await).await;
+    let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
+    // The first line has the IDs, which a restore changes.
+    assert_eq!(found[1..], expected.lines().skip(1).collect::<Vec<_>>());
+    check_access(&server).await;
+}

@@ -24,19 +24,28 @@ var backupRows = [...]string{
 	"start: peak memory of the server, MB",
 }
 
-// backups saves and restores the same keys with etcd and with rusd.
+// backups saves and restores the same keys with etcd and with rusd. Before that,
+// it measures the continuous backup.
 func backups(args []string) error {
 	fs := flag.NewFlagSet("backup", flag.ExitOnError)
 	keys := fs.Int("keys", 1_000_000, "keys")
 	valueSize := fs.Int("value", 256, "bytes of a value")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
 	parent := fs.String("dir", "", "where the servers keep their data (default: the temporary directory)")
+	duration := fs.Duration("duration", 10*time.Second, "of each put load beside the continuous backup")
+	only := fs.String("only", "", `"snapshot" or "continuous" (default: both)`)
 	fs.Parse(args)
 	dir, err := os.MkdirTemp(*parent, "rusd-backup-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+	if *only != "snapshot" {
+		if err := continuous(dir, *rounds, *keys, *valueSize, *duration); err != nil || *only == "continuous" {
+			return err
+		}
+		fmt.Println()
+	}
 	flags := []string{"--quota-backend-bytes=8589934592"}
 	subjects := []subject{{"etcd", harness.EtcdBin(), flags}, {"rusd", harness.SubjectBin(), flags}}
 	tools := []string{harness.EtcdutlBin(), harness.RusdutlBin()}

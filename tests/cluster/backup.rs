@@ -1,0 +1,360 @@
+//! Continuous backup to a directory. `tests/go/backup` covers S3, mixed clusters and `rusdctl`.
+
+use crate::support::cluster::{Cluster, connect, lasting_port, launch_at};
+use crate::support::relay::Flow;
+use crate::support::{Options, PATIENCE, READY, Server};
+use age::secrecy::ExposeSecret;
+use etcd_client::{Client, LeaseGrantOptions, PutOptions};
+use serde_json::Value;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const QUICK: [&str; 2] = ["--backup-interval=50ms", "--bcrypt-cost=4"];
+
+fn url(path: &Path) -> String {
+    format!("file://{}", path.display())
+}
+
+/// The standard output of `rusdutl backup`, or its standard error if it fails.
+fn tool(args: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rusdutl"));
+    let output = command.arg("backup").args(args).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    match output.status.success() {
+        true => Ok(text(output.stdout)),
+        false => Err(text(output.stderr)),
+    }
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Waits until the last window is of this timeline and reaches the revision. Returns the number of windows.
+fn archived(url: &str, timeline: u64, revision: i64) -> usize {
+    let mut windows = Vec::new();
+    wait_until(
+        &format!("revision {revision} in timeline {timeline}"),
+        || {
+            let listed = tool(&["list", url, "-wjson"]).unwrap_or_else(|_| "{}".to_owned());
+            let listed: Value = serde_json::from_str(&listed).unwrap();
+            windows = listed["windows"].as_array().cloned().unwrap_or_default();
+            let reaches = |it: &Value| {
+                it["timeline"] == timeline && it["to"]["revision"].as_i64() >= Some(revision)
+            };
+            windows.last().is_some_and(reaches)
+        },
+    );
+    windows.len()
+}
+
+async fn put(server: &Server, key: &str, value: &str) -> i64 {
+    let response = server.client().await.put(key, value, None).await.unwrap();
+    response.header().unwrap().revision()
+}
+
+/// Repeats a request on one member after another, until it succeeds or shows that an earlier attempt has.
+async fn insist<T>(
+    urls: &[String],
+    request: impl AsyncFn(Client) -> Result<T, etcd_client::Error>,
+) -> Option<T> {
+    let deadline = Instant::now() + PATIENCE;
+    for url in urls.iter().cycle() {
+        match request(connect(url).await).await {
+            Ok(response) => return Some(response),
+            Err(error)
+                if ["already exists", "compacted"]
+                    .iter()
+                    .any(|it| error.to_string().contains(it)) =>
+            {
+                break;
+            }
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+    }
+    None
+}
+
+/// HashKV at a revision with the compacted revision, and the leases and users.
+async fn state(mut client: Client, revision: i64) -> Result<String, etcd_client::Error> {
+    // A linearizable read, so that the member has applied the revision.
+    client.get("k", None).await?;
+    let hash = client.hash_kv(revision).await?;
+    let mut leases: Vec<i64> = client
+        .leases()
+        .await?
+        .leases()
+        .iter()
+        .map(|it| it.id())
+        .collect();
+    leases.sort_unstable();
+    let users = client.user_list().await?;
+    Ok(format!(
+        "{} {} {leases:?} {:?}",
+        hash.hash(),
+        hash.compact_version(),
+        users.users()
+    ))
+}
+
+/// Changes leases, users and the compacted revision. Returns a revision after that, and the state there.
+async fn round(urls: &[String], number: i64) -> (i64, String) {
+    let lease = || Some(LeaseGrantOptions::new().with_id(number));
+    insist(urls, async |mut it| it.lease_grant(3_600, lease()).await).await;
+    insist(urls, async |mut it| {
+        it.user_add(format!("u{number}"), "p", None).await
+    })
+    .await;
+    let put = async || {
+        let lease = || Some(PutOptions::new().with_lease(number));
+        let response = insist(urls, async |mut it| {
+            it.put(format!("leased{number}"), "v", lease()).await
+        });
+        response.await.unwrap().header().unwrap().revision()
+    };
+    if number % 6 == 0 {
+        let revision = put().await;
+        insist(urls, async |mut it| it.compact(revision, None).await).await;
+    }
+    let revision = put().await;
+    (
+        revision,
+        insist(urls, async |it| state(it, revision).await)
+            .await
+            .unwrap(),
+    )
+}
+
+async fn load(url: String) {
+    let mut client = connect(&url).await;
+    for number in 0_u64.. {
+        let key = format!("k{}", rand::random_range(0..200));
+        let _may_fail = match number % 5 {
+            0 => client.delete(key, None).await.map(drop),
+            _ => client.put(key, number.to_string(), None).await.map(drop),
+        };
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_kills_partitions_and_the_loss_of_all_disks_each_revision_is_restored_as_it_was() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = url(&directory.path().join("archive"));
+    let (flag, elections) = (
+        format!("--backup-url={url}"),
+        ["--heartbeat-interval=50", "--election-timeout=500"],
+    );
+    let mut cluster = Cluster::with_flags(3, &[&QUICK[..], &elections[..], &[&flag]].concat());
+    let mut urls = cluster.urls().to_vec();
+    let writers: Vec<_> = urls
+        .iter()
+        .map(|url| tokio::spawn(load(url.clone())))
+        .collect();
+    archived(&url, 1, 2);
+    let mut states = Vec::new();
+    for number in 1..=rusd_kit::test_size(20, 100) {
+        let leader = cluster.leader().await;
+        match number % 10 {
+            3 => cluster.kill(leader),
+            7 => cluster.relay.isolate(leader, Flow::Cut),
+            _ => {}
+        }
+        urls.retain(|url| *url != cluster.urls()[leader]);
+        states.push(round(&urls, number).await);
+        urls = cluster.urls().to_vec();
+        cluster.relay.heal();
+        if number % 10 == 3 {
+            cluster.restart(leader);
+        }
+    }
+    assert_eq!(archived(&url, 1, states.last().unwrap().0), 1);
+    writers.iter().for_each(|writer| writer.abort());
+    drop(cluster);
+
+    assert!(tool(&["verify", &url]).unwrap().contains(": ok"));
+    for (revision, live) in states {
+        let data = directory.path().join("data");
+        let flags = [
+            format!("--to-revision={revision}"),
+            format!("--data-dir={}", data.display()),
+        ];
+        tool(&["restore", &url, &flags[0], &flags[1]]).unwrap();
+        let server = Server::start(&data, &Options::default());
+        assert_eq!(
+            state(server.client().await, 0).await.unwrap(),
+            live,
+            "at revision {revision}"
+        );
+        drop(server);
+        fs::remove_dir_all(&data).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_member_serves_and_retains_its_log_while_the_archive_is_unusable() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let point_to = |name: &str| {
+        symlink(path(name), path("new link")).unwrap();
+        fs::rename(path("new link"), path("archive")).unwrap();
+    };
+    fs::create_dir(path("directory")).unwrap();
+    fs::write(path("file"), "").unwrap();
+    point_to("directory");
+    let url = url(&path("archive"));
+    let truncating = ["--checkpoint-interval=0", "--engine-persist-bytes=1"];
+    let options = Options::args(
+        &[
+            &QUICK[..],
+            &truncating[..],
+            &[&format!("--backup-url={url}")],
+        ]
+        .concat(),
+    );
+    let mut server = Server::start(&path("data"), &options);
+    archived(&url, 1, put(&server, "k", "first").await);
+    server.kill();
+
+    point_to("file");
+    let mut server = Server::start(&path("data"), &options);
+    let failing = r#"rusd_backup_failing{reason="missing"}"#;
+    wait_until("the failure", || server.metric(failing) == 1.0);
+    wait_until("its log line", || {
+        server
+            .log_so_far()
+            .iter()
+            .any(|it| it.contains("cannot use the directory"))
+    });
+    let mut client = server.client().await;
+    for number in 0..200 {
+        client.put("k", number.to_string(), None).await.unwrap();
+    }
+    point_to("directory");
+    assert_eq!(archived(&url, 1, put(&server, "k", "last").await), 1);
+    assert_eq!(
+        tool(&["get", &url, "k", "--to-revision=3"]).unwrap(),
+        "k\n0\n"
+    );
+    assert_eq!(tool(&["history", &url, "k"]).unwrap().lines().count(), 202);
+    put(&server, "k", "after the upload").await;
+    wait_until("the truncation", || {
+        server.metric("rusd_raft_log_begins_after_index") > 0.0
+    });
+    assert_eq!(server.metric(failing), 0.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unreadable() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let identity = age::pq::Identity::generate();
+    fs::write(path("key"), identity.to_string().expose_secret()).unwrap();
+    let url = url(&path("archive"));
+    let peer = format!("http://127.0.0.1:{}", lasting_port());
+    let key_flag = format!("--backup-identity={}", path("key").display());
+    let flags = [
+        format!("--backup-url={url}"),
+        format!("--backup-recipient={}", identity.to_public()),
+        "--restore-if-empty".to_owned(),
+        QUICK[0].to_owned(),
+        key_flag.clone(),
+    ];
+    let launch = |name: &str, data: &str| {
+        launch_at(
+            &peer,
+            name,
+            &path(data),
+            &[format!("{name}={peer}")],
+            &flags,
+        )
+    };
+    let refused = |name: &str, reason: &str| {
+        let mut server = launch(name, "refused");
+        assert!(
+            !server.becomes_ready() && server.log.join("\n").contains(reason),
+            "{:?}",
+            server.log
+        );
+        assert!(!path("refused/member").exists());
+    };
+    refused("m1", "cannot use the directory");
+    fs::create_dir(path("archive")).unwrap();
+    let mut server = launch("m1", "first");
+    server.wait_for_log(READY);
+    let revision = put(&server, "k", "v").await;
+    archived(&url, 1, revision);
+    server.kill();
+    refused("m2", "the archive's last members are");
+
+    let mut server = launch("m1", "second");
+    server.wait_for_log(READY);
+    let response = server.client().await.get("k", None).await.unwrap();
+    assert_eq!(response.kvs()[0].value(), b"v");
+    let bumped = response.header().unwrap().revision();
+    assert_eq!(bumped, revision + 1_000_000_000);
+    assert_eq!(archived(&url, 2, put(&server, "k", "w").await), 2);
+    server.kill();
+    assert_eq!(tool(&["get", &url, "k", &key_flag]).unwrap(), "k\nw\n");
+    assert_eq!(
+        tool(&["history", &url, "k", &key_flag])
+            .unwrap()
+            .lines()
+            .count(),
+        3
+    );
+    tool(&["verify", &url, &key_flag]).unwrap();
+
+    let data_flag = format!("--data-dir={}", path("refused").display());
+    let error = tool(&["restore", &url, &data_flag]).unwrap_err();
+    assert!(error.contains("is encrypted"), "{error}");
+    for base in fs::read_dir(path("archive/00000002/base")).unwrap() {
+        fs::write(base.unwrap().path(), "damaged").unwrap();
+    }
+    refused("m1", "is damaged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_cluster_starts_a_new_timeline_and_so_does_a_restored_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = url(&directory.path().join("archive"));
+    let flag = format!("--backup-url={url}");
+    let mut cluster = Cluster::with_flags(2, &[QUICK[0], &flag]);
+    archived(&url, 1, put(cluster.server(0), "k", "of two").await);
+    (0..2).for_each(|member| cluster.kill(member));
+    cluster.launch_with(0, &["--force-new-cluster"]);
+    cluster.server(0).wait_for_log(READY);
+    assert_eq!(
+        archived(&url, 2, put(cluster.server(0), "k", "forced").await),
+        2
+    );
+    drop(cluster);
+
+    let other = Server::start(
+        &directory.path().join("other"),
+        &Options::args(&[QUICK[0], &flag]),
+    );
+    wait_until("the refusal", || {
+        other.metric(r#"rusd_backup_failing{reason="foreign"}"#) == 1.0
+    });
+    let data = directory.path().join("restored");
+    let data_flag = format!("--data-dir={}", data.display());
+    tool(&[
+        "restore",
+        &url,
+        &data_flag,
+        "--timeline=1",
+        "--initial-cluster-token=new",
+    ])
+    .unwrap();
+    let restored = Server::start(&data, &Options::args(&[QUICK[0], &flag]));
+    assert_eq!(archived(&url, 3, put(&restored, "other key", "v").await), 3);
+    assert_eq!(tool(&["get", &url, "k"]).unwrap(), "k\nof two\n");
+}
