@@ -23,7 +23,14 @@ pub(super) const MARK: &str = "rusd data format 2, in member/\n";
 pub(super) const REVERTING: &str = "rusd data, being reverted to etcd\n";
 
 /// What `member/` may hold before it has a format. `lost+found` lies at the root of a fresh file system.
-const MEMBER_NAMES: [&str; 5] = [LOCK_FILE, "FORMAT.tmp", "lost+found", "snap", "wal"];
+const MEMBER_NAMES: [&str; 6] = [
+    LOCK_FILE,
+    super::promise::NAME,
+    "FORMAT.tmp",
+    "lost+found",
+    "snap",
+    "wal",
+];
 /// Bytes that are read of a file to tell what it is.
 const HEAD_BYTES: u64 = 4096;
 

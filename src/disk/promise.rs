@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use tracing::warn;
 
-const NAME: &str = "READ_LEASE";
+pub(super) const NAME: &str = "READ_LEASE";
 
 /// See the module.
 #[derive(Debug)]

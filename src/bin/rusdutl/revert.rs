@@ -51,6 +51,8 @@ fn revert(args: Args<'_>) -> std::result::Result<Option<(String, [PathBuf; 2])>,
             ("cluster-id", cluster.into()),
             ("local-member-id", member.into()),
             ("backend-size", size(bytes).into()),
+            // A run that resumes this one cannot tell it any more.
+            ("etcd-to-start", checked.releases.clone().into()),
         ];
         events::info("writing etcd's files", &fields);
         etcd = format!("etcd {}", checked.releases);

@@ -57,6 +57,12 @@ pub enum RevertError {
         /// As `3.6`.
         target: String,
     },
+    /// The member would apply some entries differently from the others.
+    #[error(
+        "no patch of etcd {0} applies requests as this cluster does. Omit --target-version, or first restart each rusd \
+         member with a --report-version of {0}"
+    )]
+    Mode(String),
     /// It has something that etcd cannot take over.
     #[error(transparent)]
     RusdOnly(#[from] RusdOnly),

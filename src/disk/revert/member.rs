@@ -9,6 +9,7 @@ use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::{Index, MemberId};
 use rusd_mvcc::offline;
 use rusd_proto::RequestKind;
+use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::raftpb::{Entry, EntryType};
@@ -123,9 +124,14 @@ impl Member {
             return Err(found.into());
         }
         let mut with_auth = self.machine.auth().is_enabled();
+        let mut mode = self.machine.modes().current;
         self.each_in_tail(|entry| {
             if entry.r#type == EntryType::EntryNormal as i32 {
                 let request = InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+                if request.cluster_member_attr_set.is_some() {
+                    let attached = ApplyMode::attached(request.header.as_ref());
+                    mode = attached.and_then(Result::ok).unwrap_or(mode);
+                }
                 let set = request.cluster_version_set;
                 needed = needed.max(set.and_then(|set| set.ver.parse().ok()).unwrap_or(needed));
                 with_auth |= request.auth_enable.is_some();
@@ -138,14 +144,11 @@ impl Member {
             let (cluster, target) = (minor(needed), minor(target));
             return Err(RevertError::Version { cluster, target });
         }
-        let releases = self.machine.modes().current.releases(target.minor);
-        let other_rules = || {
-            format!(
-                "{}, which applies some requests differently from this cluster",
-                minor(target)
-            )
-        };
-        Ok(releases.unwrap_or_else(other_rules))
+        match mode.releases(target.minor) {
+            Some(releases) => Ok(releases),
+            None if members.list().len() == 1 => Ok(minor(target)),
+            None => Err(RevertError::Mode(minor(target))),
+        }
     }
 }
 

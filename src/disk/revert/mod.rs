@@ -24,6 +24,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The file in `member/` with the member's newest incarnation. Peers expect a higher one after an adoption.
 const INCARNATION_FILE: &str = "INCARNATION";
@@ -87,6 +88,10 @@ impl Revert {
             let given = revert.give_to_owner(&revert.lock);
             given.map_err(|source| io_error("create", &path, source))?;
         }
+        // etcd would not keep a promise not to vote that the member made before it crashed.
+        if revert.layout.member.join(super::promise::NAME).exists() {
+            std::thread::sleep(Duration::from_millis(rusd_raft::limits::PROMISE_MS_MAX + 1));
+        }
         // Another run may have finished in the meantime.
         Ok(is_to_revert(&revert.layout)?.then_some(revert))
     }
@@ -131,9 +136,16 @@ impl Revert {
             export,
             releases,
         };
-        self.check_space(Dir::Snap, checked.backend_bytes())?;
         // etcd allocates two WAL files when it starts.
-        self.check_space(Dir::Log, 2 * SEGMENT_BYTES)?;
+        let mut wal_bytes = 2 * SEGMENT_BYTES;
+        checked.member.each_in_tail(|entry| {
+            wal_bytes += entry.data.len() as u64;
+            Ok(())
+        })?;
+        let is_shared = device(&log.join(".")) == device(&self.dir(Dir::Snap).join("."));
+        let shared_bytes = if is_shared { wal_bytes } else { 0 };
+        self.check_space(Dir::Snap, checked.backend_bytes() + shared_bytes)?;
+        self.check_space(Dir::Log, wal_bytes)?;
         Ok(checked)
     }
 
