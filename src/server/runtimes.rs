@@ -18,7 +18,7 @@ impl Runtimes {
     pub(super) fn start() -> Result<Self, ServeError> {
         let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
         // Not `new_current_thread`: that runs a connection after each reply from another thread, not after all of them.
-        let grpc = (0..cpus).map(|_| runtime("grpc", 1));
+        let grpc = (0..cpus).map(|_| runtime("grpc", 1).inspect(keep_a_timer));
         Ok(Self {
             shared: runtime("shared", cpus)?,
             grpc: grpc.collect::<Result<_, _>>()?,
@@ -37,6 +37,16 @@ impl Runtimes {
             runtime.shutdown_timeout(timeout.saturating_sub(started.elapsed()));
         }
     }
+}
+
+/// tokio wakes its own driver, with a system call, for a timer that is earlier than all others. With this one in
+/// place, a request's timeout never is.
+fn keep_a_timer(runtime: &Runtime) {
+    runtime.spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    });
 }
 
 pub(super) fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
