@@ -76,8 +76,8 @@ impl Place {
     }
 }
 
-/// The runtime for the calls that the current connection's thread has no room for. With it, one connection can use all
-/// CPUs.
+/// The runtime for long calls, and for those that the current connection's thread has no room for. With it, one
+/// connection can use all CPUs.
 pub(super) fn overflow() -> Handle {
     OVERFLOW
         .try_with(Handle::clone)

@@ -19,6 +19,18 @@ pub(super) fn peer_connection_limit() -> usize {
         .clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX)
 }
 
+/// The files of one tokio runtime: epoll twice, an eventfd, and the signal pipe.
+const RUNTIME_FILES: usize = 4;
+/// So many gRPC runtimes are among the reserved files.
+const RESERVED_RUNTIMES: usize = 2;
+
+/// One for each CPU, as far as they take no more than a 64th of the files.
+pub(super) fn grpc_runtimes() -> usize {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 64).ok());
+    cpus.min((share.unwrap_or(usize::MAX) / RUNTIME_FILES).max(RESERVED_RUNTIMES))
+}
+
 /// What the files of this process leave for the connections of clients.
 pub(super) fn connection_limit() -> Result<usize, ServeError> {
     match process::open_files_limit() {
@@ -27,6 +39,7 @@ pub(super) fn connection_limit() -> Result<usize, ServeError> {
         Some(limit) => Ok(usize::try_from(limit - RESERVED_FILES)
             .unwrap_or(usize::MAX)
             .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
+            .saturating_sub(grpc_runtimes().saturating_sub(RESERVED_RUNTIMES) * RUNTIME_FILES)
             .min(Semaphore::MAX_PERMITS)),
     }
 }

@@ -1,6 +1,6 @@
 //! The runtimes that serve the network. `listen/placement.rs` says why there are several.
 
-use super::{ServeError, disk_waits};
+use super::{ServeError, disk_waits, limits};
 use crate::listen::Placement;
 use std::num::NonZero;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ impl Runtimes {
     pub(super) fn start() -> Result<Self, ServeError> {
         let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
         // Not `new_current_thread`: that runs a connection after each reply from another thread, not after all of them.
-        let grpc = (0..cpus).map(|_| runtime("grpc", 1).inspect(keep_a_timer));
+        let grpc = (0..limits::grpc_runtimes()).map(|_| runtime("grpc", 1).inspect(keep_a_timer));
         Ok(Self {
             shared: runtime("shared", cpus)?,
             grpc: grpc.collect::<Result<_, _>>()?,

@@ -163,7 +163,7 @@ impl Raft {
                 if let Some(thread) = thread {
                     thread.stop();
                 }
-                self.running = None;
+                self.running.take().inspect(|it| it.deferring.close());
                 reply.send(());
                 context.stop();
             }

@@ -38,6 +38,13 @@ impl Deferring {
         self.reads.release();
     }
 
+    /// Fails the requests that the stopped core will not get.
+    pub(crate) fn close(&self) {
+        self.credits.close();
+        self.proposals.close();
+        self.reads.close();
+    }
+
     /// Gives the core all that is released.
     pub(crate) fn give(&self, core: &mut Core) {
         self.credits.take().for_each(|it| core.applied(it.through));

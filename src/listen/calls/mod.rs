@@ -257,7 +257,9 @@ impl Calls {
         for _ in 0..BATCH_CALLS_MAX {
             let mut context = Context::from_waker(&self.running_waker);
             match self.running.poll_next_unpin(&mut context) {
-                Poll::Ready(Some(Some(leaving))) => self.shared.spawn(leaving, &Handle::current()),
+                Poll::Ready(Some(Some(leaving))) => {
+                    self.shared.spawn(leaving, &placement::overflow())
+                }
                 Poll::Ready(Some(None)) => {}
                 // The set wakes itself whenever it has polled all of its calls.
                 Poll::Pending if self.shared.take(RUNNING) => {}

@@ -255,14 +255,18 @@ impl Outbox {
     pub fn post(&self, messages: Vec<Message>) -> BTreeSet<MemberId> {
         let peers = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let mut unreachable = BTreeSet::new();
-        let mut told: BTreeMap<MemberId, &Arc<PeerQueue>> = BTreeMap::new();
+        let mut told: BTreeMap<MemberId, Arc<PeerQueue>> = BTreeMap::new();
         for message in messages {
             let to = MemberId(message.to);
             match peers.get(&to) {
-                Some(queue) if queue.lock().push(message) => drop(told.insert(to, queue)),
+                Some(queue) if queue.lock().push(message) => {
+                    told.entry(to).or_insert_with(|| queue.clone());
+                }
                 _ => drop(unreachable.insert(to)),
             }
         }
+        // A waker may poll a connection, which may open or close a queue.
+        drop(peers);
         for queue in told.values() {
             let wakers = queue.lock().wake(true);
             wakers.into_iter().flatten().for_each(Waker::wake);

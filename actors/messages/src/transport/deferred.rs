@@ -20,6 +20,7 @@ struct State<M> {
     defers: bool,
     /// A message is in the mailbox, so the receiver will take the others.
     is_woken: bool,
+    is_closed: bool,
 }
 
 impl<M> Default for Deferred<M> {
@@ -29,6 +30,7 @@ impl<M> Default for Deferred<M> {
             released: 0,
             defers: false,
             is_woken: false,
+            is_closed: false,
         })))
     }
 }
@@ -57,6 +59,15 @@ impl<M> Deferred<M> {
     pub fn release(&self) {
         let mut state = self.lock();
         state.released = state.queue.len();
+    }
+
+    /// Drops the queued messages and all later ones, so that their senders do not wait for a reply.
+    pub fn close(&self) {
+        let mut state = self.lock();
+        (state.is_closed, state.released) = (true, 0);
+        let queue = std::mem::take(&mut state.queue);
+        drop(state);
+        drop(queue);
     }
 
     /// Sets whether the receiver defers. True if it stops deferring and has messages to take.
@@ -90,6 +101,9 @@ impl<M: Send + 'static> Staging<M> {
 
     pub(super) fn stage(&self, delivery: Delivery<M>) {
         let mut state = self.deferred.lock();
+        if state.is_closed {
+            return drop(state);
+        }
         state.queue.push(delivery);
         let is_full = state.queue.len() - state.released >= self.batch_max;
         drop(state);
@@ -149,6 +163,16 @@ mod tests {
         assert_eq!(deferred.take().collect::<Vec<_>>(), [1, 2]);
         port.tell(4).unwrap();
         assert_eq!((receive(), port.depth()), (vec![vec![4]], 0));
+    }
+
+    #[test]
+    fn a_receiver_that_has_stopped_keeps_no_message() {
+        let (port, deferred, receive) = port(2, 8);
+        assert!(!deferred.defer(true));
+        port.tell(1).unwrap();
+        deferred.close();
+        port.tell(2).unwrap();
+        assert_eq!((receive().len(), port.depth()), (0, 0));
     }
 
     #[test]
