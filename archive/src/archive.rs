@@ -95,9 +95,33 @@ impl<'a> Archive<'a> {
         &self.catalog
     }
 
+    /// Whether no cluster has had data here: there are at most claims of empty clusters.
+    pub fn is_empty(&self) -> Result<bool> {
+        for (&number, timeline) in &self.catalog.timelines {
+            if timeline.has_data() || Claim::read(self.objects, number)?.start.point.revision > 1 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// As [`Catalog::select`], but the newest point does not pass over a lone claim that stands for newer data.
+    fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
+        if (target, only) == (Target::Newest, None) {
+            let timelines = self.catalog.timelines.iter().rev();
+            for (&number, _) in timelines.take_while(|(_, it)| !it.has_data()) {
+                let claim = Claim::read(self.objects, number)?;
+                if !claim.is_restored && claim.start.point.revision > 1 {
+                    return Err(no_base(number, self.catalog.windows().last()));
+                }
+            }
+        }
+        self.catalog.select(target, only)
+    }
+
     /// The most bytes that a restore reads.
     pub fn bytes_to(&self, target: Target, timeline: Option<u32>) -> Result<u64> {
-        let (window, base) = self.catalog.select(target, timeline)?;
+        let (window, base) = self.select(target, timeline)?;
         let mut bytes = base.bytes;
         for object in self
             .catalog
@@ -121,7 +145,7 @@ impl<'a> Archive<'a> {
         engine: Arc<dyn Engine>,
         progress: Progress<'_>,
     ) -> Result<Restored> {
-        let (window, base) = self.catalog.select(target, timeline)?;
+        let (window, base) = self.select(target, timeline)?;
         let mut replay = self.start(&base, engine, self.checks, progress)?;
         self.advance(
             &mut replay,
@@ -189,7 +213,7 @@ impl<'a> Archive<'a> {
         let mut windows = self.catalog.windows();
         windows.retain(|window| only.is_none_or(|only| only == window.timeline));
         if windows.is_empty() {
-            self.catalog.select(Target::Newest, only)?;
+            self.select(Target::Newest, only)?;
         }
         let with_bases = |window: Window| {
             let mut bases = self.catalog.timeline(window.timeline).bases.clone();
@@ -231,7 +255,7 @@ impl<'a> Archive<'a> {
         for (window, _) in self.windows(only)? {
             self.catalog.timeline(window.timeline).check_end(&window)?;
         }
-        self.catalog.select(Target::Newest, only).map(drop)
+        self.select(Target::Newest, only).map(drop)
     }
 
     /// Reports the changes of a range of keys in all windows, oldest first.
@@ -306,7 +330,12 @@ impl<'a> Archive<'a> {
         checks: Checks,
         progress: Progress<'_>,
     ) -> Result<Replay> {
-        let claim = Claim::read(self.objects, base.timeline)?;
+        let claim = match Claim::read(self.objects, base.timeline) {
+            Err(error) if error.kind == Kind::Missing => {
+                base::read_claim(self.objects, &self.keys, base)?.ok_or(error)?
+            }
+            claim => claim?,
+        };
         let read = self.read_base(&claim, base, progress);
         let started = read.and_then(|read| Replay::start(claim, base, &read, engine, checks));
         started.map_err(|error| {
@@ -336,6 +365,9 @@ impl<'a> Archive<'a> {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
+            if error.kind == Kind::Target {
+                return Err(error);
+            }
             relists = if replay.index() > before {
                 1
             } else {

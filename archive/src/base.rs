@@ -5,8 +5,9 @@
 //!   .db.zst.age  := age(the same)
 //!
 //!   header  := 0x184d2a50 u32 le | length of the rest u32 le | CRC-32C of info u32 | info     zstd skips this frame
-//!   info    := protobuf { 1 id of the claim, 2 timeline, 3 index, 4 time, 5 HashKV, 6 digest, 7 record* }
+//!   info    := protobuf { 1 id of the claim, 2 timeline, 3 index, 4 time, 5 HashKV, 6 digest, 7 record*, 8 claim }
 //!   record  := { 1 key, 2 value }       the member tree, of which etcd's snapshot lacks a part
+//!   claim   := a copy of timeline.json, which is used if that is missing; may be absent
 //! ```
 
 use crate::sealing::compress;
@@ -52,6 +53,8 @@ pub(crate) struct Info {
     /// It includes the rules by which the cluster applies entries, which replay must follow.
     #[prost(message, repeated, tag = "7")]
     pub members: Vec<Record>,
+    #[prost(bytes = "vec", tag = "8")]
+    claim: Vec<u8>,
 }
 
 /// A pinned state of the live member.
@@ -105,6 +108,7 @@ pub fn write(
         hash: export.hash_kv(),
         digest: source.digest,
         members,
+        claim: claim.encode()?,
     };
     let base = Base {
         timeline: claim.timeline,
@@ -170,14 +174,14 @@ impl Read for Download<'_> {
     }
 }
 
-/// Downloads a base into an unnamed file below `scratch`, and verifies its checksums.
-pub(crate) fn read(
+/// Reads the header of a base, and gives it to `finish` with the rest.
+fn open<T>(
     objects: &dyn Objects,
     keys: &Identities,
-    (claim, base): (&Claim, &Base),
-    scratch: &Path,
+    base: &Base,
     progress: Progress<'_>,
-) -> Result<(Info, File)> {
+    finish: impl FnOnce(Info, &mut dyn Read) -> Result<T>,
+) -> Result<T> {
     let (name, failure) = (base.name(), Cell::new(None));
     let download = Download {
         objects,
@@ -190,6 +194,32 @@ pub(crate) fn read(
     let plain = keys.decrypt(&name, base.is_encrypted, download);
     let read = plain.and_then(|mut plain| {
         let info = read_info(&mut plain).map_err(|error| ArchiveError::damaged(&name, error))?;
+        finish(info, &mut plain)
+    });
+    failure.take().map_or(read, Err)
+}
+
+/// The copy of the claim in a base, if it has one.
+pub(crate) fn read_claim(
+    objects: &dyn Objects,
+    keys: &Identities,
+    base: &Base,
+) -> Result<Option<Claim>> {
+    let json = open(objects, keys, base, &|_| {}, |info, _| Ok(info.claim))?;
+    let claim = (!json.is_empty()).then(|| Claim::decode(&base.name(), &json, base.timeline));
+    claim.transpose()
+}
+
+/// Downloads a base into an unnamed file below `scratch`, and verifies its checksums.
+pub(crate) fn read(
+    objects: &dyn Objects,
+    keys: &Identities,
+    (claim, base): (&Claim, &Base),
+    scratch: &Path,
+    progress: Progress<'_>,
+) -> Result<(Info, File)> {
+    let name = base.name();
+    open(objects, keys, base, progress, |info, plain| {
         if (info.claim_id, info.timeline) != (claim.id, claim.timeline) {
             return Err(ArchiveError::damaged(
                 &name,
@@ -203,8 +233,7 @@ pub(crate) fn read(
             ));
         }
         Ok((info, unpack(&name, plain, scratch)?))
-    });
-    failure.take().map_or(read, Err)
+    })
 }
 
 fn read_info(input: &mut dyn Read) -> io::Result<Info> {

@@ -1,7 +1,7 @@
 //! A listing as timelines, and the windows in which they are restorable.
 
 use crate::names::Named;
-use crate::{ArchiveError, Base, Kind, Listed, LogObject, Point, Result, Shape, Tip, time};
+use crate::{ArchiveError, Base, Kind, Listed, LogObject, Point, Result, Tip, time};
 use std::collections::BTreeMap;
 
 /// The objects of an archive. Names that rusd does not write are left out, and so are never deleted.
@@ -115,7 +115,7 @@ impl Timeline {
 
     /// Whether it holds more than a claim.
     pub fn has_data(&self) -> bool {
-        !self.bases.is_empty() || self.logs.iter().any(|it| it.shape != Shape::Idle)
+        !self.bases.is_empty() || !self.logs.is_empty()
     }
 
     /// The size of its objects.
@@ -259,7 +259,7 @@ pub(crate) fn no_base(timeline: u32, earlier: Option<&Window>) -> ArchiveError {
     let error = ArchiveError::new(Kind::Damaged, text);
     match earlier {
         Some(Window { timeline, end, .. }) => error.and(format!(
-            "The last good point is {end}: give --timeline {timeline} to restore it"
+            "The last good point is {end}: restore it with `rusdutl backup restore --timeline {timeline}`"
         )),
         None => error,
     }

@@ -6,6 +6,7 @@
 //!     "id": u64,           random; each base snapshot and segment of the timeline repeats it
 //!     "cluster": u64,      the cluster ID
 //!     "member": u64,       the member that made the claim
+//!     "is_restored": bool, the start is a restore of the archive's newest point; false if absent
 //!     "start": { "point":  { "index", "time_ms", "revision" },       the log continues from here
 //!                "anchor": { "index", "request" } } }
 //! ```
@@ -28,6 +29,9 @@ pub struct Claim {
     pub cluster: u64,
     /// The member that made the claim.
     pub member: u64,
+    /// Whether its start is a restore of the archive's newest point, so that it has no newer data.
+    #[serde(default)]
+    pub is_restored: bool,
     /// Where its log starts.
     pub start: Tip,
 }
@@ -45,17 +49,25 @@ struct Nothing {}
 impl Claim {
     /// Creates the timeline. Fails with [`Kind::Exists`] if another claim has its number.
     pub fn write(&self, objects: &dyn Objects) -> Result<()> {
+        objects.create_once(&claim_name(self.timeline), self.encode()?.into())
+    }
+
+    pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         let (format, rest) = (FORMAT, self);
-        let json = serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)?;
-        objects.create_once(&claim_name(self.timeline), json.into())
+        serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)
     }
 
     /// Reads the claim of a timeline.
     pub fn read(objects: &dyn Objects, timeline: u32) -> Result<Self> {
         let name = claim_name(timeline);
-        let json = objects.read(&name, None)?;
-        let damaged = |error| ArchiveError::damaged(&name, error);
-        let Versioned::<Nothing> { format, .. } = serde_json::from_slice(&json).map_err(damaged)?;
+        Self::decode(&name, &objects.read(&name, None)?, timeline)
+    }
+
+    /// Parses a claim that the object `name` holds.
+    pub(crate) fn decode(name: &str, json: &[u8], timeline: u32) -> Result<Self> {
+        let remedy = "Move it out of the archive: each base snapshot has a copy of the claim";
+        let damaged = |error| ArchiveError::damaged(name, error).and(remedy);
+        let Versioned::<Nothing> { format, .. } = serde_json::from_slice(json).map_err(damaged)?;
         if format != FORMAT {
             let text = format!(
                 "the object {name} has archive format {format}, and this version of rusd reads format {FORMAT}: use \
@@ -63,11 +75,11 @@ impl Claim {
             );
             return Err(ArchiveError::new(Kind::Damaged, text));
         }
-        let claim: Self = serde_json::from_slice(&json).map_err(damaged)?;
+        let claim: Self = serde_json::from_slice(json).map_err(damaged)?;
         let Tip { point, anchor } = claim.start;
         let is_possible = anchor.index <= point.index && point.index.max(point.time_ms) < 1 << 62;
         if claim.timeline != timeline || !is_possible {
-            return Err(ArchiveError::damaged(&name, "its numbers are wrong"));
+            return Err(ArchiveError::damaged(name, "its numbers are wrong").and(remedy));
         }
         Ok(claim)
     }

@@ -60,12 +60,14 @@ impl Policy {
         // Both clocks must agree that an object has expired.
         let earlier_ms = now_ms.min(catalog.stored_ms);
         let cutoff_ms = self.retention_ms.and_then(|it| earlier_ms.checked_sub(it));
-        let mut timelines = catalog.timelines.iter();
-        let newest = timelines.rfind(|(_, timeline)| timeline.is_restorable());
+        let timelines = catalog.timelines.iter();
+        let restorable: Vec<_> = timelines.filter(|(_, it)| it.is_restorable()).collect();
         let mut plan = Plan::default();
         for (&number, timeline) in &catalog.timelines {
-            let is_superseded = newest.is_some_and(|(newest, _)| number < *newest);
-            if is_superseded && cutoff_ms.is_some_and(|cutoff_ms| end_ms(timeline) < cutoff_ms) {
+            // A timeline is the newest backup until a successor is restorable, however old its own objects are.
+            let successor = restorable.iter().find(|(later, _)| **later > number);
+            let ended_ms = successor.map(|(_, it)| start_ms(it).max(end_ms(timeline)));
+            if ended_ms.is_some_and(|ended_ms| Some(ended_ms) < cutoff_ms) {
                 plan.bases.extend(timeline.bases.iter().map(Base::name));
                 plan.logs.extend(timeline.logs.iter().map(LogObject::name));
                 if timeline.bases.is_empty() && timeline.logs.is_empty() {
@@ -110,6 +112,12 @@ impl Policy {
         }
         end_run(&mut run);
     }
+}
+
+/// The time since which a timeline is restorable, by the later of the two clocks.
+fn start_ms(timeline: &Timeline) -> u64 {
+    let first_ms = timeline.bases.first().map(|base| base.point.time_ms);
+    first_ms.max(timeline.claimed_ms).unwrap_or(0)
 }
 
 /// The time of a timeline's newest object.

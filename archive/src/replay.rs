@@ -2,7 +2,7 @@
 
 use crate::base::Info;
 use crate::segment::{Compaction, Mark, Segment};
-use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target};
+use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target, time};
 use rusd_backup::{BackupError, Image};
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Effect, Entry, EntryKind, StateMachine};
@@ -21,6 +21,8 @@ const PERSIST_BYTES: usize = 64 << 20;
 const COMPACT_RECORDS: usize = 10_000;
 /// The live member records the hash of a compaction within a few segments.
 const COMPACTIONS_KEPT: usize = 64;
+/// A restore to a time is refused if it may lack writes that are older than this.
+const UNDATED_MS_MAX: u64 = 1_000;
 
 /// Receives the changes of each entry, with the time by which the live member had applied it.
 pub(crate) type Observer<'a> = &'a mut dyn FnMut(&[Change], u64);
@@ -192,8 +194,10 @@ impl Replay {
             if mark.index <= self.index() {
                 continue;
             }
-            if matches!(target, Target::Time(time_ms) if mark.time_ms > time_ms) {
-                return Ok(true);
+            if let Target::Time(time_ms) = target
+                && mark.time_ms > time_ms
+            {
+                return self.check_dated(mark, time_ms).map(|()| true);
             }
             while self.index() < mark.index && !self.has_reached(target, through) {
                 self.apply_next(name, segment, mark.time_ms, observe)?;
@@ -211,6 +215,23 @@ impl Replay {
             }
         }
         Ok(false)
+    }
+
+    /// Fails if the writes of the first mark after a time may have been made well before that time.
+    fn check_dated(&self, mark: &Mark, time_ms: u64) -> Result<()> {
+        let undated_ms = time_ms.saturating_sub(mark.since_ms);
+        if mark.since_ms == 0 || undated_ms <= UNDATED_MS_MAX || mark.revision == self.revision() {
+            return Ok(());
+        }
+        // The end of a full segment is stamped 1 ms before the observed mark.
+        let until_ms = mark.time_ms.saturating_add(u64::from(mark.revision == 0));
+        let [wanted, from, to] = [time_ms, mark.since_ms, until_ms].map(time::show);
+        let text = format!(
+            "the state at {wanted} is unknown: the writes after revision {} were made between {from} and {to}, and \
+             the archive lacks their times. Give one of those two times, or --to-revision",
+            self.revision()
+        );
+        Err(ArchiveError::new(Kind::Target, text))
     }
 
     fn compare_mark(&self, name: &str, mark: &Mark) -> Result<()> {

@@ -8,7 +8,9 @@
 //!   segment  := protobuf { 1 id of the claim, 2 timeline, 3 after, 4 anchor index, 5 anchor request ID,
 //!                          6 entry*, 7 mark*, 8 digest, 9 compaction*, 10 maximum of learners, 11 minimum lease TTL }
 //!   entry    := { 1 term, 2 is a membership change, 3 data }
-//!   mark     := { 1 index, 2 time, 3 revision (0: unknown), 4 number of keys }      the last entry has one
+//!   mark     := { 1 index, 2 time, 3 revision (0: unknown), 4 number of keys, 5 since }      the last entry has one
+//!   since    := the entries after the previous mark were applied at unknown times between this and the time;
+//!               0: they were applied just before the time
 //!   digest   := map from the name of a part of the state to its sum, after the last entry; may be empty
 //!   compaction := { 1 revision, 2 previous compacted revision, 3 HashKV }
 //! ```
@@ -58,6 +60,9 @@ pub struct Mark {
     /// The number of keys, if the revision was observed.
     #[prost(uint64, tag = "4")]
     pub keys: u64,
+    /// If not 0, the entries after the previous mark were applied at unknown times from this one on.
+    #[prost(uint64, tag = "5")]
+    pub since_ms: u64,
 }
 
 /// The HashKV that a member computes at each compaction.
@@ -153,11 +158,16 @@ impl Segment {
         let mut floor_ms = from.point.time_ms;
         let mut kept: Vec<Mark> = Vec::new();
         for mark in marks.iter().filter(|mark| mark.index > after) {
+            let since_ms = match mark.since_ms {
+                0 => 0,
+                since_ms => since_ms.max(floor_ms),
+            };
             if mark.index <= last {
                 // Times never go back, whatever the clocks of successive uploaders say.
                 floor_ms = floor_ms.max(mark.time_ms);
                 kept.push(Mark {
                     time_ms: floor_ms,
+                    since_ms,
                     ..*mark
                 });
             } else if kept.last().is_none_or(|it| it.index < last) {
@@ -165,6 +175,7 @@ impl Segment {
                 kept.push(Mark {
                     index: last,
                     time_ms: floor_ms.max(mark.time_ms.saturating_sub(1)),
+                    since_ms,
                     ..Mark::default()
                 });
             }

@@ -231,6 +231,7 @@ fn a_segment_has_no_token_and_no_password() {
         id: 1,
         cluster: 1,
         member: 1,
+        is_restored: false,
         start: Tip::default(),
     };
     let mark = Mark {

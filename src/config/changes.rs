@@ -2,7 +2,7 @@
 //! take over.
 
 use super::settings::{Settings, show_value};
-use super::{Config, ConfigError, ReadMode, flags};
+use super::{Backup, Config, ConfigError, ReadMode, flags};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -31,6 +31,7 @@ pub struct Values {
     read_mode: ReadMode,
     /// `--adopt-etcd-data`.
     pub(super) adopts_etcd_data: bool,
+    backup: Option<Backup>,
 }
 
 /// A setting that has another value now.
@@ -51,6 +52,11 @@ impl Config {
     pub fn read_mode(&self) -> ReadMode {
         self.values.read_mode
     }
+
+    /// The continuous backup, if there is one. It is no field for the same reason.
+    pub fn backup(&self) -> Option<&Backup> {
+        self.values.backup.as_ref()
+    }
 }
 
 impl Values {
@@ -66,6 +72,7 @@ impl Values {
                 .is_ok_and(|text| !text.is_empty()),
             read_mode: settings.get("read-mode")?,
             adopts_etcd_data: settings.get("adopt-etcd-data")?,
+            backup: super::backup::backup(settings)?,
         })
     }
 

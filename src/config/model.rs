@@ -45,8 +45,6 @@ pub struct Config {
     pub logging: Logging,
     /// Audit log, traces, profiles.
     pub operations: super::Operations,
-    /// The continuous backup, if there is one.
-    pub backup: Option<super::Backup>,
     /// Detail of the metrics.
     pub metrics: MetricsDetail,
     /// Which features that are not settled are on.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A file in the storage directory with the ID of the cluster whose archive the member was restored from.
 const ORIGIN: &str = "RESTORED_FROM";
-/// What the mark of an unfinished restore contains if the server itself has begun it.
+/// What the mark of an unfinished restore starts with if the server itself has begun it.
 const UNATTENDED: &[u8] = b"--restore-if-empty\n";
 
 /// A data directory while it is filled.
@@ -48,6 +48,12 @@ pub(crate) fn restored_from(dir: &DataDir) -> Option<u64> {
     u64::from_str_radix(text.trim(), 16).ok()
 }
 
+/// The mark of a restore that the server has begun. It names the `--wal-dir`, which was empty then.
+fn unattended_mark(log_dir: Option<&Path>) -> Vec<u8> {
+    let log_dir = log_dir.map(Path::as_os_str).unwrap_or_default();
+    [UNATTENDED, log_dir.as_encoded_bytes()].concat()
+}
+
 /// Removes `member/` of a restore that has not finished.
 fn remove(member: &Path) -> Result<(), OfflineError> {
     for name in ["snap", "wal", "FORMAT"] {
@@ -71,9 +77,16 @@ impl Restoring {
             return Ok(false);
         }
         let is_ours = |file: &PathBuf| {
-            [LOCK_FILE, FORMAT_FILE, "snap", "wal"]
-                .iter()
-                .any(|it| file.ends_with(it))
+            [
+                LOCK_FILE,
+                FORMAT_FILE,
+                "FORMAT.tmp",
+                "RESTORING.tmp",
+                "snap",
+                "wal",
+            ]
+            .iter()
+            .any(|it| file.ends_with(it))
         };
         let is_empty = |dir: &Path| contents(dir).is_ok_and(|files| files.is_empty());
         let is_unused = contents(&member)?.iter().all(is_ours)
@@ -83,16 +96,26 @@ impl Restoring {
             && is_empty(&member.join("snap/db"))
             && is_empty(&member.join("wal"))
             && log_dir.is_none_or(is_empty);
-        let is_interrupted = fs::read(member.join(UNFINISHED)).is_ok_and(|mark| mark == UNATTENDED);
+        let mark = fs::read(member.join(UNFINISHED)).unwrap_or_default();
+        let is_interrupted = mark.starts_with(UNATTENDED);
+        if let Some(dir) = log_dir.filter(|_| mark == unattended_mark(log_dir)) {
+            for file in contents(dir)? {
+                engine::destroy(&file)?;
+            }
+        }
         if (is_unused || is_interrupted) && !is_empty(&member) {
             remove(&member)?;
         }
         Ok(is_unused || is_interrupted)
     }
 
-    /// Lets the next start discard this restore if it is interrupted.
-    pub(crate) fn mark_unattended(&self) -> Result<(), OfflineError> {
-        replace_file(&self.path, UNFINISHED, UNATTENDED).map_err(OfflineError::at(&self.path))
+    /// As [`begin`](Self::begin), but the next start discards this restore if it is interrupted.
+    pub(crate) fn begin_unattended(
+        path: &Path,
+        log_dir: Option<&Path>,
+        options: &EngineOptions,
+    ) -> Result<Self, OfflineError> {
+        Self::begin_marked(path, log_dir, options, &unattended_mark(log_dir))
     }
 
     /// Records that the data comes from the archive of this cluster.
@@ -107,6 +130,15 @@ impl Restoring {
         log_dir: Option<&Path>,
         options: &EngineOptions,
     ) -> Result<Self, OfflineError> {
+        Self::begin_marked(path, log_dir, options, b"")
+    }
+
+    fn begin_marked(
+        path: &Path,
+        log_dir: Option<&Path>,
+        options: &EngineOptions,
+        mark: &[u8],
+    ) -> Result<Self, OfflineError> {
         for (flag, dir) in [("data-dir", path)]
             .into_iter()
             .chain(Some("wal-dir").zip(log_dir))
@@ -117,7 +149,7 @@ impl Restoring {
         }
         let dir = DataDir::open(path, log_dir)?;
         let path = path.join("member");
-        replace_file(&path, UNFINISHED, b"").map_err(OfflineError::at(&path))?;
+        replace_file(&path, UNFINISHED, mark).map_err(OfflineError::at(&path))?;
         Ok(Self {
             path,
             engines: EngineDir::open(&dir.store, options)?,

@@ -151,6 +151,7 @@ impl Member for LiveMember {
                 time_ms: unix_ms(),
                 revision: view.revision().0,
                 keys: view.sizes().keys,
+                since_ms: 0,
             },
             log_begins_after: self.log.begins_after().map_or(applied, |index| index.0),
             leader: self.status.leader().map(|leader| leader.0),

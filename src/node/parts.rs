@@ -124,6 +124,7 @@ impl Parts {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         let is_version_given = config.given_version().is_some();
         let read_lease = config.read_mode() == config::ReadMode::Lease;
+        let backup = config.backup().cloned();
         let Config {
             member,
             listen,
@@ -138,7 +139,6 @@ impl Parts {
             watch,
             logging: _,
             operations,
-            backup,
             values,
             metrics,
             gates,

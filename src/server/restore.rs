@@ -3,9 +3,7 @@
 use super::ServeError;
 use crate::config::{Backup, Config, InitialClusterState};
 use crate::disk::Restoring;
-use rusd_archive::{
-    Access, Archive, Catalog, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
-};
+use rusd_archive::{Access, Archive, Claim, Identities, Point, Restored, Store, Target, Tip, time};
 use rusd_backup::refound;
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
@@ -23,7 +21,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 
 /// Restores the member if that is configured and it has no data. Returns the ID of the claim of its new timeline.
 pub(super) fn if_empty(config: &Config) -> std::result::Result<Option<u64>, ServeError> {
-    let Some(backup) = config.backup.as_ref().filter(|it| it.restore_if_empty) else {
+    let Some(backup) = config.backup().filter(|it| it.restore_if_empty) else {
         return Ok(None);
     };
     restore(config, backup).map_err(|error| ServeError::System {
@@ -40,21 +38,20 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     let own = sole_member(config)?;
     let keys = Identities::read(backup.identity.as_deref())?;
     let store = Store::open(&backup.location, Access::Restore)?;
-    let catalog = Catalog::new(store.list(None)?);
-    if !catalog.timelines.values().any(|it| it.has_data()) {
+    let scratch = path.join("member");
+    let mut archive = Archive::open(&store, keys, &scratch)?;
+    if archive.is_empty()? {
         info!(url = %backup.location, "the archive holds no backup; starting without data");
         return Ok(None);
     }
     info!(url = %backup.location, "restoring the newest point of the archive");
     // `auto` is not the name of an engine.
     let engine = config.storage.engine.as_str().parse().unwrap_or_default();
-    let dir = Restoring::begin(path, wal_dir, &EngineOptions::new(engine))?;
-    let (member, scratch) = (MemberId(own.id), path.join("member"));
+    let dir = Restoring::begin_unattended(path, wal_dir, &EngineOptions::new(engine))?;
+    let member = MemberId(own.id);
     let cluster = derived_ids::cluster_id(&[member]);
-    let fill = || -> Result<_> {
-        dir.mark_unattended()?;
-        let mut archive = Archive::open(&store, keys, &scratch)?;
-        // The claim fails if another process starts a timeline after this listing.
+    let mut fill = || -> Result<_> {
+        // The claim fails if another process starts a timeline after the listing.
         let (&last, timeline) = archive
             .catalog()
             .timelines
@@ -79,6 +76,7 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
             id: rand::random(),
             cluster: cluster.0,
             member: member.0,
+            is_restored: true,
             start: Tip {
                 point: start,
                 ..Tip::default()

@@ -251,6 +251,15 @@ async fn the_member_serves_and_retains_its_log_while_the_archive_is_unusable() {
     assert_eq!(server.metric(failing), 0.0);
 }
 
+/// What `--restore-if-empty` leaves if it is killed after it has begun to write the log.
+fn leave_interrupted_restore(data_dir: &Path, wal_dir: &Path) {
+    fs::create_dir_all(data_dir.join("member")).unwrap();
+    fs::create_dir(wal_dir).unwrap();
+    let mark = format!("--restore-if-empty\n{}", wal_dir.display());
+    fs::write(data_dir.join("member/RESTORING"), mark).unwrap();
+    fs::write(wal_dir.join("log"), "").unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unreadable() {
     let directory = tempfile::tempdir().unwrap();
@@ -268,12 +277,13 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
         key_flag.clone(),
     ];
     let launch = |name: &str, data: &str| {
+        let wal_flag = format!("--wal-dir={}-wal", path(data).display());
         launch_at(
             &peer,
             name,
             &path(data),
             &[format!("{name}={peer}")],
-            &flags,
+            &[&flags[..], &[wal_flag]].concat(),
         )
     };
     let refused = |name: &str, reason: &str| {
@@ -294,6 +304,7 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
     server.kill();
     refused("m2", "the archive's last members are");
 
+    leave_interrupted_restore(&path("second"), &path("second-wal"));
     let mut server = launch("m1", "second");
     server.wait_for_log(READY);
     let response = server.client().await.get("k", None).await.unwrap();

@@ -56,7 +56,6 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         watch,
         logging,
         operations: operations::operations(settings)?,
-        backup: super::backup::backup(settings)?,
         metrics,
         gates,
         reported_version,

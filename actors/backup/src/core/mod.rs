@@ -13,7 +13,8 @@
 //!
 //! A member continues a timeline only if its log contains the timeline's anchor. Otherwise it claims the next number,
 //! once the tip has stalled for long enough that no other member will continue it. That one rule covers a gap, a
-//! restore and `--force-new-cluster`. A process whose timeline is superseded by another log stops uploading for good.
+//! restore and `--force-new-cluster`. A timeline that may be of another running cluster must also have missed two
+//! heartbeats. A process whose timeline is superseded by another log stops uploading for good.
 
 mod failures;
 mod maintenance;
@@ -33,7 +34,7 @@ const SURVEY_INTERVALS: u64 = 5;
 /// An idle cluster records that it is alive once in this many upload intervals, and at least once a minute.
 const HEARTBEAT_INTERVALS: u64 = 60;
 const HEARTBEAT_MS_MAX: u64 = 60_000;
-/// Marks that wait for an upload. At the bound every second one is dropped.
+/// Marks that wait for an upload. At the bound they are thinned to half as many.
 const MARKS_MAX: usize = 1 << 15;
 /// The anchor of a new timeline is searched among this many entries, so the log retains them.
 pub(crate) const ANCHOR_ENTRIES: u64 = 64;
@@ -110,6 +111,8 @@ pub struct Core {
     role: Role,
     now_ms: u64,
     sample: Sample,
+    /// The wall clock's time at the first sample. This process cannot date what was applied before it.
+    started_ms: Option<u64>,
     /// Ascending. The newest one stays.
     marks: VecDeque<Mark>,
     /// As of the last survey and the uploads after it.
@@ -158,6 +161,7 @@ impl Core {
             role: Role::Following,
             now_ms: 0,
             sample: Sample::default(),
+            started_ms: None,
             marks: VecDeque::new(),
             head: None,
             surveyed: None,
@@ -192,9 +196,10 @@ impl Core {
             self.survey_in(if is_own { 0 } else { 2 });
         }
         self.sample = sample;
+        self.started_ms.get_or_insert(sample.mark.time_ms);
         if sample.mark.index > self.applied() && !self.is_stopping {
             if self.marks.len() == MARKS_MAX {
-                self.marks = self.marks.iter().copied().step_by(2).collect();
+                thin(&mut self.marks);
             }
             self.marks.push_back(sample.mark);
         }
@@ -337,7 +342,12 @@ impl Core {
             && !self.is_stopping;
         self.upload_goal = self.applied();
         if self.applied() > tip.point.index {
-            let (from, marks) = (tip, self.marks.iter().copied().collect());
+            let (from, mut marks) = (tip, Vec::from_iter(self.marks.iter().copied()));
+            if Some(tip.point.time_ms) < self.started_ms
+                && let Some(first) = marks.iter_mut().find(|it| it.index > tip.point.index)
+            {
+                first.since_ms = tip.point.time_ms;
+            }
             self.run(Job::Upload { claim, from, marks });
         } else if is_heartbeat || self.needs_idle {
             let is_heartbeat = !self.needs_idle;
@@ -407,5 +417,26 @@ impl Core {
             .partition_point(|mark| mark.index <= head.tip.point.index);
         self.marks
             .drain(..archived.min(self.marks.len().saturating_sub(1)));
+    }
+}
+
+/// Keeps the last mark of each period. All periods have the shortest length that frees half of the room.
+fn thin(marks: &mut VecDeque<Mark>) {
+    for shift in 0..u64::BITS {
+        if marks.len() <= MARKS_MAX / 2 {
+            return;
+        }
+        for mut mark in std::mem::take(marks) {
+            if let Some(&last) = marks.back()
+                && last.time_ms >> shift == mark.time_ms >> shift
+            {
+                mark.since_ms = match last.since_ms {
+                    0 => last.time_ms,
+                    since_ms => since_ms,
+                };
+                marks.pop_back();
+            }
+            marks.push_back(mark);
+        }
     }
 }

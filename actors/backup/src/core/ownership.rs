@@ -30,6 +30,17 @@ impl Core {
         surveyed_ms.saturating_sub(since_ms) >= period_ms.saturating_mul(delay + surveys)
     }
 
+    /// Whether the head may be that of another running cluster. If that is idle, it uploads only heartbeats.
+    fn may_have_owner(&self, head: &Head) -> bool {
+        let (surveyed_ms, _) = self.survey_started;
+        let watched_ms = surveyed_ms.saturating_sub(self.changed_ms.max(self.outage_ms));
+        let wall_ms = self.sample.mark.time_ms;
+        let age_ms = wall_ms.saturating_sub(head.tip.point.time_ms + (self.now_ms - surveyed_ms));
+        let silence_ms = 2 * self.heartbeat_ms() + self.intervals_ms(SURVEY_INTERVALS);
+        let is_own = self.own_timeline == Some(head.timeline);
+        head.claim.is_some() && !is_own && watched_ms.max(age_ms) < silence_ms
+    }
+
     fn wants_to_upload(&self) -> bool {
         self.role == Role::Uploading || self.has_stalled(0)
     }
@@ -143,7 +154,8 @@ impl Core {
         let (Some(head), Some(mark)) = (self.head, self.marks.back()) else {
             return;
         };
-        if !self.has_stalled(surveys) || self.sample.leader.is_none() || self.is_stopping {
+        let is_abandoned = self.has_stalled(surveys) && !self.may_have_owner(&head);
+        if !is_abandoned || self.sample.leader.is_none() || self.is_stopping {
             return;
         }
         let point = Point {
@@ -156,6 +168,7 @@ impl Core {
             id: self.config.claim_id,
             cluster: self.config.cluster,
             member: self.config.member,
+            is_restored: false,
             start: Tip {
                 point,
                 ..Tip::default()

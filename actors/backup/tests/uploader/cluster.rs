@@ -352,6 +352,7 @@ impl Member for View<'_> {
                 time_ms: EPOCH_MS + cluster.store.now_ms.get() + node.skew_ms,
                 revision: node.machine.keys().revision().0,
                 keys: node.machine.sizes().keys,
+                since_ms: 0,
             },
             log_begins_after: node.begins_after,
             leader: node.leader,

@@ -4,8 +4,10 @@ use crate::cluster::{Cluster, apply, config, put, restore};
 use crate::store::{EPOCH_MS, Store};
 use age::pq::Identity;
 use age::secrecy::ExposeSecret;
-use rusd_archive::segment::Entry;
-use rusd_archive::{Archive, Identities, KeyRange, LogObject, Recipients, Shape, Target};
+use rusd_archive::segment::{Entry, write_idle};
+use rusd_archive::{
+    Archive, Claim, Identities, KeyRange, LogObject, Objects, Recipients, Shape, Target,
+};
 use rusd_proto::ids::RequestId;
 use rusd_proto::request::encode;
 use std::io::Write;
@@ -121,9 +123,9 @@ fn a_missing_segment_is_noticed_even_if_it_is_the_last() {
 }
 
 #[test]
-fn a_missing_base_or_claim_and_a_later_format_are_refused() {
+fn a_missing_base_and_a_later_format_are_refused_but_the_claim_has_a_copy() {
     let store = Store::new(0);
-    filled(&store, None);
+    let (cluster, _) = filled(&store, None);
     let (base, claim) = (
         store.catalog().timeline(1).bases[0].name(),
         "00000001/timeline.json",
@@ -134,9 +136,45 @@ fn a_missing_base_or_claim_and_a_later_format_are_refused() {
         .insert(claim.to_owned(), (r#"{"format":2}"#.into(), 0));
     assert!(refusal(&store, Identities::default()).contains("archive format 2"));
     store.objects.borrow_mut().remove(claim);
-    assert!(refusal(&store, Identities::default()).contains(claim));
+    cluster.check_newest();
     store.objects.borrow_mut().remove(&base);
     assert!(refusal(&store, Identities::default()).contains("has no base snapshot"));
+}
+
+#[test]
+fn a_newer_timeline_without_a_base_is_passed_over_only_if_it_has_no_newer_data() {
+    let (store, scratch) = (Store::new(0), std::env::temp_dir());
+    let (cluster, chain) = filled(&store, None);
+    let is_empty = || Archive::open(&store, Identities::default(), &scratch)?.is_empty();
+    let is_refused = || refusal(&store, Identities::default()).contains("--timeline 1");
+    let mut claim = Claim {
+        timeline: 2,
+        is_restored: true,
+        start: chain[5].tip,
+        ..Claim::read(&store, 1).unwrap()
+    };
+    claim.write(&store).unwrap();
+    cluster.check_newest();
+    let idle = write_idle(&store, 2, claim.start, 1).unwrap();
+    assert!(is_refused());
+    store.delete(&[idle.name()]).unwrap();
+    (claim.timeline, claim.is_restored) = (3, false);
+    claim.write(&store).unwrap();
+    assert!(is_refused());
+
+    for revision in [1, 2] {
+        store.objects.borrow_mut().clear();
+        claim.start.point.revision = revision;
+        claim.write(&store).unwrap();
+        assert_eq!(is_empty(), Ok(revision == 1));
+    }
+    store.objects.borrow_mut().clear();
+    let later = r#"{"format":2}"#;
+    store
+        .create("00000001/timeline.json", later.into())
+        .unwrap();
+    assert!(is_empty().unwrap_err().text.contains("archive format 2"));
+    assert!(refusal(&store, Identities::default()).contains("archive format 2"));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, restore};
 use crate::store::{EPOCH_MS, Store};
-use rusd_archive::{Identities, Kind, Target};
-use rusd_uploader::Config;
+use rusd_archive::{Claim, Identities, Kind, Target, time};
+use rusd_uploader::{Config, Core, Effect, Head, Job, Outcome, Sample};
 
 fn started(store: &Store, size: u64) -> Cluster<'_> {
     let mut cluster = Cluster::new(store, size, config());
@@ -172,7 +172,7 @@ fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
     assert_eq!(other.nodes[0].core.status().newest_ms, None);
     other.config.restored_from = Some(config().cluster);
     other.restart(0);
-    other.run(2_000, 1);
+    other.run(9_000, 1);
     assert_eq!((failure(&other), timelines(&store)), (None, vec![1, 2]));
     other.check_newest();
     let ambiguous = restore(&store, Identities::default(), Target::Revision(2), Some(2));
@@ -189,7 +189,13 @@ fn a_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
         (failure(&second), timelines(&store)),
         (Some(Kind::Foreign), vec![1])
     );
-    run_both(&mut first, &mut second, 2_000, 0);
+    run_both(&mut first, &mut second, 30_000, 0);
+    assert_eq!(
+        timelines(&store),
+        [1],
+        "an idle cluster has lost the archive"
+    );
+    second.run(14_000, 0);
     assert_eq!((failure(&second), timelines(&store)), (None, vec![1, 2]));
     run_both(&mut first, &mut second, 10_000, 1);
     assert_eq!(
@@ -198,6 +204,92 @@ fn a_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
     );
     assert_eq!(timelines(&store).last(), Some(&2));
     second.check_newest();
+}
+
+#[test]
+fn a_copy_without_a_log_does_not_take_the_archive_of_an_idle_cluster() {
+    let store = Store::new(0);
+    let mut first = started(&store, 1);
+    let mut copy = Cluster::new(&store, 1, config());
+    (0..50).for_each(|_| copy.write());
+    copy.held_max = 0;
+    run_both(&mut first, &mut copy, 30_000, 0);
+    assert_eq!((first.uploaders(), timelines(&store)), (vec![1], vec![1]));
+}
+
+#[test]
+fn an_old_timeline_is_kept_for_the_retention_period_after_its_successor_starts() {
+    let store = Store::new(0);
+    let lost = started(&store, 1);
+    store.advance(3 * RETENTION_MS);
+    let mut empty = Cluster::new(&store, 1, config());
+    empty.run(RETENTION_MS, 1);
+    assert_eq!(timelines(&store), [1, 2]);
+    let restored = restore(&store, Identities::default(), Target::Newest, Some(1)).unwrap();
+    assert_eq!(lost.check(&restored).revision, lost.model.revision);
+    empty.run(2 * RETENTION_MS, 1);
+    assert_eq!(timelines(&store), [2]);
+}
+
+#[test]
+fn a_time_in_a_backlog_from_before_a_restart_is_refused() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    store.failing_percent.set(100);
+    cluster.run(4_000, 1);
+    cluster.restart(0);
+    store.failing_percent.set(0);
+    cluster.run(2_000, 1);
+    let at = |ms| {
+        restore(
+            &store,
+            Identities::default(),
+            Target::Time(EPOCH_MS + ms),
+            None,
+        )
+    };
+    let text = at(5_000).err().unwrap().text;
+    for ms in [2_000, 6_100] {
+        assert!(text.contains(&time::show(EPOCH_MS + ms)), "{text}");
+        assert_eq!(cluster.check(&at(ms).unwrap()).time_ms, EPOCH_MS + ms);
+    }
+}
+
+#[test]
+fn marks_are_thinned_evenly_during_a_long_outage() {
+    let (mut core, mut sample) = (Core::new(config(), 0), Sample::default());
+    sample.leader = Some(1);
+    // Eight hours, during which the first survey gets no answer.
+    for index in 1..=288_000 {
+        (sample.mark.index, sample.mark.time_ms) = (index, EPOCH_MS + index * INTERVAL_MS);
+        core.tick(index * INTERVAL_MS, sample);
+    }
+    let mut head = Head {
+        timeline: 1,
+        ..Head::default()
+    };
+    head.claim = Some(Claim {
+        timeline: 1,
+        id: config().claim_id,
+        cluster: config().cluster,
+        member: 1,
+        is_restored: false,
+        start: head.tip,
+    });
+    (0..2).for_each(|_| core.done(Outcome::Surveyed(Ok(head))));
+    let marks = core.effects().into_iter().find_map(|effect| match effect {
+        Effect::Run(Job::Upload { marks, .. }) => Some(marks),
+        _ => None,
+    });
+    for pair in marks.unwrap().windows(2) {
+        let (before_ms, mark) = (pair[0].time_ms, pair[1]);
+        assert!(mark.time_ms - before_ms <= 2_100, "{pair:?}");
+        let is_merged = mark.index > pair[0].index + 1;
+        assert_eq!(
+            mark.since_ms,
+            u64::from(is_merged) * (before_ms + INTERVAL_MS)
+        );
+    }
 }
 
 #[test]

@@ -42,6 +42,7 @@ impl Member for Mock {
                 time_ms: time::now_ms(),
                 revision: machine.keys().revision().0,
                 keys: machine.sizes().keys,
+                since_ms: 0,
             },
             leader: Some(1),
             members: 1,

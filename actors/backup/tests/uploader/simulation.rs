@@ -80,18 +80,23 @@ fn check_restores(cluster: &Cluster<'_>) {
         end,
     } in store.catalog().windows()
     {
-        let restore =
-            |target| restore(store, Identities::default(), target, Some(timeline)).unwrap();
+        let restore = |target| restore(store, Identities::default(), target, Some(timeline));
         let revision = start.revision
             + store
                 .below(end.revision.abs_diff(start.revision) + 1)
                 .cast_signed();
         assert_eq!(
-            cluster.check(&restore(Target::Revision(revision))).revision,
+            cluster
+                .check(&restore(Target::Revision(revision)).unwrap())
+                .revision,
             revision
         );
         let time_ms = start.time_ms + store.below(end.time_ms - start.time_ms + 1);
-        let last = cluster.check(&restore(Target::Time(time_ms)));
+        let last = match restore(Target::Time(time_ms)) {
+            // A member that has restarted cannot date its backlog.
+            Err(error) if error.text.contains("lacks their times") => continue,
+            restored => cluster.check(&restored.unwrap()),
+        };
         // The end of a full segment is stamped 1 ms early.
         assert!(
             last.time_ms <= time_ms + 1,
