@@ -247,10 +247,17 @@ impl<'a> Cluster<'a> {
             }
             result
         });
-        result.map_err(|error| {
-            format!("{error}. {written} keys were written. It is safe to run the command again")
-        })
+        let advice = how_to_repeat(restored);
+        result.map_err(|error| format!("{error}. {written} keys were written. {advice}"))
     }
+}
+
+/// A relative time means a later point in each run, which may be after the deletion.
+fn how_to_repeat(restored: &Restored) -> String {
+    let (revision, timeline) = (restored.point.revision, restored.claim.timeline);
+    format!(
+        "To repeat the command for the same point, give --to-revision {revision} --timeline {timeline} and no time"
+    )
 }
 
 /// Visits the archived keys in order, a few at a time.
@@ -325,8 +332,10 @@ pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)
     let replayed = replay(args).map_err(|error| error.text)?;
     let restored = &replayed.restored;
     eprintln!(
-        "replayed timeline {} to {}",
-        restored.claim.timeline, restored.point
+        "replayed timeline {} to {}\n{}",
+        restored.claim.timeline,
+        restored.point,
+        how_to_repeat(restored)
     );
     let mut report = Report {
         revision: restored.point.revision,

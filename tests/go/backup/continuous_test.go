@@ -130,7 +130,7 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 		return "absent"
 	}
 	undelete(0, "", []string{"--dry-run"}, `create +/k/kept`, `exists +/k/changed`, `lease is gone +/k/gone`, "71 of 73")
-	undelete(1, "n\n", nil, "Nothing was written")
+	undelete(1, "n\n", nil, "Nothing was written", `--to-revision \d+ --timeline 1`)
 	undelete(1, "", nil, "Nothing was written")
 	equal(t, "the revision", h.Need(m.c.Get(m.ctx, "k"))(t).Header.Revision, last)
 	undelete(0, "y\n", nil, "Wrote 71 of 73")
