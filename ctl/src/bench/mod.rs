@@ -126,7 +126,7 @@ impl Signals {
         })
     }
 
-    /// Lets a step end unless this is the second signal. A closing terminal can send SIGHUP twice, so that never counts.
+    /// Lets a step end unless this is the second signal. SIGHUP does not count: a terminal can send it twice.
     async fn finish<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {
         let mut step = std::pin::pin!(step);
         loop {
