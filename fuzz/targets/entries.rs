@@ -58,6 +58,16 @@ fn corpus() -> Vec<Case> {
         .collect();
     cases.push(all.iter().map(request).collect());
     cases.push(conf_changes);
+    // The tombstone of an empty key would make the restart report damage.
+    let put = InternalRaftRequest {
+        put: Some(pb::PutRequest::default()),
+        ..InternalRaftRequest::default()
+    };
+    let delete = InternalRaftRequest {
+        delete_range: Some(pb::DeleteRangeRequest::default()),
+        ..InternalRaftRequest::default()
+    };
+    cases.push(vec![request(&put), request(&delete)]);
     // The entry of a new leader.
     cases.push(vec![part(REQUEST, b"")]);
     cases

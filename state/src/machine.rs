@@ -329,7 +329,7 @@ impl StateMachine {
     }
 
     fn put(&mut self, request: &pb::PutRequest, wanted: bool) -> Result<Applied, KvError> {
-        put::check_lease(&self.leases, request)?;
+        put::check_request(&self.leases, request)?;
         let mut txn = self.store.begin();
         let (response, lease) = put::execute(&mut txn, request, wanted)?;
         let end = txn.end();

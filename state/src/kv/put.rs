@@ -17,14 +17,18 @@ pub(crate) fn check(
     leases: &Leases,
     request: &pb::PutRequest,
 ) -> Result<(), KvError> {
-    check_lease(leases, request)?;
+    check_request(leases, request)?;
     if keeps_something(request) && reader.get(&request.key, At::Newest)?.is_none() {
         return Err(EtcdError::KeyNotFound.into());
     }
     Ok(())
 }
 
-pub(crate) fn check_lease(leases: &Leases, request: &pb::PutRequest) -> Result<(), EtcdError> {
+/// Also refuses an empty key, which only a faulty peer proposes: its tombstone would be an empty record.
+pub(crate) fn check_request(leases: &Leases, request: &pb::PutRequest) -> Result<(), EtcdError> {
+    if request.key.is_empty() {
+        return Err(EtcdError::EmptyKey);
+    }
     let lease = LeaseId(request.lease);
     if lease.is_some() && !leases.contains(lease) {
         return Err(EtcdError::LeaseNotFound);
