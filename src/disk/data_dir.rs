@@ -13,6 +13,7 @@
 //! Scripts written for etcd delete, move and copy `member/`, so all state is in there. `snap/db` is a file for etcd and
 //! a directory here: etcd fails to open it, and stops before it writes anything.
 
+use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, names};
 use super::plan::{Found, Part};
 use super::{adoption, migration};
@@ -171,7 +172,7 @@ pub struct DataDir {
     pub store: PathBuf,
     /// Whether it holds nothing yet.
     pub is_new: bool,
-    _locks: Vec<File>,
+    _locks: Vec<HeldLock>,
 }
 
 impl DataDir {
@@ -277,13 +278,13 @@ pub(super) fn make_private(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Takes the lock of format 1, which an earlier version holds while it serves the directory.
-fn old_lock(layout: &Layout, found: &Found) -> Result<Option<File>, DataDirError> {
+fn old_lock(layout: &Layout, found: &Found) -> Result<Option<HeldLock>, DataDirError> {
     let lock = || lock(&layout.root, &layout.root);
     found.needs_old_lock().then(lock).transpose()
 }
 
 /// Takes the lock file in `dir`, which belongs to the data directory `root`.
-pub(super) fn lock(dir: &Path, root: &Path) -> Result<File, DataDirError> {
+pub(super) fn lock(dir: &Path, root: &Path) -> Result<HeldLock, DataDirError> {
     let path = dir.join(LOCK_FILE);
     let mut file = OpenOptions::new()
         .read(true)
@@ -300,7 +301,7 @@ pub(super) fn lock(dir: &Path, root: &Path) -> Result<File, DataDirError> {
     file.set_len(0)
         .and_then(|()| write!(file, "{}", std::process::id()))
         .map_err(|source| io_error("write", &path, source))?;
-    Ok(file)
+    Ok(HeldLock(file))
 }
 
 /// The error for a lock file that another process holds.

@@ -17,6 +17,7 @@ pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;
+mod held_lock;
 pub(crate) mod inherited;
 mod layout;
 mod log;

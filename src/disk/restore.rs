@@ -4,6 +4,7 @@
 //! member could come to the data, and each that joins is sent the state in turn.
 
 use super::DataDir;
+use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, UNFINISHED};
 use super::offline::OfflineError;
 use rusd_messages::MemberId;
@@ -71,7 +72,7 @@ impl Restoring {
         log_dir: Option<&Path>,
     ) -> Result<bool, OfflineError> {
         let member = path.join("member");
-        let lock = File::open(member.join(LOCK_FILE)).ok();
+        let lock = File::open(member.join(LOCK_FILE)).ok().map(HeldLock);
         if path.join(FORMAT_FILE).exists() || lock.as_ref().is_some_and(|it| it.try_lock().is_err())
         {
             return Ok(false);

@@ -8,6 +8,7 @@
 //! take part in its cluster does not matter here.
 
 use super::data_dir::in_use;
+use super::held_lock::HeldLock;
 use super::layout::{self, LOCK_FILE, Layout};
 use super::offline::{OfflineError, copy_state};
 use super::plan::Part;
@@ -32,7 +33,7 @@ pub struct Stopped {
     log: PathBuf,
     store: PathBuf,
     has_log: bool,
-    _locks: Vec<File>,
+    _locks: Vec<HeldLock>,
 }
 
 impl Stopped {
@@ -129,7 +130,7 @@ fn layout_of(path: &Path, log_dir: Option<&Path>) -> io::Result<Layout> {
 }
 
 /// Keeps a server from taking a lock file. A copy of a directory may lack the file.
-fn lock_shared(path: &Path, root: &Path) -> Result<Option<File>, OfflineError> {
+fn lock_shared(path: &Path, root: &Path) -> Result<Option<HeldLock>, OfflineError> {
     if !path.is_file() {
         return Ok(None);
     }
@@ -137,7 +138,7 @@ fn lock_shared(path: &Path, root: &Path) -> Result<Option<File>, OfflineError> {
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(in_use(&file, root).into()),
         // Any other error is that of a file system without locks, on which no member runs.
-        _ => Ok(Some(file)),
+        _ => Ok(Some(HeldLock(file))),
     }
 }
 

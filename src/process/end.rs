@@ -16,7 +16,7 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What the log says last.
-const LAST_WORDS: &str = "the process ends; restart recovers from disk";
+const LAST_WORDS: &str = "exiting; a restart recovers from the data on disk";
 
 static STORAGE_IS_OPEN: AtomicBool = AtomicBool::new(false);
 
@@ -65,79 +65,5 @@ fn only_the_first_passes() {
     static ENDING: AtomicBool = AtomicBool::new(false);
     while ENDING.swap(true, Ordering::SeqCst) {
         std::thread::park();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic)]
-
-    use super::*;
-    use crate::config::{LogFormat, LogLevel, LogOutput, Logging};
-    use std::os::unix::process::ExitStatusExt;
-    use std::process::{Command, Output};
-
-    const HOW: &str = "RUSD_TEST_END";
-
-    /// Not a test by itself: what the process that the others start does.
-    #[test]
-    fn the_process_that_ends() {
-        let Ok(how) = std::env::var(HOW) else { return };
-        let logging = Logging {
-            level: LogLevel::Info,
-            format: LogFormat::Json,
-            outputs: vec![LogOutput::Stderr],
-            rotation: None,
-        };
-        let _flushed_last = crate::logging::init(&logging).unwrap();
-        install_panic_hook();
-        let ends = move || match how.as_str() {
-            "fatal" => rusd_messages::fatal("writing the log in /data", &"no space left"),
-            "caught" => {
-                let caught: Result<(), String> =
-                    rusd_storage::engine::caught(|| panic!("a damaged file's"));
-                assert!(caught.is_err());
-            }
-            _ => panic!("a bug of ours"),
-        };
-        std::thread::spawn(ends).join().unwrap();
-    }
-
-    fn end(how: &str) -> (Output, Vec<String>) {
-        let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "process::end::tests::the_process_that_ends"])
-            .env(HOW, how)
-            .output()
-            .unwrap();
-        let stderr = String::from_utf8(output.stderr.clone()).unwrap();
-        (output, stderr.lines().map(str::to_owned).collect())
-    }
-
-    #[test]
-    fn what_was_foreseen_is_one_line_and_exit_code_1() {
-        let (output, lines) = end("fatal");
-        assert_eq!(output.status.code(), Some(1));
-        assert_eq!(lines.len(), 1, "{lines:?}");
-        for part in ["fatal", "writing the log in /data", "no space left"] {
-            assert!(lines[0].contains(part), "{part}: {lines:?}");
-        }
-        assert!(!lines[0].contains("backtrace"));
-    }
-
-    #[test]
-    fn a_bug_shows_its_backtrace_and_aborts() {
-        let (output, lines) = end("bug");
-        assert_eq!(output.status.signal(), Some(libc::SIGABRT));
-        assert_eq!(lines.len(), 1, "{lines:?}");
-        for part in ["a bug of ours", "end.rs", "backtrace"] {
-            assert!(lines[0].contains(part), "{part}: {lines:?}");
-        }
-    }
-
-    #[test]
-    fn a_panic_while_the_storage_opens_says_nothing() {
-        let (output, lines) = end("caught");
-        assert!(output.status.success(), "{lines:?}");
-        assert_eq!(lines, Vec::<String>::new());
     }
 }

@@ -16,6 +16,7 @@ mod tests;
 pub(super) use switch::{is_committed, resume};
 
 use super::data_dir::{DataDir, DataDirError, io_error, lock, make_private};
+use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, Layout, has_etcd_log, is_same};
 use super::plan::Part;
 use crate::peer::Survey;
@@ -84,7 +85,7 @@ impl Locked {
 pub(crate) struct EtcdDir {
     layout: Layout,
     /// Holds the lock that bbolt takes.
-    backend: File,
+    backend: HeldLock,
 }
 
 impl EtcdDir {
@@ -171,7 +172,7 @@ impl EtcdDir {
 /// A directory that can be adopted, as far as that is known without reading the keys.
 pub(crate) struct Checked {
     layout: Layout,
-    backend: File,
+    backend: HeldLock,
     places: Places,
     settings: Settings,
     adoptee: Adoptee<File>,
@@ -208,7 +209,7 @@ impl Checked {
     }
 
     /// Does before the commit point what a start may lack the permission for. Returns rusd's lock.
-    fn take_over(&self) -> Result<File, DataDirError> {
+    fn take_over(&self) -> Result<HeldLock, DataDirError> {
         make_private(&self.places.wal)?;
         let owner = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.uid());
         let (etcd_uid, rusd_uid) = (owner(&self.places.db()), owner(&self.places.staging()));
@@ -241,12 +242,12 @@ fn wal_names(places: &Places) -> Result<Vec<String>, DataDirError> {
 }
 
 /// Takes the lock that etcd holds on its backend. NFS grants it only on a file that is open for writing.
-fn lock_backend(layout: &Layout) -> Result<File, DataDirError> {
+fn lock_backend(layout: &Layout) -> Result<HeldLock, DataDirError> {
     let path = layout.place(Part::Store);
     let file = OpenOptions::new().read(true).write(true).open(&path);
     let file = file.map_err(|source| not_adopted(layout, io_error("open", &path, source)))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(HeldLock(file)),
         Err(TryLockError::WouldBlock) => Err(not_adopted(layout, IN_USE)),
         Err(TryLockError::Error(source)) => Err(io_error("lock", &path, source)),
     }

@@ -10,6 +10,7 @@ mod plan;
 pub use error::RevertError;
 
 use super::data_dir::{in_use, io_error};
+use super::held_lock::HeldLock;
 use super::layout::{self, FORMAT_FILE, LOCK_FILE, Layout, REVERTING};
 use super::plan::{Part, Top};
 use super::stopped::{DEPTH_MAX, copy_tree};
@@ -34,7 +35,7 @@ const SCRATCH: &str = "scratch.staged";
 /// A locked data directory. Dropping it before the commit point removes the staged files.
 pub struct Revert {
     layout: Layout,
-    lock: File,
+    lock: HeldLock,
     /// A copy of a directory may lack the lock file.
     has_created_lock: bool,
 }
@@ -81,7 +82,7 @@ impl Revert {
         }
         let revert = Self {
             layout,
-            lock,
+            lock: HeldLock(lock),
             has_created_lock,
         };
         if has_created_lock {
