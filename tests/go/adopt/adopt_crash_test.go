@@ -68,14 +68,14 @@ func TestAKillAtAnyStepLeavesEtcdsDirectoryOrOneThatRusdFinishes(t *testing.T) {
 				served++
 				m := start(t, etcd, dir, flags...)
 				equal(t, fmt.Sprint("etcd's state at step ", step), m.state(t), want)
-				m.put(t, 1, 1)
+				m.Put(t, 1, 1)
 				want = m.state(t)
 				m.Kill()
 				flags = append(flags, adopt)
 			}
 			m := start(t, rusd, dir, flags...)
 			equal(t, fmt.Sprint("rusd's state at step ", step), m.state(t), want)
-			m.c.Close()
+			m.Client.Close()
 			m.Kill()
 			equal(t, "leftovers", len(h.Need(filepath.Glob(dir+"/data/member/*/adopting"))(t)), 0)
 			h.Check(t, os.RemoveAll(dir))

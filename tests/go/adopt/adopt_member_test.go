@@ -19,24 +19,24 @@ func TestAStoppedMemberContinuesAsRusd(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, etcd string) {
 		// Snapshots are written, and the membership changes before and after the last.
 		m := start(t, etcd, t.TempDir(), "--snapshot-count=10")
-		gone := h.Need(m.c.MemberAddAsLearner(m.ctx, []string{unusedURL(t)}))(t).Member.ID
+		gone := h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{unusedURL(t)}))(t).Member.ID
 		m.live(t)
 		m = m.secure(t)
-		h.Need(m.c.MemberRemove(m.ctx, gone))(t)
-		h.Need(m.c.MemberAddAsLearner(m.ctx, []string{unusedURL(t)}))(t)
+		h.Need(m.Client.MemberRemove(m.Ctx, gone))(t)
+		h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{unusedURL(t)}))(t)
 		// rusd clears a NOSPACE alarm of its own when it has space.
 		alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}
-		h.Need(clientv3.RetryMaintenanceClient(m.c, m.c.ActiveConnection()).Alarm(m.ctx, alarm))(t)
-		want, term := m.state(t), h.Need(m.c.Status(m.ctx, m.Addr))(t).RaftTerm
+		h.Need(clientv3.RetryMaintenanceClient(m.Client, m.Client.ActiveConnection()).Alarm(m.Ctx, alarm))(t)
+		want, term := m.state(t), h.Need(m.Client.Status(m.Ctx, m.Addr))(t).RaftTerm
 		m.stop(t)
 
 		contains(t, refusal(t, rusd, m.Dir), adopt)
 		m = start(t, rusd, m.Dir, adopt)
 		equal(t, "state", m.state(t), want)
-		equal(t, "term after one election", h.Need(m.c.Status(m.ctx, m.Addr))(t).RaftTerm, term+1)
+		equal(t, "term after one election", h.Need(m.Client.Status(m.Ctx, m.Addr))(t).RaftTerm, term+1)
 		log := m.LogTail(1000)
 		contains(t, log, "converting etcd's backend", "adopted etcd's data directory")
-		h.Need(m.c.AlarmDisarm(m.ctx, &clientv3.AlarmMember{}))(t)
+		h.Need(m.Client.AlarmDisarm(m.Ctx, &clientv3.AlarmMember{}))(t)
 		m.live(t)
 		want = m.state(t)
 		m.Kill()
@@ -66,7 +66,7 @@ func TestAKilledMemberLosesNothingThatIsOnlyInItsWAL(t *testing.T) {
 		m := start(t, etcd, dir, wal)
 		m.live(t)
 		m = m.secure(t)
-		h.Need(m.c.MemberAddAsLearner(m.ctx, []string{unusedURL(t)}))(t)
+		h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{unusedURL(t)}))(t)
 		want := m.state(t)
 		m.Kill()
 		// No commit of the backend since the start has reached the disk.
@@ -100,15 +100,15 @@ func TestAnUnfinishedCompactionIsFinished(t *testing.T) {
 	equal(t, "etcd has finished", strings.Contains(m.LogTail(1000), "finished scheduled compaction"), false)
 	m = start(t, rusd, m.Dir, adopt)
 	equal(t, "state", m.state(t), want)
-	revision := h.Need(m.c.Put(m.ctx, "k", "v"))(t).Header.Revision
-	h.Need(m.c.Compact(m.ctx, revision, clientv3.WithCompactPhysical()))(t)
+	revision := h.Need(m.Client.Put(m.Ctx, "k", "v"))(t).Header.Revision
+	h.Need(m.Client.Compact(m.Ctx, revision, clientv3.WithCompactPhysical()))(t)
 }
 
 func TestARestoredAndAForcedMemberAreAdopted(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, etcd string) {
 		m := start(t, etcd, t.TempDir())
 		m.live(t)
-		h.Need(m.c.MemberAddAsLearner(m.ctx, []string{unusedURL(t)}))(t)
+		h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{unusedURL(t)}))(t)
 		m.stop(t)
 		restored := t.TempDir()
 		etcdutl := h.EtcdutlBin() + strings.TrimPrefix(etcd, h.EtcdBin())
@@ -130,8 +130,8 @@ func TestAWALOfSeveralFilesAndEachEngine(t *testing.T) {
 	}
 	m := start(t, etcds["3.6"], t.TempDir(), "--snapshot-count=20")
 	for range 3 {
-		m.put(t, 200, 330_000)
-		h.Need(m.c.Delete(m.ctx, "/k/", clientv3.WithPrefix()))(t)
+		m.Put(t, 200, 330_000)
+		h.Need(m.Client.Delete(m.Ctx, "/k/", clientv3.WithPrefix()))(t)
 		m.live(t)
 	}
 	want := m.state(t)

@@ -43,14 +43,14 @@ func TestADamagedOrUnknownDirectoryIsRefusedAndUnchanged(t *testing.T) {
 
 func TestARunningEtcdIsLeftAlone(t *testing.T) {
 	m := start(t, etcds["3.6"], t.TempDir())
-	m.put(t, 1, 1)
+	m.Put(t, 1, 1)
 	// In the second directory only the WAL is locked, as for a moment during a defragmentation.
 	copied := clone(t, m.Dir)
 	h.Check(t, os.RemoveAll(copied+"/data/member/wal"))
 	for _, flag := range []string{"--data-dir=" + m.DataDir(), "--wal-dir=" + m.DataDir() + "/member/wal"} {
 		contains(t, refusal(t, rusd, copied, adopt, flag), "is running on it")
 	}
-	m.put(t, 2, 1)
+	m.Put(t, 2, 1)
 	equal(t, "staged files", strings.Contains(tree(t, m.Dir), "adopting"), false)
 }
 

@@ -19,7 +19,7 @@ import (
 
 func TestDamagedSnapshotsAreRefusedAndLeaveNothing(t *testing.T) {
 	m := rusd.start(t, "")
-	m.live(t)
+	m.WriteHistory(t)
 	whole := h.Need(os.ReadFile(m.save(t)))(t)
 	image := whole[:len(whole)-32]
 	with := func(old, new string) []byte { return bytes.ReplaceAll(whole, []byte(old), []byte(new)) }
@@ -49,7 +49,7 @@ func TestDamagedSnapshotsAreRefusedAndLeaveNothing(t *testing.T) {
 	}
 	refused(t, "does not match", "snapshot", "status", file)
 	h.Check(t, os.WriteFile(file, image, 0o600))
-	equal(t, "state", rusd.start(t, rusd.restore(t, file, "--skip-hash-check")).state(t), m.state(t))
+	equal(t, "state", rusd.start(t, rusd.restore(t, file, "--skip-hash-check")).State(t), m.State(t))
 }
 
 func TestATornLogIsImportedAndADamagedOneIsNot(t *testing.T) {
@@ -67,17 +67,17 @@ func TestATornLogIsImportedAndADamagedOneIsNot(t *testing.T) {
 	clear(log[sector:])
 	h.Check(t, os.WriteFile(file, log, 0o600))
 	imported := rusd.start(t, rusd.restore(t, dir))
-	equal(t, "state", imported.state(t), etcd.start(t, filepath.Dir(dir)).state(t))
+	equal(t, "state", imported.State(t), etcd.start(t, filepath.Dir(dir)).State(t))
 }
 
 func TestADeniedWriteInTheLogNeverTakesEffect(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, k kind) {
 		dir, want := crashed(t, k, func(m member) {
-			_, err := connect(t, m.Server, "reader").c.Put(m.ctx, "/k/denied", "")
+			_, err := connect(t, m.Server, "reader").Client.Put(m.Ctx, "/k/denied", "")
 			equal(t, "a reader's put", err, rpctypes.ErrPermissionDenied)
 		})
 		if k == etcd {
-			equal(t, "state", rusd.start(t, rusd.restore(t, dir)).state(t), want)
+			equal(t, "state", rusd.start(t, rusd.restore(t, dir)).State(t), want)
 		} else {
 			refused(t, "may or may not have permitted", "hashkv", dir)
 		}
@@ -86,10 +86,10 @@ func TestADeniedWriteInTheLogNeverTakesEffect(t *testing.T) {
 
 func TestASaveThatIsKilledHarmsNobody(t *testing.T) {
 	m := rusd.start(t, "")
-	m.put(t, 100, 100_000)
+	m.Put(t, 100, 100_000)
 	leaving := m
 	var leave context.CancelFunc
-	leaving.ctx, leave = context.WithCancel(m.ctx)
+	leaving.Ctx, leave = context.WithCancel(m.Ctx)
 	for range 8 {
 		h.Need(leaving.stream(t).Recv())(t)
 	}
@@ -99,8 +99,8 @@ func TestASaveThatIsKilledHarmsNobody(t *testing.T) {
 	// This waits for all pins to be gone.
 	m.liveAndCompact(t)
 
-	m.put(t, 100, 100_000)
-	want, stream := m.state(t), m.stream(t)
+	m.Put(t, 100, 100_000)
+	want, stream := m.State(t), m.stream(t)
 	_, err = stream.Recv()
 	h.Check(t, err)
 	m.Kill()
@@ -108,7 +108,7 @@ func TestASaveThatIsKilledHarmsNobody(t *testing.T) {
 		_, err = stream.Recv()
 	}
 	equal(t, "the stream seems complete", err == io.EOF, false)
-	equal(t, "state", rusd.start(t, m.Dir).state(t), want)
+	equal(t, "state", rusd.start(t, m.Dir).State(t), want)
 }
 
 func TestARestoreThatIsKilledIsNotServed(t *testing.T) {

@@ -35,7 +35,7 @@ type listing struct {
 func (m member) awaitArchived(t *testing.T, url string) (listed listing) {
 	t.Helper()
 	// The write also carries earlier entries that made no revision.
-	revision := h.Need(m.c.Put(m.ctx, "/mark", ""))(t).Header.Revision
+	revision := h.Need(m.Client.Put(m.Ctx, "/mark", ""))(t).Header.Revision
 	err := h.Until(2*h.Patience, func() error {
 		out, err := exec.Command(rusd.tool, "backup", "list", url, "-wjson").Output()
 		if err != nil {
@@ -85,33 +85,33 @@ func TestARusdFollowerBacksUpEtcdAndEtcdRestoresIt(t *testing.T) {
 	m.awaitArchived(t, url)
 	m.liveAndCompact(t)
 	m = m.secure(t)
-	m.live(t)
+	m.WriteHistory(t)
 	equal(t, "windows", len(m.awaitArchived(t, url).Windows), 1)
-	want := m.state(t)
+	want := m.State(t)
 
 	run(t, rusd.tool, "backup", "verify", url)
 	file := filepath.Join(t.TempDir(), "snapshot.db")
 	run(t, rusd.tool, "backup", "restore", url, "--output", file)
-	equal(t, "the restored state", etcd.start(t, etcd.restore(t, file)).state(t), want)
+	equal(t, "the restored state", etcd.start(t, etcd.restore(t, file)).State(t), want)
 }
 
 func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	t.Parallel()
 	url := "file://" + t.TempDir()
 	m := rusd.start(t, t.TempDir(), quickBackup, "--backup-url="+url).secure(t)
-	kept, gone := h.Need(m.c.Grant(m.ctx, 7200))(t).ID, h.Need(m.c.Grant(m.ctx, 7200))(t).ID
-	m.put(t, 70, 10)
+	kept, gone := h.Need(m.Client.Grant(m.Ctx, 7200))(t).ID, h.Need(m.Client.Grant(m.Ctx, 7200))(t).ID
+	m.Put(t, 70, 10)
 	for key, lease := range map[string]clientv3.LeaseID{"/k/kept": kept, "/k/gone": gone, "/k/changed": 0, "/other": 0} {
-		h.Need(m.c.Put(m.ctx, key, "old", clientv3.WithLease(lease)))(t)
+		h.Need(m.Client.Put(m.Ctx, key, "old", clientv3.WithLease(lease)))(t)
 	}
 	before := m.awaitArchived(t, url).Windows[0].To.Time
 	// Stamps may repeat, so the deletion waits for a later one.
 	for m.awaitArchived(t, url).Windows[0].To.Time == before {
 	}
-	h.Need(m.c.Revoke(m.ctx, gone))(t)
-	h.Need(m.c.Delete(m.ctx, "/", clientv3.WithPrefix()))(t)
-	last := h.Need(m.c.Put(m.ctx, "/k/changed", "new"))(t).Header.Revision
-	h.Need(m.c.Compact(m.ctx, last))(t)
+	h.Need(m.Client.Revoke(m.Ctx, gone))(t)
+	h.Need(m.Client.Delete(m.Ctx, "/", clientv3.WithPrefix()))(t)
+	last := h.Need(m.Client.Put(m.Ctx, "/k/changed", "new"))(t).Header.Revision
+	h.Need(m.Client.Compact(m.Ctx, last))(t)
 
 	undelete := func(status int, input string, flags []string, texts ...string) {
 		t.Helper()
@@ -124,7 +124,7 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 		}
 	}
 	value := func(key string) string {
-		for _, kv := range h.Need(m.c.Get(m.ctx, key))(t).Kvs {
+		for _, kv := range h.Need(m.Client.Get(m.Ctx, key))(t).Kvs {
 			return fmt.Sprint(string(kv.Value), " ", kv.Lease)
 		}
 		return "absent"
@@ -132,7 +132,7 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	undelete(0, "", []string{"--dry-run"}, `create +/k/kept`, `exists +/k/changed`, `lease is gone +/k/gone`, "71 of 73")
 	undelete(1, "n\n", nil, "Nothing was written", `--to-revision \d+ --timeline 1`)
 	undelete(1, "", nil, "Nothing was written")
-	equal(t, "the revision", h.Need(m.c.Get(m.ctx, "k"))(t).Header.Revision, last)
+	equal(t, "the revision", h.Need(m.Client.Get(m.Ctx, "k"))(t).Header.Revision, last)
 	undelete(0, "y\n", nil, "Wrote 71 of 73")
 	got := []string{value("/k/kept"), value("/k/gone"), value("/k/changed"), value("/other"), value("/k/00000000")}
 	equal(t, "keys", strings.Join(got, ","), fmt.Sprintf("old %d,absent,new 0,absent,vvvvvvvvvv 0", kept))

@@ -58,7 +58,7 @@ func TestEtcdRefusesTheDirectoryOfRusdWithoutWriting(t *testing.T) {
 		wal := t.TempDir()
 		for _, flags := range [][]string{nil, {"--wal-dir=" + wal}} {
 			m := rusd.start(t, "", flags...)
-			m.put(t, 1, 1)
+			m.Put(t, 1, 1)
 			m.Kill()
 			before := tree(t, m.DataDir()) + tree(t, wal)
 			log := k.refusal(t, m.Dir, flags...)
@@ -70,37 +70,37 @@ func TestEtcdRefusesTheDirectoryOfRusdWithoutWriting(t *testing.T) {
 
 func TestADirectoryWithDataOfBothServersIsRefusedAndThenMigrated(t *testing.T) {
 	m := rusd.start(t, "")
-	m.live(t)
-	want := m.state(t)
+	m.WriteHistory(t)
+	want := m.State(t)
 	m.Kill()
 	toFormat1(t, m.DataDir())
 	etcd.start(t, m.Dir).Kill()
 	log := rusd.refusal(t, m.Dir)
 	equal(t, log, strings.Contains(log, "both rusd and Go etcd"), true)
 	h.Check(t, os.Rename(m.DataDir()+"/member", m.Dir+"/aside"))
-	equal(t, "state", rusd.start(t, m.Dir).state(t), want)
+	equal(t, "state", rusd.start(t, m.Dir).State(t), want)
 	equal(t, "files", fmt.Sprint(h.Need(os.ReadDir(m.DataDir()))(t)), "[d member/]")
 }
 
 func TestScriptsDeleteAndReplaceMember(t *testing.T) {
 	m := rusd.start(t, "")
-	m.live(t)
-	want, restored := m.state(t), rusd.restore(t, m.save(t))
+	m.WriteHistory(t)
+	want, restored := m.State(t), rusd.restore(t, m.save(t))
 	m.Kill()
 	h.Check(t, os.RemoveAll(m.DataDir()+"/member"))
 	m = rusd.start(t, m.Dir)
-	equal(t, "keys after a reset", strings.HasPrefix(m.keys(t, 0), "0 keys"), true)
+	equal(t, "keys after a reset", strings.HasPrefix(m.Keys(t, 0), "0 keys"), true)
 	m.Kill()
 	h.Check(t, os.RemoveAll(m.DataDir()+"/member"))
 	run(t, "cp", "-r", restored+"/data/member", m.DataDir())
-	equal(t, "state", rusd.start(t, m.Dir).state(t), want)
+	equal(t, "state", rusd.start(t, m.Dir).State(t), want)
 }
 
 func TestALogWithoutItsMemberIsRefused(t *testing.T) {
 	flag := "--wal-dir=" + t.TempDir()
 	m := rusd.start(t, "", flag)
-	m.put(t, 1, 1)
-	want := m.state(t)
+	m.Put(t, 1, 1)
+	want := m.State(t)
 	m.Kill()
 	// A start without the flag leaves nothing that is in the way later.
 	rusd.refusal(t, m.Dir)
@@ -108,5 +108,5 @@ func TestALogWithoutItsMemberIsRefused(t *testing.T) {
 	log := rusd.refusal(t, m.Dir, flag)
 	equal(t, log, strings.Contains(log, "holds a Raft log, but"), true)
 	h.Check(t, os.Rename(m.Dir+"/aside", m.DataDir()+"/member"))
-	equal(t, "state", rusd.start(t, m.Dir, flag).state(t), want)
+	equal(t, "state", rusd.start(t, m.Dir, flag).State(t), want)
 }

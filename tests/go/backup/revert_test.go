@@ -30,7 +30,7 @@ var revertible = map[string]kind{
 
 func (m member) ids(t *testing.T) string {
 	t.Helper()
-	header := h.Need(m.c.Status(m.ctx, m.Addr))(t).Header
+	header := h.Need(m.Client.Status(m.Ctx, m.Addr))(t).Header
 	return fmt.Sprintf("cluster %x, member %x", header.ClusterId, header.MemberId)
 }
 
@@ -44,8 +44,8 @@ func TestRevertGivesEtcdAKilledMemberWithItsIdentity(t *testing.T) {
 			m := rusd.start(t, "", flags...)
 			m.liveAndCompact(t)
 			m = m.secure(t)
-			m.live(t)
-			want, ids := m.state(t), m.ids(t)
+			m.WriteHistory(t)
+			want, ids := m.State(t), m.ids(t)
 			m.Kill()
 
 			run(t, rusd.tool, "revert", "--data-dir", m.DataDir(), wal, "--target-version", k.minor)
@@ -53,16 +53,16 @@ func TestRevertGivesEtcdAKilledMemberWithItsIdentity(t *testing.T) {
 			equal(t, "a second run does nothing", strings.HasPrefix(again, "nothing to do"), true)
 			equal(t, "rusd refuses", strings.Contains(rusd.refusal(t, m.Dir, wal), "made by Go etcd"), true)
 			m = k.start(t, m.Dir, wal)
-			equal(t, "state", m.state(t), want)
+			equal(t, "state", m.State(t), want)
 			equal(t, "ids", m.ids(t), ids)
 
 			// etcd appends to the WAL, changes the membership that it was given, and reads both again.
-			m.live(t)
-			learner := h.Need(m.c.MemberAddAsLearner(m.ctx, []string{"http://127.0.0.1:1"}))(t).Member
-			h.Need(m.c.MemberRemove(m.ctx, learner.ID))(t)
-			want = m.state(t)
+			m.WriteHistory(t)
+			learner := h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{"http://127.0.0.1:1"}))(t).Member
+			h.Need(m.Client.MemberRemove(m.Ctx, learner.ID))(t)
+			want = m.State(t)
 			m.Kill()
-			equal(t, "state after a restart", k.start(t, m.Dir, wal).state(t), want)
+			equal(t, "state after a restart", k.start(t, m.Dir, wal).State(t), want)
 		})
 	}
 }
@@ -77,12 +77,12 @@ func strand(t *testing.T, ops ...clientv3.Op) (leader, follower *h.Member, term 
 	h.Check(t, h.Until(h.Patience, func() error {
 		h.Check(t, c.Lead(leader))
 		m := connect(t, leader.Server, "")
-		m.put(t, 1, 1)
+		m.Put(t, 1, 1)
 		term = h.Need(leader.Status())(t).RaftTerm
 		follower.Kill()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		m.c.Txn(ctx).Then(ops...).Commit()
+		m.Client.Txn(ctx).Then(ops...).Commit()
 		leader.Kill()
 		if strings.Contains(run(t, "sh", "-c", `cat "$0"/member/wal/*.raftlog`, leader.DataDir()), "unacknowledged") {
 			return nil
@@ -105,7 +105,7 @@ func TestRevertKeepsTheTermAndUncommittedEntries(t *testing.T) {
 	h.Check(t, reverted.WaitReady(h.Patience))
 	// Only the member with the longer log can win the election.
 	m := connect(t, follower.Server, "")
-	equal(t, "the entry is committed", h.Need(m.c.Get(m.ctx, "unacknowledged"))(t).Count, 1)
+	equal(t, "the entry is committed", h.Need(m.Client.Get(m.Ctx, "unacknowledged"))(t).Count, 1)
 	equal(t, "etcd began in the term", strings.Contains(reverted.LogTail(1000), fmt.Sprintf("%x became follower at term %d\"", leader.ID, term)), true)
 }
 
@@ -113,7 +113,7 @@ func TestARefusedRevertChangesNothing(t *testing.T) {
 	t.Parallel()
 	wal := t.TempDir()
 	m := rusd.start(t, "", "--wal-dir="+wal)
-	m.live(t)
+	m.WriteHistory(t)
 	dir := m.DataDir()
 	revert := []string{"revert", "--data-dir", dir, "--wal-dir", wal}
 	unchanged := func(reason string, args ...string) {
@@ -124,12 +124,12 @@ func TestARefusedRevertChangesNothing(t *testing.T) {
 	}
 	refused(t, "in use", append(revert, "--timeout=1ms")...)
 	add := &pb.MemberAddRequest{PeerURLs: []string{"unix://a:b"}, IsLearner: true}
-	odd := h.Need(pb.NewClusterClient(m.c.ActiveConnection()).MemberAdd(m.ctx, add))(t).Member
+	odd := h.Need(pb.NewClusterClient(m.Client.ActiveConnection()).MemberAdd(m.Ctx, add))(t).Member
 	h.Check(t, m.Terminate(h.Patience))
 	unchanged(fmt.Sprintf("etcdctl member update %x", odd.ID), revert...)
 
 	m = rusd.start(t, m.Dir, "--wal-dir="+wal)
-	h.Need(m.c.MemberRemove(m.ctx, odd.ID))(t)
+	h.Need(m.Client.MemberRemove(m.Ctx, odd.ID))(t)
 	h.Check(t, m.Terminate(h.Patience))
 	unchanged("the cluster version is 3.7", append(revert, "--target-version=3.6")...)
 	unchanged("--wal-dir", "revert", "--data-dir", dir)
@@ -154,14 +154,14 @@ func TestRevertNeverHandsEtcdAnEntryThatCrashesIt(t *testing.T) {
 
 	// A committed one is applied by the tool.
 	m := rusd.start(t, "", unflushed...)
-	h.Need(m.c.Put(m.ctx, key, "v"))(t)
-	_, err := m.c.Txn(m.ctx).Then(ops...).Commit()
+	h.Need(m.Client.Put(m.Ctx, key, "v"))(t)
+	_, err := m.Client.Txn(m.Ctx).Then(ops...).Commit()
 	equal(t, "rusd's answer", fmt.Sprint(err), "etcdserver: key not found")
-	m.put(t, 1, 1)
-	want := m.state(t)
+	m.Put(t, 1, 1)
+	want := m.State(t)
 	m.Kill()
 	run(t, rusd.tool, "revert", "--data-dir", m.DataDir())
-	equal(t, "state", etcd.start(t, m.Dir).state(t), want)
+	equal(t, "state", etcd.start(t, m.Dir).State(t), want)
 }
 
 func TestRevertChecksTheSpaceAndMayCrossFileSystems(t *testing.T) {
@@ -170,8 +170,8 @@ func TestRevertChecksTheSpaceAndMayCrossFileSystems(t *testing.T) {
 		dir := t.TempDir()
 		data, wal := namespace.Mount(t, dir+"/data", plenty), namespace.Mount(t, dir+"/wal", plenty)
 		m := rusd.start(t, dir, "--wal-dir="+wal.Dir)
-		m.live(t)
-		want := m.state(t)
+		m.WriteHistory(t)
+		want := m.State(t)
 		h.Check(t, m.Terminate(h.Patience))
 		revert := []string{"revert", "--data-dir", data.Dir, "--wal-dir", wal.Dir}
 		for _, volume := range []*namespace.Volume{data, wal} {
@@ -182,7 +182,7 @@ func TestRevertChecksTheSpaceAndMayCrossFileSystems(t *testing.T) {
 			volume.Resize(plenty)
 		}
 		run(t, rusd.tool, revert...)
-		equal(t, "state", etcd.start(t, dir, "--wal-dir="+wal.Dir).state(t), want)
+		equal(t, "state", etcd.start(t, dir, "--wal-dir="+wal.Dir).State(t), want)
 	})
 }
 
@@ -210,8 +210,8 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 	library := filepath.Join(t.TempDir(), "faulty_disk.so")
 	run(t, "cc", "-shared", "-fPIC", "-o", library, filepath.Join(h.Root(), "tests/support/faulty_disk.c"), "-ldl")
 	m := rusd.start(t, "", append(unflushed, "--report-version=3.5.21")...)
-	m.put(t, 10, 10)
-	want := m.state(t) + m.ids(t)
+	m.Put(t, 10, 10)
+	want := m.State(t) + m.ids(t)
 	m.Kill()
 	// revert works on a copy, and returns how many calls it has made.
 	revert := func(t *testing.T, killAt uint64) (dir string, calls uint64) {
@@ -243,7 +243,7 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 			isRusds := strings.Contains(string(format), "format 2")
 			if isRusds {
 				m := rusd.start(t, dir, "--report-version=3.5.21")
-				equal(t, "rusd's state", m.state(t)+m.ids(t), want)
+				equal(t, "rusd's state", m.State(t)+m.ids(t), want)
 				m.Kill()
 			} else if len(format) > 0 {
 				refusal := rusd.refusal(t, dir, "--adopt-etcd-data")
@@ -256,7 +256,7 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 			}
 			run(t, rusd.tool, "revert", "--data-dir", dir+"/data")
 			m := etcds[killAt%2].start(t, dir)
-			equal(t, "etcd's state", m.state(t)+m.ids(t), want)
+			equal(t, "etcd's state", m.State(t)+m.ids(t), want)
 		})
 		h.Check(t, os.RemoveAll(dir))
 	}

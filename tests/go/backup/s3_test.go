@@ -153,7 +153,7 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	for i := range 10 {
 		value := make([]byte, 1<<20)
 		rand.Read(value)
-		h.Need(m.c.Put(m.ctx, fmt.Sprint("/random/", i), string(value)))(t)
+		h.Need(m.Client.Put(m.Ctx, fmt.Sprint("/random/", i), string(value)))(t)
 	}
 	faults.spoilsSignatures.Store(false)
 	m.awaitArchived(t, archive)
@@ -165,8 +165,8 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 			c.Members[0].Kill()
 			m = m.secure(t)
 		}
-		m.live(t)
-		states[h.Need(m.c.Put(m.ctx, "/round", fmt.Sprint(round)))(t).Header.Revision] = m.state(t)
+		m.WriteHistory(t)
+		states[h.Need(m.Client.Put(m.Ctx, "/round", fmt.Sprint(round)))(t).Header.Revision] = m.State(t)
 	}
 	// Segments are merged, and then deleted.
 	h.Check(t, h.Until(2*h.Patience, func() error {
@@ -188,7 +188,7 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	for revision, want := range states {
 		dir := t.TempDir()
 		run(t, rusd.tool, "backup", "restore", archive, "--data-dir", dir+"/data", "--to-revision", fmt.Sprint(revision))
-		equal(t, fmt.Sprint("revision ", revision), rusd.start(t, dir).state(t), want)
+		equal(t, fmt.Sprint("revision ", revision), rusd.start(t, dir).State(t), want)
 	}
 	if faults.laterPages.Load() == 0 || faults.parts.Load() < 2 || faults.bad.Load() < 3 {
 		t.Fatalf("%d later pages, %d parts, %d faults", faults.laterPages.Load(), faults.parts.Load(), faults.bad.Load())

@@ -22,8 +22,8 @@ func TestAKilledMemberIsReadWithItsLogAndLeftUnchanged(t *testing.T) {
 			m = m.secure(t)
 			h.Check(t, m.Terminate(h.Patience))
 			m = rusd.start(t, m.Dir, unflushed...)
-			m.live(t)
-			want, dir := m.state(t), m.DataDir()
+			m.WriteHistory(t)
+			want, dir := m.State(t), m.DataDir()
 			refused(t, "in use", "hashkv", dir+"/member/snap/db", "--timeout=1ms")
 			m.Kill()
 			for _, format := range []int{2, 1} {
@@ -31,9 +31,9 @@ func TestAKilledMemberIsReadWithItsLogAndLeftUnchanged(t *testing.T) {
 					toFormat1(t, dir)
 				}
 				before, file := tree(t, dir), filepath.Join(t.TempDir(), "db")
-				equal(t, "restored state", rusd.start(t, rusd.restore(t, dir+"/member/snap/db")).state(t), want)
+				equal(t, "restored state", rusd.start(t, rusd.restore(t, dir+"/member/snap/db")).State(t), want)
 				run(t, rusd.tool, "snapshot", "export", dir, file)
-				equal(t, "exported state", etcd.start(t, etcd.restore(t, file)).state(t), want)
+				equal(t, "exported state", etcd.start(t, etcd.restore(t, file)).State(t), want)
 				equal(t, "status", run(t, rusd.tool, "snapshot", "status", dir+"/member/snap/db"), run(t, etcd.tool, "snapshot", "status", file))
 				equal(t, "hashkv", run(t, rusd.tool, "hashkv", dir), run(t, etcd.tool, "hashkv", file))
 				equal(t, "files", tree(t, dir), before)
@@ -45,18 +45,18 @@ func TestAKilledMemberIsReadWithItsLogAndLeftUnchanged(t *testing.T) {
 func TestAMemberWithAWalDirAndDamagedStorageIsRead(t *testing.T) {
 	wal := t.TempDir()
 	m := rusd.start(t, "", "--wal-dir="+wal)
-	m.live(t)
-	want := m.state(t)
+	m.WriteHistory(t)
+	want := m.State(t)
 	h.Check(t, m.Terminate(h.Patience))
 	refused(t, "--source-wal-dir", "snapshot", "export", m.DataDir(), filepath.Join(t.TempDir(), "db"))
 	hash, _, _ := strings.Cut(run(t, rusd.tool, "hashkv", m.DataDir()), ",")
 	equal(t, "hash of the storage alone", strings.Contains(want, "hash "+hash+" "), true)
-	equal(t, "state without the log", rusd.start(t, rusd.restore(t, m.DataDir(), "--without-log")).state(t), want)
+	equal(t, "state without the log", rusd.start(t, rusd.restore(t, m.DataDir(), "--without-log")).State(t), want)
 
 	file := h.Need(filepath.Glob(m.DataDir() + "/member/snap/db/engine-*/data.redb"))(t)[0]
 	h.Check(t, os.WriteFile(file, []byte(strings.Repeat("damage", 100)), 0o600))
 	before := tree(t, m.DataDir()) + tree(t, wal)
-	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).state(t), want)
+	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).State(t), want)
 	equal(t, "files", tree(t, m.DataDir())+tree(t, wal), before)
 }
 
@@ -66,17 +66,17 @@ func TestARemovedMemberAndOneThatLostDataAreRead(t *testing.T) {
 	defer c.Close()
 	stays, removed, lost := c.Members[0], c.Members[1], c.Members[2]
 	m := connect(t, stays.Server, "")
-	m.live(t)
-	want, older := m.keys(t, 0), filepath.Join(t.TempDir(), "member")
+	m.WriteHistory(t)
+	want, older := m.Keys(t, 0), filepath.Join(t.TempDir(), "member")
 	for _, other := range c.Members[1:] {
-		equal(t, "keys of "+other.Name, connect(t, other.Server, "").keys(t, 0), want)
+		equal(t, "keys of "+other.Name, connect(t, other.Server, "").Keys(t, 0), want)
 	}
 
 	// Its directory is replaced by the copy from before its last start.
 	h.Check(t, lost.Terminate(h.Patience))
 	run(t, "cp", "-r", lost.DataDir()+"/member", older)
 	h.Check(t, lost.Restart())
-	connect(t, lost.Server, "").keys(t, 0)
+	connect(t, lost.Server, "").Keys(t, 0)
 	h.Check(t, c.Remove(removed, stays))
 	h.Need(removed.AwaitEnd(h.Patience))(t)
 	h.Check(t, lost.Terminate(h.Patience))
@@ -87,14 +87,14 @@ func TestARemovedMemberAndOneThatLostDataAreRead(t *testing.T) {
 	refused(t, "has lost data", "check", "--data-dir", lost.DataDir())
 
 	for _, stopped := range []*h.Member{removed, lost} {
-		equal(t, "keys from "+stopped.Name, rusd.start(t, rusd.restore(t, stopped.DataDir())).keys(t, 0), want)
+		equal(t, "keys from "+stopped.Name, rusd.start(t, rusd.restore(t, stopped.DataDir())).Keys(t, 0), want)
 	}
 }
 
 func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 	source := etcd.start(t, "")
 	source.liveAndCompact(t)
-	want, file := source.keys(t, 0), source.save(t)
+	want, file := source.Keys(t, 0), source.save(t)
 	// The first two start first, so one of them leads.
 	for n, kinds := range [][]kind{{etcd, etcd, rusd}, {etcd, rusd, etcd}, {rusd, rusd, etcd}, {etcd, etcd, rusd}} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -118,19 +118,19 @@ func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 				h.Check(t, err)
 			}
 			for _, m := range all {
-				equal(t, "keys of "+m.Name, connect(t, m.Server, "").keys(t, 0), want)
+				equal(t, "keys of "+m.Name, connect(t, m.Server, "").Keys(t, 0), want)
 			}
 			// Each leads in turn, and all apply its writes alike.
 			for _, m := range all {
 				leader := connect(t, h.Need(c.Leader())(t).Server, "")
-				h.Need(leader.c.MoveLeader(leader.ctx, m.ID))(t)
+				h.Need(leader.Client.MoveLeader(leader.Ctx, m.ID))(t)
 				client := connect(t, m.Server, "")
-				client.put(t, 1, 1)
-				state := client.state(t)
+				client.Put(t, 1, 1)
+				state := client.State(t)
 				for _, other := range all {
 					follower := connect(t, other.Server, "")
-					follower.keys(t, 0)
-					equal(t, "state of "+other.Name, follower.state(t), state)
+					follower.Keys(t, 0)
+					equal(t, "state of "+other.Name, follower.State(t), state)
 				}
 			}
 		})
@@ -140,7 +140,7 @@ func TestMembersRestoredByEitherToolFormOneCluster(t *testing.T) {
 // Members that start without data have the log of members that etcdutl restored.
 func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
 	source := etcd.start(t, "")
-	source.put(t, 2, 1)
+	source.Put(t, 2, 1)
 	file := source.save(t)
 	for n, empty := range []kind{etcd, rusd} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

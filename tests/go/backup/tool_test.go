@@ -16,7 +16,7 @@ import (
 
 func TestRusdutlPrintsWhatEtcdutlPrints(t *testing.T) {
 	m := rusd.start(t, "")
-	revision := fmt.Sprint(m.live(t))
+	revision := fmt.Sprint(m.WriteHistory(t))
 	file, link := m.save(t), filepath.Join(t.TempDir(), "etcdutl")
 	h.Check(t, os.Symlink(rusd.tool, link))
 	saved := h.Need(os.ReadFile(file))(t)
@@ -63,7 +63,7 @@ func (k kind) logged(t *testing.T, args ...string) string {
 
 func TestRusdutlLogsWhatEtcdutlLogs(t *testing.T) {
 	m := rusd.start(t, "")
-	m.live(t)
+	m.WriteHistory(t)
 	file, dir := m.save(t), filepath.Join(t.TempDir(), "data")
 	whole := h.Need(os.ReadFile(file))(t)
 	h.Check(t, os.WriteFile(file+".bare", whole[:len(whole)-32], 0o600))
@@ -113,7 +113,7 @@ func TestMistakesAreRefused(t *testing.T) {
 
 func TestDefragAndMigrateKeepTheData(t *testing.T) {
 	m := rusd.start(t, "")
-	m.put(t, 100, 100_000)
+	m.Put(t, 100, 100_000)
 	// What is compacted before it has left the engine's cache takes no space to give back.
 	h.Check(t, m.Terminate(h.Patience))
 	m = rusd.start(t, m.Dir)
@@ -123,7 +123,7 @@ func TestDefragAndMigrateKeepTheData(t *testing.T) {
 		{"migrate --storage-engine=store", "store"}, {"migrate --storage-engine=redb", "redb"},
 	} {
 		m.liveAndCompact(t)
-		want := m.state(t)
+		want := m.State(t)
 		h.Check(t, m.Terminate(h.Patience))
 		out := run(t, rusd.tool, append(strings.Fields(step[0]), "--data-dir", m.DataDir(), "-w", "json")...)
 		var sizes struct{ Size, SizeBefore int }
@@ -134,20 +134,20 @@ func TestDefragAndMigrateKeepTheData(t *testing.T) {
 		hash, _, _ := strings.Cut(run(t, rusd.tool, "hashkv", m.DataDir()), ",")
 		equal(t, "hashkv is HashKV", strings.Contains(want, "hash "+hash+" "), true)
 		m = rusd.start(t, m.Dir, "--storage-engine="+step[1])
-		equal(t, "state after "+step[0], m.state(t), want)
+		equal(t, "state after "+step[0], m.State(t), want)
 	}
 }
 
 func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 	m := rusd.start(t, "")
-	m.live(t)
+	m.WriteHistory(t)
 	m = m.move(t, rusd)
-	m.live(t)
+	m.WriteHistory(t)
 	h.Check(t, h.Until(h.Patience, func() error {
 		_, err := os.Stat(m.DataDir() + "/member/snap/db/CHECKPOINT")
 		return err
 	}))
-	want := m.state(t)
+	want := m.State(t)
 	h.Check(t, m.Terminate(h.Patience))
 	args := []string{"check", "--data-dir", m.DataDir()}
 	equal(t, "sound parts", strings.Count(run(t, rusd.tool, args...), " ok: "), 3)
@@ -160,7 +160,7 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 	damage("/member/snap/db/engine-*/data.redb")
 	refused(t, "it rebuilds its storage", args...)
 	m = rusd.start(t, m.Dir)
-	equal(t, "state", m.state(t), want)
+	equal(t, "state", m.State(t), want)
 	h.Check(t, m.Terminate(h.Patience))
 
 	damage("/member/snap/db/checkpoint-*")

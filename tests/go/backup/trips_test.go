@@ -21,7 +21,7 @@ import (
 // move ends a member, and starts one of another kind from its snapshot.
 func (m member) move(t *testing.T, to kind) member {
 	t.Helper()
-	want, file := m.state(t), m.save(t)
+	want, file := m.State(t), m.save(t)
 	m.Kill()
 	status := []string{"snapshot", "status", file, "-w", "json"}
 	equal(t, "status", run(t, rusd.tool, status...), run(t, etcd.tool, status...))
@@ -30,16 +30,16 @@ func (m member) move(t *testing.T, to kind) member {
 		file += ".older"
 	}
 	next := to.start(t, to.restore(t, file))
-	equal(t, "state in "+to.server, next.state(t), want)
+	equal(t, "state in "+to.server, next.State(t), want)
 	return next
 }
 
 func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, k kind) {
 		m := k.start(t, "").move(t, rusd).move(t, k)
-		m.put(t, 1, 1)
+		m.Put(t, 1, 1)
 		m = m.move(t, rusd).move(t, k)
-		m.put(t, *manyKeys, 200)
+		m.Put(t, *manyKeys, 200)
 		m.liveAndCompact(t)
 		m = m.secure(t)
 		// The last step shows that bbolt can go on with a tree that it has not made.
@@ -47,8 +47,8 @@ func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
 			m = m.move(t, to)
 			m.liveAndCompact(t)
 			reader := connect(t, m.Server, "reader")
-			h.Need(reader.c.Get(m.ctx, "/k/1"))(t)
-			_, err := reader.c.Put(m.ctx, "/k/1", "")
+			h.Need(reader.Client.Get(m.Ctx, "/k/1"))(t)
+			_, err := reader.Client.Put(m.Ctx, "/k/1", "")
 			equal(t, "a reader's put", err, rpctypes.ErrPermissionDenied)
 		}
 	})
@@ -56,15 +56,15 @@ func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
 
 func TestAlarmsAndACompactionAtADeletionSurvive_M05(t *testing.T) {
 	m := rusd.start(t, "").secure(t)
-	m.put(t, 3, 1)
-	deleted := h.Need(m.c.Delete(m.ctx, "/k/00000001"))(t).Header.Revision
-	h.Need(m.c.Compact(m.ctx, deleted))(t)
+	m.Put(t, 3, 1)
+	deleted := h.Need(m.Client.Delete(m.Ctx, "/k/00000001"))(t).Header.Revision
+	h.Need(m.Client.Compact(m.Ctx, deleted))(t)
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}
-	h.Need(pb.NewMaintenanceClient(m.c.ActiveConnection()).Alarm(m.ctx, alarm))(t)
-	authRevision := h.Need(m.c.AuthStatus(m.ctx))(t).AuthRevision
+	h.Need(pb.NewMaintenanceClient(m.Client.ActiveConnection()).Alarm(m.Ctx, alarm))(t)
+	authRevision := h.Need(m.Client.AuthStatus(m.Ctx))(t).AuthRevision
 	m = m.move(t, etcd).move(t, rusd)
-	equal(t, "auth revision", h.Need(m.c.AuthStatus(m.ctx))(t).AuthRevision, authRevision)
-	_, err := connect(t, m.Server, "reader").c.SnapshotWithVersion(m.ctx)
+	equal(t, "auth revision", h.Need(m.Client.AuthStatus(m.Ctx))(t).AuthRevision, authRevision)
+	_, err := connect(t, m.Server, "reader").Client.SnapshotWithVersion(m.Ctx)
 	equal(t, "a snapshot for somebody who is not root", rpctypes.Error(err), rpctypes.ErrPermissionDenied)
 }
 
@@ -72,19 +72,19 @@ func TestAlarmsAndACompactionAtADeletionSurvive_M05(t *testing.T) {
 func (m member) stream(t *testing.T) pb.Maintenance_SnapshotClient {
 	conn := h.Need(grpc.NewClient(m.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(1<<16)))(t)
 	t.Cleanup(func() { conn.Close() })
-	return h.Need(pb.NewMaintenanceClient(conn).Snapshot(m.ctx, &pb.SnapshotRequest{}))(t)
+	return h.Need(pb.NewMaintenanceClient(conn).Snapshot(m.Ctx, &pb.SnapshotRequest{}))(t)
 }
 
 func TestASnapshotIsOfItsBeginningWhateverHappensMeanwhile_M05(t *testing.T) {
 	m := rusd.start(t, "")
-	m.put(t, 100, 100_000)
-	want, stream := m.state(t), m.stream(t)
+	m.Put(t, 100, 100_000)
+	want, stream := m.State(t), m.stream(t)
 	part := h.Need(stream.Recv())(t)
 	equal(t, "version", part.Version, "3.7.0")
-	deleted := h.Need(m.c.Delete(m.ctx, "", clientv3.WithPrefix()))(t).Header.Revision
-	h.Need(m.c.Compact(m.ctx, deleted))(t)
-	h.Need(m.c.Defragment(m.ctx, m.Addr))(t)
-	m.live(t)
+	deleted := h.Need(m.Client.Delete(m.Ctx, "", clientv3.WithPrefix()))(t).Header.Revision
+	h.Need(m.Client.Compact(m.Ctx, deleted))(t)
+	h.Need(m.Client.Defragment(m.Ctx, m.Addr))(t)
+	m.WriteHistory(t)
 
 	image, total := part.Blob, len(part.Blob)+int(part.RemainingBytes)
 	for part.RemainingBytes > 0 {
@@ -99,13 +99,13 @@ func TestASnapshotIsOfItsBeginningWhateverHappensMeanwhile_M05(t *testing.T) {
 	equal(t, "end", err, io.EOF)
 	file := filepath.Join(t.TempDir(), "db")
 	h.Check(t, os.WriteFile(file, append(image, sum[:]...), 0o600))
-	equal(t, "state", etcd.start(t, etcd.restore(t, file)).state(t), want)
+	equal(t, "state", etcd.start(t, etcd.restore(t, file)).State(t), want)
 }
 
 func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
 	source := etcd.start(t, "")
 	source.liveAndCompact(t)
-	want, file := source.state(t), source.save(t)
+	want, file := source.State(t), source.save(t)
 	for _, size := range []int{1, 3} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			t.Parallel()
@@ -124,11 +124,11 @@ func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
 			}
 			h.Check(t, c.Found(founders))
 			first, late := connect(t, c.Members[0].Server, ""), h.Need(c.Reserve(h.Options{Bin: rusd.server}))(t)
-			added := h.Need(first.c.MemberAdd(first.ctx, []string{late.PeerURL}))(t)
+			added := h.Need(first.Client.MemberAdd(first.Ctx, []string{late.PeerURL}))(t)
 			equal(t, "members", len(added.Members), size+1)
 			h.Check(t, c.Join(late, c.Members[0]))
 			for _, m := range c.Members {
-				equal(t, "state of "+m.Name, connect(t, m.Server, "").state(t), want)
+				equal(t, "state of "+m.Name, connect(t, m.Server, "").State(t), want)
 			}
 		})
 	}
@@ -136,18 +136,18 @@ func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
 
 func TestIdsAndABumpedRevisionAreThoseOfEtcd_O16(t *testing.T) {
 	source := rusd.start(t, "")
-	old := source.live(t)
-	file, want := source.save(t), source.keys(t, 0)
+	old := source.WriteHistory(t)
+	file, want := source.save(t), source.Keys(t, 0)
 	var seen []string
 	for _, k := range []kind{etcd, rusd} {
 		m := k.start(t, k.restore(t, file, "--bump-revision=1000000", "--mark-compacted", "--initial-cluster-token=anew"))
-		header := h.Need(m.c.Get(m.ctx, "k"))(t).Header
-		watched := <-m.c.Watch(m.ctx, "k", clientv3.WithRev(old))
+		header := h.Need(m.Client.Get(m.Ctx, "k"))(t).Header
+		watched := <-m.Client.Watch(m.Ctx, "k", clientv3.WithRev(old))
 		seen = append(seen, fmt.Sprint(header.ClusterId, header.MemberId, header.Revision, watched.CompactRevision))
 		for _, to := range []kind{etcd, rusd} {
 			again := to.start(t, to.restore(t, m.save(t)))
-			equal(t, "keys", again.keys(t, 0), want)
-			equal(t, "revision", h.Need(again.c.Put(m.ctx, "k", ""))(t).Header.Revision, header.Revision+1)
+			equal(t, "keys", again.Keys(t, 0), want)
+			equal(t, "revision", h.Need(again.Client.Put(m.Ctx, "k", ""))(t).Header.Revision, header.Revision+1)
 		}
 	}
 	equal(t, "ids and revisions", seen[1], seen[0])
@@ -163,12 +163,12 @@ func crashed(t *testing.T, k kind, more ...func(member)) (dir, state string) {
 	old := h.Need(os.ReadFile(backend))(t)
 	m = k.start(t, m.Dir)
 	m.liveAndCompact(t)
-	h.Need(m.c.RoleAdd(m.ctx, "late"))(t)
-	h.Need(m.c.Put(m.ctx, "last", "the last words"))(t)
+	h.Need(m.Client.RoleAdd(m.Ctx, "late"))(t)
+	h.Need(m.Client.Put(m.Ctx, "last", "the last words"))(t)
 	for _, step := range more {
 		step(m)
 	}
-	state = m.state(t)
+	state = m.State(t)
 	refused(t, "in use", "hashkv", m.DataDir(), "--timeout=1ms")
 	m.Kill()
 	h.Check(t, os.WriteFile(backend, old, 0o600))
@@ -178,10 +178,10 @@ func crashed(t *testing.T, k kind, more ...func(member)) (dir, state string) {
 func TestADataDirectoryOfEtcdIsImportedWithItsLog(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, k kind) {
 		dir, want := crashed(t, k)
-		equal(t, "state", rusd.start(t, rusd.restore(t, dir)).state(t), want)
+		equal(t, "state", rusd.start(t, rusd.restore(t, dir)).State(t), want)
 		file := filepath.Join(t.TempDir(), "db")
 		run(t, rusd.tool, "snapshot", "export", dir, file)
-		equal(t, "exported state", k.start(t, k.restore(t, file)).state(t), want)
+		equal(t, "exported state", k.start(t, k.restore(t, file)).State(t), want)
 	})
 }
 
@@ -190,16 +190,16 @@ func TestALogOfSeveralFilesInAnotherPlaceIsImported(t *testing.T) {
 	m := etcd.start(t, "", "--wal-dir="+wal)
 	// Writes that fail fill the log, and not the backend.
 	for range 65 {
-		_, err := m.c.Put(m.ctx, "k", strings.Repeat("v", 1<<20), clientv3.WithLease(1))
+		_, err := m.Client.Put(m.Ctx, "k", strings.Repeat("v", 1<<20), clientv3.WithLease(1))
 		equal(t, "put", err, rpctypes.ErrLeaseNotFound)
 	}
-	m.live(t)
-	want := m.state(t)
+	m.WriteHistory(t)
+	want := m.State(t)
 	m.Kill()
 	files := h.Need(filepath.Glob(wal + "/*.wal"))(t)
 	equal(t, "files", len(files), 2)
 	refused(t, "--source-wal-dir", "hashkv", m.DataDir())
-	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).state(t), want)
+	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).State(t), want)
 	h.Check(t, os.Truncate(files[0], 1<<20))
 	refused(t, "is damaged in", "hashkv", m.DataDir(), "--source-wal-dir", wal)
 }
