@@ -226,7 +226,7 @@ fn frame_at(bytes: &Bytes, at: usize) -> Option<(Record, usize)> {
 
 /// A request to etcd 2's store, bare or wrapped: either has this field, and no other request does.
 #[derive(Message)]
-struct V2Request {
+struct V2Mark {
     #[prost(bytes = "bytes", optional, tag = "2")]
     mark: Option<Bytes>,
 }
@@ -354,7 +354,7 @@ fn is_torn(frame: &[u8], offset: u64) -> bool {
 
 /// What of an entry concerns the data; nothing if it is empty.
 fn request_of(entry: raftpb::Entry) -> Result<Bytes, BackupError> {
-    let is_v2 = V2Request::decode(entry.data.clone()).is_ok_and(|request| request.mark.is_some());
+    let is_v2 = V2Mark::decode(entry.data.clone()).is_ok_and(|request| request.mark.is_some());
     if is_v2 || entry.r#type != raftpb::EntryType::EntryNormal as i32 {
         return Ok(Bytes::new());
     }

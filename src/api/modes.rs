@@ -12,6 +12,7 @@ use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_state::ModeView;
 use rusd_state::auth::Access;
 use rusd_state::kv::quota;
+use rusd_state::machine::is_nested;
 use std::collections::BTreeSet;
 
 impl Api {
@@ -31,10 +32,6 @@ impl Api {
         txn: Option<&pb::TxnRequest>,
     ) -> Result<(), EtcdError> {
         let mode = self.mode();
-        let is_nested = |txn: &pb::TxnRequest| {
-            let mut operations = txn.success.iter().chain(&txn.failure);
-            operations.any(|it| matches!(it.request, Some(Request::RequestTxn(_))))
-        };
         if mode.has(Quirk::NestedTxnUnchecked) && txn.is_some_and(is_nested)
             || mode.has(Quirk::AlarmSuspendsAuth)
                 && !self.context.published.load().alarms.is_empty()

@@ -36,7 +36,7 @@ use crate::members::{MemberChange, Members, is_version};
 use crate::request;
 use crate::snapshot::Pinning;
 
-pub use modes::ModeView;
+pub use modes::{ModeView, is_nested};
 
 /// What a log entry holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

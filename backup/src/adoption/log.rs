@@ -25,8 +25,9 @@ use crate::wal::{
     CRC, ENTRY, HARD_STATE, HardState, IDS, Ids, Record, Records, SNAPSHOT, Snapshot,
 };
 
+/// The method and path of a v2 request. Its value is not decoded, because it need not be UTF-8.
 #[derive(Message)]
-struct V2Request {
+struct V2Target {
     #[prost(string, tag = "2")]
     method: String,
     #[prost(string, tag = "3")]
@@ -265,7 +266,7 @@ impl Wal {
 
 /// The v2 API keeps its keys under `/1`.
 fn writes_v2_key(data: Bytes) -> bool {
-    V2Request::decode(data).is_ok_and(|request| {
+    V2Target::decode(data).is_ok_and(|request| {
         matches!(&*request.method, "PUT" | "POST") && request.path.starts_with("/1/")
     })
 }

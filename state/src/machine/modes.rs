@@ -158,7 +158,8 @@ fn operations(txn: &TxnRequest) -> impl Iterator<Item = &Request> {
     all.filter_map(|operation| operation.request.as_ref())
 }
 
-fn is_nested(txn: &TxnRequest) -> bool {
+/// Whether a transaction contains another one.
+pub fn is_nested(txn: &TxnRequest) -> bool {
     operations(txn).any(|operation| matches!(operation, Request::RequestTxn(_)))
 }
 
