@@ -361,7 +361,7 @@ async fn a_start_that_finds_a_flipped_bit_and_no_checkpoint_changes_nothing() {
         let (code, log) = refused(data_dir, &options);
         assert_eq!(code, Some(1), "{log}");
         assert!(log.contains("engine-000001-redb is damaged"), "{log}");
-        assert!(!log.contains("showed while it ran"), "{log}");
+        assert!(!log.contains("earlier run found damage"), "{log}");
         assert!(!live(data_dir).join("DAMAGED").exists());
     }
 }

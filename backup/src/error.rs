@@ -10,8 +10,8 @@ use thiserror::Error;
 pub enum BackupError {
     /// An image, or a part of a snapshot.
     #[error(
-        "it does not end with a SHA-256: it is cut short, or no snapshot. For a file `db` that was copied from a data \
-         directory, give --skip-hash-check"
+        "it does not end with a SHA-256: it is truncated, or is not a snapshot. For a `db` file copied from a data \
+         directory, pass --skip-hash-check"
     )]
     NoChecksum,
     /// Changed since it was saved.
@@ -20,7 +20,7 @@ pub enum BackupError {
     )]
     Checksum,
     /// The file of another program.
-    #[error("it has no bucket {0:?}: it is not a backend of etcd")]
+    #[error("it has no bucket {0:?}: it is not an etcd database")]
     MissingBucket(&'static str),
     /// It has data that would be lost.
     #[error(
@@ -41,10 +41,10 @@ pub enum BackupError {
     )]
     Wal(String),
     /// The two passes of an export have read different records.
-    #[error("the pinned state has changed while it was read")]
+    #[error("the data changed while the snapshot was read")]
     Changed,
     /// A revision beyond all measure.
-    #[error("its revision cannot be raised by {0}: give a smaller --bump-revision")]
+    #[error("its revision cannot be raised by {0}: use a smaller --bump-revision")]
     Bump(u64),
     /// It is no sound bbolt file.
     #[error(transparent)]

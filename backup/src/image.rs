@@ -134,7 +134,7 @@ impl<'a> Image<'a> {
         let send = |step| {
             steps
                 .send(step)
-                .map_err(|_| io::Error::other("the engine takes no more"))
+                .map_err(|_| io::Error::other("the storage engine stopped accepting writes"))
         };
         let (mut step, mut buffer) = (Vec::new(), BytesMut::new());
         let bucket = self.bucket(schema::KEY)?;

@@ -301,7 +301,7 @@ impl Tail {
         // A hole of zeros looks like the end.
         if self.newest.max(self.commit) < self.applied {
             return Err(BackupError::Wal(format!(
-                "ends before entry {}, where its backend is",
+                "ends before entry {}, the last one that its backend applied",
                 self.applied
             )));
         }
@@ -313,7 +313,7 @@ impl Tail {
         if last != self.applied + count as u64 || last < self.commit {
             let (applied, end) = (self.applied, last.max(self.commit));
             return Err(BackupError::Wal(format!(
-                "lacks entries between {applied}, where its backend is, and {end}"
+                "lacks entries between {applied}, the last one that its backend applied, and {end}"
             )));
         }
         // Permissions are checked as 3.7 does, and earlier versions let more pass: they may have acknowledged it.
@@ -330,7 +330,7 @@ impl Tail {
             let refusal = applied.and_then(|applied| applied.result.err());
             if refusal == Some(EtcdError::PermissionDenied) && !has_same_rules {
                 return Err(BackupError::Wal(format!(
-                    "has in entry {index} what that etcd may or may not have permitted"
+                    "has a request in entry {index} whose permission check depends on the etcd version"
                 )));
             }
         }

@@ -51,10 +51,10 @@ impl Source for Vec<u8> {
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// It does not begin as one.
-    #[error("it is no bbolt file, or both of its meta pages are damaged")]
+    #[error("it is not a bbolt file, or both of its meta pages are damaged")]
     NotBbolt,
     /// Its end is missing.
-    #[error("it is cut short: it has {found} bytes of {expected}")]
+    #[error("it is truncated: it has {found} bytes of {expected}")]
     Short {
         /// Its size.
         found: u64,
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
                 return Err(damaged("there are too many buckets"));
             }
             let parts = u64_at(value, 0).zip(value.get(BUCKET_BYTES..));
-            let (root, inline) = parts.ok_or_else(|| damaged("a bucket is cut short"))?;
+            let (root, inline) = parts.ok_or_else(|| damaged("a bucket is truncated"))?;
             buckets.push(Bucket {
                 name: name.to_vec(),
                 root,
@@ -206,7 +206,7 @@ impl<'a> Walk<'a> {
         let header = Header::read(&page).filter(|header| header.number == number);
         let pages = 1 + u64::from(
             header
-                .ok_or_else(|| damaged("it has another number"))?
+                .ok_or_else(|| damaged("its header has the wrong page ID"))?
                 .overflow,
         );
         if number + pages > meta.pages {
@@ -237,7 +237,7 @@ impl<'a> Walk<'a> {
         visit: &mut Visit<'_, E>,
     ) -> Result<(), E> {
         let damaged = |reason| E::from(ReadError::Page(number, reason));
-        let outside = || damaged("an element is out of its place");
+        let outside = || damaged("an element has an invalid offset");
         let header = Header::read(page).ok_or_else(outside)?;
         let mut end = HEADER_BYTES + usize::from(header.count) * ELEMENT_BYTES;
         let mut elements = (HEADER_BYTES..end).step_by(ELEMENT_BYTES);

@@ -91,9 +91,9 @@ fn damage_is_named() {
     let branch = branches(&file).next().unwrap().number as usize;
     let (leaf, first_child) = (3 * 4096, branch * 4096 + 24);
     for (at, byte, reason) in [
-        (leaf, 9, "another number"),
+        (leaf, 9, "wrong page ID"),
         (leaf + 8, 4, "neither"),
-        (leaf + 10, 1, "out of its place"),
+        (leaf + 10, 1, "invalid offset"),
         (leaf + 15, 1, "ends outside"),
         (leaf + 16, 1, "mixes"),
         (first_child, 200, "lies outside"),

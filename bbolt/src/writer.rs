@@ -22,10 +22,10 @@ const CHILDREN_MIN: usize = 2;
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum WriteError {
     /// A key or a name that is empty, or has been; a key below the one before.
-    #[error("keys have to ascend, and none may be empty")]
+    #[error("keys must be non-empty and in ascending order")]
     Order,
     /// The sizes of the key and the value.
-    #[error("a key of {0} bytes with a value of {1} is more than bbolt takes")]
+    #[error("a key of {0} bytes with a value of {1} bytes exceeds bbolt's limits")]
     TooLarge(usize, usize),
 }
 

@@ -69,7 +69,7 @@ impl HashResponse {
 /// The data of this member is not that of the others.
 #[derive(Debug, Error)]
 #[error(
-    "the keys of this member differ from those of {}: it does not serve them. Remove it from the cluster, delete its \
+    "the keys of this member differ from those of {}, so it refuses to serve. Remove it from the cluster, delete its \
      data directory, and add it again",
     listed(members)
 )]

@@ -38,7 +38,7 @@ pub enum DialError {
     #[error("it has no peer URL")]
     NoAddress,
     /// Nobody took the connection in time.
-    #[error("it does not answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// No connection.
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum DialError {
     #[error(transparent)]
     Http(#[from] hyper::Error),
     /// What it says is too long, or breaks off.
-    #[error("its answer cannot be read: {0}")]
+    #[error("cannot read the response: {0}")]
     Body(String),
     /// A path or an address that no request can have.
     #[error(transparent)]

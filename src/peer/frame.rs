@@ -31,10 +31,10 @@ pub enum FrameError {
         limit: u64,
     },
     /// A first byte that no kind of frame has.
-    #[error("there is no kind of frame {0:#04x}")]
+    #[error("unknown frame type {0:#04x}")]
     UnknownKind(u8),
     /// Bytes that are not what the frame says they are.
-    #[error("a frame holds no readable {what}: {reason}")]
+    #[error("cannot decode the {what} in a frame: {reason}")]
     Unreadable {
         /// What was expected.
         what: &'static str,

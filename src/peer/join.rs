@@ -27,7 +27,7 @@ const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum JoinError {
     /// Nobody answers.
     #[error(
-        "cannot fetch cluster info from peer urls: none of {urls} answers ({last}); start the other members, or \
+        "cannot fetch cluster info from peer urls: none of {urls} responded ({last}); start the other members, or \
          correct --initial-cluster"
     )]
     Nobody {
@@ -39,7 +39,7 @@ pub enum JoinError {
     /// The list of members differs.
     #[error(
         "error validating peerURLs: member count is unequal: --initial-cluster names {given} members, and the cluster \
-         has {found}: add this member first (etcdctl member add), and give what that prints"
+         has {found}: add this member first (etcdctl member add), and use the settings that it prints"
     )]
     Count {
         /// In `--initial-cluster`.
@@ -49,7 +49,7 @@ pub enum JoinError {
     },
     /// A member is not where it was said to be.
     #[error(
-        "error validating peerURLs: the cluster has no member at {urls}, as --initial-cluster says of {name}; its \
+        "error validating peerURLs: the cluster has no member at {urls}, which --initial-cluster lists for {name}; its \
          members are at {found}"
     )]
     Unknown {
@@ -62,8 +62,8 @@ pub enum JoinError {
     },
     /// It has had data before.
     #[error(
-        "member {0} has already been bootstrapped, and its data directory is empty: it has voted, and would forget \
-         that. Put its data back, or remove it from the cluster and add it again"
+        "member {0} has already been bootstrapped, but its data directory is empty, so it has lost its votes and its \
+         Raft log. Restore its data directory, or remove it from the cluster and add it again"
     )]
     Bootstrapped(MemberId),
     /// It must not be in one cluster with the others, or not yet.
@@ -154,7 +154,7 @@ pub(crate) async fn join_with_survey(
 async fn fetch(connector: &Connector, urls: &[&EtcdUrl]) -> Result<Found, JoinError> {
     let retries = Retries::start();
     loop {
-        let mut last = "there is nobody else in it".to_owned();
+        let mut last = "--initial-cluster lists no other member".to_owned();
         let mut unresolved = None;
         for url in urls {
             last = match dial::get(connector, url, "/members", Bytes::new(), TIMEOUT).await {
@@ -242,9 +242,9 @@ pub(super) async fn ask(
 
 fn read((status, headers, body): (StatusCode, HeaderMap, Bytes)) -> Result<Found, String> {
     if status != StatusCode::OK {
-        return Err(format!("it answers {status}"));
+        return Err(format!("the response has status {status}"));
     }
-    let cluster = handshake::cluster(&headers).ok_or("it does not say which cluster it is in")?;
+    let cluster = handshake::cluster(&headers).ok_or("the response has no cluster ID")?;
     let members = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
     Ok(Found { cluster, members })
 }

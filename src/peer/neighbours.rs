@@ -30,7 +30,7 @@ pub enum Misfit {
     )]
     Disagreeing(String),
     #[error(
-        "the cluster is of version {0}, and rusd mixes only with etcd {SUPPORTED}: upgrade etcd to one of those first"
+        "the cluster version is {0}, and rusd mixes only with etcd {SUPPORTED}: upgrade etcd to one of those first"
     )]
     Unsupported(Release),
     #[error(
@@ -46,21 +46,21 @@ pub enum Misfit {
         reason: &'static str,
     },
     #[error(
-        "incompatible with current running cluster: it is of version {cluster}, and --report-version is {own}. Report \
-         the cluster's, or downgrade that first (etcdctl downgrade)"
+        "incompatible with current running cluster: the cluster version is {cluster}, and --report-version is {own}. \
+         Set the flag to the cluster version, or downgrade the cluster first (etcdctl downgrade)"
     )]
     Older {
         cluster: String,
         own: ReportedVersion,
     },
     #[error(
-        "incompatible with current running cluster: it is being downgraded, and --report-version is {0}. Report the \
-         version that it goes to, or cancel that (etcdctl downgrade cancel)"
+        "incompatible with current running cluster: it is being downgraded, and --report-version is {0}. Set the flag \
+         to the target version, or cancel the downgrade (etcdctl downgrade cancel)"
     )]
     Downgrading(ReportedVersion),
     #[error(
-        "members of rusd must not outnumber those of etcd before they are known to have the same data, and the one at \
-         {url} says:\n{findings}\nSee to that first, or join with --strict-reconfig-check=false"
+        "rusd members must not outnumber etcd members until their data is verified to match. The rusd member at {url} \
+         reports:\n{findings}\nResolve that first, or join with --strict-reconfig-check=false"
     )]
     Unproven { url: String, findings: String },
 }

@@ -111,16 +111,16 @@ impl Drop for Open<'_> {
 enum StreamEnd {
     #[error(transparent)]
     Dial(#[from] DialError),
-    #[error("it answered {status}: {body}")]
+    #[error("the peer responded with {status}: {body}")]
     Refused {
         status: StatusCode,
         body: String,
         /// The cluster id in the response.
         cluster: String,
     },
-    #[error("it says that this member was removed from the cluster")]
+    #[error("the peer reports that this member was removed from the cluster")]
     Removed,
-    #[error("it says that this member has lost its data")]
+    #[error("the peer reports that this member has lost its data")]
     KnowsMore,
     #[error("{}", LOST_DATA.body)]
     LostData,
@@ -129,17 +129,17 @@ enum StreamEnd {
         version: String,
         reason: &'static str,
     },
-    #[error("it speaks for another member")]
+    #[error("the peer sent a message with another member's ID")]
     Impostor,
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(#[from] hyper::Error),
-    #[error("the other side ended the stream")]
+    #[error("the peer closed the stream")]
     Ended,
-    #[error("nothing came for {SILENCE_MAX:?}")]
+    #[error("no data received for {SILENCE_MAX:?}")]
     Silent,
-    #[error("this member stops")]
+    #[error("this member is stopping")]
     Stopping,
 }
 

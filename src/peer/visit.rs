@@ -76,8 +76,8 @@ fn refused(status: Status) -> String {
 
 fn with_hint(reason: String) -> String {
     format!(
-        "at its client port: {reason} (with auth on this takes --compare-user and --compare-password, with TLS \
-         perhaps --client-cert-file)"
+        "at its client port: {reason} (with auth enabled, set --compare-user and --compare-password; TLS may require \
+         --client-cert-file)"
     )
 }
 

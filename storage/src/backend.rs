@@ -305,7 +305,7 @@ impl SnapshotReader<'_> {
         let read = Read::take(&mut *self.from, length as u64).read_to_end(&mut bytes);
         read.map_err(|error| EngineError::io("backend", self.path, "read a snapshot", &error))?;
         if bytes.len() < length {
-            return Err(StorageError::Damaged("the snapshot ends too early".into()));
+            return Err(StorageError::Damaged("the snapshot is truncated".into()));
         }
         self.crc = crc32c::crc32c_append(self.crc, &bytes);
         Ok(bytes)
@@ -341,7 +341,7 @@ impl SnapshotReader<'_> {
         }
         if key_bytes.max(value_bytes) > SNAPSHOT_FIELD_BYTES_MAX {
             return Err(StorageError::Damaged(
-                "the snapshot holds an impossible record".into(),
+                "the snapshot has an invalid record".into(),
             ));
         }
         let key = self.bytes(key_bytes)?;

@@ -162,9 +162,9 @@ const FRAMES: &[(&str, &[u8], &str)] = &[
     (
         "message",
         &[0, 0, 0, 0, 0, 0, 0, 3, 0xff, 0xff, 0xff],
-        "no readable message",
+        "cannot decode the message",
     ),
-    ("msgapp", &[7], "no kind of frame"),
+    ("msgapp", &[7], "unknown frame type"),
     (
         "msgapp",
         &[1, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
@@ -178,7 +178,7 @@ const FRAMES: &[(&str, &[u8], &str)] = &[
     (
         "msgapp",
         &[1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0xff],
-        "no readable entry",
+        "cannot decode the entry",
     ),
 ];
 

@@ -96,7 +96,7 @@ async fn o_02_an_older_copy_is_refused_by_a_leader_that_knows_more() {
     cluster.kill(member);
     put_back(&older, &data_dir);
     cluster.launch(member);
-    is_refused(&mut cluster, member, "this member had acknowledged it");
+    is_refused(&mut cluster, member, "acknowledged the committed entry");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,11 +117,7 @@ async fn o_02_an_older_copy_is_refused_by_all_if_the_member_has_started_since() 
         cluster.launch(member);
     }
     cluster.launch(member);
-    is_refused(
-        &mut cluster,
-        member,
-        "know it by data that it does not have",
-    );
+    is_refused(&mut cluster, member, "recorded a run of this member");
     cluster.server(other).wait_for_log(READY);
     let found = read(&mut cluster.client(other).await, "k").await;
     assert_eq!(found.as_deref(), Some("kept"));

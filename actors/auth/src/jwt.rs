@@ -40,14 +40,15 @@ impl Jwt {
         private: Option<&[u8]>,
         public: Option<&[u8]>,
     ) -> Result<Self, String> {
-        let bad =
-            |option| move |error| format!("{option} is no key for {}: {error}", method.name());
+        let bad = |option| {
+            move |error| format!("{option} is not a valid key for {}: {error}", method.name())
+        };
         let private = private.map(|file| method.private_key(file));
         let private = private.transpose().map_err(bad("priv-key"))?;
         let public = match (public, &private) {
             (Some(file), _) => method.public_key(file).map_err(bad("pub-key"))?,
             (None, Some(private)) => private.public_key().map_err(bad("priv-key"))?,
-            (None, None) => return Err("there is neither priv-key nor pub-key".to_owned()),
+            (None, None) => return Err("priv-key or pub-key is required".to_owned()),
         };
         let jwt = Self {
             method,
@@ -60,7 +61,7 @@ impl Jwt {
             .and_then(|token| jwt.decode(token.as_bytes()));
         if jwt.private.is_some() && trial.is_none() {
             return Err(
-                "priv-key and pub-key are no pair, or one of RSA with fewer than 2048 bits"
+                "priv-key and pub-key do not match, or are RSA keys shorter than 2048 bits"
                     .to_owned(),
             );
         }

@@ -144,7 +144,7 @@ impl Raft {
             }
             Effect::Apply(apply) => {
                 if connected.links.apply.deliver(apply).is_err() {
-                    panic!("the state machine has ended before Raft");
+                    panic!("the state machine stopped before Raft");
                 }
             }
             Effect::RoleChanged(changed) => {

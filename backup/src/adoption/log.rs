@@ -191,7 +191,7 @@ impl Wal {
     pub fn settle(&mut self, backend: LogPosition) -> Result<RaftState, Refusal> {
         let unfit = |reason: String| Err(Refusal::Wal(reason));
         let Some(ids) = self.ids.filter(|ids| ids.member != 0) else {
-            return unfit("does not name its member".to_owned());
+            return unfit("has no member ID".to_owned());
         };
         let (index, truncated) = (backend.index, self.truncate().unwrap_or_default());
         let last = self.slots.back();
@@ -200,7 +200,9 @@ impl Wal {
         });
         let at_start = (index == truncated.index && index > 0).then_some(truncated.term);
         let Some(term) = self.term_at(index).or(at_start) else {
-            return unfit(format!("lacks entry {index}, where its backend is"));
+            return unfit(format!(
+                "lacks entry {index}, the last one that its backend applied"
+            ));
         };
         // etcd 3.4 noted no term.
         if ![0, term].contains(&backend.term) {

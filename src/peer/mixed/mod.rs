@@ -34,8 +34,8 @@ use tracing::{error, info, warn};
 /// This member must not serve.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this member differs from its leader, a member of etcd: {0}. If that stays with the same flags on both, remove it \
-     from the cluster, delete its data directory, and add it again"
+    "this member differs from its leader, which runs etcd: {0}. If both use the same flags and the \
+     difference remains, remove it from the cluster, delete its data directory, and add it again"
 )]
 pub struct Disagrees(String);
 

@@ -182,7 +182,7 @@ impl Pair<'_> {
         same(
             seats(&own.members),
             seats(&theirs),
-            "--max-learners has to be the same on all",
+            "--max-learners must be the same on all members",
         )
     }
 
@@ -200,7 +200,7 @@ impl Pair<'_> {
                 // A follower says that it is none only of a lease that it has.
                 Ok(Some(_)) | Err(EtcdError::NotPrimary) => {}
                 Ok(None) => missing.push(lease),
-                Err(_) => return Err("it does not answer".into()),
+                Err(_) => return Err("it does not respond".into()),
             }
         }
         if missing.is_empty() {
@@ -226,7 +226,7 @@ impl Pair<'_> {
         same(
             own,
             theirs,
-            "seconds: --election-timeout has to be the same on all",
+            "seconds: --election-timeout must be the same on all members",
         )
     }
 
@@ -254,7 +254,7 @@ impl Pair<'_> {
         }
         match admitted {
             Err(error) if caller.token.is_some() => Err(Doubt::Differs(format!(
-                "its tokens are not valid here: {error} (--auth-token has to be the same on all)"
+                "its tokens are not valid here: {error} (--auth-token must be the same on all members)"
             ))),
             _ => Ok(()),
         }

@@ -32,27 +32,27 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum FetchError {
     #[error(transparent)]
     Dial(#[from] DialError),
-    #[error("it answered {status}: {body}")]
+    #[error("the peer responded with {status}: {body}")]
     Refused { status: StatusCode, body: String },
-    #[error("a page arrived damaged")]
+    #[error("received a damaged snapshot page")]
     Damaged,
     #[error(transparent)]
     Engine(#[from] EngineError),
     #[error(transparent)]
     Staging(#[from] StagingError),
-    #[error("it does not begin with a message of Raft about a snapshot")]
+    #[error("the request does not begin with a Raft snapshot message")]
     NoSnapshot,
-    #[error("the snapshot is cut short: {0}")]
+    #[error("the snapshot is truncated: {0}")]
     CutShort(String),
-    #[error("the image of etcd's backend is of no use: {0}")]
+    #[error("the etcd database in the snapshot is unusable: {0}")]
     Image(#[from] BackupError),
-    #[error("the snapshot does not fit: {0}")]
+    #[error("the snapshot was rejected: {0}")]
     Unfit(String),
     #[error("{0}")]
     ClientPort(String),
-    #[error("the state cannot be read now")]
+    #[error("the snapshot is temporarily unavailable")]
     Busy,
-    #[error("this member stops")]
+    #[error("this member is stopping")]
     Stopping,
     #[error("the steps of the transfer are out of order, which is a bug")]
     OutOfOrder,

@@ -138,7 +138,7 @@ pub(super) fn stage(
     let (index, term) = machine.applied();
     if index.0.max(term.0) > COUNT_MAX || term.0 == 0 {
         return Err(FetchError::Unfit(format!(
-            "no log has an entry {index} of term {}",
+            "its index {index} or its term {} is out of range",
             term.0
         )));
     }
@@ -165,7 +165,7 @@ pub(super) fn check(machine: &StateMachine, mut told: SnapshotMetadata) -> Resul
     match found == told {
         true => Ok(()),
         false => Err(FetchError::Unfit(format!(
-            "it has {found:?}, and its message says {told:?}"
+            "its database has {found:?}, but its Raft message has {told:?}"
         ))),
     }
 }

@@ -147,7 +147,7 @@ fn write_page(pin: &Pin, cursor: &Cursor) -> Result<(Vec<u8>, bool), EtcdError> 
     let page = match pin.page(cursor, PAGE_BYTES) {
         Ok(page) => page,
         Err(StorageError::Engine(EngineError::Closed { .. })) => return Err(EtcdError::Stopped),
-        Err(error) => fatal("reading the state for another member", &error),
+        Err(error) => fatal("reading a snapshot for another member", &error),
     };
     let encoded = page.encode_to_vec();
     let crc = crc32c::crc32c(&encoded).to_be_bytes();

@@ -42,7 +42,9 @@ pub(super) async fn push(
     }
     let snapshot = pin.into_snapshot();
     if snapshot.applied().term > wanted.term.0 {
-        return Err(FetchError::Unfit("this member leads no more".to_owned()));
+        return Err(FetchError::Unfit(
+            "this member is no longer the leader".to_owned(),
+        ));
     }
     let export = Export::new(snapshot)?;
     let message = Message {

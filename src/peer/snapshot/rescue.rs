@@ -100,10 +100,10 @@ impl Rescuing<'_> {
         let blobs = async {
             let found = join::ask(&identity.connector, url, PAGE_TIMEOUT).await?;
             let own = found.member(identity.cluster, identity.member);
-            own.ok_or("it does not list this member: if that was removed, delete its directory")?;
+            own.ok_or("it does not list this member: if this member was removed, delete its data directory")?;
             let member = found
                 .member(identity.cluster, from)
-                .ok_or("it is not of this cluster")?;
+                .ok_or("it belongs to another cluster")?;
             identity
                 .visitor
                 .visit(identity.cluster, &member.clone().into())
@@ -141,7 +141,8 @@ impl Rescuing<'_> {
             match is_known && machine.applied().0 >= least {
                 true => Ok(()),
                 false => Err(FetchError::Unfit(
-                    "it is older than this member's log, or without this member".to_owned(),
+                    "it is older than this member's Raft log, or does not list this member"
+                        .to_owned(),
                 )),
             }
         })

@@ -22,7 +22,7 @@ pub(super) fn check(dir: &Path, engine: &'static str) -> Result<(), EngineError>
         Ok(Some(found)) => {
             let found = found.trim_end();
             let reason = format!(
-                "damage showed while it ran, as its file {FILE} says (remove that to try all the same): {found}"
+                "an earlier run found damage and recorded it in the file {FILE} (delete that file to retry): {found}"
             );
             Err(EngineError::rebuild(engine, dir, reason))
         }

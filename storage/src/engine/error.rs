@@ -92,8 +92,8 @@ impl EngineError {
             io::ErrorKind::ReadOnlyFilesystem => Self::Fatal {
                 engine,
                 reason: format!(
-                    "{action}: {error}; remount the file system read-write, or look into the \
-                     kernel log: a file system that met an error turns read-only"
+                    "{action}: {error}; remount the file system read-write, or check the kernel log: a file system \
+                     becomes read-only after an I/O error"
                 ),
                 path,
             },

@@ -47,9 +47,9 @@ pub fn check(dir: &Path, kind: EngineKind) -> Result<Option<Layout>, EngineError
     Err(match words[..] {
         ["rusd", "engine", other, "format", version] if version.parse::<u32>().is_ok() => {
             let reason = format!(
-                "it holds data of the engine {other:?} in format {version}; this program was \
-                 asked to read engine \"{name}\" in format {VERSION}. Serve it with what wrote it, and move the \
-                 data to a new member with `etcdctl make-mirror`. If its file {FILE} was damaged, write {:?} into it",
+                "it holds data of the engine {other:?} in format {version}; this program was asked to read engine \
+                 \"{name}\" in format {VERSION}. Start the release that wrote it, and move the data to a new member \
+                 with `etcdctl make-mirror`. If its file {FILE} was damaged, write {:?} into it",
                 text(kind, VERSION).trim_end()
             );
             EngineError::fatal(name, dir, reason)

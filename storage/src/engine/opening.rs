@@ -40,7 +40,7 @@ fn message(panic: &(dyn Any + Send)) -> String {
         .map(|text| (*text).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned());
     format!(
-        "it panicked while it opened: {}",
+        "the engine panicked while opening it: {}",
         text.unwrap_or_else(|| "no message".to_owned())
     )
 }

@@ -53,9 +53,9 @@ impl Counted {
         let damaged = |reason| Err(EngineError::rebuild(engine.name(), path, reason));
         match stored.as_deref().map(Tally::decode) {
             Some(Some(tally)) => Self::with(engine, tally),
-            Some(None) => damaged("the tally of its records is not one"),
+            Some(None) => damaged("its record count cannot be decoded"),
             None if first(engine, b"", END, Direction::Forward)?.is_some() => {
-                damaged("it has records, and no tally of them")
+                damaged("it has records, but no record count")
             }
             None => Self::with(engine, Tally::default()),
         }
@@ -124,7 +124,7 @@ impl<E: Engine> Tallied<E> {
                 Op::Delete { key } => (key, None),
             };
             if key == KEY {
-                let reason = "a batch would overwrite the tally of the records";
+                let reason = "a batch would overwrite the record count";
                 return Err(EngineError::fatal(self.inner.name(), &self.path, reason));
             }
             match value {

@@ -27,7 +27,7 @@ func TestADamagedOrUnknownDirectoryIsRefusedAndUnchanged(t *testing.T) {
 		"lacks entry":        func(t *testing.T, _, wal string) { h.Check(t, os.Truncate(wal, 4096)) },
 		"no write-ahead log": func(t *testing.T, _, wal string) { h.Check(t, os.Remove(wal)) },
 		"No such file":       func(t *testing.T, db, _ string) { h.Check(t, os.Remove(db)) },
-		"cut short":          func(t *testing.T, db, _ string) { h.Check(t, os.Truncate(db, 16384)) },
+		"truncated":          func(t *testing.T, db, _ string) { h.Check(t, os.Truncate(db, 16384)) },
 		"3.9.0":              func(t *testing.T, db, _ string) { replace(t, db, "3.7.0", "3.9.0") },
 		"leasf":              func(t *testing.T, db, _ string) { replace(t, db, "lease", "leasf") },
 		// The length of a key. Only the copy of the keys finds this.

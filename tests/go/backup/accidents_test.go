@@ -30,16 +30,16 @@ func TestDamagedSnapshotsAreRefusedAndLeaveNothing(t *testing.T) {
 		bytes           []byte
 		skipped, reason string
 	}{
-		{nil, "false", "no bbolt file"},
-		{bytes.Repeat([]byte("text"), 9000), "true", "no bbolt file"},
-		{whole[:len(whole)/2], "true", "cut short"},
+		{nil, "false", "not a bbolt file"},
+		{bytes.Repeat([]byte("text"), 9000), "true", "not a bbolt file"},
+		{whole[:len(whole)/2], "true", "it is truncated:"},
 		{image, "false", "--skip-hash-check"},
 		{slices.Concat(whole, []byte("\n")), "false", "does not end with a SHA-256"},
 		{with("lll", "llm"), "false", "does not match the SHA-256"},
 		{hole, "false", "does not match the SHA-256"},
 		{hole, "true", "page 4 is damaged"},
 		{with("3.7.0", "3.9.0"), "true", "storage version"},
-		{with("meta", "mete"), "true", "not a backend of etcd"},
+		{with("meta", "mete"), "true", "not an etcd database"},
 		{with(`{"id"`, `["id"`), "true", `bucket "members"`},
 		{with("\x02_\x00\x00\x00\x00\x00\x00\x00\x00", "\x02_\x00\x00\x00\x00\x00\x00\x00\x01"), "true", "no record lies between"},
 	} {
@@ -79,7 +79,7 @@ func TestADeniedWriteInTheLogNeverTakesEffect(t *testing.T) {
 		if k == etcd {
 			equal(t, "state", rusd.start(t, rusd.restore(t, dir)).State(t), want)
 		} else {
-			refused(t, "may or may not have permitted", "hashkv", dir)
+			refused(t, "depends on the etcd version", "hashkv", dir)
 		}
 	})
 }

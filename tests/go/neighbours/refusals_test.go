@@ -27,7 +27,7 @@ func TestAMemberThatDoesNotFitEndsAndSaysWhy_O02(t *testing.T) {
 	}{
 		"etcd 3.4":         {older("3.4"), rusd(), []string{"is etcd 3.4.", "3.5.21 or a later"}},
 		"the gate is off":  {etcd(), rusd("--feature-gates=MixedCluster=false"), []string{"MixedCluster is off"}},
-		"a newer cluster":  {etcd(), rusd("--report-version=3.6.14"), []string{"of version 3.7.0, and --report-version"}},
+		"a newer cluster":  {etcd(), rusd("--report-version=3.6.14"), []string{"version is 3.7.0, and --report-version"}},
 		"election timeout": {etcd("--election-timeout=4000"), rusd(), []string{"2 here, 6 there", "--election-timeout"}},
 		"3.4 joins rusd":   {rusd(), older("3.4"), []string{"incompatible with current running cluster"}},
 	} {

@@ -84,17 +84,17 @@ func TestSnapshotsThatAreOldCutOrForeignChangeNothing_O09(t *testing.T) {
 	s.mustSay(post(body(ahead), "X-Etcd-Cluster-ID", "abc"), "412", "cluster ID mismatch")
 	s.mustSay(post(body(ahead), "X-Server-Version", "3.5.20"), "412", "rusd mixes only with etcd")
 	s.mustSay(post(body(ahead), "X-Server-From", "abc"), "409", "another leader")
-	s.mustSay(post(body([]byte("twelve bytes"))), "500", "does not begin with a message")
+	s.mustSay(post(body([]byte("twelve bytes"))), "500", "does not begin with a Raft snapshot message")
 	s.mustSay(post(body(front(now.RaftTerm-1, 1000))), "500", "and this is term")
 	s.mustSay(post(body(front(now.RaftTerm, now.RaftIndex), image)), "204")
 	s.logs(m, "ignored a snapshot")
-	s.mustSay(post(body(ahead, image)), "500", "its message says")
-	s.mustSay(post(body(ahead, bytes.Repeat([]byte("garbage"), 10_000))), "500", "of no use")
+	s.mustSay(post(body(ahead, image)), "500", "its Raft message has")
+	s.mustSay(post(body(ahead, bytes.Repeat([]byte("garbage"), 10_000))), "500", "is unusable")
 	for cut := 0; cut < len(image)-4096; cut += 4096 {
-		s.mustSay(post(body(ahead, image[:cut])), "500", "of no use")
+		s.mustSay(post(body(ahead, image[:cut])), "500", "is unusable")
 	}
 	post(io.MultiReader(body(ahead, image), iotest.ErrReader(io.ErrClosedPipe)))
-	s.logs(m, "the snapshot is cut short")
+	s.logs(m, "the snapshot is truncated")
 
 	if engines := h.Need(filepath.Glob(filepath.Join(m.DataDir(), "member", "snap", "db", "*", "*.redb")))(t); len(engines) != 1 {
 		t.Errorf("engines are left: %v", engines)

@@ -50,7 +50,7 @@ fn an_acknowledgement_before_the_log_is_written() {
 fn an_acknowledgement_before_the_commit() {
     is_found(
         AcknowledgedBeforeCommit,
-        &["no quorum has it", "had acknowledged it"],
+        &["no quorum has it", "acknowledged the committed entry"],
     );
 }
 

@@ -34,10 +34,10 @@ const END: &[u8] = &[0xff];
 #[derive(Debug, Error)]
 pub enum CopyError {
     /// The one that is copied.
-    #[error("cannot read what is to be copied: {0}")]
+    #[error("cannot read the storage to copy it: {0}")]
     Live(EngineError),
     /// What it holds makes no sense.
-    #[error("what is to be copied is damaged: {0}")]
+    #[error("the storage being copied is damaged: {0}")]
     Damaged(StorageError),
     /// The copy: the live engine is as it was.
     #[error("cannot write the copy: {0}")]
@@ -207,12 +207,9 @@ impl<T: Target> Copy<T> {
 
     fn compare(&self) -> Result<(), CopyError> {
         match self.live.tally() {
-            Some(live) if live != self.tally => {
-                Err(CopyError::Damaged(StorageError::Damaged(format!(
-                    "records are missing: it has to hold {live}, and the copy found {}",
-                    self.tally
-                ))))
-            }
+            Some(live) if live != self.tally => Err(CopyError::Damaged(StorageError::Damaged(
+                format!("records are missing: expected {live}, found {}", self.tally),
+            ))),
             _ => Ok(()),
         }
     }

@@ -118,7 +118,7 @@ impl Writer {
             CopyError::Live(error) if error.is_rebuild() => {
                 fatal("reading the engine to copy it", &error)
             }
-            CopyError::Damaged(error) => fatal("looking through the engine to copy it", &error),
+            CopyError::Damaged(error) => fatal("scanning the engine to copy it", &error),
             error => self.core.copy_failed(error.to_string()),
         }
     }
@@ -205,7 +205,7 @@ impl Writer {
         let proven = proof
             .thread
             .join()
-            .map_err(|_panic| "its check panicked".to_owned());
+            .map_err(|_panic| "verification panicked".to_owned());
         let completed = proven.and_then(|proven| {
             proven
                 .and_then(|proven| self.engines.complete_checkpoint(proven, index, term))

@@ -207,7 +207,7 @@ impl Core {
 
     /// The state of another member is the live engine now, and durable.
     pub fn installed(&mut self, progress: Progress) {
-        self.copy_failed("the state of another member has replaced this one's".to_owned());
+        self.copy_failed("a snapshot from another member replaced the storage".to_owned());
         self.progress = progress;
         self.shrinking.reset(progress.sizes.used_bytes());
         self.checkpoints.company(progress.has_company);

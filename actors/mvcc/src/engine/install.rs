@@ -28,7 +28,7 @@ impl Writer {
         } = install;
         let retired = match self.engines.switch(staged) {
             Ok(retired) => retired,
-            Err(error) => fatal("switching to the state of another member", &error),
+            Err(error) => fatal("installing a snapshot", &error),
         };
         self.engine = self.engines.engine();
         self.core.installed(Progress::of(&machine));

@@ -79,7 +79,7 @@ impl Writer {
             Work::Defragment { reply } => self.core.defragment(reply),
             Work::Pin { pinning, reply } => match pinning.complete(&self.engine) {
                 Ok(pin) => reply.send(pin),
-                Err(error) => fatal("reading the engine for another member", &error),
+                Err(error) => fatal("reading the engine to send a snapshot", &error),
             },
             Work::Install(install, switched) => self.install(install, &switched),
             Work::Retire { retired } => super::install::destroy(retired),

@@ -76,8 +76,8 @@ pub enum StartError {
     /// The engine has applied what the log does not have.
     #[error(
         "the store has applied entry {applied} of the log, but the log ends at entry {last}: acknowledged writes are \
-         lost, so this member refuses to start. Was its directory replaced or restored from an older copy? Put the log \
-         that belongs to the store back. {WAY_OUT}"
+         lost, so this member refuses to start. Was its directory replaced or restored from an older copy? Restore the \
+         log that belongs to this store. {WAY_OUT}"
     )]
     LostEntries {
         /// What the engine has applied.
@@ -88,7 +88,7 @@ pub enum StartError {
     /// The log no longer has what the engine has yet to apply.
     #[error(
         "the store has applied entry {applied} of the log, but the log begins only after entry {truncated}: the store \
-         is older than the log, so this member refuses to start. Put the store that belongs to the log back. {WAY_OUT}"
+         is older than the log, so this member refuses to start. Restore the store that belongs to this log. {WAY_OUT}"
     )]
     StoreTooOld {
         /// What the engine has applied.
@@ -97,6 +97,6 @@ pub enum StartError {
         truncated: u64,
     },
     /// raft-rs refuses the configuration, or cannot read the log.
-    #[error("the log and the configuration do not fit together: {0}")]
+    #[error("the Raft log does not match the configuration: {0}")]
     Raft(#[from] raft::Error),
 }

@@ -11,7 +11,7 @@ use thiserror::Error;
 pub enum LostData {
     /// Its leader knows that it had more.
     #[error(
-        "entry {committed} of the log is committed, this member had acknowledged it, and its log ends at entry {last}"
+        "this member acknowledged the committed entry {committed}, but its Raft log ends at entry {last}"
     )]
     Entries {
         /// What is committed.
@@ -20,7 +20,9 @@ pub enum LostData {
         last: Index,
     },
     /// The others know an incarnation that cannot have gone before this one.
-    #[error("the other members know it by data that it does not have")]
+    #[error(
+        "the other members recorded a run of this member that its data directory does not contain"
+    )]
     Incarnation,
 }
 

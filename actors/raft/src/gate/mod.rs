@@ -342,7 +342,7 @@ impl Gate {
         (metadata.index, metadata.term) = (after.index, after.term);
         metadata.set_conf_state(conf.state.clone());
         let restored = raft.restore(snapshot);
-        assert!(restored, "raft-rs refuses a snapshot that was found fit");
+        assert!(restored, "raft-rs rejected a validated snapshot");
         self.membership = Membership::new(MemberId(raft.id), conf);
         self.early_call = None;
         self.node.mut_store().reset(after);

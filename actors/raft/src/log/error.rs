@@ -26,7 +26,7 @@ pub enum LogError {
     },
     /// Somebody else has it open.
     #[error(
-        "the log in {} is in use by another process. Stop that one, or choose another data directory",
+        "the log in {} is in use by another process. Stop that process, or choose another data directory",
         path.display()
     )]
     InUse {
@@ -74,8 +74,7 @@ pub enum LogError {
     },
     /// Its end may be a write that a crash interrupted, or damage.
     #[error(
-        "the log file {} ends in a record that does not verify, which may be damage or a write that a crash \
-         interrupted. {WAY_OUT}",
+        "the log file {} ends in an invalid record, caused by damage or by a torn write. {WAY_OUT}",
         path.display()
     )]
     Undecided {
@@ -93,7 +92,7 @@ pub enum LogError {
         source: raft_engine::Error,
     },
     /// Bootstrapping a log that has entries already.
-    #[error("the log in {} has been set up before", path.display())]
+    #[error("the log in {} is already initialized", path.display())]
     AlreadyBootstrapped {
         /// The directory of the log.
         path: PathBuf,
@@ -158,8 +157,8 @@ fn remedy(error: &io::Error) -> &'static str {
             "the user this process runs as needs to own the directory of the log and everything in it"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            "remount the file system read-write, or look into the kernel log: a file system that met an error turns \
-             read-only"
+            "remount the file system read-write, or check the kernel log: a file system becomes read-only after an I/O \
+             error"
         }
         _ => "check the permissions, the free space and the health of the disk",
     }

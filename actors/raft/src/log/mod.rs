@@ -404,7 +404,7 @@ impl Log {
             if first.is_some() || get(state::VOTE_KEY).is_some() {
                 return Err(LogError::damaged(
                     dir,
-                    "it has entries but does not say whose it is",
+                    "it has entries but no member identity",
                 ));
             }
             return Ok(None);
@@ -445,14 +445,14 @@ impl Log {
         let last_index = last.unwrap_or(truncated.index);
         if vote.commit > last_index {
             let reason = format!(
-                "entries through {} are known to be committed, and it ends at {last_index}",
+                "entries through {} are committed, but it ends at {last_index}",
                 vote.commit
             );
             return Err(LogError::damaged(dir, reason));
         }
         if conf.index > last_index {
             let reason = format!(
-                "its configuration is that of entry {}, and it ends at {last_index}",
+                "its membership is from entry {}, but it ends at {last_index}",
                 conf.index
             );
             return Err(LogError::damaged(dir, reason));
@@ -625,7 +625,7 @@ fn verify_queue(
             continue;
         };
         if before + 1 != *after {
-            let reason = format!("the {} before it are missing", after - before - 1);
+            let reason = format!("{} segments before it are missing", after - before - 1);
             return Err(LogError::damaged(path, reason));
         }
     }

@@ -74,7 +74,7 @@ pub enum Damage {
     Version(u64),
     /// A record that does not verify, though it was written to its end, or something was written after it.
     #[error(
-        "the record at byte {offset} does not verify ({fault}), and no interrupted write leaves it like this"
+        "the record at byte {offset} is invalid ({fault}), and a torn write cannot be the cause"
     )]
     Record {
         /// Where the record starts.
@@ -84,7 +84,7 @@ pub enum Damage {
     },
     /// A record that nothing has happened to, and that was never written like this.
     #[error(
-        "the record at byte {offset} is whole, but not one that this program writes there ({fault})"
+        "the record at byte {offset} is complete, but rusd does not write such a record there ({fault})"
     )]
     Foreign {
         /// Where the record starts.
@@ -93,7 +93,9 @@ pub enum Damage {
         fault: Fault,
     },
     /// A record that does not verify, in a log of format 1, with too many possible records after it to check them all.
-    #[error("the record at byte {offset} does not verify, and was written without a serial number")]
+    #[error(
+        "the record at byte {offset} is invalid, and has no serial number to tell a torn write from damage"
+    )]
     Undecided {
         /// Where the record starts.
         offset: usize,

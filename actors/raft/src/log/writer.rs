@@ -265,7 +265,7 @@ impl WriterThread {
     /// Hands over a batch. The one before it must have been answered.
     pub fn append(&self, append: Append) {
         if self.appends.send(append).is_err() {
-            panic!("the log writer has ended");
+            panic!("the log writer has stopped");
         }
     }
 
@@ -306,7 +306,7 @@ impl Purger {
     fn stop(self) {
         drop(self.wake);
         if self.thread.join().is_err() {
-            panic!("removing old segments failed");
+            panic!("failed to remove old Raft log segments");
         }
     }
 }

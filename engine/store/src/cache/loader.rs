@@ -218,6 +218,6 @@ pub(crate) fn within(device: &dyn BlockDevice, end: PageId) -> Result<()> {
     intact(
         end <= device.pages(),
         device.pages(),
-        "the device ends before it",
+        "it is beyond the end of the device",
     )
 }

@@ -59,7 +59,7 @@ impl FreeList {
         intact(
             id < meta.pages && !self.used.contains(id),
             id,
-            "the free list has it twice, or beyond its end",
+            "it is in the free list twice, or is out of range",
         )?;
         self.used.insert(id);
         Ok(())

@@ -97,9 +97,13 @@ fn verify(page: &[u8], id: PageId, kind: Kind) -> Result<()> {
     intact(
         u64_at(page, ID_AT) == id,
         id,
-        "it was meant for another place",
+        "its header has the wrong page number",
     )?;
-    intact(page[KIND_AT] == kind as u8, id, "it is of another kind")
+    intact(
+        page[KIND_AT] == kind as u8,
+        id,
+        "it has the wrong page type",
+    )
 }
 
 #[inline]
@@ -152,7 +156,7 @@ mod tests {
         assert!(verdict(&page).contains("checksum"));
         page[PAGE_BYTES - 1] ^= 1;
         seal(&mut page, Kind::Counts, 10, 1);
-        assert!(verdict(&page).contains("another place"));
+        assert!(verdict(&page).contains("wrong page number"));
         seal(&mut page, Kind::Counts, 9, 0);
         assert!(verdict(&page).contains("last written"));
     }

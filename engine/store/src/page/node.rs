@@ -96,7 +96,7 @@ impl<'a> Node<'a> {
         intact(
             page[LEVEL_AT] == level,
             pointer.id,
-            "it is of another level",
+            "it has the wrong tree level",
         )?;
         let count = u16_at(page, COUNT_AT);
         let slots_end = HEADER_BYTES + u16_at(page, PREFIX_BYTES_AT) + count * SLOT_BYTES;

@@ -196,7 +196,7 @@ async fn replay(opened: &mut Opened, mode: WalMode) -> Result<()> {
                 opened.recovery.replayed_batches += 1;
             }
             Record::Requires { generation } => {
-                let reason = "the log goes on from a later commit, which is lost";
+                let reason = "the log continues from a later commit, which is lost";
                 intact(
                     generation <= opened.meta.generation,
                     opened.meta.slot(),

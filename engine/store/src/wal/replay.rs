@@ -46,7 +46,7 @@ impl Replay {
         }
         let record = first_record(&self.group[self.given_bytes..]);
         let record = record.ok_or_else(|| {
-            self.damaged(self.next_frame, "the group before ends within a record")
+            self.damaged(self.next_frame, "the previous group ends inside a record")
         })?;
         self.given_bytes += LENGTH_BYTES + record.len();
         Ok(Some(record))
@@ -75,7 +75,7 @@ impl Replay {
                 // What came before is a group that a crash cut short.
                 group.clear();
             } else if group.is_empty() {
-                return Err(self.damaged(at, "a group has no beginning"));
+                return Err(self.damaged(at, "the first frame of a group is missing"));
             }
             group.extend_from_slice(payload);
             at.0 += header.pages() as u64;
@@ -85,7 +85,7 @@ impl Replay {
             }
         }
         if self.window.has_frame_after(at).await? {
-            return Err(self.damaged(at, "a frame is missing, and later ones are there"));
+            return Err(self.damaged(at, "a frame is missing, but later frames exist"));
         }
         (self.next_frame, self.has_ended) = (at, true);
         Ok(())

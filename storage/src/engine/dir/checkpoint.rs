@@ -72,7 +72,7 @@ pub(super) fn read(base: &Path) -> Result<Option<Checkpoint>, EngineError> {
     let named = base.join(checkpoint.name());
     if named.is_dir() {
         return unusable(format!(
-            "{} is of an earlier format, which only the version that wrote it restores from",
+            "{} has an older format, which only the release that wrote it can restore",
             checkpoint.name
         ));
     }

@@ -133,12 +133,12 @@ impl CheckpointFile {
                 false => Err(EngineError::fatal(
                     "checkpoint",
                     &self.path,
-                    "the server stops",
+                    "the server is stopping",
                 )),
             }
         })?;
         if frames != self.frames {
-            let reason = format!("{} parts were written, and {frames} read back", self.frames);
+            let reason = format!("wrote {} frames, but read back {frames}", self.frames);
             return Err(EngineError::rebuild("checkpoint", &self.path, reason));
         }
         Ok(())
@@ -167,7 +167,7 @@ impl CheckpointFile {
         let deflated = deflated
             .write_all(&self.changes)
             .and_then(|()| deflated.finish())
-            .map_err(|error| io_error(&self.path, "compress what goes to", &error))?;
+            .map_err(|error| io_error(&self.path, "compress data for", &error))?;
         self.changes.clear();
         self.frames += 1;
         self.write(deflated.len() as u32, &deflated)
@@ -200,7 +200,7 @@ pub(super) fn restore(
     match engine.tally().filter(|found| *found != expected) {
         None => Ok(()),
         Some(found) => {
-            let reason = format!("it has to come to {expected}, and comes to {found}");
+            let reason = format!("expected {expected}, found {found}");
             Err(EngineError::rebuild("checkpoint", path, reason))
         }
     }
@@ -216,17 +216,18 @@ fn read(
     let mut file = BufReader::new(file);
     let magic = take(&mut file, MAGIC.len() as u64);
     if magic.map_err(|error| io_error(path, "read", &error))? != MAGIC {
-        return Err(damaged("it does not begin as one"));
+        return Err(damaged("it has no checkpoint header"));
     }
     loop {
         let frame = Frame::read(&mut file).map_err(|error| io_error(path, "read", &error))?;
-        match frame.ok_or_else(|| damaged("a part of it is missing, or its checksum is wrong"))? {
+        match frame.ok_or_else(|| damaged("a frame is missing, or its checksum is wrong"))? {
             Frame::Changes(deflated) => {
                 let changes = inflate(&deflated).and_then(codec::decode);
-                visit(changes.ok_or_else(|| damaged("a part of it makes no sense"))?)?;
+                visit(changes.ok_or_else(|| damaged("a frame cannot be decoded"))?)?;
             }
             Frame::End(tally) => {
-                return Tally::decode(&tally).ok_or_else(|| damaged("it has no end"));
+                return Tally::decode(&tally)
+                    .ok_or_else(|| damaged("its last frame cannot be decoded"));
             }
         }
     }

@@ -78,7 +78,7 @@ pub(super) fn list(base: &Path) -> Result<Vec<Listed>, EngineError> {
 /// The number of the next directory. Only a name made by hand is so high that there is none.
 pub(super) fn number_after(base: &Path, number: u64) -> Result<u64, EngineError> {
     number.checked_add(1).ok_or_else(|| {
-        let reason = format!("no engine can follow one of the number {number}");
+        let reason = format!("the engine directory number {number} cannot be incremented");
         EngineError::fatal("engine directory", base, reason)
     })
 }

@@ -258,7 +258,7 @@ fn a_checkpoint_of_an_earlier_format_says_who_reads_it_and_another_takes_its_pla
     let error = EngineDir::checkpoint_of(base.path()).unwrap_err();
     assert!(error.is_rebuild());
     assert!(
-        error.to_string().contains("the version that wrote it"),
+        error.to_string().contains("the release that wrote it"),
         "{error}"
     );
     let dir = EngineDir::open(base.path(), &options(kind)).unwrap();

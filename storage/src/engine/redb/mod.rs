@@ -93,7 +93,7 @@ fn is_damage(failed: &std::io::Error) -> bool {
 fn open_error(dir: &Path, failed: DatabaseError) -> EngineError {
     match failed {
         DatabaseError::DatabaseAlreadyOpen => {
-            let reason = "another process has it open; stop that one first";
+            let reason = "another process has it open; stop that process first";
             EngineError::fatal(NAME, dir, reason)
         }
         failed @ DatabaseError::RepairAborted => EngineError::rebuild(NAME, dir, failed),

@@ -247,11 +247,11 @@ impl Sled {
         let (db, chunked) = match opened {
             Ok(Ok((db, chunked, true))) => (db, chunked),
             Ok(Ok((_, _, false))) => {
-                let reason = "it recovered without what it was created with";
+                let reason = "its initial records are missing after recovery";
                 return Err(EngineError::rebuild(NAME, dir, reason));
             }
             Ok(Err(failed)) if is_locked(&failed) => {
-                let reason = "another process has it open; stop that one first";
+                let reason = "another process has it open; stop that process first";
                 return Err(EngineError::fatal(NAME, dir, reason));
             }
             Ok(Err(failed)) => return Err(error(dir, "open", &failed)),

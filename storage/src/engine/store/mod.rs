@@ -64,7 +64,7 @@ fn error(dir: &Path, action: &str, failed: store::Error) -> EngineError {
         store::Error::Io(failed) if failed.kind() == ErrorKind::WouldBlock => EngineError::fatal(
             NAME,
             dir,
-            "another process has it open; stop that one first",
+            "another process has it open; stop that process first",
         ),
         store::Error::Io(failed) => EngineError::io(NAME, dir, action, &failed),
         store::Error::Corrupt { page, reason } => {
@@ -177,7 +177,7 @@ impl Engine for Store {
                 return Err(EngineError::fatal(
                     NAME,
                     &self.dir,
-                    "a batch has a key of no tree",
+                    "a batch has a key that belongs to no tree",
                 ));
             }
             let stored_key = long_keys::stored_key(op.key());

@@ -80,7 +80,7 @@ impl SyncThread {
         Box::pin(async move {
             outcome
                 .await
-                .map_err(|_| io::Error::other("the sync thread has ended"))?
+                .map_err(|_| io::Error::other("the sync thread has stopped"))?
         })
     }
 }
