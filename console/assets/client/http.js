@@ -1,0 +1,118 @@
+// Sends requests. The credentials exist only in this module's memory.
+
+/** @import { Replies } from "./types.js" */
+
+/** The gRPC status codes that the pages act on. */
+export const Code = { denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
+
+const TIMEOUT_MS = 30_000;
+
+export class ApiError extends Error {
+  /** @param {{code?: number, message?: string, reason?: string}} body */
+  constructor({ code = Code.unavailable, message = "the server sent no reason", reason }) {
+    super(message.replace(/^etcdserver: /, ""));
+    this.code = code;
+    this.reason = reason;
+  }
+
+  /** Whether the server refused the request, without effect, because it has no valid login. */
+  get needsLogin() {
+    const isStale = /user name is empty|revision of auth store is old|invalid auth token/.test(this.message);
+    return !this.reason && (this.code === Code.unauthenticated || isStale);
+  }
+}
+
+/** @type {(error: unknown, code: number) => error is ApiError} */
+export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
+
+export const credentials = {
+  token: "",
+  session: "",
+  /** Asks the user to log in again. */
+  renew: () => Promise.resolve(),
+};
+
+/** The error for a connection that failed. */
+export const unreachable = () => new ApiError({ message: "the server did not answer", reason: "network" });
+
+/**
+ * Sends one request, and returns a successful response.
+ * @type {(path: string, body: object, signal: AbortSignal, token?: string) => Promise<Response>}
+ */
+export async function send(path, body, signal, token = credentials.token) {
+  const headers = new Headers({ "Content-Type": "application/json" });
+  if (token) headers.set("Authorization", token);
+  if (credentials.session) headers.set("X-Rusd-Session", credentials.session);
+  // A member that is cut off from its leader would keep a watch open and silent.
+  if (path === "watch") headers.set("Grpc-Metadata-Hasleader", "true");
+  const url = path.startsWith("api/") ? path : `../v3/${path}`;
+  const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body), signal }).catch(() => {
+    throw unreachable();
+  });
+  if (response.ok) return response;
+  const failure = await response.json().catch(() => ({ message: `the server answered HTTP ${response.status}` }));
+  throw new ApiError(failure.error?.message ? failure.error : failure);
+}
+
+/**
+ * Calls the API once.
+ * @template {keyof Replies} P
+ * @param {P} path
+ * @param {object} body
+ * @param {{signal?: AbortSignal, token?: string, timeout?: number}} options
+ * @returns {Promise<Replies[P]>}
+ */
+export async function callOnce(path, body = {}, { signal, token, timeout = TIMEOUT_MS } = {}) {
+  const limit = AbortSignal.any([AbortSignal.timeout(timeout), ...(signal ? [signal] : [])]);
+  const response = await send(path, body, limit, token);
+  return response.json().catch(() => {
+    throw unreachable();
+  });
+}
+
+/**
+ * Runs an attempt. If the login has expired, asks for a new one and runs the attempt again.
+ * @template T
+ * @param {() => Promise<T>} attempt
+ * @param {AbortSignal} signal
+ */
+export async function withLogin(attempt, signal) {
+  for (let refusals = 0; ; refusals++) {
+    const { token } = credentials;
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof ApiError && error.needsLogin) || signal.aborted || refusals === 3) throw error;
+      // A request that races with a change of users or roles is refused once, although its token is valid.
+      const mayBeRace = refusals === 0 && error.message.includes("revision of auth store");
+      if (!mayBeRace && token === credentials.token) await credentials.renew();
+    }
+  }
+}
+
+/**
+ * Calls the API.
+ * @template {keyof Replies} P
+ * @param {P} path
+ * @param {object} body
+ * @param {AbortSignal} signal
+ * @param {number} [timeout] In milliseconds.
+ */
+export const call = (path, body, signal, timeout) => withLogin(() => callOnce(path, body, { signal, timeout }), signal);
+
+/**
+ * Maps the items with a few calls at a time, since a browser has only six connections to a server.
+ * @template T, R
+ * @param {T[]} items
+ * @param {(item: T) => Promise<R>} task
+ */
+export async function mapCalls(items, task) {
+  /** @type {R[]} */
+  const results = [];
+  const queue = items.entries();
+  const work = async () => {
+    for (const [i, item] of queue) results[i] = await task(item);
+  };
+  await Promise.all([work(), work(), work(), work()]);
+  return results;
+}

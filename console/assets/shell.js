@@ -1,0 +1,112 @@
+// The navigation, and the view that the URL names.
+
+import { credentials } from "./client/http.js";
+import { identity } from "./client/identity.js";
+import { label } from "./lib/bytes.js";
+import { fill, h } from "./lib/dom.js";
+import { successive } from "./lib/poll.js";
+import { href, parse } from "./lib/route.js";
+import { badge, button, iconButton, linkButton, pageHeader } from "./parts/controls.js";
+import { icon } from "./parts/icons.js";
+import { empty } from "./parts/states.js";
+import { accessView } from "./views/access/view.js";
+import { keysView } from "./views/keys/view.js";
+import { leasesView } from "./views/leases.js";
+import { overviewView } from "./views/overview/view.js";
+import { usageView } from "./views/usage/view.js";
+import { watchView } from "./views/watch.js";
+
+/** @import { Params } from "./lib/route.js" */
+/**
+ * @typedef {object} Page
+ * @property {(HTMLElement | false)[]} content
+ * @property {(params: Params) => void} [update] Follows a new URL of the same view. Without it, the view starts anew.
+ */
+/** @typedef {(params: Params, signal: AbortSignal) => Page} View */
+
+/** @type {{name: string, title: string, icon: import("./parts/icons.js").IconName, open: View}[]} */
+const VIEWS = [
+  { name: "overview", title: "Overview", icon: "overview", open: overviewView },
+  { name: "usage", title: "Usage", icon: "usage", open: usageView },
+  { name: "keys", title: "Keys", icon: "key", open: keysView },
+  { name: "watch", title: "Live watch", icon: "watch", open: watchView },
+  { name: "leases", title: "Leases", icon: "lease", open: leasesView },
+  { name: "access", title: "Users and roles", icon: "users", open: accessView },
+];
+
+/** @type {View} */
+const notFound = () => ({
+  content: [
+    pageHeader("Page not found", "The console has no page at this address."),
+    empty(
+      "search",
+      "Nothing is here.",
+      "Check the link, or start over.",
+      linkButton("Open the overview", href("overview")),
+    ),
+  ],
+});
+
+/** @param {() => void} signOut */
+function account(signOut) {
+  const { user, authEnabled, config } = identity;
+  const name = user ? label(user) : authEnabled ? "Client certificate" : "No authentication";
+  return h(
+    "div",
+    { class: "account" },
+    config.read_only && badge("Read-only", "info"),
+    h(
+      "div",
+      {},
+      h("a", { href: href("access"), title: name }, name),
+      h("small", {}, `${config.mode === "server" ? "rusd" : "rusdctl"} ${config.version}`),
+    ),
+    credentials.token && iconButton("logout", "Sign out", signOut),
+  );
+}
+
+/** @param {KeyboardEvent} event */
+function focusSearch(event) {
+  const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
+  const search = document.querySelector("main input[type=search]");
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || isTyping || !(search instanceof HTMLElement)) return;
+  event.preventDefault();
+  search.focus();
+}
+
+/** @type {(signal: AbortSignal, signOut: () => void) => HTMLElement} */
+export function shell(signal, signOut) {
+  const main = h("main");
+  const links = VIEWS.map((view) => h("a", { href: href(view.name) }, icon(view.icon), view.title));
+  const nextSignal = successive(signal);
+  const focusHeading = () => main.querySelector("h1")?.focus({ preventScroll: true });
+  /** @type {{name: string, page: Page} | undefined} */
+  let shown;
+
+  function route() {
+    const { view: name, params } = parse(location.hash);
+    if (shown?.name === name && shown.page.update) return shown.page.update(params);
+    const view = VIEWS.find((candidate) => candidate.name === name);
+    const isFirst = !shown;
+    shown = { name, page: (view?.open ?? notFound)(params, nextSignal()) };
+    fill(main, shown.page.content);
+    document.title = `${view?.title ?? "Page not found"} · rusd`;
+    links.forEach((link, i) => (link.ariaCurrent = VIEWS[i] === view ? "page" : null));
+
+    scrollTo(0, 0);
+    if (!isFirst) focusHeading();
+  }
+
+  addEventListener("hashchange", route, { signal });
+  addEventListener("keydown", focusSearch, { signal });
+  route();
+  const sidebar = h(
+    "header",
+    { class: "sidebar" },
+    button("Skip to content", focusHeading, { kind: "skip" }),
+    h("div", { class: "brand" }, h("img", { src: "icon.svg", alt: "" }), "rusd"),
+    h("nav", { "aria-label": "Views" }, links),
+    account(signOut),
+  );
+  return h("div", { class: "shell" }, sidebar, main);
+}

@@ -1,0 +1,149 @@
+// Users and roles. A user without the root role sees only their own.
+
+import { call, mapCalls } from "../../client/http.js";
+import { identity } from "../../client/identity.js";
+import { label, shortKey } from "../../lib/bytes.js";
+import { h } from "../../lib/dom.js";
+import { AFTER_ALL, fromRequest, prefixOf } from "../../lib/spans.js";
+import { badge, button, card, iconButton, muted, pageHeader } from "../../parts/controls.js";
+import { empty, load, notice } from "../../parts/states.js";
+import { table } from "../../parts/table.js";
+import { accessForms } from "./forms.js";
+
+/** @import { Permission } from "../../client/types.js" */
+/** @typedef {ReturnType<typeof accessForms> | null} Forms Null if the user may change nothing. */
+/** @typedef {{name: string, roles: string[]}} User */
+/** @typedef {{name: string, permissions: Permission[]}} Role */
+
+const ACCESS = { READ: "Read", WRITE: "Write", READWRITE: "Read, write" };
+
+/**
+ * The keys of a permission, and their kind.
+ * @param {Permission} permission
+ */
+function keysOf(permission) {
+  const span = fromRequest(permission);
+  const prefix = prefixOf(span);
+  if (!permission.range_end) return [shortKey(span.start), "key"];
+  if (prefix !== null) return prefix ? [shortKey(prefix), "prefix"] : ["all keys", ""];
+  return span.end === AFTER_ALL
+    ? [shortKey(span.start), "and after"]
+    : [`${shortKey(span.start)} to ${shortKey(span.end)}`, "range"];
+}
+
+/** @param {{name: string}} named */
+const nameCell = ({ name }) => h("strong", { class: "clipped" }, label(name));
+
+/** @type {(users: User[], roles: string[], forms: Forms) => HTMLElement} */
+function usersCard(users, roles, forms) {
+  /** @param {User} user */
+  const chips = ({ name, roles: held }) =>
+    held.map((role) => {
+      const revoke =
+        forms && iconButton("close", label(`Revoke ${role} from ${name}`), () => forms.revokeRole(name, role));
+      return h("span", { class: "chip" }, label(role), revoke);
+    });
+  /** @type {import("../../parts/table.js").Column<User>[]} */
+  const columns = [
+    ["User", nameCell],
+    ["Roles", (user) => (user.roles.length ? h("div", { class: "chips" }, chips(user)) : muted("None")), "rest"],
+  ];
+  if (forms) {
+    /** @param {User} user */
+    const actions = ({ name, roles: held }) => {
+      const others = [...new Set([...roles, "root"])].filter((role) => !held.includes(role));
+      return [
+        others.length > 0 && iconButton("plus", `Grant a role to ${label(name)}`, () => forms.grantRole(name, others)),
+        iconButton("trash", `Delete user ${label(name)}`, () => forms.deleteUser(name)),
+      ];
+    };
+    columns.push(["Actions", actions, "number"]);
+  }
+  const body = users.length
+    ? table("Users", columns, users)
+    : empty("users", "No users.", "Start with a user named root.");
+  return card("Users", forms && button("New user", forms.addUser, { icon: "plus" }), body);
+}
+
+/** @type {(roles: Role[], forms: Forms) => HTMLElement} */
+function rolesCard(roles, forms) {
+  /** @param {Role} role */
+  function grants({ name, permissions }) {
+    if (name === "root") return muted("Every key, and all administration");
+    const lines = permissions.map((permission) => {
+      const [keys, kind] = keysOf(permission);
+      const { permType = "READ" } = permission;
+      const revoke = () => forms?.revokePermission(name, permission, keys);
+      return h(
+        "div",
+        { class: "grant" },
+        badge(ACCESS[permType], permType === "READ" ? "neutral" : "info"),
+        h("span", { class: "mono" }, keys),
+        muted(kind),
+        forms && iconButton("close", `Revoke ${keys} from ${label(name)}`, revoke),
+      );
+    });
+    return lines.length ? lines : muted("None");
+  }
+  /** @type {import("../../parts/table.js").Column<Role>[]} */
+  const columns = [
+    ["Role", nameCell],
+    ["Permissions", grants, "rest"],
+  ];
+  if (forms) {
+    /** @param {Role} role */
+    const actions = ({ name }) => [
+      name !== "root" && iconButton("plus", `Grant a permission to ${label(name)}`, () => forms.grantPermission(name)),
+      iconButton("trash", `Delete role ${label(name)}`, () => forms.deleteRole(name)),
+    ];
+    columns.push(["Actions", actions, "number"]);
+  }
+  const body = roles.length
+    ? table("Roles", columns, roles)
+    : empty("lock", "No roles.", "A role grants access to keys.");
+  return card("Roles", forms && button("New role", forms.addRole, { icon: "plus" }), body);
+}
+
+function authNotice() {
+  const { exposure } = identity.config;
+  const command = h("code", {}, "etcdctl auth enable");
+  const advice = ["Every client may do anything. Create the user root with the role root, then run ", command, "."];
+  return notice(
+    "warning",
+    "Authentication is off.",
+    advice,
+    exposure && h("p", {}, exposure.message, " ", exposure.remedy),
+  );
+}
+
+/** @param {AbortSignal} signal */
+async function read(signal) {
+  const { isRoot, user, config } = identity;
+  if (!isRoot && !user)
+    return empty("lock", "This needs the root role.", "Use the certificate of a user with that role.");
+  const [{ users: names = [] }, { roles: all }] = isRoot
+    ? await Promise.all([call("auth/user/list", {}, signal), call("auth/role/list", {}, signal)])
+    : [{ users: [user] }, { roles: undefined }];
+  const users = await mapCalls(names, async (name) => ({
+    name,
+    roles: (await call("auth/user/get", { name }, signal)).roles ?? [],
+  }));
+  const roleNames = isRoot ? (all ?? []) : users[0].roles;
+  const roles = await mapCalls(roleNames, async (name) => ({
+    name,
+    permissions: (await call("auth/role/get", { role: name }, signal)).perm ?? [],
+  }));
+  const forms = isRoot && !config.read_only ? accessForms(signal) : null;
+  return [!identity.authEnabled && authNotice(), usersCard(users, roleNames, forms), rolesCard(roles, forms)];
+}
+
+/** @type {import("../../shell.js").View} */
+export function accessView(_, signal) {
+  const description = identity.isRoot ? "Who may read and write which keys." : "Your roles. Only root sees the others.";
+  return {
+    content: [
+      pageHeader("Users and roles", description),
+      load(h("div", { class: "stack" }), signal, () => read(signal)),
+    ],
+  };
+}

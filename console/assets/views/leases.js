@@ -1,0 +1,177 @@
+// Leases, with the time that each has left and its keys.
+
+import { call, Code, hasCode, mapCalls } from "../client/http.js";
+import { fromBase64, parseKey } from "../lib/bytes.js";
+import { h, patch } from "../lib/dom.js";
+import { counted, duration, hexId, integer } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { go, href, positive } from "../lib/route.js";
+import { card, facts, input, keyLink, linkButton, meter, muted, pageHeader } from "../parts/controls.js";
+import { icon } from "../parts/icons.js";
+import { empty, failure, loading } from "../parts/states.js";
+import { table } from "../parts/table.js";
+
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Child } from "../lib/dom.js" */
+/** @import { Params } from "../lib/route.js" */
+/** @typedef {{signal: AbortSignal, lists: LongLists}} Reader */
+/** @typedef {{id: string, granted: number, ends: number, keys: Bytes[]}} Lease `ends` is on the page's own clock. */
+
+const LEASES_PAGE = 25;
+const KEYS_PAGE = 100;
+const REFRESH_MS = 5000;
+const LONG_LIST = 200;
+
+/** Keeps long lists for a minute, since the API can only send them whole. */
+class LongLists {
+  /** @type {Map<string, string[]>} */
+  #lists = new Map();
+  #since = performance.now();
+
+  /** @param {string} name */
+  get(name) {
+    if (performance.now() - this.#since > 60_000) [this.#lists, this.#since] = [new Map(), performance.now()];
+    return this.#lists.get(name);
+  }
+
+  /** @type {(name: string, list: string[]) => string[]} */
+  keep(name, list) {
+    if (list.length > LONG_LIST) this.#lists.set(name, list);
+    return list;
+  }
+}
+
+/** @type {(ID: string, reader: Reader) => Promise<Lease | null>} */
+async function readLease(ID, { signal, lists }) {
+  const known = lists.get(ID);
+  const { TTL = "0", grantedTTL, keys = [] } = await call("lease/timetolive", { ID, keys: !known }, signal);
+  if (Number(TTL) < 0 && !grantedTTL) return null;
+  // The server rounds down.
+  const ends = performance.now() + Number(TTL) * 1000 + 999;
+  return {
+    id: hexId(ID),
+    granted: Number(grantedTTL),
+    ends,
+    keys: known ?? lists.keep(ID, keys.map(fromBase64).sort()),
+  };
+}
+
+/** @param {Lease} lease */
+function countdown({ ends, granted }) {
+  const left = Math.floor((ends - performance.now()) / 1000);
+  const text = h("span", { role: "timer" }, left < 0 ? "Due" : duration(left));
+  return h("div", { class: "bar wide" }, meter(left / granted, left < granted / 5 ? "warning" : "info"), text);
+}
+
+/**
+ * The items of a page, and the links to its neighbors.
+ * @template T
+ * @param {T[]} items
+ * @param {number} length
+ * @param {Params} params
+ */
+function paginate(items, length, params) {
+  const last = Math.ceil(items.length / length);
+  const page = Math.max(1, Math.min(last, Number(positive(params.page) ?? 1)));
+  /** @type {(text: string, to: number) => Child} */
+  const link = (text, to) => to >= 1 && to <= last && linkButton(text, href("leases", { ...params, page: String(to) }));
+  const pager = () =>
+    last > 1 &&
+    h(
+      "footer",
+      { class: "more" },
+      `Page ${page} of ${integer(last)}`,
+      link("Previous", page - 1),
+      link("Next", page + 1),
+    );
+  return { shown: items.slice((page - 1) * length, page * length), pager };
+}
+
+/** @param {AbortSignal} signal */
+async function readIds(signal) {
+  const { leases = [] } = await call("lease/leases", {}, signal);
+  return leases.map(({ ID }) => ID).sort((a, b) => a.length - b.length || (a < b ? -1 : 1));
+}
+
+/** @type {(params: Params, reader: Reader) => Promise<() => Child>} */
+async function readList(params, reader) {
+  const ids = reader.lists.get("ids") ?? reader.lists.keep("ids", await readIds(reader.signal));
+  if (!ids.length) {
+    return () => empty("lease", "No leases.", ["Grant one with ", h("code", {}, "etcdctl lease grant 60"), "."]);
+  }
+
+  const { shown, pager } = paginate(ids, LEASES_PAGE, params);
+  const rows = (await mapCalls(shown, (id) => readLease(id, reader))).flatMap((lease) => lease ?? []);
+  /** @type {import("../parts/table.js").Column<Lease>[]} */
+  const columns = [
+    ["Lease", ({ id }) => h("a", { class: "mono", href: href("leases", { id }) }, id)],
+    ["Time left", countdown],
+    ["Granted", ({ granted }) => muted(duration(granted)), "number"],
+    ["Keys", ({ keys }) => integer(keys.length), "number"],
+    ["First key", ({ keys }) => (keys.length ? keyLink(keys[0]) : muted("None")), "fill gap"],
+  ];
+  return () => card(counted(ids.length, "lease"), null, table("Leases", columns, rows), pager());
+}
+
+/** @type {(id: string, params: Params, reader: Reader) => Promise<() => Child>} */
+async function readOne(id, params, reader) {
+  const back = () => linkButton("All leases", href("leases"));
+  const [, sign, digits] = /^(-?)([0-9a-f]{1,16})$/i.exec(id) ?? [];
+  if (!digits)
+    return () => empty("search", "That is not a lease ID.", "An ID has up to 16 hexadecimal digits.", back());
+  const lease = await readLease(String(BigInt.asIntN(64, BigInt(`0x${digits}`) * (sign ? -1n : 1n))), reader);
+  if (!lease) return () => empty("lease", "This lease does not exist.", "It may have expired or been revoked.", back());
+  const { shown, pager } = paginate(lease.keys, KEYS_PAGE, params);
+  return () =>
+    card(
+      ["Lease ", h("span", { class: "mono" }, lease.id)],
+      back(),
+      facts([
+        ["Time left", countdown(lease)],
+        ["Granted", duration(lease.granted)],
+        ["Keys", integer(lease.keys.length)],
+      ]),
+      shown.length
+        ? table("Keys of the lease", [["Key", keyLink, "fill"]], shown)
+        : empty("key", "This lease has no keys.", "A put attaches a key to a lease."),
+      pager(),
+    );
+}
+
+const denied = () =>
+  empty(
+    "lock",
+    "Some leased keys are not yours to read.",
+    "You can open a lease by its ID if you may read all its keys.",
+  );
+
+/** @type {import("../shell.js").View} */
+export function leasesView(params, signal) {
+  const body = h("div");
+  const reader = { signal, lists: new LongLists() };
+  /** @type {() => Child} */
+  let render = loading;
+  const draw = () => patch(body, render());
+  poll(signal, 1000, draw);
+  poll(signal, REFRESH_MS, async () => {
+    let isDenied = false;
+    try {
+      render = await (params.id ? readOne(params.id, params, reader) : readList(params, reader));
+    } catch (error) {
+      isDenied = hasCode(error, Code.denied);
+      render = isDenied ? denied : () => failure(error);
+    }
+    draw();
+    return !isDenied;
+  });
+  const id = input({ type: "search", placeholder: "Find a lease by ID", "aria-label": "Find a lease by ID" });
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go("leases", { id: parseKey(id.value.trim()) || undefined });
+  };
+  const search = h("form", { class: "search", role: "search", onsubmit }, icon("search"), id);
+  return {
+    content: [pageHeader("Leases", "Keys on a lease are deleted when it is not renewed in time.", search), body],
+  };
+}

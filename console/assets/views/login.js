@@ -1,0 +1,101 @@
+// The forms that come before the console: the login, and the session of `rusdctl console`.
+
+import { ApiError, callOnce, credentials } from "../client/http.js";
+import { identity, loadUser } from "../client/identity.js";
+import { fill, h } from "../lib/dom.js";
+import { field, input } from "../parts/controls.js";
+import { openDialog } from "../parts/dialog.js";
+import { errorNotice, notice } from "../parts/states.js";
+
+/** @import { Child } from "../lib/dom.js" */
+
+/** @type {(title: string, ...content: Child[]) => HTMLElement} */
+export const gate = (title, ...content) =>
+  h("main", { class: "gate" }, h("div", {}, h("img", { src: "icon.svg", alt: "" }), h("h1", {}, title), ...content));
+
+/** @param {unknown} error */
+function refusal(error) {
+  if (error instanceof ApiError && error.message.startsWith("authentication failed")) {
+    return notice("blocker", "The user name or password is wrong.", "Check both and try again.");
+  }
+  if (error instanceof ApiError && error.message.includes("authentication is not enabled")) {
+    return notice("blocker", "Authentication is now off.", "Reload the page.");
+  }
+  if (error instanceof ApiError && error.reason === "session") {
+    return notice("blocker", "That URL does not work.", "Each URL works once. Use the newest one.");
+  }
+  return errorNotice(error);
+}
+
+/** @type {(verb: string, fields: HTMLElement[], action: () => Promise<void>, error?: unknown) => HTMLElement} */
+function gateForm(verb, fields, action, error) {
+  const message = h("div", { class: "stack" }, error !== undefined && refusal(error));
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    action().catch((failure) => fill(message, refusal(failure)));
+  };
+  return h("form", { class: "card", onsubmit }, fields, message, h("button", { class: "button primary" }, verb));
+}
+
+/** @type {(name: string, password: string) => Promise<void>} */
+async function logIn(name, password) {
+  const { token } = await callOnce("auth/authenticate", { name, password }, { token: "" });
+  await loadUser(name, token);
+  credentials.token = token;
+}
+
+const passwordInput = () => input({ type: "password", autocomplete: "current-password" });
+
+/** @param {() => void} open */
+export function loginPage(open) {
+  const [name, password] = [input({ autocomplete: "username", required: true }), passwordInput()];
+  const fields = [field("User name", name), field("Password", password)];
+  return gate(
+    "Sign in to rusd",
+    h("p", {}, "Use a user of this cluster. The console shows only what that user may read."),
+    gateForm("Sign in", fields, () => logIn(name.value, password.value).then(open)),
+  );
+}
+
+/** @type {(start: (token: string) => Promise<void>, error?: unknown) => HTMLElement} */
+export function sessionPage(start, error) {
+  const url = input({ required: true, placeholder: `${location.origin}/ui/?token=…` });
+  const action = () => start(/token=(\w+)/.exec(url.value)?.[1] ?? url.value.trim());
+  return gate(
+    "Open a new session",
+    h("p", {}, "A session ends when its page is closed or reloaded. rusdctl has printed a new URL in its terminal."),
+    gateForm("Continue", [field("Newest URL", url)], action, error),
+  );
+}
+
+/**
+ * Asks for the password over the open view, which keeps its state. Signs out if the user declines.
+ * @type {(signal: AbortSignal, signOut: () => void) => Promise<void>}
+ */
+export function renewLogin(signal, signOut) {
+  return new Promise((resolve, reject) => {
+    const expired = credentials.token;
+    const finish = () => {
+      if (credentials.token !== expired) return resolve();
+      signOut();
+      reject(new Error("You are signed out."));
+    };
+    if (!expired) return finish();
+    const password = passwordInput();
+    password.autofocus = true;
+    const name = input({ autocomplete: "username", value: identity.user, readonly: true });
+    const body = [
+      h("p", {}, "Enter your password to continue where you were."),
+      field("User name", name),
+      field("Password", password),
+    ];
+    const { submit } = openDialog({ title: "Your login has expired", verb: "Sign in", signal }, body, ({ say }) =>
+      logIn(identity.user, password.value).then(
+        () => true,
+        (error) => (say(refusal(error)), false),
+      ),
+    );
+    submit.closest("dialog")?.addEventListener("close", finish);
+  });
+}

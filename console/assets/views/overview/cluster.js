@@ -1,0 +1,85 @@
+// Reads the state of the cluster, and decides what it means.
+
+import { call, Code, hasCode } from "../../client/http.js";
+import { identity } from "../../client/identity.js";
+import { counted, hexId } from "../../lib/format.js";
+
+/** @import { Finding, Member, Report, Status } from "../../client/types.js" */
+/**
+ * @typedef {object} Cluster
+ * @property {Member[]} members
+ * @property {Finding[]} findings
+ * @property {boolean} isChecked Whether `doctor` examined the cluster. If not, only one member's state is known.
+ * @property {Status} [status]
+ * @property {number} [backupAge]
+ */
+
+/**
+ * What any user may see: the list of members, and the status of the one that answers.
+ * @type {(signal: AbortSignal) => Promise<Cluster>}
+ */
+async function readAsUser(signal) {
+  const [status, { members = [] }] = await Promise.all([
+    call("maintenance/status", {}, signal),
+    call("cluster/member/list", {}, signal),
+  ]);
+  // Listing alarms needs a leader.
+  const { alarms = [] } = status.leader ? await call("maintenance/alarm", { action: "GET" }, signal) : {};
+  /** @type {Finding[]} */
+  const findings = alarms.map(({ alarm, memberID }) => ({
+    level: "blocker",
+    check: "alarms",
+    message: `Member ${hexId(memberID)} has raised the alarm ${alarm}.`,
+    remedy: "Ask an administrator to run rusdctl doctor.",
+  }));
+  if (!status.leader) {
+    const remedy = "Check that most members are running.";
+    findings.push({ level: "blocker", check: "quorum", message: "This member has no leader.", remedy });
+  }
+  const own = { health: "answering", version: status.version, db_bytes: status.dbSize ?? "0" };
+  return {
+    isChecked: false,
+    status,
+    findings,
+    members: members.map(({ ID, name, clientURLs, isLearner }) => ({
+      id: hexId(ID),
+      name,
+      endpoint: clientURLs?.[0],
+      role: ID === status.leader ? "leader" : isLearner ? "learner" : "voter",
+      alarms: alarms.filter(({ memberID }) => memberID === ID).map(({ alarm }) => alarm),
+      ...(ID === status.header.member_id && { ...own, quota_bytes: status.dbSizeQuota }),
+    })),
+  };
+}
+
+/** @type {(signal: AbortSignal) => Promise<Cluster>} */
+export async function readCluster(signal) {
+  if (!identity.isRoot) return readAsUser(signal);
+  try {
+    const [report, status] = await Promise.all([
+      call("rusd/insight/doctor", {}, signal),
+      call("maintenance/status", {}, signal, 3000).catch(() => undefined),
+    ]);
+    const { members = [], findings = [], backup_age_seconds: backupAge } = report;
+    return { isChecked: true, members, findings, status, backupAge };
+  } catch (error) {
+    if (hasCode(error, Code.denied)) return readAsUser(signal);
+    throw error;
+  }
+}
+
+/** @type {(cluster: Cluster) => {tone: "ok" | "warning" | "blocker", title: string, summary: string}} */
+export function verdict({ members, findings, isChecked }) {
+  const healthy = members.filter(({ health }) => health === "healthy").length;
+  const warnings = findings.filter(({ level }) => level === "warning").length;
+  const summary = isChecked
+    ? `${healthy} of ${counted(members.length, "member")} healthy`
+    : "This is the view of one member. The full checks need the root role.";
+  if (findings.some(({ level }) => level === "blocker")) {
+    return { tone: "blocker", title: "The cluster needs attention", summary };
+  }
+  if (!isChecked) return { tone: "ok", title: "The cluster has a leader and no alarms", summary };
+  if (healthy < members.length) return { tone: "warning", title: "The cluster is degraded", summary };
+  const title = "The cluster is healthy";
+  return { tone: "ok", title, summary: warnings ? `${summary} · ${counted(warnings, "warning")}` : summary };
+}

@@ -1,0 +1,123 @@
+// The overview: whether the cluster is healthy, and if not, why.
+
+import { call } from "../../client/http.js";
+import { identity } from "../../client/identity.js";
+import { label } from "../../lib/bytes.js";
+import { h, patch } from "../../lib/dom.js";
+import { clock, duration, integer } from "../../lib/format.js";
+import { poll } from "../../lib/poll.js";
+import { button, card, facts, muted, pageHeader } from "../../parts/controls.js";
+import { icon } from "../../parts/icons.js";
+import { explain, loading } from "../../parts/states.js";
+import { chartsSection } from "./charts.js";
+import { readCluster, verdict } from "./cluster.js";
+import { membersTable } from "./members.js";
+
+/** @import { Finding } from "../../client/types.js" */
+/** @import { Child } from "../../lib/dom.js" */
+/** @import { Cluster } from "./cluster.js" */
+
+const COMPARE_TIMEOUT_MS = 600_000;
+
+/** @param {Finding} finding */
+const isProblem = ({ level }) => level === "blocker" || level === "warning";
+
+/** @param {Finding[]} findings */
+function findingList(findings) {
+  const items = findings.map(({ level, check, message, remedy }) => {
+    const tone = level === "ok" || level === "warning" || level === "blocker" ? level : "info";
+    const name = h("strong", {}, icon(tone), check, h("span", { class: "hidden" }, `: ${level}`));
+    return h("li", { class: tone }, name, h("div", {}, h("p", {}, label(message)), remedy && muted(label(remedy))));
+  });
+  return items.length > 0 && h("ul", { class: "findings" }, items);
+}
+
+/** @type {(state: ReturnType<typeof verdict>, figures: Child, problems: Finding[]) => HTMLElement} */
+function banner({ tone, title, summary }, figures, problems) {
+  const text = h("div", { role: "status" }, h("h2", {}, title), h("p", {}, summary));
+  const headline = h("div", { class: `headline ${tone}` }, h("span", { class: "emblem" }, icon(tone)), text);
+  return h("section", { class: "card verdict" }, h("div", {}, headline, figures), findingList(problems));
+}
+
+/** @type {(cluster: Cluster, keys: string | undefined) => HTMLElement} */
+function figures({ members, status, findings, backupAge, isChecked }, keys) {
+  const leader = members.find(({ role }) => role === "leader");
+  const hasBackup = findings.some((finding) => finding.check === "backup" && isProblem(finding));
+  const backup = backupAge === undefined ? muted(hasBackup ? "None yet" : "Not set up") : `${duration(backupAge)} ago`;
+  return facts([
+    ["Leader", leader ? h("span", { class: "clipped" }, label(leader.name ?? leader.id)) : muted("None")],
+    isChecked && ["Keys", keys ?? muted("–")],
+    ["Revision", status ? integer(status.header.revision) : muted("–")],
+    isChecked && ["Last backup", backup],
+  ]);
+}
+
+/**
+ * Hashes the keys of every member, which is too costly to repeat with the other checks.
+ * @type {(signal: AbortSignal) => Promise<Finding[]>}
+ */
+async function compareData(signal) {
+  try {
+    const { findings = [] } = await call("rusd/insight/doctor", { compare_data: true }, signal, COMPARE_TIMEOUT_MS);
+    const found = findings.filter(({ check }) => check === "data");
+    return found.map((finding) => ({ ...finding, message: `${finding.message} (at ${clock(Date.now())})` }));
+  } catch (error) {
+    const { title, advice } = explain(error);
+    return [{ level: "unchecked", check: "data", message: title, remedy: advice }];
+  }
+}
+
+/** @type {import("../../shell.js").View} */
+export function overviewView({ period }, signal) {
+  const top = h("div", { class: "stack" }, h("div", { class: "card" }, loading()));
+  const bottom = h("div", { class: "stack" });
+  /** @type {{cluster?: Cluster, readAt: number, error?: unknown, keys?: string, data?: Finding[], isComparing?: boolean}} */
+  const state = { readAt: 0 };
+
+  async function compare() {
+    if (state.isComparing) return;
+    state.isComparing = true;
+    draw();
+    state.data = await compareData(signal);
+    state.isComparing = false;
+    draw();
+  }
+
+  function draw() {
+    const { cluster, error, data } = state;
+    if (error) {
+      const { title, advice } = explain(error);
+      const stale = cluster && card("Members", `as of ${clock(state.readAt)}`, membersTable(cluster.members));
+      patch(top, banner({ tone: "blocker", title: title.replace(/\.$/, ""), summary: advice }, null, []), stale);
+      return patch(bottom);
+    }
+    if (!cluster) return;
+    const findings = [...(data ?? []), ...cluster.findings.filter(({ check }) => !data || check !== "data")];
+    patch(
+      top,
+      banner(verdict({ ...cluster, findings }), figures(cluster, state.keys), findings.filter(isProblem)),
+      card("Members", null, membersTable(cluster.members)),
+    );
+    const action = button(state.isComparing ? "Comparing…" : "Compare members’ data", compare);
+    const others = findingList(findings.filter((finding) => !isProblem(finding)));
+    patch(bottom, cluster.isChecked && card("Checks", action, others));
+  }
+
+  poll(signal, 10_000, async () => {
+    try {
+      Object.assign(state, { cluster: await readCluster(signal), readAt: Date.now(), error: undefined });
+    } catch (error) {
+      state.error = error;
+    }
+    draw();
+  });
+  const charts =
+    identity.isRoot &&
+    chartsSection(period, signal, (sample) => {
+      const keys = integer(sample.keys);
+      if (keys === state.keys) return;
+      state.keys = keys;
+      draw();
+    });
+  return { content: [pageHeader("Overview", "The health, members and load of this cluster."), top, charts, bottom] };
+}

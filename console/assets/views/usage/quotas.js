@@ -1,0 +1,69 @@
+// Quotas with their headroom, and rate limits.
+
+import { call } from "../../client/http.js";
+import { fromBase64, label, shortKey } from "../../lib/bytes.js";
+import { h } from "../../lib/dom.js";
+import { integer, size } from "../../lib/format.js";
+import { href } from "../../lib/route.js";
+import { badge, fullness, meter, muted } from "../../parts/controls.js";
+import { empty } from "../../parts/states.js";
+import { table } from "../../parts/table.js";
+
+/** @import { LimitStatus, QuotaStatus } from "../../client/types.js" */
+
+/** @type {(used: string | undefined, max: string | undefined, format: (n: number) => string) => HTMLElement} */
+function headroom(used = "0", max, format) {
+  if (!max) return h("span", {}, format(Number(used)), muted(", no limit"));
+  const [fraction, left] = [Number(used) / Number(max), Number(max) - Number(used)];
+  const amount = h("span", {}, format(Number(used)), muted(` of ${format(Number(max))}`));
+  const rest = muted(left > 0 ? `${format(left)} left` : left < 0 ? `${format(-left)} over` : "Full");
+  return h("div", { class: "gauge wide" }, amount, rest, meter(fraction, fullness(fraction)));
+}
+
+/** @type {(of: {prefix?: string, user?: string, dry_run?: boolean}) => (HTMLElement | false | undefined)[]} */
+function subject({ prefix, user, dry_run: isDryRun }) {
+  const path = fromBase64(prefix);
+  const link = h("a", { class: "mono", href: href("usage", { prefix: path }) }, shortKey(path) || "All keys");
+  return [user ? h("strong", {}, label(user)) : link, isDryRun && badge("Dry run")];
+}
+
+/** @param {{exceeded?: string}} status */
+const exceeded = ({ exceeded: count }) => (count ? integer(count) : muted("0"));
+
+/** @param {QuotaStatus[]} quotas */
+const quotaTable = (quotas) =>
+  table(
+    "Quotas",
+    [
+      ["Prefix", ({ quota }) => subject(quota), "fill"],
+      ["Size", ({ bytes, quota }) => headroom(bytes, quota.max_bytes, size)],
+      ["Keys", ({ keys, quota }) => headroom(keys, quota.max_keys, integer), "gap"],
+      ["Writes over quota", exceeded, "number"],
+    ],
+    quotas,
+  );
+
+/** @param {LimitStatus[]} limits */
+const limitTable = (limits) =>
+  table(
+    "Rate limits",
+    [
+      ["Rate limit on", ({ limit }) => subject(limit), "fill"],
+      ["Requests", ({ limit: { requests_per_second: n } }) => (n ? `${integer(n)}/s` : muted("–")), "number"],
+      ["Bytes", ({ limit: { bytes_per_second: n } }) => (n ? `${size(n)}/s` : muted("–")), "number"],
+      ["Requests over limit", exceeded, "number"],
+    ],
+    limits,
+  );
+
+/** @param {AbortSignal} signal */
+export async function quotasView(signal) {
+  const [{ quotas = [] }, { limits = [] }] = await Promise.all([
+    call("rusd/policy/quota/list", { serializable: true }, signal),
+    call("rusd/policy/limit/list", { serializable: true }, signal),
+  ]);
+  if (!quotas.length && !limits.length) {
+    return empty("usage", "No quota is set.", ["Bound a prefix with ", h("code", {}, "rusdctl quota set"), "."]);
+  }
+  return [quotas.length > 0 && quotaTable(quotas), limits.length > 0 && limitTable(limits)];
+}

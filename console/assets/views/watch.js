@@ -1,0 +1,166 @@
+// Live watch: the changes under a prefix as they happen.
+
+import { identity, mayRead } from "../client/identity.js";
+import { follow } from "../client/watch.js";
+import { parseKey, shortKey, showKey } from "../lib/bytes.js";
+import { fill, h, patch } from "../lib/dom.js";
+import { EventLog, EVENTS_MAX } from "../lib/events.js";
+import { clock, counted, integer, size } from "../lib/format.js";
+import { go, href, remember } from "../lib/route.js";
+import { prefixOf, prefixSpan } from "../lib/spans.js";
+import { badge, button, input, keyLink, linkButton, muted, pageHeader, status } from "../parts/controls.js";
+import { icon } from "../parts/icons.js";
+import { empty, failure, notice } from "../parts/states.js";
+import { table } from "../parts/table.js";
+
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Entry } from "../lib/events.js" */
+
+const ROWS = 100;
+const REDRAW_MS = 500;
+const TONES = /** @type {const} */ ({ Create: "ok", Update: "info", Delete: "blocker" });
+
+/**
+ * A link to the value of the event, or to the value that it deleted.
+ * @param {Entry} entry
+ */
+function eventLink({ key, type, revision }) {
+  const rev = type === "Delete" ? String(BigInt(revision) - 1n) : revision;
+  return keyLink(key, href("keys", { key, rev }));
+}
+
+/** @param {Entry[]} entries */
+const eventTable = (entries) =>
+  table(
+    "Events",
+    [
+      ["Received", (entry) => muted(clock(entry.time))],
+      ["Revision", (entry) => entry.revision, "number"],
+      ["Event", ({ type }) => badge(type, TONES[type])],
+      ["Key", eventLink, "fill"],
+      ["Value", (entry) => h("span", { class: "mono muted" }, entry.preview), "preview"],
+      ["Size", (entry) => entry.type !== "Delete" && size(entry.size), "number"],
+    ],
+    entries,
+  );
+
+/** @type {(prefix: Bytes, filterText: string, signal: AbortSignal) => HTMLElement} */
+function eventsCard(prefix, filterText, signal) {
+  const filter = input({
+    type: "search",
+    placeholder: "Filter events",
+    "aria-label": "Filter events",
+    value: filterText,
+  });
+  const [summary, gap, body] = [h("div", { class: "actions" }), h("div"), h("div")];
+  const pause = button("Pause", togglePause, { icon: "pause" });
+  let log = new EventLog();
+  /** @type {{entries: Entry[], received: number} | undefined} */
+  let frozen;
+  let state = status("Connecting", "neutral");
+  let isScheduled = false;
+
+  function togglePause() {
+    frozen = frozen ? undefined : { entries: [...log.entries], received: log.received };
+    fill(pause, icon(frozen ? "play" : "pause"), frozen ? "Resume" : "Pause");
+    draw();
+  }
+
+  function clear() {
+    log = new EventLog();
+    frozen &&= { entries: [], received: 0 };
+    draw();
+  }
+
+  function drawSummary() {
+    const total = frozen ? `${integer(log.received - frozen.received)} new` : counted(log.received, "event");
+    patch(summary, frozen ? status("Paused", "neutral") : state.cloneNode(true), muted(total));
+  }
+
+  function draw() {
+    const { entries } = frozen ?? log;
+    const words = filter.value.toLowerCase().split(" ");
+    const matching = entries.filter(({ type, name, preview }) => {
+      const text = `${type} ${name} ${preview}`.toLowerCase();
+      return words.every((word) => text.includes(word));
+    });
+    drawSummary();
+    if (!entries.length)
+      return patch(body, empty("watch", "Waiting for changes.", "Each write to this prefix appears here."));
+    if (!matching.length) return patch(body, empty("search", "No event matches.", "Change or clear the filter."));
+    const bound = `Showing the newest ${ROWS}. The filter searches the newest ${integer(EVENTS_MAX)}.`;
+    patch(
+      body,
+      eventTable(matching.slice(-ROWS).reverse()),
+      matching.length > ROWS && h("footer", { class: "more" }, bound),
+    );
+  }
+
+  /** @type {import("../client/watch.js").Listener} */
+  const listener = {
+    events(events) {
+      log.add(events, Date.now());
+      if (isScheduled) return;
+      isScheduled = true;
+      setTimeout(() => {
+        isScheduled = false;
+        (frozen ? drawSummary : draw)();
+      }, REDRAW_MS);
+    },
+    connection(isConnected) {
+      state = isConnected ? status("Live", "ok") : status("Reconnecting", "warning");
+      drawSummary();
+    },
+    compacted: (revision) =>
+      fill(
+        gap,
+        notice("warning", "Events may have been missed.", `History before revision ${revision} was compacted.`),
+      ),
+  };
+  filter.oninput = () => {
+    remember("watch", { prefix, filter: parseKey(filter.value) || undefined });
+    draw();
+  };
+  draw();
+  const search = h("div", { class: "search" }, icon("search"), filter);
+  const toolbar = h(
+    "div",
+    { class: "toolbar" },
+    summary,
+    h("span", { class: "spacer" }),
+    search,
+    pause,
+    button("Clear", clear),
+  );
+  const element = h("section", { class: "card events" }, toolbar, gap, body);
+  follow(prefixSpan(prefix), listener, signal).catch((error) =>
+    fill(
+      element,
+      failure(error, () => go("watch", { prefix })),
+    ),
+  );
+  return element;
+}
+
+/** @type {import("../shell.js").View} */
+export function watchView(params, signal) {
+  const readable = identity.readable.flatMap((span) => prefixOf(span) ?? []);
+  const prefix = params.prefix ?? readable[0] ?? "";
+  const chosen = input({ class: "mono", placeholder: "All keys", "aria-label": "Prefix", value: showKey(prefix) });
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go("watch", { prefix: parseKey(chosen.value) });
+  };
+  const form = h(
+    "form",
+    { class: "actions prefix", onsubmit },
+    chosen,
+    h("button", { class: "button primary" }, "Watch"),
+  );
+  const choices = readable.slice(0, 8).map((each) => linkButton(shortKey(each), href("watch", { prefix: each })));
+  const body = mayRead(prefixSpan(prefix))
+    ? eventsCard(prefix, showKey(params.filter ?? ""), signal)
+    : empty("lock", "You may not read all of this prefix.", "Watch a prefix that your roles grant.", choices);
+  return { content: [pageHeader("Live watch", "Changes under a prefix, as they happen.", form), body] };
+}
