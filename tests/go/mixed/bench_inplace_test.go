@@ -1,8 +1,11 @@
 package mixed
 
 import (
+	"bytes"
+	"errors"
 	"flag"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +30,8 @@ type roll struct {
 	to    kind
 	// For each member: from its stop to its start, from its start until it serves, and its peak memory until then.
 	offline, toServe, peak []float64
+	// For each rusd member: its peak memory when its storage is open, before it has caught up with the cluster.
+	peakAtOpen []float64
 	// For each roll: the longest time without an acknowledged put, and the slowest put.
 	gap, slowest []float64
 }
@@ -54,13 +59,23 @@ func BenchmarkInPlace(b *testing.B) {
 		l.audit()
 	}
 	fmt.Printf("\n%d keys, %d puts a second, medians of %d rounds\n", *benchKeys, *benchRate, *benchRounds)
-	fmt.Print("| roll | offline work | start to serving | peak memory | longest gap | slowest put |\n|---|---:|---:|---:|---:|---:|\n")
+	fmt.Print("| roll | offline work | start to serving | peak memory until open | peak memory until serving | longest gap | slowest put |\n")
+	fmt.Print("|---|---:|---:|---:|---:|---:|---:|\n")
 	for _, r := range rolls {
-		fmt.Printf("| %s | %.2f s | %.2f s | %.0f MB | %.0f ms | %.0f ms |\n",
-			r.title, median(r.offline), median(r.toServe), median(r.peak), 1000*median(r.gap), 1000*median(r.slowest))
+		atOpen := "-"
+		if r.to == rusd {
+			atOpen = fmt.Sprintf("%.0f MB", median(r.peakAtOpen))
+		}
+		fmt.Printf("| %s | %.2f s | %.2f s | %s | %.0f MB | %.0f ms | %.0f ms |\n",
+			r.title, median(r.offline), median(r.toServe), atOpen, median(r.peak), 1000*median(r.gap), 1000*median(r.slowest))
 	}
-	fmt.Printf("\nadoption: %.2fx the time of etcd's restart (aim 2), %.2fx the memory of rusd's restart (aim 1.5), %.2fx the gap (aim 1)\n",
-		median(adopt.toServe)/median(restartEtcd.toServe), median(adopt.peak)/median(restartRusd.peak), median(adopt.gap)/median(restartEtcd.gap))
+	fmt.Printf("\nadoption: %.2fx the time of etcd's restart, %.2fx its gap\n",
+		median(adopt.toServe)/median(restartEtcd.toServe), median(adopt.gap)/median(restartEtcd.gap))
+	fmt.Printf("memory, against a restart of rusd: %.2fx to convert and open, %.2fx with catching up\n",
+		median(adopt.peakAtOpen)/median(restartRusd.peak), median(adopt.peak)/median(restartRusd.peak))
+	for _, r := range rolls {
+		fmt.Printf("%s: seconds to serve %.1f, peak MB %.0f, gaps in seconds %.3f\n", r.title, r.toServe, r.peak, r.gap)
+	}
 }
 
 // measure restarts each member in turn. The first one leads, so that every roll has the same leader changes to expect.
@@ -75,18 +90,38 @@ func (r *roll) measure(b *testing.B, c *h.Cluster, images []image, l *ledger, re
 			revert(b, m, r.to)
 		}
 		images[i].set(b, r.to)
+		opened := timesOpened(b, m)
 		started := time.Now()
-		h.Check(b, m.Respawn())
+		h.Check(b, m.Relaunch())
+		if r.to == rusd {
+			h.Check(b, h.Until(h.StartTimeout, func() error {
+				if timesOpened(b, m) == opened {
+					return errors.New("the storage is not open yet")
+				}
+				return nil
+			}))
+			r.peakAtOpen = append(r.peakAtOpen, peakMB(b, m))
+		}
+		h.Check(b, m.WaitReady(h.StartTimeout))
 		r.offline, r.toServe = append(r.offline, started.Sub(stopped).Seconds()), append(r.toServe, time.Since(started).Seconds())
-		_, peak, err := h.RSS(m.Pid())
-		h.Check(b, err)
-		r.peak = append(r.peak, float64(peak)/1e6)
+		r.peak = append(r.peak, peakMB(b, m))
 		// An operator lets the clients reconnect before the next member stops.
 		time.Sleep(2 * time.Second)
 	}
 	l.writers.stop()
 	took, gap := delays(l.acknowledged[before:])
 	r.gap, r.slowest = append(r.gap, gap.Seconds()), append(r.slowest, slices.Max(took).Seconds())
+}
+
+// timesOpened counts the line that a member logs once its storage is open.
+func timesOpened(b *testing.B, m *h.Member) int {
+	return bytes.Count(h.Need(os.ReadFile(m.LogPath()))(b), []byte("serving peer traffic"))
+}
+
+func peakMB(b *testing.B, m *h.Member) float64 {
+	_, peak, err := h.RSS(m.Pid())
+	h.Check(b, err)
+	return float64(peak) / 1e6
 }
 
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
