@@ -48,7 +48,7 @@ pub use backend::{Backend, BackendConfig};
 pub use budget::Budget;
 pub use compactor::{CompactionMode, Compactor};
 pub use error::{BackendError, BackendResult, StorageError, StorageResult};
-pub use index::{KeyIndex, KeyMeta};
+pub use index::{ChildSize, Children, KeyIndex, KeyMeta, RangeSize};
 pub use key_range::KeyRange;
 pub use mvcc::{
     Applied, BulkDelete, Change, Change as Event, ChangeKind, CompactStep, CompactionHash,

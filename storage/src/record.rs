@@ -140,10 +140,15 @@ impl Encoded {
 }
 
 fn string_len(string: &[u8]) -> usize {
-    if string.is_empty() {
+    field_len(string.len())
+}
+
+/// The size of a field that holds `length` bytes.
+fn field_len(length: usize) -> usize {
+    if length == 0 {
         0
     } else {
-        1 + encoded_len_varint(string.len() as u64) + string.len()
+        1 + encoded_len_varint(length as u64) + length
     }
 }
 
@@ -218,6 +223,11 @@ pub(crate) fn put_tombstone(record: &mut impl BufMut, key: &[u8]) {
 /// How much of the event form of a tombstone is stored.
 pub(crate) fn tombstone_bytes(key: &[u8]) -> usize {
     string_len(key)
+}
+
+/// As [`tombstone_bytes`], from the length of the key.
+pub(crate) fn tombstone_bytes_of(key_bytes: usize) -> usize {
+    field_len(key_bytes)
 }
 
 /// The event form of a tombstone read back from the engine.

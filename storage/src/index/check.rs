@@ -36,7 +36,7 @@ impl KeyIndex {
         let mut cells = HashSet::new();
         tree.for_each(&mut |key, slot, bound, is_deleted| {
             assert!(
-                slot.older == 0 || cells.insert(slot.older),
+                slot.older.is_none() || cells.insert(slot.older.id()),
                 "two keys share their older revisions"
             );
             held.add(&shared.older_revisions.check(slot, bound));

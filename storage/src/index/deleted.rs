@@ -115,10 +115,7 @@ impl Deletion {
         if is_whole {
             child.node = Node::Deleted(Arc::new(Deleted {
                 below: child.node.clone(),
-                summary: Summary {
-                    garbage_since: child.summary.garbage_since.min(self.next.main),
-                    ..Summary::EMPTY
-                },
+                summary: child.summary.deleted_at(self.next.main),
                 deletion: self.clone(),
             }));
             self.next.sub += live.cast_signed();
@@ -154,7 +151,7 @@ impl Deletion {
             let size = tombstone_bytes(key);
             let edit = self
                 .shared
-                .advance(Some(&before), self.next, Revision(0), 0, size);
+                .advance(Some(&before), self.next, Revision(0), 0, size, false);
             leaf.slots_mut()[at] = edit.slot;
             leaf.garbage_since = leaf.garbage_since.min(edit.garbage_since);
             self.next.sub += 1;

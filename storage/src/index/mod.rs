@@ -16,6 +16,7 @@
 //! Getting a key and counting a range at the newest revision is O(log n). Counting at a past revision takes as many
 //! steps as keys were born or died since then while the ring remembers, and a walk of the range beyond. Compaction
 //! visits only subtrees that hold something to remove. Deleting a range takes O(log n) time and memory (`deleted`).
+//! The size of a range, with its history, is O(log n) too (`sizes`).
 //!
 //! What a million keys take, by [`KeyIndex::heap_bytes`]: 93 bytes each for 20 random bytes, 82 for paths of 40 bytes
 //! put in random order, 57 for the same in ascending order; every older revision that is retained adds 40 or more.
@@ -23,10 +24,12 @@
 
 mod check;
 mod deleted;
+mod fields;
 mod liveness_log;
 mod node;
 mod older_revisions;
 mod packed;
+mod sizes;
 mod tree;
 
 use std::ops::ControlFlow;
@@ -35,6 +38,7 @@ use std::sync::Arc;
 use rusd_proto::ids::Revision;
 
 use deleted::Deletion;
+use fields::{Older, Sub};
 use liveness_log::LivenessLog;
 use node::{NEVER, Slot};
 use older_revisions::{OlderRevision, OlderRevisions};
@@ -42,6 +46,7 @@ use tree::{Edit, Fate, Tree};
 
 pub(crate) use deleted::Selection;
 pub(crate) use older_revisions::Removed;
+pub use sizes::{ChildSize, Children, RangeSize};
 
 use crate::budget::Budget;
 use crate::key_range::KeyRange;
@@ -147,7 +152,17 @@ impl KeyIndex {
         revision: impl Into<RecordRevision>,
         record_bytes: impl FnOnce(Revision, i64) -> usize,
     ) -> Option<RecordRevision> {
-        let revision = revision.into();
+        self.put_record(key, revision.into(), false, record_bytes)
+    }
+
+    /// As [`put`](Self::put), for a record that may have a lease.
+    pub(crate) fn put_record(
+        &mut self,
+        key: &[u8],
+        revision: RecordRevision,
+        is_leased: bool,
+        record_bytes: impl FnOnce(Revision, i64) -> usize,
+    ) -> Option<RecordRevision> {
         let shared = &self.view.shared;
         let mut record_bytes = Some(record_bytes);
         let mut replaced = None;
@@ -160,7 +175,7 @@ impl KeyIndex {
             let size = record_bytes
                 .take()
                 .map_or(0, |record_bytes| record_bytes(create, version));
-            shared.advance(before, revision, create, version, size)
+            shared.advance(before, revision, create, version, size, is_leased)
         });
         if replaced.is_none() {
             shared.liveness_log.push(revision.main, key, true);
@@ -184,7 +199,7 @@ impl KeyIndex {
             .revision();
         let shared = &self.view.shared;
         self.view.tree.upsert(key, &mut |before| {
-            shared.advance(before, revision, Revision(0), 0, record_bytes)
+            shared.advance(before, revision, Revision(0), 0, record_bytes, false)
         });
         shared.liveness_log.push(revision.main, key, false);
         Some(replaced)
@@ -222,11 +237,22 @@ impl KeyIndex {
         alive: Option<(Revision, i64)>,
         record_bytes: usize,
     ) {
-        let revision = revision.into();
+        self.restore_record(key, revision.into(), alive, record_bytes, false);
+    }
+
+    /// As [`restore`](Self::restore), for a record that may have a lease.
+    pub(crate) fn restore_record(
+        &mut self,
+        key: &[u8],
+        revision: RecordRevision,
+        alive: Option<(Revision, i64)>,
+        record_bytes: usize,
+        is_leased: bool,
+    ) {
         let shared = &self.view.shared;
         let (create, version) = alive.unwrap_or((Revision(0), 0));
         self.view.tree.upsert(key, &mut |before| {
-            shared.advance(before, revision, create, version, record_bytes)
+            shared.advance(before, revision, create, version, record_bytes, is_leased)
         });
         if version <= 1 {
             shared.liveness_log.push(revision.main, key, version == 1);
@@ -237,13 +263,13 @@ impl KeyIndex {
     pub fn undo(&mut self, key: &[u8]) {
         self.view.tree.expand_to(key);
         let shared = &self.view.shared;
-        let Some(slot) = self.view.tree.get(key).copied() else {
+        let Some(mut slot) = self.view.tree.get(key).copied() else {
             return;
         };
         if slot.version <= 1 {
             shared.liveness_log.pop();
         }
-        match shared.older_revisions.pop(slot.older) {
+        match shared.older_revisions.pop(&mut slot.older) {
             Some(past) => {
                 let edit = Edit {
                     slot: past.into_slot(slot.older),
@@ -302,8 +328,9 @@ impl Shared {
         create: Revision,
         version: i64,
         size: usize,
+        is_leased: bool,
     ) -> Edit {
-        let older = before.map_or(0, |slot| {
+        let older = before.map_or(Older::NONE, |slot| {
             self.older_revisions
                 .push(slot.older, OlderRevision::of(slot))
         });
@@ -311,7 +338,7 @@ impl Shared {
             main: revision.main,
             create,
             version,
-            sub: u32::try_from(revision.sub).unwrap_or(u32::MAX),
+            sub: Sub::new(revision.sub, is_leased),
             record_bytes: u32::try_from(size).unwrap_or(u32::MAX),
             older,
         };
@@ -421,7 +448,7 @@ impl IndexView {
         self.shared
             .older_revisions
             .find(slot.older, revision)?
-            .into_slot(0)
+            .into_slot(Older::NONE)
             .meta()
     }
 }

@@ -6,7 +6,9 @@ use rusd_proto::ids::Revision;
 
 use super::KeyMeta;
 use super::deleted::Deleted;
+use super::fields::{Older, Sub};
 use super::packed::PackedKeys;
+use crate::record::tombstone_bytes_of;
 use crate::revision::RecordRevision;
 
 /// Most keys in a leaf. A put copies one leaf, so this trades the size of that copy against the number of nodes.
@@ -28,12 +30,12 @@ pub(super) struct Slot {
     pub create: Revision,
     /// The version; 0 for a tombstone.
     pub version: i64,
-    /// Sub part of the newest revision.
-    pub sub: u32,
+    /// Sub part of the newest revision, and whether the key has a lease.
+    pub sub: Sub,
     /// Size of the marshalled record.
     pub record_bytes: u32,
-    /// Where the older revisions are (`OlderRevisions`); 0 if none are retained.
-    pub older: u64,
+    /// Where the older revisions are (`OlderRevisions`), and their size.
+    pub older: Older,
 }
 
 impl Slot {
@@ -41,9 +43,9 @@ impl Slot {
         main: Revision(0),
         create: Revision(0),
         version: 0,
-        sub: 0,
+        sub: Sub::ZERO,
         record_bytes: 0,
-        older: 0,
+        older: Older::NONE,
     };
 
     pub(super) fn is_alive(&self) -> bool {
@@ -63,13 +65,13 @@ impl Slot {
     pub(super) fn revision(&self) -> RecordRevision {
         RecordRevision {
             main: self.main,
-            sub: i64::from(self.sub),
+            sub: self.sub.get(),
         }
     }
 
     /// Whether compaction may ever have something to remove here.
     pub(super) fn may_hold_garbage(&self) -> bool {
-        self.older != 0 || !self.is_alive()
+        !self.older.is_none() || !self.is_alive()
     }
 }
 
@@ -80,6 +82,12 @@ pub(super) struct Summary {
     pub live: u64,
     /// Bytes of their records.
     pub live_bytes: u64,
+    /// Live keys that have a lease.
+    pub leased: u64,
+    /// Bytes of superseded records and of tombstones.
+    pub history_bytes: u64,
+    /// Bytes of the tombstones that deleting the live keys would add. A bulk delete needs no walk to know them.
+    pub tombstone_bytes: u64,
     /// A compaction below this revision finds nothing to remove here. May be too small, never too large.
     pub garbage_since: Revision,
 }
@@ -88,47 +96,77 @@ impl Summary {
     pub(super) const EMPTY: Summary = Summary {
         live: 0,
         live_bytes: 0,
+        leased: 0,
+        history_bytes: 0,
+        tombstone_bytes: 0,
         garbage_since: NEVER,
     };
 
+    /// The sizes of one slot, whose key has `key_bytes` bytes.
+    fn of_slot(slot: &Slot, key_bytes: usize) -> Self {
+        let (record_bytes, older_bytes) = (u64::from(slot.record_bytes), slot.older.bytes());
+        if !slot.is_alive() {
+            return Self {
+                history_bytes: older_bytes + record_bytes,
+                ..Self::EMPTY
+            };
+        }
+        Self {
+            live: 1,
+            live_bytes: record_bytes,
+            leased: u64::from(slot.sub.is_leased()),
+            history_bytes: older_bytes,
+            tombstone_bytes: tombstone_bytes_of(key_bytes) as u64,
+            garbage_since: NEVER,
+        }
+    }
+
+    /// The summary after all live keys are deleted at the revision `main`.
+    pub(super) fn deleted_at(&self, main: Revision) -> Self {
+        Self {
+            history_bytes: self.history_bytes + self.live_bytes + self.tombstone_bytes,
+            garbage_since: self.garbage_since.min(main),
+            ..Self::EMPTY
+        }
+    }
+
+    /// The sums wrap, so that a [`Delta`] can hold negative numbers.
     pub(super) fn add(&mut self, other: &Summary) {
-        self.live += other.live;
-        self.live_bytes += other.live_bytes;
+        self.live = self.live.wrapping_add(other.live);
+        self.live_bytes = self.live_bytes.wrapping_add(other.live_bytes);
+        self.leased = self.leased.wrapping_add(other.leased);
+        self.history_bytes = self.history_bytes.wrapping_add(other.history_bytes);
+        self.tombstone_bytes = self.tombstone_bytes.wrapping_add(other.tombstone_bytes);
         self.garbage_since = self.garbage_since.min(other.garbage_since);
     }
 
     /// Takes over the change of one slot.
     pub(super) fn apply(&mut self, delta: &Delta) {
-        self.live = self.live.wrapping_add_signed(delta.live);
-        self.live_bytes = self.live_bytes.wrapping_add_signed(delta.live_bytes);
-        self.garbage_since = self.garbage_since.min(delta.garbage_since);
+        self.add(&delta.0);
     }
 }
 
 /// How one slot changed the summaries above it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delta {
-    pub live: i64,
-    pub live_bytes: i64,
-    pub garbage_since: Revision,
-}
+pub(super) struct Delta(Summary);
 
 impl Delta {
-    pub(super) fn between(before: Option<&Slot>, after: &Slot, garbage_since: Revision) -> Self {
-        let weigh = |slot: &Slot| {
-            if slot.is_alive() {
-                (1, i64::from(slot.record_bytes))
-            } else {
-                (0, 0)
-            }
-        };
-        let (live_before, bytes_before) = before.map_or((0, 0), weigh);
-        let (live_after, bytes_after) = weigh(after);
-        Self {
-            live: live_after - live_before,
-            live_bytes: bytes_after - bytes_before,
+    pub(super) fn between(
+        key: &[u8],
+        before: Option<&Slot>,
+        after: &Slot,
+        garbage_since: Revision,
+    ) -> Self {
+        let before = before.map_or(Summary::EMPTY, |slot| Summary::of_slot(slot, key.len()));
+        let after = Summary::of_slot(after, key.len());
+        Self(Summary {
+            live: after.live.wrapping_sub(before.live),
+            live_bytes: after.live_bytes.wrapping_sub(before.live_bytes),
+            leased: after.leased.wrapping_sub(before.leased),
+            history_bytes: after.history_bytes.wrapping_sub(before.history_bytes),
+            tombstone_bytes: after.tombstone_bytes.wrapping_sub(before.tombstone_bytes),
             garbage_since,
-        }
+        })
     }
 }
 
@@ -161,13 +199,17 @@ impl Leaf {
     }
 
     pub(super) fn summary(&self) -> Summary {
+        self.summary_of_first(self.keys.len())
+    }
+
+    /// The summary of the first `count` slots.
+    pub(super) fn summary_of_first(&self, count: usize) -> Summary {
         let mut summary = Summary {
             garbage_since: self.garbage_since,
             ..Summary::EMPTY
         };
-        for slot in self.slots().iter().filter(|slot| slot.is_alive()) {
-            summary.live += 1;
-            summary.live_bytes += u64::from(slot.record_bytes);
+        for (at, slot) in self.slots()[..count].iter().enumerate() {
+            summary.add(&Summary::of_slot(slot, self.keys.key_bytes(at)));
         }
         summary
     }

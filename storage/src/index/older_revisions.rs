@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use rusd_proto::ids::Revision;
 
+use super::fields::{Older, Sub};
 use super::node::{NEVER, Slot};
 use crate::revision::RecordRevision;
 
@@ -26,7 +27,7 @@ pub(super) struct OlderRevision {
     pub main: Revision,
     pub create: Revision,
     pub version: i64,
-    pub sub: u32,
+    pub sub: Sub,
     pub record_bytes: u32,
 }
 
@@ -42,7 +43,7 @@ impl OlderRevision {
     }
 
     /// The slot of a key whose newest revision this is.
-    pub(super) fn into_slot(self, older: u64) -> Slot {
+    pub(super) fn into_slot(self, older: Older) -> Slot {
         Slot {
             main: self.main,
             create: self.create,
@@ -71,7 +72,7 @@ impl Removed {
         Self {
             revision: RecordRevision {
                 main: older.main,
-                sub: i64::from(older.sub),
+                sub: older.sub.get(),
             },
             tombstone: older.is_tombstone(),
             record_bytes: older.record_bytes,
@@ -90,8 +91,8 @@ impl Removed {
 /// What pruning left of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pruned {
-    /// Where the rest of its older revisions are; 0 once nothing is left and no view looks for it.
-    pub older: u64,
+    /// Where the rest of its older revisions are; none once nothing is left and no view looks for it.
+    pub older: Older,
     /// The key is gone altogether.
     pub gone: bool,
     /// The compacted revision from which on there is something to remove.
@@ -174,9 +175,23 @@ pub(super) struct OlderRevisions {
 }
 
 /// Where an id points: shard and cell. Ids are never 0.
-fn place(id: u64) -> (usize, usize) {
-    let place = (id - 1) as usize;
+fn place(id: Older) -> (usize, usize) {
+    let place = (id.id() - 1) as usize;
     (place % SHARDS, place / SHARDS)
+}
+
+fn bytes_of(revisions: &[OlderRevision]) -> u64 {
+    let sizes = revisions.iter().map(|older| u64::from(older.record_bytes));
+    sizes.sum()
+}
+
+/// The same cell after `removed` has left it and `rest` remains. A size that had reached its maximum is counted again.
+fn without(id: Older, removed: &[OlderRevision], rest: &[OlderRevision]) -> Older {
+    let bytes = match id.bytes() {
+        Older::BYTES_MAX => bytes_of(rest),
+        bytes => bytes - bytes_of(removed),
+    };
+    Older::new(id.id(), bytes)
 }
 
 /// The compacted revision from which on a key with these older revisions has something to remove. A cell that is
@@ -201,11 +216,12 @@ impl OlderRevisions {
     }
 
     /// Adds the newest of the older revisions of a key, returning where they are.
-    pub(super) fn push(&self, id: u64, older: OlderRevision) -> u64 {
-        if id != 0 {
+    pub(super) fn push(&self, id: Older, older: OlderRevision) -> Older {
+        let bytes = id.bytes() + u64::from(older.record_bytes);
+        if !id.is_none() {
             let (shard, cell) = place(id);
             self.shards[shard].write().cells[cell].push(older);
-            return id;
+            return Older::new(id.id(), bytes);
         }
         let shard = self.next_shard.fetch_add(1, Ordering::Relaxed) % SHARDS;
         let mut table = self.shards[shard].write();
@@ -219,29 +235,33 @@ impl OlderRevisions {
                 table.cells.len() - 1
             }
         };
-        (cell * SHARDS + shard + 1) as u64
+        Older::new((cell * SHARDS + shard + 1) as u64, bytes)
     }
 
     /// Takes the newest back, if there is one. What is left keeps its place.
-    pub(super) fn pop(&self, id: u64) -> Option<OlderRevision> {
-        if id == 0 {
+    pub(super) fn pop(&self, id: &mut Older) -> Option<OlderRevision> {
+        if id.is_none() {
             return None;
         }
-        let (shard, cell) = place(id);
-        self.shards[shard].write().cells[cell].pop()
+        let (shard, cell) = place(*id);
+        let mut shard = self.shards[shard].write();
+        let cell = &mut shard.cells[cell];
+        let newest = cell.pop()?;
+        *id = without(*id, &[newest], cell.as_slice());
+        Some(newest)
     }
 
     /// Gives back the empty cell of a key that no view knows.
-    pub(super) fn release(&self, id: u64) {
-        if id != 0 {
+    pub(super) fn release(&self, id: Older) {
+        if !id.is_none() {
             let (shard, cell) = place(id);
             self.shards[shard].write().free.push(cell);
         }
     }
 
     /// The newest revision not above `at`.
-    pub(super) fn find(&self, id: u64, at: Revision) -> Option<OlderRevision> {
-        if id == 0 {
+    pub(super) fn find(&self, id: Older, at: Revision) -> Option<OlderRevision> {
+        if id.is_none() {
             return None;
         }
         let (shard, cell) = place(id);
@@ -261,7 +281,7 @@ impl OlderRevisions {
         budget: usize,
         removed: &mut Vec<Removed>,
     ) -> Pruned {
-        let (shard, cell) = if latest.older == 0 {
+        let (shard, cell) = if latest.older.is_none() {
             (0, usize::MAX)
         } else {
             place(latest.older)
@@ -281,8 +301,9 @@ impl OlderRevisions {
         let taken = garbage.min(budget);
         removed.extend(revisions[..taken].iter().map(Removed::older));
         let rest = &revisions[taken..];
+        let older = without(latest.older, &revisions[..taken], rest);
         // A view that reads between `limit` and the newest revision still looks here, and must not find another key.
-        let keeps_cell = latest.older != 0 && latest.main > limit;
+        let keeps_cell = !latest.older.is_none() && latest.main > limit;
         let garbage_since = garbage_since(rest, latest, keeps_cell);
         let mut gone = rest.is_empty() && !readable(latest.main, !latest.is_alive());
         if gone && taken < budget {
@@ -290,7 +311,7 @@ impl OlderRevisions {
         } else {
             gone = false;
         }
-        let frees_cell = rest.is_empty() && !keeps_cell && latest.older != 0;
+        let frees_cell = rest.is_empty() && !keeps_cell && !latest.older.is_none();
         if let Some(cell) = shard.cells.get_mut(cell) {
             cell.remove_first(taken);
         }
@@ -298,7 +319,7 @@ impl OlderRevisions {
             shard.free.push(cell);
         }
         Pruned {
-            older: if frees_cell { 0 } else { latest.older },
+            older: if frees_cell { Older::NONE } else { older },
             gone,
             garbage_since,
         }
@@ -308,14 +329,19 @@ impl OlderRevisions {
     /// its own, and `bound` promises no less garbage than there is. Returns them, the newest last.
     pub(super) fn check(&self, latest: &Slot, bound: Revision) -> Vec<OlderRevision> {
         let mut revisions = Vec::new();
-        if latest.older != 0 {
+        if !latest.older.is_none() {
             let (shard, cell) = place(latest.older);
             let shard = self.shards[shard].read();
             assert!(!shard.free.contains(&cell), "a key's cell is free");
             revisions.extend_from_slice(shard.cells[cell].as_slice());
         }
+        assert_eq!(
+            latest.older.bytes(),
+            bytes_of(&revisions).min(Older::BYTES_MAX),
+            "bytes of a key's older revisions"
+        );
         assert!(
-            bound <= garbage_since(&revisions, latest, latest.older != 0),
+            bound <= garbage_since(&revisions, latest, !latest.older.is_none()),
             "garbage below its bound"
         );
         revisions.push(OlderRevision::of(latest));
@@ -375,7 +401,7 @@ mod tests {
             main: Revision(main),
             create: Revision(1),
             version,
-            sub: 0,
+            sub: Sub::ZERO,
             record_bytes: 1,
         }
     }
@@ -383,7 +409,7 @@ mod tests {
     /// put at 2, put at 4, deleted at 6, put at 8; latest put at 10.
     fn example() -> (OlderRevisions, Slot) {
         let older_revisions = OlderRevisions::new();
-        let mut id = 0;
+        let mut id = Older::NONE;
         for (main, version) in [(2, 1), (4, 2), (6, 0), (8, 1)] {
             id = older_revisions.push(id, older(main, version));
         }
@@ -434,19 +460,19 @@ mod tests {
         assert_eq!(removed_at(6).0, [2, 4]);
         assert_eq!(removed_at(7).0, [2, 4, 6]);
         let older_revisions = OlderRevisions::new();
-        let id = older_revisions.push(0, older(2, 1));
+        let id = older_revisions.push(Older::NONE, older(2, 1));
         let deleted = older(5, 0).into_slot(id);
         let mut removed = Vec::new();
         let at_tombstone = older_revisions.prune(&deleted, Revision(5), usize::MAX, &mut removed);
         assert_eq!(
             at_tombstone,
             Pruned {
-                older: 0,
+                older: Older::NONE,
                 gone: false,
                 garbage_since: Revision(6)
             }
         );
-        let deleted = older(5, 0).into_slot(0);
+        let deleted = older(5, 0).into_slot(Older::NONE);
         assert!(
             older_revisions
                 .prune(&deleted, Revision(6), usize::MAX, &mut removed)
@@ -484,7 +510,7 @@ mod tests {
                 .prune(&slot, Revision(10), 1, &mut removed)
                 .older;
         }
-        assert_eq!(slot.older, 0);
+        assert_eq!(slot.older, Older::NONE);
         assert_eq!(
             removed
                 .iter()
@@ -495,46 +521,62 @@ mod tests {
     }
 
     #[test]
+    fn a_size_at_its_maximum_is_exact_again_after_compaction() {
+        let older_revisions = OlderRevisions::new();
+        let mut id = Older::NONE;
+        for main in 1..=20 {
+            let mut huge = older(main, main);
+            huge.record_bytes = 1 << 30;
+            id = older_revisions.push(id, huge);
+        }
+        assert_eq!(id.bytes(), Older::BYTES_MAX);
+        let slot = older(21, 21).into_slot(id);
+        let pruned = older_revisions.prune(&slot, Revision(18), usize::MAX, &mut Vec::new());
+        assert_eq!(pruned.older.bytes(), 3 << 30);
+    }
+
+    #[test]
     fn popping_undoes_pushing() {
         let older_revisions = OlderRevisions::new();
-        let id = older_revisions.push(0, older(2, 1));
-        older_revisions.push(id, older(3, 2));
-        assert_eq!(older_revisions.pop(id), Some(older(3, 2)));
-        assert_eq!(older_revisions.pop(id), Some(older(2, 1)));
-        assert_eq!(older_revisions.pop(id), None);
+        let id = older_revisions.push(Older::NONE, older(2, 1));
+        let mut id = older_revisions.push(id, older(3, 2));
+        assert_eq!(older_revisions.pop(&mut id), Some(older(3, 2)));
+        assert_eq!(older_revisions.pop(&mut id), Some(older(2, 1)));
+        assert_eq!(older_revisions.pop(&mut id), None);
         older_revisions.release(id);
         let ids: Vec<u64> = (0..SHARDS as i64)
-            .map(|main| older_revisions.push(0, older(main, 1)))
+            .map(|main| older_revisions.push(Older::NONE, older(main, 1)).id())
             .collect();
-        assert!(ids.contains(&id), "a freed cell is used again");
+        assert!(ids.contains(&id.id()), "a freed cell is used again");
     }
 
     #[test]
     fn a_cell_stays_until_compaction_reaches_the_newest_revision() {
         let older_revisions = OlderRevisions::new();
-        let id = older_revisions.push(0, older(6, 0));
+        let id = older_revisions.push(Older::NONE, older(6, 0));
         let slot = older(10, 1).into_slot(id);
         let mut removed = Vec::new();
         let pruned = older_revisions.prune(&slot, Revision(7), usize::MAX, &mut removed);
         assert_eq!(
             pruned,
             Pruned {
-                older: id,
+                older: Older::new(id.id(), 0),
                 gone: false,
                 garbage_since: Revision(10)
             }
         );
         assert_eq!(removed.len(), 1);
         let others: Vec<u64> = (0..2 * SHARDS as i64)
-            .map(|_| older_revisions.push(0, older(7, 1)))
+            .map(|_| older_revisions.push(Older::NONE, older(7, 1)).id())
             .collect();
-        assert!(!others.contains(&id));
+        assert!(!others.contains(&id.id()));
         assert_eq!(older_revisions.find(id, Revision(9)), None);
+        let slot = older(10, 1).into_slot(pruned.older);
         let pruned = older_revisions.prune(&slot, Revision(10), usize::MAX, &mut removed);
         assert_eq!(
             pruned,
             Pruned {
-                older: 0,
+                older: Older::NONE,
                 gone: false,
                 garbage_since: NEVER
             }

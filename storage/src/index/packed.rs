@@ -91,6 +91,11 @@ impl<const N: usize> PackedKeys<N> {
         &self.bytes[self.start(at)..self.ends[at] as usize]
     }
 
+    /// The length of the key at `at`.
+    pub(super) fn key_bytes(&self, at: usize) -> usize {
+        self.prefix as usize + self.ends[at] as usize - self.start(at)
+    }
+
     /// Writes the key at `at` into `key`.
     pub(super) fn read(&self, at: usize, key: &mut Vec<u8>) {
         key.clear();

@@ -6,6 +6,7 @@
 //! from which compacted revision on there is anything to remove below it.
 
 mod check;
+mod sizes;
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -338,7 +339,7 @@ fn upsert_leaf(
         slot,
         garbage_since,
     } = edit(before.as_ref());
-    let delta = Delta::between(before.as_ref(), &slot, garbage_since);
+    let delta = Delta::between(key, before.as_ref(), &slot, garbage_since);
     leaf.garbage_since = leaf.garbage_since.min(garbage_since);
     if before.is_some() {
         leaf.slots_mut()[at] = slot;

@@ -206,8 +206,9 @@ impl Opened {
             )));
         }
         self.follow(revision)?;
+        let (name, is_leased) = (&value[fields.key], fields.lease != 0);
         self.index
-            .restore(&value[fields.key], revision, alive, value.len());
+            .restore_record(name, revision, alive, value.len(), is_leased);
         self.logical_bytes += (key.len() + value.len()) as u64;
         self.records += 1;
         if self.records.is_multiple_of(OPEN_LOG_RECORDS) {

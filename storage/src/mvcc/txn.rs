@@ -113,7 +113,8 @@ impl<'a> WriteTxn<'a> {
         let lease = lease.into();
         let revision = self.next_revision();
         let mut encoded = None;
-        let previous = self.store.index.put(key, revision, |create, version| {
+        let (index, is_leased) = (&mut self.store.index, lease != LeaseId::NONE);
+        let previous = index.put_record(key, revision, is_leased, |create, version| {
             let record = encode_put(key, create.0, revision.main.0, version, value, lease.0);
             encoded.insert(record).stored_bytes
         });

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use rusd_proto::ids::Revision;
 
 use super::pins::ReadGuard;
@@ -10,7 +11,8 @@ use super::read::{Readable, Reading};
 use super::shared::Shared;
 use super::{HashKv, Hashing, LogPosition, Sizes};
 use crate::error::{StorageError, StorageResult};
-use crate::index::IndexView;
+use crate::index::{Children, IndexView, RangeSize};
+use crate::key_range::KeyRange;
 use crate::revision::At;
 
 /// Where readers find the latest published view. Cheap to clone, usable from any thread.
@@ -132,6 +134,16 @@ impl ReadView {
     /// Logical sizes as of this view.
     pub fn sizes(&self) -> Sizes {
         self.sizes
+    }
+
+    /// What a range holds as of this view, with its history. Takes O(log n).
+    pub fn size(&self, range: &KeyRange) -> RangeSize {
+        self.index.size(range)
+    }
+
+    /// The children of `prefix` with their sizes, from the key `from` on. Each takes O(log n).
+    pub fn children(&self, prefix: Bytes, from: &[u8]) -> Children {
+        self.index.children(prefix, from)
     }
 
     /// Keeps physical compaction from removing what is readable at `at` until the guard is

@@ -5,6 +5,7 @@
 
 mod bulk;
 mod model;
+mod sizes;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! What a tree promises of itself.
 
-use super::{Node, Tree};
+use super::{Node, Summary, Tree};
 use crate::index::node::Inner;
 
 impl Tree {
@@ -8,11 +8,11 @@ impl Tree {
     /// node is what the node holds.
     pub(in crate::index) fn check(&self) {
         let below = self.root.summary();
-        assert_eq!(below.live, self.summary.live, "live keys of the tree");
-        assert_eq!(
-            below.live_bytes, self.summary.live_bytes,
-            "live bytes of the tree"
-        );
+        let sizes = Summary {
+            garbage_since: below.garbage_since,
+            ..self.summary
+        };
+        assert_eq!(below, sizes, "sizes of the tree");
         assert!(
             self.summary.garbage_since <= below.garbage_since,
             "the garbage of the tree is bounded too high"
@@ -58,9 +58,9 @@ fn check_node(
             let below = deleted.below.summary();
             assert!(below.live > 0, "a deleted subtree without a live key");
             assert_eq!(
-                deleted.summary.garbage_since,
-                below.garbage_since.min(deleted.main()),
-                "the garbage of a deleted subtree"
+                deleted.summary,
+                below.deleted_at(deleted.main()),
+                "the summary of a deleted subtree"
             );
             check_node(&deleted.below, low, high, false, last)
         }

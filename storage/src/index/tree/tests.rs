@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::index::fields::{Older, Sub};
 
 fn slot(main: i64, alive: bool) -> Slot {
     Slot {
         main: Revision(main),
         create: Revision(1),
         version: i64::from(alive),
-        sub: 0,
+        sub: Sub::ZERO,
         record_bytes: 10,
-        older: 0,
+        older: Older::NONE,
     }
 }
 
