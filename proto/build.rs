@@ -30,10 +30,24 @@ const MARSHALLED: [(&str, &str); 6] = [
     ("Event", "prev_kv"),
 ];
 
+/// The services of rusd's own: every `.proto` file in `rusd/`.
+fn own_files() -> std::io::Result<Vec<PathBuf>> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir("rusd")? {
+        names.push(PathBuf::from(entry?.file_name()));
+    }
+    names.retain(|name| name.extension().is_some_and(|ending| ending == "proto"));
+    names.sort();
+    Ok(names)
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=etcd");
     println!("cargo:rerun-if-changed=grpc");
-    let mut descriptors = protox::compile(FILES, ["etcd", "grpc"])?;
+    println!("cargo:rerun-if-changed=rusd");
+    let mut files: Vec<PathBuf> = FILES.iter().map(PathBuf::from).collect();
+    files.extend(own_files()?);
+    let mut descriptors = protox::compile(files, ["etcd", "grpc", "rusd"])?;
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out_dir.join("etcd.fds"), descriptors.encode_to_vec())?;
 

@@ -72,6 +72,12 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
+/// Generated types of the package `rusdpb`: the services that etcd does not have.
+#[allow(missing_docs, clippy::all)]
+pub mod rusdpb {
+    include!(concat!(env!("OUT_DIR"), "/rusdpb.rs"));
+}
+
 /// Generated types of the package `raftpb`.
 #[allow(missing_docs, clippy::all)]
 pub mod raftpb {

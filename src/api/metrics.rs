@@ -1,6 +1,7 @@
 //! The counters of calls that etcd's dashboard and alerts read. They are named after gRPC, and count every transport.
 
 use super::caller::ApiVersion;
+use super::own::OwnRpc;
 use super::rpcs::{CallType, Rpc, Service};
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec};
 use rusd_messages::metrics::{counter, counters, registered};
@@ -104,7 +105,8 @@ static EXTENSIVE: AtomicBool = AtomicBool::new(false);
 /// The counters of one call, looked up once.
 #[derive(Debug)]
 pub struct RpcCounters {
-    rpc: Rpc,
+    kind: CallType,
+    labels: [&'static str; 3],
     started: IntCounter,
     received: IntCounter,
     sent: IntCounter,
@@ -129,30 +131,40 @@ pub fn init(extensive: bool) {
 }
 
 impl RpcCounters {
-    fn new(rpc: Rpc) -> Self {
-        let [kind, service, name] = labels(rpc);
+    fn new(call_type: CallType, service: &'static str, name: &'static str) -> Self {
+        let kind = call_type.label();
+        let labels = [kind, service, name];
         Self {
-            rpc,
-            started: STARTED.with_label_values(&labels(rpc)),
-            received: RECEIVED.with_label_values(&labels(rpc)),
-            sent: SENT.with_label_values(&labels(rpc)),
+            kind: call_type,
+            labels,
+            started: STARTED.with_label_values(&labels),
+            received: RECEIVED.with_label_values(&labels),
+            sent: SENT.with_label_values(&labels),
             handled: CODES.map(|code| HANDLED.with_label_values(&[kind, service, name, code])),
         }
     }
 
     /// The counters of a call.
     pub fn of(rpc: Rpc) -> &'static Self {
-        ALL[rpc as usize].get_or_init(|| Self::new(rpc))
+        ALL[rpc as usize].get_or_init(|| Self::new(rpc.kind(), rpc.service().name(), rpc.name()))
+    }
+
+    /// The counters of a call of rusd's own. They appear with its first call.
+    pub(super) fn of_own(rpc: OwnRpc) -> &'static Self {
+        static OWN: [OnceLock<RpcCounters>; OwnRpc::COUNT] =
+            [const { OnceLock::new() }; OwnRpc::COUNT];
+        let (service, name) = rpc.names();
+        OWN[rpc as usize].get_or_init(|| Self::new(CallType::Unary, service, name))
     }
 
     /// Counts a call as started.
     pub fn start(&self, api_version: &ApiVersion) {
         self.started.inc();
-        if self.rpc.kind() != CallType::BidiStream {
+        if self.kind != CallType::BidiStream {
             self.received.inc();
         }
         if *api_version != ApiVersion::NotText {
-            client_requests(self.rpc.kind(), api_version).inc();
+            client_requests(self.kind, api_version).inc();
         }
     }
 
@@ -181,7 +193,7 @@ impl RpcCounters {
     }
 
     fn duration(&self) -> Histogram {
-        HANDLING_SECONDS.with_label_values(&labels(self.rpc))
+        HANDLING_SECONDS.with_label_values(&self.labels)
     }
 }
 
@@ -197,10 +209,6 @@ fn client_requests(kind: CallType, version: &ApiVersion) -> &'static IntCounter 
     series[minor.unwrap_or(MINORS).min(MINORS)].get_or_init(|| {
         CLIENT_REQUESTS.with_label_values(&[kind.request_label(), known.unwrap_or("unknown")])
     })
-}
-
-fn labels(rpc: Rpc) -> [&'static str; 3] {
-    [rpc.kind().label(), rpc.service().name(), rpc.name()]
 }
 
 /// The code that an answer is counted under.

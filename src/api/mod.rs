@@ -63,6 +63,7 @@ pub mod maintenance;
 pub mod metrics;
 mod modes;
 mod observed;
+pub(crate) mod own;
 pub mod proposal;
 pub mod range_stream;
 mod reading;
@@ -72,6 +73,7 @@ pub mod slow;
 pub mod snapshot;
 pub mod stalls;
 pub(crate) mod timeouts;
+mod usage;
 pub mod watch;
 mod watch_pieces;
 

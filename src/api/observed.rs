@@ -32,16 +32,28 @@ impl<'a> Observed<'a> {
         let caller = self.caller;
         self.span = traces::begin(rpc, caller, || asked.content());
         // Monitors ask all the time, and have to be answered when the audit log fails.
-        let is_probe = rpc.service() == Service::Health || rpc == Rpc::Status;
-        let Some(log) = audit::log().filter(|_| !is_probe) else {
+        if rpc.service() == Service::Health || rpc == Rpc::Status {
+            return Ok(());
+        }
+        self.audit(rpc.path(), asked)
+    }
+
+    /// As [`begin`](Self::begin), without a span.
+    pub(super) fn audit(
+        &mut self,
+        call: &'static str,
+        asked: &impl Asked,
+    ) -> Result<(), EtcdError> {
+        let Some(log) = audit::log() else {
             return Ok(());
         };
+        let caller = self.caller;
         let certificate = caller.peer.certificate.as_ref();
         let entry = log.begin(audit::Request {
             user: self.user(),
             certificate: certificate.map(|certificate| certificate.common_name.clone()),
             remote: caller.peer.address.to_string(),
-            call: rpc.path(),
+            call,
             keys: asked.keys(),
             content: asked.content(),
         })?;

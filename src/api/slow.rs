@@ -88,10 +88,22 @@ impl Asked for Described {
     }
 }
 
+/// A call of etcd's services or of rusd's own.
+pub(super) trait Path: Copy {
+    /// `/service/method`.
+    fn path(self) -> &'static str;
+}
+
+impl Path for Rpc {
+    fn path(self) -> &'static str {
+        Self::path(self)
+    }
+}
+
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
-pub(super) struct Call<'a, A: Asked> {
-    pub(super) rpc: Rpc,
+pub(super) struct Call<'a, A: Asked, R: Path = Rpc> {
+    pub(super) rpc: R,
     pub(super) counters: &'static RpcCounters,
     pub(super) caller: &'a Caller,
     pub(super) asked: A,
@@ -101,7 +113,7 @@ pub(super) struct Call<'a, A: Asked> {
     pub(super) ended: bool,
 }
 
-impl<A: Asked> Call<'_, A> {
+impl<A: Asked, R: Path> Call<'_, A, R> {
     /// The call was answered.
     pub(super) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
         self.ended = true;
@@ -150,7 +162,7 @@ impl<A: Asked> Call<'_, A> {
     }
 }
 
-impl<A: Asked> Drop for Call<'_, A> {
+impl<A: Asked, R: Path> Drop for Call<'_, A, R> {
     fn drop(&mut self) {
         if self.ended {
             return;

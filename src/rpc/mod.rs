@@ -7,6 +7,7 @@ mod large_reply;
 mod metadata;
 #[cfg(feature = "otlp")]
 pub mod otlp;
+mod own;
 mod services;
 mod status;
 
@@ -14,6 +15,7 @@ pub(crate) use metadata::timeout;
 // Paths of release 0f808c7.
 pub use crate::api::context::{self, Context, TRANSPORT_OVERHEAD_BYTES};
 
+use crate::api::own::OwnRpc;
 use crate::api::{Api, CallType, Peer, Rpc, Service};
 use crate::listen::memory::{self, Receiving, Sending, Share};
 use crate::listen::own_task;
@@ -110,7 +112,10 @@ impl Connection {
         call: Arc<memory::Call>,
     ) -> impl Future<Output = Response<Sent>> + Send + use<> {
         let rpc = Rpc::at(request.uri().path());
-        let is_stream = rpc.is_none_or(|rpc| rpc.kind() != CallType::Unary);
+        let is_stream = match rpc {
+            Some(rpc) => rpc.kind() != CallType::Unary,
+            None => OwnRpc::at(request.uri().path()).is_none(),
+        };
         let mut is_short = matches!(
             rpc,
             Some(Rpc::Range | Rpc::Put | Rpc::Txn | Rpc::DeleteRange)
@@ -147,6 +152,16 @@ impl Connection {
         let bytes_max = self.grpc.message_bytes_max;
         let mut request = request.map(|body| Receiving::new(body, call.clone(), bytes_max));
         let Some(rpc) = rpc else {
+            if let Some(rpc) = OwnRpc::at(request.uri().path()) {
+                let (api, share) = (self.grpc.api.clone(), self.share.clone());
+                let services = Arc::new(Services::new(api, metadata.caller, share));
+                let timed = Some(services.clone());
+                let is_compressed = metadata.is_compressed;
+                return (
+                    own::serve(rpc, services, request, bytes_max, is_compressed),
+                    timed,
+                );
+            }
             return (self.answer_other(request), None);
         };
         if rpc.kind() != CallType::Unary {
@@ -197,7 +212,7 @@ impl Connection {
         if let Some((_, other)) = others.iter().find(|(name, _)| *name == service) {
             return Box::pin(other.clone().oneshot(request));
         }
-        let text = if Service::exists(service) {
+        let text = if Service::exists(service) || OwnRpc::has_service(service) {
             let rpc = path.rsplit('/').next().unwrap_or_default();
             format!("unknown method {rpc:.NAME_CHARS_MAX$} for service {service}")
         } else {

@@ -2,6 +2,7 @@
 
 use super::errors::{internal, invalid};
 use crate::api::Rpc;
+use crate::api::own::OwnRpc;
 use crate::listen::memory::SMALL_BYTES;
 use bytes::Bytes;
 use prost::encoding::{self, DecodeContext};
@@ -18,14 +19,25 @@ use std::sync::LazyLock;
 const READING: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
 const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
 
-/// By the number of the call. Made on first use: most servers never need them.
-static METHODS: LazyLock<[Option<MethodDescriptor>; Rpc::COUNT]> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(rusd_proto::FILE_DESCRIPTOR_SET).ok();
-    Rpc::ALL.map(|rpc| {
-        let service = pool.as_ref()?.get_service_by_name(rpc.service().name())?;
-        service.methods().find(|method| method.name() == rpc.name())
-    })
-});
+/// Made on first use: most servers never need it.
+static POOL: LazyLock<Option<DescriptorPool>> =
+    LazyLock::new(|| DescriptorPool::decode(rusd_proto::FILE_DESCRIPTOR_SET).ok());
+/// By the number of the call.
+static METHODS: LazyLock<[Option<MethodDescriptor>; Rpc::COUNT]> =
+    LazyLock::new(|| Rpc::ALL.map(|rpc| find((rpc.service().name(), rpc.name()))));
+static OWN_METHODS: LazyLock<[Option<MethodDescriptor>; OwnRpc::COUNT]> =
+    LazyLock::new(|| OwnRpc::ALL.map(|rpc| find(rpc.names())));
+
+fn find((service, name): (&str, &str)) -> Option<MethodDescriptor> {
+    let service = POOL.as_ref()?.get_service_by_name(service)?;
+    service.methods().find(|method| method.name() == name)
+}
+
+/// As [`method`], for a call of rusd's own.
+pub(super) fn own_method(rpc: OwnRpc) -> Result<&'static MethodDescriptor, EtcdError> {
+    let method = OWN_METHODS[rpc as usize].as_ref();
+    method.ok_or_else(|| internal(format_args!("{} has no descriptor", rpc.path())))
+}
 
 /// The types of the request and the response of a call.
 pub fn method(rpc: Rpc) -> Result<&'static MethodDescriptor, EtcdError> {

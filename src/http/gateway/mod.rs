@@ -105,10 +105,7 @@ impl Exchange {
     }
 
     async fn answer(self, text: Text, call: Arc<Call>) -> Sent {
-        match (
-            self.respond(text, call.clone()).await,
-            self.route.rpc.kind(),
-        ) {
+        match (self.respond(text, call.clone()).await, self.route.kind()) {
             (Ok(response), CallType::Unary) => Sending::response(response, call, false),
             // There are clients that take each chunk for one message.
             (Ok(response), _) => Sending::response(response, call, true).map(Sending::unbroken),
@@ -117,7 +114,7 @@ impl Exchange {
     }
 
     async fn respond(&self, text: Text, call: Arc<Call>) -> Result<Response<AnyBody>, EtcdError> {
-        let method = json::method(self.route.rpc)?;
+        let method = self.route.method()?;
         let bytes_max = self.api.context().limits.max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
         let requests = Requests::new(text, method, bytes_max, call.share().clone());
         let answer = (self.route.handler)(&self.api, &self.caller, &call, requests).await?;

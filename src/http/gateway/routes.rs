@@ -1,11 +1,13 @@
 //! The paths below `/v3/`, and the function of [`Api`] that each leads to.
 
-use super::before;
 use super::replies::{Answer, reserve};
 use super::requests::Requests;
-use crate::api::{Api, Caller, Rpc};
+use super::{before, json};
+use crate::api::own::{OwnRpc, own_rpcs};
+use crate::api::{Api, CallType, Caller, Rpc};
 use crate::listen::memory::Call;
 use futures_util::future::{BoxFuture, FutureExt};
+use prost_reflect::MethodDescriptor;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 
@@ -19,8 +21,32 @@ type Handler = for<'a> fn(
 /// Where a path leads.
 #[derive(Clone, Copy)]
 pub(super) struct Route {
-    pub(super) rpc: Rpc,
+    rpc: AnyRpc,
     pub(super) handler: Handler,
+}
+
+#[derive(Clone, Copy)]
+enum AnyRpc {
+    Etcd(Rpc),
+    Own(OwnRpc),
+}
+
+impl Route {
+    /// How its call streams.
+    pub(super) fn kind(self) -> CallType {
+        match self.rpc {
+            AnyRpc::Etcd(rpc) => rpc.kind(),
+            AnyRpc::Own(_) => CallType::Unary,
+        }
+    }
+
+    /// The types of its request and response.
+    pub(super) fn method(self) -> Result<&'static MethodDescriptor, EtcdError> {
+        match self.rpc {
+            AnyRpc::Etcd(rpc) => json::method(rpc),
+            AnyRpc::Own(rpc) => json::own_method(rpc),
+        }
+    }
 }
 
 /// The second function, if there is one, says how large the response will be.
@@ -73,13 +99,32 @@ macro_rules! bidi_stream {
     };
 }
 
+macro_rules! own_routes {
+    ($($service:ident = $full_name:literal, $module:ident::$server:ident {
+        $($rpc:ident = $name:literal, $route:literal, $access:ident,
+            $method:ident as $function:ident: $request:ident -> $response:ident;)*
+    })*) => {
+        impl Route {
+            /// The route at a path below `/v3/rusd/`.
+            fn own_at(path: &str) -> Option<Self> {
+                match path {
+                    $($($route => Some(Self { rpc: AnyRpc::Own(OwnRpc::$rpc), handler: unary!($function) }),)*)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+own_rpcs!(own_routes);
+
 macro_rules! routes {
     ($($path:pat => $rpc:ident, $handler:expr;)*) => {
         impl Route {
             pub(super) fn at(path: &str) -> Option<Self> {
                 match path {
-                    $($path => Some(Self { rpc: Rpc::$rpc, handler: $handler }),)*
-                    _ => None,
+                    $($path => Some(Self { rpc: AnyRpc::Etcd(Rpc::$rpc), handler: $handler }),)*
+                    _ => Self::own_at(path.strip_prefix("rusd/")?),
                 }
             }
         }

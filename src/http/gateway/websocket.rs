@@ -129,7 +129,7 @@ async fn answer(
     let response = match exchange {
         Ok(exchange) => {
             let pieces = ReceiverStream::new(received).map(Ok);
-            let pieces = match exchange.route.rpc.kind() {
+            let pieces = match exchange.route.kind() {
                 CallType::BidiStream => pieces.boxed(),
                 CallType::Unary | CallType::ServerStream => pieces.take(1).boxed(),
             };

@@ -1,0 +1,168 @@
+//! The services that rusd has and etcd does not. One table defines their names, gRPC handlers, gateway routes and
+//! permissions. They are not variants of [`Rpc`](super::Rpc), because programs match on that type exhaustively.
+
+use super::auth::Authorizer;
+use super::metrics::RpcCounters;
+use super::observed::Observed;
+use super::slow::{Asked, Call, Path};
+use super::timeouts::until;
+use super::{Api, ApiVersion, Caller};
+use crate::audit::KeyUse;
+use prost::Message;
+use rusd_proto::{Code, EtcdError};
+use std::fmt::Debug;
+use std::pin::pin;
+use std::time::Instant;
+
+/// Passes the table of services to the macro `$with`. Every call is unary. A row names the call, its gRPC method, its
+/// gateway path below `/v3/rusd/`, who may call it, and its function in [`Api`].
+#[rustfmt::skip]
+macro_rules! own_rpcs {
+    ($with:ident) => { $with! {
+        Usage = "rusdpb.Usage", usage_server::UsageServer {
+            UsageSizes = "Sizes", "usage/sizes", Root, sizes as usage_sizes: SizesRequest -> SizesResponse;
+        }
+    } };
+}
+pub(crate) use own_rpcs;
+
+/// Who may make a call when auth is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    Root,
+}
+
+macro_rules! names {
+    ($($service:ident = $full_name:literal, $module:ident::$server:ident {
+        $($rpc:ident = $name:literal, $route:literal, $access:ident,
+            $method:ident as $function:ident: $request:ident -> $response:ident;)*
+    })*) => {
+        /// A call of one of rusd's own services.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[allow(clippy::enum_variant_names)] // Each begins with its service.
+        pub(crate) enum OwnRpc {
+            $($($rpc,)*)*
+        }
+
+        impl OwnRpc {
+            pub(crate) const COUNT: usize = Self::ALL.len();
+            /// All of them, in the order of their numbers.
+            pub(crate) const ALL: [Self; [$($($name,)*)*].len()] = [$($(Self::$rpc,)*)*];
+
+            /// `/service/method`.
+            pub(crate) fn path(self) -> &'static str {
+                match self {
+                    $($(Self::$rpc => concat!("/", $full_name, "/", $name),)*)*
+                }
+            }
+
+            /// The full name of its service, and its name within that service.
+            pub(crate) fn names(self) -> (&'static str, &'static str) {
+                match self {
+                    $($(Self::$rpc => ($full_name, $name),)*)*
+                }
+            }
+
+            fn access(self) -> Access {
+                match self {
+                    $($(Self::$rpc => Access::$access,)*)*
+                }
+            }
+        }
+    };
+}
+
+own_rpcs!(names);
+
+impl OwnRpc {
+    /// The call at `/service/method`.
+    pub(crate) fn at(path: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|rpc| rpc.path() == path)
+    }
+
+    /// Whether rusd has a service of this full name.
+    pub(crate) fn has_service(full_name: &str) -> bool {
+        Self::ALL.iter().any(|rpc| rpc.names().0 == full_name)
+    }
+}
+
+impl Path for OwnRpc {
+    fn path(self) -> &'static str {
+        Self::path(self)
+    }
+}
+
+/// A request as the logs show it. It must hold no value and no password.
+struct Shown<M>(M);
+
+/// The logs show at most so many characters of a request.
+const SHOWN_CHARS_MAX: usize = 1024;
+
+impl<M: Message + Debug> Asked for Shown<M> {
+    fn content(&self) -> String {
+        let content = format!("{:?}", self.0);
+        content.chars().take(SHOWN_CHARS_MAX).collect()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn keys(&self) -> Vec<KeyUse> {
+        Vec::new()
+    }
+}
+
+/// InvalidArgument, with a text that names the field, its value and the remedy.
+pub(super) fn invalid(text: String) -> EtcdError {
+    let code = Code::InvalidArgument;
+    EtcdError::Unreadable { code, text }
+}
+
+impl Api {
+    /// Answers a call as `unary` answers etcd's: with permissions, a deadline, counters and logs. A learner answers too.
+    pub(super) async fn own_unary<T: Message + 'static>(
+        &self,
+        rpc: OwnRpc,
+        caller: &Caller,
+        request: impl Message + Debug,
+        answer: impl Future<Output = Result<T, EtcdError>>,
+    ) -> Result<T, EtcdError> {
+        let counters = RpcCounters::of_own(rpc);
+        counters.start(&caller.api_version);
+        let mut call = Call {
+            rpc,
+            counters,
+            caller,
+            asked: Shown(request),
+            started: Instant::now(),
+            slow_after: self.context.limits.tunable.load().warning_unary_request,
+            ended: false,
+        };
+        let mut observed = Observed::new(self.context(), caller);
+        let audited = observed.audit(rpc.path(), &call.asked);
+        let answer = pin!(async {
+            audited?;
+            self.admit_own(rpc, caller).await?;
+            answer.await
+        });
+        let answer = until(|| caller.deadline, answer).await;
+        let answer = answer.unwrap_or(Err(EtcdError::DeadlineExceeded));
+        call.end(&answer);
+        observed.end(answer.as_ref());
+        answer
+    }
+
+    async fn admit_own(&self, rpc: OwnRpc, caller: &Caller) -> Result<(), EtcdError> {
+        if caller.api_version == ApiVersion::NotText {
+            return Err(EtcdError::InvalidClientApiVersion);
+        }
+        if caller.requires_leader && self.context.raft.leader().is_none() {
+            return Err(EtcdError::NoLeader);
+        }
+        let auth = Authorizer::of(&self.context);
+        match rpc.access() {
+            Access::Root => auth.authorize(caller, |may| may.root()).await.map(drop),
+        }
+    }
+}
