@@ -48,6 +48,7 @@ pub mod auth;
 mod beside_etcd;
 pub mod call;
 pub mod caller;
+pub mod client;
 pub mod cluster;
 mod cold_reads;
 mod consensus;
@@ -79,6 +80,7 @@ mod watch_pieces;
 
 pub use call::Answers;
 pub use caller::{ApiVersion, Caller, Certificate, Peer, PeerAddress};
+pub use client::{Client, ClientId, ClientKey, ConnectionId};
 pub use context::Context;
 pub use rpcs::{CallType, Rpc, Service};
 
