@@ -30,6 +30,8 @@ pub mod odd_entry;
 pub mod release;
 pub mod request;
 pub mod response;
+pub mod text;
+pub mod usage;
 
 pub use error::{Code, EtcdError};
 pub use kind::RequestKind;

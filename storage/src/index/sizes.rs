@@ -4,6 +4,7 @@ use std::ops::{AddAssign, Bound, ControlFlow};
 
 use bytes::Bytes;
 use rusd_proto::ids::Revision;
+use rusd_proto::rusdpb;
 
 use super::IndexView;
 use super::node::Summary;
@@ -25,6 +26,18 @@ pub struct RangeSize {
 }
 
 impl RangeSize {
+    /// As the Usage service reports it, for a prefix or one key.
+    pub fn into_message(self, prefix: Bytes, is_key: bool) -> rusdpb::Size {
+        rusdpb::Size {
+            prefix,
+            is_key,
+            keys: self.keys,
+            bytes: self.bytes,
+            history_bytes: self.history_bytes,
+            leased_keys: self.leased_keys,
+        }
+    }
+
     fn between(lower: &Summary, upper: &Summary) -> Self {
         Self {
             keys: upper.live - lower.live,
