@@ -3,11 +3,14 @@
 
 mod support;
 
-use etcd_client::PutOptions;
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, WatchOptions};
 use rusd_proto::rusdpb::usage_client::UsageClient;
-use rusd_proto::rusdpb::{SizesRequest, SizesResponse};
+use rusd_proto::rusdpb::{
+    ActivityRequest, ActivityResponse, ClientsRequest, SizesRequest, SizesResponse,
+};
 use std::io::{Read, Write};
-use support::{Options, Server};
+use std::time::{Duration, Instant};
+use support::{Options, PATIENCE, Server};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -95,10 +98,20 @@ async fn with_auth_only_root_sees_usage() {
         format!("Authorization: {}\r\n", token.split('"').next().unwrap())
     };
     let (alice, root) = (log_in("alice"), log_in("root"));
-    let ask = |headers| post(&server, "/v3/rusd/usage/sizes", headers, "{}");
-    assert!(ask("").contains("user name is empty"));
-    assert!(ask(&alice).contains("permission denied"));
-    assert!(ask(&root).contains(" 200 OK"));
+    for call in ["sizes", "activity", "clients"] {
+        let ask = |headers| post(&server, &format!("/v3/rusd/usage/{call}"), headers, "{}");
+        assert!(ask("").contains("user name is empty"));
+        assert!(ask(&alice).contains("permission denied"));
+        assert!(ask(&root).contains(" 200 OK"));
+    }
+    let response = post(&server, "/v3/rusd/usage/clients", &root, "{}");
+    let json: serde_json::Value =
+        serde_json::from_str(response.split("\r\n\r\n").nth(1).unwrap()).unwrap();
+    let mut clients = json["clients"].as_array().unwrap().iter();
+    let alice = clients.find(|client| client["name"] == "alice").unwrap();
+    assert_eq!(alice["kind"], "user");
+    let counts = ["requests", "rejections"].map(|name| alice["total"][name].as_f64());
+    assert_eq!(counts, [Some(3.0); 2]);
     let refused = usage(&server).await.sizes(SizesRequest::default()).await;
     assert!(
         refused
@@ -106,4 +119,125 @@ async fn with_auth_only_root_sees_usage() {
             .message()
             .contains("user name is empty")
     );
+}
+
+async fn activity(usage: &mut UsageClient<Channel>) -> ActivityResponse {
+    let request = ActivityRequest {
+        prefix: "/".into(),
+        limit: 0,
+    };
+    usage.activity(request).await.unwrap().into_inner()
+}
+
+#[tokio::test]
+async fn rates_and_watchers_are_counted_by_prefix() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let (mut client, mut usage) = (server.client().await, usage(&server).await);
+    let prefix = || Some(WatchOptions::new().with_prefix());
+    let mut watch = client.watch("/hot/", prefix()).await.unwrap();
+    let first = watch.message().await.unwrap().unwrap().watch_id();
+    watch.watch("/idle/", prefix()).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().created());
+
+    // One transaction writes everything, so its operations enter and leave the window together.
+    let keys = ["/hot/a", "/hot/b/c", "/hot/d", "/warm"];
+    let txn = Txn::new()
+        .when([Compare::version("/warm", CompareOp::Greater, -1)])
+        .and_then(keys.map(|key| TxnOp::put(key, "value", None)))
+        .or_else([TxnOp::get("/never/", None)]);
+    let deadline = Instant::now() + PATIENCE;
+    let report = loop {
+        let started = Instant::now();
+        client.txn(txn.clone()).await.unwrap();
+        assert_eq!(watch.message().await.unwrap().unwrap().events().len(), 3);
+        client.get("/hot/d", None).await.unwrap();
+        let report = activity(&mut usage).await;
+        // Only a stall of the whole window empties it.
+        if started.elapsed() < Duration::from_secs(9) {
+            break report;
+        }
+        assert!(Instant::now() < deadline);
+    };
+    let names: Vec<_> = report.children.iter().map(|it| it.prefix.clone()).collect();
+    assert_eq!(names, ["/hot/", "/warm", "/idle/"]);
+    let (hot, warm) = (&report.children[0], &report.children[1]);
+    assert!((hot.writes / warm.writes - 3.0).abs() < 1e-6, "{report:?}");
+    assert!((warm.written_bytes / warm.writes - 10.0).abs() < 1e-6);
+    assert!(hot.watch_events > 0.0 && hot.read_bytes > hot.reads && warm.is_key);
+    assert_eq!((hot.watchers, report.total.unwrap().watchers), (1, 2));
+    assert_eq!(report.hot_keys[0].prefix, "/hot/d");
+
+    watch.cancel(first).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().canceled());
+    assert_eq!(activity(&mut usage).await.total.unwrap().watchers, 1);
+    drop((watch, client));
+    while activity(&mut usage).await.total.unwrap().watchers > 0 {
+        assert!(
+            Instant::now() < deadline + PATIENCE,
+            "the watch still counts"
+        );
+    }
+}
+
+#[tokio::test]
+async fn clients_are_counted_exactly_and_metrics_are_opt_in() {
+    for flags in [&[][..], &["--usage-metrics", "2"]] {
+        let directory = tempfile::tempdir().unwrap();
+        let server = Server::start(directory.path(), &Options::args(flags));
+        let mut client = server.client().await;
+        let keys: [&[u8]; 3] = [b"/\"\n\xff/k", b"/b/k", b"/c/k"];
+        for (key, bytes) in keys.into_iter().zip([9000, 900, 90]) {
+            client.put(key, vec![0; bytes], None).await.unwrap();
+        }
+        let request = ClientsRequest {
+            limit: 0,
+            connections_limit: 5,
+        };
+        let report = usage(&server)
+            .await
+            .clients(request)
+            .await
+            .unwrap()
+            .into_inner();
+        let [only] = &report.clients[..] else {
+            panic!("{report:?}");
+        };
+        assert_eq!(
+            (only.kind.as_str(), only.name.as_str()),
+            ("address", "127.0.0.1")
+        );
+        let total = only.total.unwrap();
+        assert_eq!((total.requests, total.bytes_in), (3.0, 10_018.0));
+        assert_eq!(
+            (only.open_connections, only.connections[0].total),
+            (1, only.total)
+        );
+
+        let metrics = server.http("/metrics");
+        let series = |name| Vec::from_iter(metrics.lines().filter(|line| line.starts_with(name)));
+        if flags.is_empty() {
+            assert!(series("rusd_usage_").is_empty());
+            continue;
+        }
+        let mut keys = series("rusd_usage_prefix_keys");
+        keys.sort_unstable();
+        let odd = r#"rusd_usage_prefix_keys{prefix="/\"\\u000a\\xff/"} 1"#;
+        assert_eq!(keys, [odd, r#"rusd_usage_prefix_keys{prefix="/b/"} 1"#]);
+        let requests = r#"rusd_usage_client_requests_total{client="127.0.0.1",kind="address"} 4"#;
+        assert_eq!(series("rusd_usage_client_requests_total"), [requests]);
+    }
+}
+
+#[tokio::test]
+async fn without_tracking_only_sizes_are_served() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(
+        directory.path(),
+        &Options::args(&["--usage-tracking=false"]),
+    );
+    let mut usage = usage(&server).await;
+    usage.sizes(SizesRequest::default()).await.unwrap();
+    let refused = usage.clients(ClientsRequest::default()).await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition);
 }

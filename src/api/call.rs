@@ -9,12 +9,13 @@ use super::observed::Observed;
 use super::rpcs::Rpc;
 use super::slow::{Asked, Call};
 use super::timeouts::until;
+use super::usage::StreamMeter;
 use futures_core::Stream;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
 use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
@@ -30,6 +31,7 @@ impl Api {
         let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         let mut call = Call {
+            api: self,
             rpc,
             counters,
             caller,
@@ -85,9 +87,17 @@ impl Api {
             Err(error) => Err(error),
         };
         observed.end(opened.as_ref().map(|_| &()));
+        let outcome = opened.as_ref().map(|_| None::<&()>);
+        self.count_call(
+            caller,
+            (started, Duration::ZERO),
+            || asked.size_bytes(),
+            outcome,
+        );
         match opened {
             Ok(stream) => Ok(Answers {
                 stream,
+                meter: self.stream_meter(caller),
                 counters,
                 started,
                 handled: false,
@@ -127,6 +137,7 @@ impl Api {
 #[derive(Debug)]
 pub struct Answers<S> {
     stream: S,
+    meter: StreamMeter,
     counters: &'static RpcCounters,
     started: Instant,
     handled: bool,
@@ -143,6 +154,7 @@ impl<S> Answers<S> {
 impl<S, T> Stream for Answers<S>
 where
     S: Stream<Item = Result<T, EtcdError>> + Unpin,
+    T: Message,
 {
     type Item = Result<T, EtcdError>;
 
@@ -150,7 +162,10 @@ where
         let this = self.get_mut();
         let next = ready!(Pin::new(&mut this.stream).poll_next(context));
         match &next {
-            Some(Ok(_)) => this.counters.message_sent(),
+            Some(Ok(message)) => {
+                this.counters.message_sent();
+                this.meter.sent(message);
+            }
             Some(Err(error)) => this.ended(error.code()),
             None => this.ended(Code::Ok),
         }

@@ -37,6 +37,8 @@ impl Api {
             let answer = kv.read_up_to_date(caller, &request).await;
             slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
             timed.end(answer.is_ok());
+            self.usage
+                .range(started, &request.key, answer.as_ref().ok());
             answer
         });
         self.unary(Rpc::Range, caller, request.clone(), answer)
@@ -52,6 +54,7 @@ impl Api {
         let context = self.context.clone();
         self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
+            self.usage.range(Instant::now(), &request.key, None);
             let kv = Kv::of(&self.context);
             if !request.serializable {
                 kv.consensus().linearize().await?;
@@ -76,6 +79,7 @@ impl Api {
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
+        self.usage.write(&request.key, &request.value);
         let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::put_cost(&request));
             quota.admit(cost, caller, |may| may.put(&request)).await?;
@@ -93,6 +97,7 @@ impl Api {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
+        self.usage.write(&request.key, &[]);
         self.unary(Rpc::DeleteRange, caller, request.clone(), async {
             validate::delete_range(&request)?;
             self.catch_up_for_mode(None).await?;
@@ -117,8 +122,11 @@ impl Api {
             quota.admit(cost, caller, |may| may.txn(&request)).await?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
-                return Kv::of(&self.context).read_only_txn(caller, &request).await;
+                let answer = Kv::of(&self.context).read_only_txn(caller, &request).await;
+                self.usage.txn(&request, answer.as_ref().ok());
+                return answer;
             }
+            self.usage.txn(&request, None);
             self.catch_up_for_mode(Some(&request)).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.txn(&request)).await?;

@@ -81,7 +81,7 @@ impl Api {
         let context = self.context.clone();
         self.streaming(Rpc::LeaseKeepAlive, caller, async {
             let received = Received::on(Rpc::LeaseKeepAlive);
-            let caller = caller.clone();
+            let (requests, caller) = (self.metered(caller, requests), caller.clone());
             let renewed: Renewed = Box::pin(requests.then(move |request| {
                 let (context, caller) = (context.clone(), caller.clone());
                 if request.is_ok() {

@@ -74,7 +74,7 @@ pub mod slow;
 pub mod snapshot;
 pub mod stalls;
 pub(crate) mod timeouts;
-mod usage;
+pub(crate) mod usage;
 pub mod watch;
 mod watch_pieces;
 
@@ -99,6 +99,7 @@ pub struct Api {
     snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
     modes: rusd_state::ModeView,
+    usage: usage::Usage,
 }
 
 impl Api {
@@ -111,6 +112,7 @@ impl Api {
             snapshots: snapshot::Snapshots::default(),
             costly_writes: costly::CostlyWrites::default(),
             modes: Default::default(),
+            usage: usage::Usage::default(),
         }
     }
 

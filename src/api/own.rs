@@ -21,6 +21,10 @@ macro_rules! own_rpcs {
     ($with:ident) => { $with! {
         Usage = "rusdpb.Usage", usage_server::UsageServer {
             UsageSizes = "Sizes", "usage/sizes", Root, sizes as usage_sizes: SizesRequest -> SizesResponse;
+            UsageActivity = "Activity", "usage/activity", Root,
+                activity as usage_activity: ActivityRequest -> ActivityResponse;
+            UsageClients = "Clients", "usage/clients", Root,
+                clients as usage_clients: ClientsRequest -> ClientsResponse;
         }
     } };
 }
@@ -120,7 +124,7 @@ pub(super) fn invalid(text: String) -> EtcdError {
 }
 
 impl Api {
-    /// Answers a call as `unary` answers etcd's: with permissions, a deadline, counters and logs. A learner answers too.
+    /// As `unary` for etcd's calls: checks permissions and the deadline, counts and logs. A learner answers too.
     pub(super) async fn own_unary<T: Message + 'static>(
         &self,
         rpc: OwnRpc,
@@ -131,6 +135,7 @@ impl Api {
         let counters = RpcCounters::of_own(rpc);
         counters.start(&caller.api_version);
         let mut call = Call {
+            api: self,
             rpc,
             counters,
             caller,

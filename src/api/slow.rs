@@ -2,7 +2,7 @@
 //! came to; never the values.
 
 use super::metrics::{self, RpcCounters};
-use super::{Caller, Rpc};
+use super::{Api, Caller, Rpc};
 use crate::audit::{self, KeyUse};
 use prost::Message;
 use rusd_messages::operations;
@@ -103,6 +103,7 @@ impl Path for Rpc {
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
 pub(super) struct Call<'a, A: Asked, R: Path = Rpc> {
+    pub(super) api: &'a Api,
     pub(super) rpc: R,
     pub(super) counters: &'static RpcCounters,
     pub(super) caller: &'a Caller,
@@ -118,12 +119,21 @@ impl<A: Asked, R: Path> Call<'_, A, R> {
     pub(super) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
         self.ended = true;
         self.count(metrics::code(answer));
-        let took = self.started.elapsed();
+        let took = self.count_usage(answer.as_ref().map(Some));
         match answer {
             _ if !self.is_told(took) => {}
             Ok(response) => self.tell(took, count(response), response.encoded_len(), None),
             Err(error) => self.tell(took, 0, 0, Some(&error.to_string())),
         }
+    }
+
+    /// Returns how long the call took.
+    fn count_usage(&self, answer: Result<Option<&impl Message>, &EtcdError>) -> Duration {
+        let now = Instant::now();
+        let (took, bytes_in) = (now - self.started, || self.asked.size_bytes());
+        self.api
+            .count_call(self.caller, (now, took), bytes_in, answer);
+        took
     }
 
     /// With the level debug every call is.
@@ -168,7 +178,7 @@ impl<A: Asked, R: Path> Drop for Call<'_, A, R> {
             return;
         }
         self.count(Code::Canceled);
-        let took = self.started.elapsed();
+        let took = self.count_usage(Ok(None::<&()>));
         if self.is_told(took) {
             self.tell(took, 0, 0, Some("the caller gave up"));
         }

@@ -11,6 +11,7 @@ use super::context::{Limits, TRANSPORT_OVERHEAD_BYTES, WatchPorts, refused};
 use super::durations::SendLoop;
 use super::metrics::Received;
 use super::observed::Observed;
+use super::usage::{Creating, StreamWatches};
 use super::{Answers, Api, Caller, Context, Rpc, watch_pieces};
 use futures_core::Stream;
 use rusd_messages::watch::{
@@ -28,7 +29,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context as TaskContext, Poll, Waker, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 
@@ -71,7 +72,7 @@ impl Api {
         R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin + 'static,
     {
         self.streaming(Rpc::Watch, caller, async {
-            self.open_stream(caller, requests)
+            self.open_stream(caller, self.metered(caller, requests))
         })
         .await
     }
@@ -96,8 +97,10 @@ impl Api {
         hub.open
             .tell(OpenStream { stream, sink })
             .map_err(refused)?;
+        let usage = self.usage.watches();
         let requests = Requests {
             stream,
+            creating: usage.creating.clone(),
             received: Received::on(Rpc::Watch),
             requests,
             credits,
@@ -115,6 +118,7 @@ impl Api {
             ended: false,
             responses_until_look: RESPONSES_BETWEEN_LOOKS,
             send_loop: SendLoop::new(),
+            usage,
             context: context.clone(),
             _open: open,
         })
@@ -186,6 +190,7 @@ impl LeaderGrace {
 /// The client's side of a stream.
 struct Requests<R> {
     stream: StreamId,
+    creating: Creating,
     received: Received,
     requests: R,
     credits: Credits,
@@ -220,6 +225,7 @@ where
             }
             let refusal = match &union {
                 RequestUnion::CreateRequest(create) => {
+                    self.creating.push(&create.key);
                     match refusal(&self.context, &self.caller, create).await {
                         Ok(refusal) => refusal,
                         Err(error) => return error,
@@ -294,6 +300,7 @@ pub struct Responses {
     ended: bool,
     responses_until_look: u32,
     send_loop: SendLoop,
+    usage: StreamWatches,
     context: Arc<Context>,
     _open: Arc<()>,
 }
@@ -364,7 +371,9 @@ impl Stream for Responses {
         };
         this.ended = response.is_err();
         if let Ok(response) = &response {
-            this.send_loop.send(response, asked);
+            let now = asked.unwrap_or_else(Instant::now);
+            this.usage.sent(response, now);
+            this.send_loop.send(response, Some(now));
         }
         Poll::Ready(Some(response))
     }

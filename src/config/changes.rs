@@ -32,6 +32,7 @@ pub struct Values {
     /// `--adopt-etcd-data`.
     pub(super) adopts_etcd_data: bool,
     backup: Option<Backup>,
+    usage: super::Usage,
 }
 
 /// A setting that has another value now.
@@ -51,6 +52,11 @@ impl Config {
     /// `--read-mode`. It is no field, because a new field would break programs that construct a `Config`.
     pub fn read_mode(&self) -> ReadMode {
         self.values.read_mode
+    }
+
+    /// Usage by prefix and client. It is no field for the same reason.
+    pub fn usage(&self) -> &super::Usage {
+        &self.values.usage
     }
 
     /// The continuous backup, if there is one. It is no field for the same reason.
@@ -73,6 +79,7 @@ impl Values {
             read_mode: settings.get("read-mode")?,
             adopts_etcd_data: settings.get("adopt-etcd-data")?,
             backup: super::backup::backup(settings)?,
+            usage: super::usage::usage(settings)?,
         })
     }
 

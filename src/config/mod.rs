@@ -44,6 +44,7 @@ mod settings;
 mod summary;
 mod tls;
 pub mod url;
+mod usage;
 pub mod value;
 pub mod version;
 mod yaml;
@@ -69,6 +70,7 @@ pub use settings::Warning;
 pub use summary::Summary;
 pub use tls::{AllowedNames, KeyPair, Protocol, Security, SelfSigned, Tls, TlsVersion};
 pub use url::{BindAddress, EtcdUrl, Scheme, Urls};
+pub use usage::Usage;
 
 /// The most bytes that a configuration file may have. A longer one is not a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: u64 = 1024 * 1024;

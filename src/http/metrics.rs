@@ -5,6 +5,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, IntCounterVec, IntGauge, TextEncoder};
 use rusd_messages::metrics::{counters, gauge};
 use std::io::Write;
@@ -34,8 +35,13 @@ pub fn init() {
 
 /// Answers a scrape, and counts it.
 pub fn scrape(headers: &HeaderMap) -> Response<Body> {
+    scrape_with(headers, &[])
+}
+
+/// As [`scrape`], with series that are in no registry.
+pub(super) fn scrape_with(headers: &HeaderMap, more: &[MetricFamily]) -> Response<Body> {
     SCRAPES_UNDER_WAY.inc();
-    let response = render(headers);
+    let response = render(headers, more);
     SCRAPES_UNDER_WAY.dec();
     SCRAPES
         .with_label_values(&[response.status().as_str()])
@@ -44,11 +50,11 @@ pub fn scrape(headers: &HeaderMap) -> Response<Body> {
 }
 
 /// Every registered metric, in the Prometheus text format, compressed if the client wants that.
-fn render(headers: &HeaderMap) -> Response<Body> {
+fn render(headers: &HeaderMap, more: &[MetricFamily]) -> Response<Body> {
     let compress = prefers_gzip(headers);
     let body = match compress {
-        true => compressed(),
-        false => encoded(Vec::new()),
+        true => compressed(more),
+        false => encoded(Vec::new(), more),
     };
     let mut response = match body {
         Ok(body) => text(StatusCode::OK, body),
@@ -70,13 +76,14 @@ fn render(headers: &HeaderMap) -> Response<Body> {
     response
 }
 
-fn encoded<W: Write>(mut to: W) -> prometheus::Result<W> {
+fn encoded<W: Write>(mut to: W, more: &[MetricFamily]) -> prometheus::Result<W> {
     TextEncoder::new().encode(&prometheus::gather(), &mut to)?;
+    TextEncoder::new().encode(more, &mut to)?;
     Ok(to)
 }
 
-fn compressed() -> prometheus::Result<Vec<u8>> {
-    let encoder = encoded(GzEncoder::new(Vec::new(), Compression::fast()))?;
+fn compressed(more: &[MetricFamily]) -> prometheus::Result<Vec<u8>> {
+    let encoder = encoded(GzEncoder::new(Vec::new(), Compression::fast()), more)?;
     Ok(encoder.finish()?)
 }
 
@@ -164,7 +171,7 @@ mod tests {
         crate::process_metrics::init();
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
-        let response = render(&headers);
+        let response = render(&headers, &[]);
         assert_eq!(response.headers()[CONTENT_ENCODING], "gzip");
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let mut unpacked = String::new();
@@ -174,7 +181,7 @@ mod tests {
             unpacked.contains("\nprocess_cpu_seconds_total "),
             "{unpacked}"
         );
-        let plain = render(&HeaderMap::new());
+        let plain = render(&HeaderMap::new(), &[]);
         assert_eq!(plain.headers().get(CONTENT_ENCODING), None);
     }
 }

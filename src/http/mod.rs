@@ -153,7 +153,13 @@ impl Http {
         }
         match path {
             "/health" => health::health(context, &query).await,
-            "/metrics" => metrics::scrape(request.headers()),
+            "/metrics" => match self.api.get() {
+                Some(api) => {
+                    let usage = api.usage_metrics().await;
+                    metrics::scrape_with(request.headers(), &usage)
+                }
+                None => metrics::scrape(request.headers()),
+            },
             _ if self.has_pprof && path.starts_with(pprof::PREFIX) => {
                 pprof::serve(path, request.uri().query().unwrap_or_default()).await
             }

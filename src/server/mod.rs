@@ -47,6 +47,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::health::init();
     crate::http::metrics::init();
     crate::process_metrics::init();
+    api::usage::init(config.usage());
     let adopts = config.adopts_etcd_data();
     let claim_id = restore::if_empty(&config)?;
     let mut parts = Parts::of(config);

@@ -7,8 +7,7 @@ use crate::api::{Api, Caller};
 use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::rusdpb::{Size, SizesRequest, SizesResponse};
-use rusd_storage::{Budget, Children, KeyRange, RangeSize, ReadAt, ReadView};
-use std::cmp::Reverse;
+use rusd_storage::{Budget, Children, KeyRange, ReadAt, ReadView};
 
 const CHILDREN_DEFAULT: usize = 1_000;
 const CHILDREN_MAX: usize = 10_000;
@@ -43,6 +42,19 @@ impl Api {
     }
 }
 
+/// The largest of the first children of a prefix, at once.
+pub(super) fn largest(view: &ReadView, prefix: Bytes, count: usize) -> Vec<Size> {
+    let children = view.children(prefix, b"").take(CHILDREN_MAX);
+    let mut name_bytes = 0;
+    let children = children.take_while(|child| {
+        name_bytes += child.name.len();
+        name_bytes <= 4 * NAME_BYTES_MAX
+    });
+    let mut sizes = Vec::from_iter(children.map(|it| it.size.into_message(it.name, it.is_key)));
+    Size::keep_largest(&mut sizes, count);
+    sizes
+}
+
 /// A page under construction.
 struct Page {
     response: SizesResponse,
@@ -64,7 +76,7 @@ impl Page {
         let total = view.size(&KeyRange::prefix(prefix.clone()));
         Ok(Self {
             response: SizesResponse {
-                total: Some(size(prefix.clone(), false, total)),
+                total: Some(total.into_message(prefix.clone(), false)),
                 ..SizesResponse::default()
             },
             rest: view.children(prefix.clone(), from),
@@ -82,7 +94,7 @@ impl Page {
             budget.spend(CHILD_NS + child.name.len() as u64);
             self.response.examined += 1;
             self.name_bytes += child.name.len();
-            let child = size(child.name, child.is_key, child.size);
+            let child = child.size.into_message(child.name, child.is_key);
             self.response.children.push(child);
             if self.response.children.len() >= 2 * self.limit {
                 self.keep_largest();
@@ -104,24 +116,11 @@ impl Page {
         self.response.examined >= examined_max || self.name_bytes >= NAME_BYTES_MAX
     }
 
-    /// Children of equal size stay in key order.
     fn keep_largest(&mut self) {
         if self.largest {
             let children = &mut self.response.children;
-            children.sort_by_key(|child| Reverse(child.bytes + child.history_bytes));
-            children.truncate(self.limit);
+            Size::keep_largest(children, self.limit);
             self.name_bytes = children.iter().map(|child| child.prefix.len()).sum();
         }
-    }
-}
-
-fn size(prefix: Bytes, is_key: bool, size: RangeSize) -> Size {
-    Size {
-        prefix,
-        is_key,
-        keys: size.keys,
-        bytes: size.bytes,
-        history_bytes: size.history_bytes,
-        leased_keys: size.leased_keys,
     }
 }

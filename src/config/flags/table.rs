@@ -192,6 +192,12 @@ pub(super) const TABLE: &[Flag] = sections! {
         "metrics", Text, MetricsDetail::Basic.as_str(), Works,
             "Level of detail of the metrics: basic, or extensive to add gRPC latency histograms.";
         "listen-metrics-urls", Urls, "", Works, "URLs to listen on for metrics and health checks only.";
+        "usage-tracking", Bool, "true", Works,
+            "Count requests by prefix and by client, for rusdctl top. Sizes by prefix do not depend on it.";
+        "usage-metrics", Uint(32), "0", Works,
+            "Export this many of the top clients and prefixes as metrics, at most 100. They name keys and users, and \
+             /metrics needs no login. 0: none.";
+        "usage-metrics-prefixes", List, "/", Works, "Prefixes whose children --usage-metrics exports, at most 8.";
         "logger", Word(&["zap"]), "zap", Works, "Logger to use. Only zap is supported.";
         "log-outputs", List, "default", Works,
             "Log destinations: stderr, stdout, systemd/journal or file paths. default means stderr and cannot be \

@@ -1,0 +1,90 @@
+//! Which keys a request counts for. A range counts for its first key. Writes count when they arrive, so a flood that
+//! is being rejected still shows.
+
+use super::Usage;
+use super::meter::Meter;
+use super::window::Epoch;
+use bytes::Bytes;
+use rusd_proto::etcdserverpb::request_op::Request;
+use rusd_proto::etcdserverpb::response_op::Response;
+use rusd_proto::etcdserverpb::{self as pb};
+use std::time::Instant;
+
+/// The bytes of the records in a response.
+fn record_bytes(response: &pb::RangeResponse) -> usize {
+    response.kvs.iter().map(Bytes::len).sum()
+}
+
+impl Usage {
+    /// Counts a range that began at `started`, with its response if it has one.
+    pub(in crate::api) fn range(
+        &self,
+        started: Instant,
+        key: &[u8],
+        response: Option<&pb::RangeResponse>,
+    ) {
+        if let Some(epoch) = self.meter.epoch(started) {
+            let bytes = response.map_or(0, record_bytes);
+            self.meter.reads.count(epoch, bytes, || key);
+        }
+    }
+
+    /// Counts a put, or a delete with an empty `value`.
+    pub(in crate::api) fn write(&self, key: &[u8], value: &[u8]) {
+        if let Some(epoch) = self.meter.epoch(Instant::now()) {
+            self.meter.write(epoch, key, value);
+        }
+    }
+
+    /// Counts the operations of a transaction. With a response, they are those of the branch that ran.
+    pub(in crate::api) fn txn(&self, request: &pb::TxnRequest, response: Option<&pb::TxnResponse>) {
+        if let Some(epoch) = self.meter.epoch(Instant::now()) {
+            self.meter.txn(epoch, request, response);
+        }
+    }
+}
+
+impl Meter {
+    fn write(&self, epoch: Epoch, key: &[u8], value: &[u8]) {
+        self.writes.count(epoch, key.len() + value.len(), || key);
+    }
+
+    /// Without a response, the success branch counts, unless only the failure branch writes. Recurses no deeper than
+    /// decoding the request did.
+    fn txn(&self, epoch: Epoch, request: &pb::TxnRequest, response: Option<&pb::TxnResponse>) {
+        let writes = |ops: &[pb::RequestOp]| {
+            let mut ops = ops.iter();
+            ops.any(|op| !matches!(op.request, None | Some(Request::RequestRange(_))))
+        };
+        let succeeds = match response {
+            Some(response) => response.succeeded,
+            None => writes(&request.success) || !writes(&request.failure),
+        };
+        let branch = if succeeds {
+            &request.success
+        } else {
+            &request.failure
+        };
+        for (at, op) in branch.iter().enumerate() {
+            let response = response.and_then(|it| it.responses.get(at)?.response.as_ref());
+            match (&op.request, response) {
+                (Some(Request::RequestRange(range)), Some(Response::ResponseRange(response))) => {
+                    self.reads
+                        .count(epoch, record_bytes(response), || &range.key);
+                }
+                (Some(Request::RequestRange(range)), _) => {
+                    self.reads.count(epoch, 0, || &range.key)
+                }
+                (Some(Request::RequestPut(put)), _) => self.write(epoch, &put.key, &put.value),
+                (Some(Request::RequestDeleteRange(delete)), _) => {
+                    self.write(epoch, &delete.key, &[])
+                }
+                (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(response))) => {
+                    self.txn(epoch, txn, Some(response));
+                }
+                (Some(Request::RequestTxn(txn)), _) => self.txn(epoch, txn, None),
+                (None, _) => {}
+            }
+        }
+    }
+}
