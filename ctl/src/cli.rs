@@ -68,6 +68,8 @@ pub fn command() -> Command {
                 .arg(skip_hash),
             crate::bench::command(),
             crate::undelete::command(),
+            crate::usage::command(),
+            crate::top::command(),
             Command::new("completion")
                 .about("Prints shell completions")
                 .arg(shell),
@@ -128,6 +130,11 @@ impl<F: Fn(&str) -> Option<OsString>> Sources<'_, F> {
 }
 
 impl Settings {
+    /// With the variables of this process.
+    pub fn of(args: &ArgMatches) -> Result<Self> {
+        Self::new(args, |name| std::env::var_os(name))
+    }
+
     pub fn new(args: &ArgMatches, variables: impl Fn(&str) -> Option<OsString>) -> Result<Self> {
         let sources = Sources(args, variables);
         let cacert = sources.text("cacert")?;

@@ -9,7 +9,9 @@ mod doctor;
 mod metrics;
 mod text;
 mod tls;
+mod top;
 mod undelete;
+mod usage;
 
 use clap::ArgMatches;
 use std::io::{ErrorKind, Write, stdout};
@@ -49,6 +51,8 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             (output, status) = undelete::run(&settings, args)?;
         }
+        Some(("usage", args)) => output = usage::run(&cli::Settings::of(args)?, args)?,
+        Some(("top", args)) => (output, status) = top::run(&cli::Settings::of(args)?, args)?,
         Some(("completion", args)) => {
             let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
             clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);

@@ -358,6 +358,7 @@ const ROOMS: &[Room] = &[
             "hyper-util",
             "jiff",
             "prost",
+            "ratatui",
             "rustls",
             "rustls-native-certs",
             "serde",

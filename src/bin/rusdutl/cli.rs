@@ -117,7 +117,7 @@ fn target_version(help: &'static str) -> Arg {
     flag("target-version", help).value_parser(["3.4", "3.5", "3.6", "3.7"])
 }
 
-fn source(help: &'static str) -> [Arg; 4] {
+pub fn source(help: &'static str) -> [Arg; 4] {
     [
         file("SOURCE", help),
         dir(
@@ -264,6 +264,7 @@ pub fn command() -> Command {
                 .about("Verifies a data directory and prints each problem with its remedy")
                 .args([data_dir(), wal_dir()]),
             revert(),
+            crate::usage::command(),
             Command::new("completion")
                 .about("Prints a shell completion script")
                 .arg(shell.required(true)),

@@ -17,6 +17,7 @@ mod revert;
 mod sled_sync;
 mod snapshot;
 mod source;
+mod usage;
 mod words;
 
 use cli::Args;
@@ -52,6 +53,7 @@ fn run(args: Args<'_>) -> Result {
         "restore" => snapshot::restore(args),
         "export" => snapshot::export(args),
         "hashkv" => snapshot::hash_kv(args),
+        "usage" => usage::run(args),
         "defrag" => directory::defrag(args),
         "migrate" => directory::migrate(args),
         "revert" => revert::run(args),
