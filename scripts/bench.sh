@@ -8,6 +8,7 @@
 #   scripts/bench.sh -only 'put, '   only some rows; any flag of `bench compare` may be given
 #   scripts/bench.sh backup          continuous backup, then save and restore of a million keys (or -keys N), instead
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (hours, and 52 GB of disk); -h lists the sizes
+#   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
 #
 # RUSD_BIN and ETCD_BIN name other binaries, BENCH_DIR where the servers keep their data: it should be on the disk to be
@@ -31,6 +32,9 @@ dir="${BENCH_DIR:-target/bench/data}"
 mkdir -p "$dir" target/bench
 if [[ "${1:-}" == backup ]]; then
     exec target/go-bin/bench backup -dir "$dir" "${@:2}"
+fi
+if [[ "${1:-}" == usage ]]; then
+    exec target/go-bin/bench usage -dir "$dir" "${@:2}"
 fi
 if [[ "${1:-}" == scale ]]; then
     exec target/go-bin/bench scale -dir "$dir" -table target/bench/scale.md -chart target/bench/scale.svg "${@:2}"

@@ -27,7 +27,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|cost|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|cost|usage|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -46,6 +46,8 @@ func main() {
 		err = scale(os.Args[2:])
 	case "cost":
 		err = cost(os.Args[2:])
+	case "usage":
+		err = usageCost(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:
