@@ -100,4 +100,5 @@ seeded! {
     peer_pages
     peer_stream
     discovery
+    console_values
 }

@@ -59,7 +59,7 @@ impl Url {
         })
     }
 
-    fn authority(&self) -> String {
+    pub fn authority(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 }
@@ -294,27 +294,32 @@ impl Client {
 
     /// The body of an HTTP resource.
     pub async fn get(&self, url: &Url, path: &str) -> Result<String> {
-        let stream = open(
-            url.clone(),
-            self.tls.clone(),
-            Purpose::Http,
-            Presented::default(),
-        );
+        let request = http::Request::get(path).header(http::header::HOST, url.authority());
+        let response = self.http(url, Purpose::Http, request, "").await?;
+        match response.status().is_success() {
+            true => Ok(response.into_body()),
+            false => Err(format!("HTTP status {}", response.status())),
+        }
+    }
+
+    /// Sends an HTTP request on a connection of its own.
+    pub async fn http(
+        &self,
+        url: &Url,
+        purpose: Purpose,
+        request: http::request::Builder,
+        body: &str,
+    ) -> Result<http::Response<String>> {
+        let stream = open(url.clone(), self.tls.clone(), purpose, Presented::default());
         let stream = self.dial(stream).await?;
         let fetch = async {
             let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
             tokio::spawn(connection);
-            let request = http::Request::get(path).header(http::header::HOST, url.authority());
-            let response = sender.send_request(request.body(String::new())?).await?;
-            if !response.status().is_success() {
-                return Err(format!("HTTP status {}", response.status()).into());
-            }
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX)
-                .collect()
-                .await?;
-            Ok::<_, Box<dyn Error + Send + Sync>>(
-                String::from_utf8_lossy(&body.to_bytes()).into_owned(),
-            )
+            let request = request.body(body.to_owned())?;
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            let body = Limited::new(body, BODY_BYTES_MAX).collect().await?;
+            let body = String::from_utf8_lossy(&body.to_bytes()).into_owned();
+            Ok::<_, Box<dyn Error + Send + Sync>>(http::Response::from_parts(head, body))
         };
         self.wait(async { fetch.await.map_err(|error| cause(&*error)) })
             .await

@@ -6,7 +6,6 @@ mod bench;
 mod cli;
 mod client;
 mod doctor;
-mod metrics;
 mod text;
 mod tls;
 mod top;
@@ -14,6 +13,7 @@ mod undelete;
 mod usage;
 
 use clap::ArgMatches;
+use rusd_doctor::metrics;
 use std::io::{ErrorKind, Write, stdout};
 use std::process::ExitCode;
 

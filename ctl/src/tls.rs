@@ -15,28 +15,10 @@ use rustls::{
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsConnector;
 
-/// When a certificate expires.
-#[derive(Clone, Debug)]
-pub struct Expiry {
-    pub subject: String,
-    /// Seconds since 1970.
-    pub not_after: i64,
-}
+pub use rusd_doctor::observed::{Expiry, expiries};
 
 /// Receives the chain that a server presents, even if the handshake then fails.
 pub type Presented = Arc<OnceLock<Vec<Expiry>>>;
-
-pub fn expiries(chain: &[CertificateDer<'_>]) -> Vec<Expiry> {
-    let parsed = chain
-        .iter()
-        .filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-    parsed
-        .map(|(_, it)| Expiry {
-            subject: it.subject().to_string(),
-            not_after: it.validity().not_after.timestamp(),
-        })
-        .collect()
-}
 
 /// The contents of `--cacert`, `--cert` and `--key`.
 #[derive(Debug)]
@@ -53,7 +35,7 @@ pub struct Tls {
 pub enum Purpose {
     Grpc,
     Http,
-    /// Only to read the server's certificate. Nothing is verified, and no client certificate is sent.
+    /// Only to see what any visitor sees. Nothing is verified, and no client certificate is sent.
     Inspect,
 }
 

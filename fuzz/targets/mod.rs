@@ -21,6 +21,7 @@
 //! | `peer_pages` | the state of another member | verified and staged, or refused |
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
 //! | `discovery` | answers of the DNS and of a discovery service | a cluster that this member is in, or refused |
+//! | `console_values` | stored values that the console shows | valid JSON if decoded; a diff that counts its lines |
 //!
 //! Common to all: no panic, and no work out of proportion.
 //!
@@ -42,6 +43,7 @@ pub mod authority;
 pub mod certificates;
 pub mod configuration;
 pub mod connection;
+pub mod console_values;
 pub mod data_directory;
 pub mod discovery;
 pub mod engine_blocks;
@@ -85,7 +87,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 21] = [
+pub const ALL: [Target; 22] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -107,6 +109,7 @@ pub const ALL: [Target; 21] = [
     peer_pages::TARGET,
     peer_stream::TARGET,
     discovery::TARGET,
+    console_values::TARGET,
 ];
 
 /// The target of this name.

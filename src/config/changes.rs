@@ -33,6 +33,7 @@ pub struct Values {
     pub(super) adopts_etcd_data: bool,
     backup: Option<Backup>,
     usage: super::Usage,
+    has_console: bool,
 }
 
 /// A setting that has another value now.
@@ -63,6 +64,11 @@ impl Config {
     pub fn backup(&self) -> Option<&Backup> {
         self.values.backup.as_ref()
     }
+
+    /// `--enable-console`. It is no field for the same reason.
+    pub fn has_console(&self) -> bool {
+        self.values.has_console
+    }
 }
 
 impl Values {
@@ -80,6 +86,7 @@ impl Values {
             adopts_etcd_data: settings.get("adopt-etcd-data")?,
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,
+            has_console: settings.get("enable-console")?,
         })
     }
 

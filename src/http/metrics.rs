@@ -89,7 +89,7 @@ fn compressed(more: &[MetricFamily]) -> prometheus::Result<Vec<u8>> {
 
 /// Whether a client likes gzip better than plain text. Like Prometheus' own handler, it gets gzip only by that name,
 /// and plain text if it likes both as much.
-fn prefers_gzip(headers: &HeaderMap) -> bool {
+pub(super) fn prefers_gzip(headers: &HeaderMap) -> bool {
     let (mut gzip, mut plain) = (0.0, 0.0);
     let values = headers.get_all(ACCEPT_ENCODING).iter();
     for coding in values.flat_map(|value| value.to_str().unwrap_or_default().split(',')) {

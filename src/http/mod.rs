@@ -1,5 +1,7 @@
-//! HTTP/1.1 on the client port and on `--listen-metrics-urls`: health, version, metrics and the JSON gateway.
+//! HTTP/1.1 on the client port and on `--listen-metrics-urls`: health, version, metrics, the JSON gateway and
+//! the web console.
 
+mod console;
 pub mod gateway;
 pub mod health;
 pub mod metrics;
@@ -18,6 +20,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
+use rusd_gateway::json_response as json;
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
@@ -55,6 +58,7 @@ pub struct Http {
     has_pprof: bool,
     origins: Arc<Origins>,
     has_gateway: bool,
+    has_console: bool,
 }
 
 /// As HTTP/2 counts them (RFC 9113, 6.5.2).
@@ -75,6 +79,7 @@ impl Http {
             has_pprof: false,
             origins,
             has_gateway: false,
+            has_console: false,
         }
     }
 
@@ -82,6 +87,16 @@ impl Http {
     pub fn with_gateway(mut self, enabled: bool) -> Self {
         self.has_gateway = enabled;
         self
+    }
+
+    /// `--enable-console`. The console is served only where the gateway is.
+    pub fn with_console(mut self, enabled: bool) -> Self {
+        self.has_console = enabled;
+        self
+    }
+
+    pub(crate) fn serves_console(&self) -> bool {
+        self.has_gateway && self.has_console
     }
 
     /// Answers a request.
@@ -106,6 +121,14 @@ impl Http {
                 "the host is not in --host-whitelist\n",
             );
             return sent(refusal, call);
+        }
+        // `--cors` does not apply here: no other site may use the console.
+        if self.serves_console()
+            && rusd_console::is_console_path(request.uri().path())
+            && let Some(api) = self.api.get()
+        {
+            let response = console::answer(request, api.context(), &self.origins, &client.peer);
+            return sent(Box::pin(response).await, call);
         }
         let origin = request.headers().get(http::header::ORIGIN).cloned();
         let mut response = if request.method() == Method::OPTIONS && self.surface == Surface::Client
@@ -257,8 +280,4 @@ fn not_sniffed(mut response: Response<Body>) -> Response<Body> {
         .headers_mut()
         .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
-}
-
-fn json(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
-    answer(status, "application/json", body)
 }

@@ -2,6 +2,7 @@
 
 use http::header::{COOKIE, HOST, ORIGIN, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response};
+use rusd_doctor::observed::Exposure;
 
 /// Who may ask, from where.
 #[derive(Clone, Debug)]
@@ -14,6 +15,14 @@ pub struct Origins {
 }
 
 impl Origins {
+    /// What other sites can do on a listener while auth is off.
+    pub(crate) fn exposure(&self, is_secure: bool, needs_certificate: bool) -> Exposure {
+        Exposure {
+            any_origin: self.cors.is_none() && !needs_certificate,
+            any_host: self.hosts.is_none() && !is_secure,
+        }
+    }
+
     /// Whether the host that a request names is this server's.
     pub(super) fn host_allowed<B>(&self, request: &Request<B>) -> bool {
         let Some(hosts) = &self.hosts else {

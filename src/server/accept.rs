@@ -113,6 +113,10 @@ impl Server {
                 "Running http and grpc server on single port. This is not recommended for production."
             );
         }
+        let with_http = if split { &client_http } else { &client };
+        let urls = with_http.iter().flat_map(|listener| &listener.urls);
+        let consoles = urls.filter(|url| http.serves_console() && url.host().is_some());
+        let consoles: Vec<_> = consoles.map(|url| format!("{url}/ui/")).collect();
         for listener in client {
             listener.announce("grpc+http");
             let http = (!split).then(|| http.clone());
@@ -121,6 +125,9 @@ impl Server {
         for listener in client_http {
             listener.announce("http");
             self.accept(listener, None, Some(http.clone()));
+        }
+        for url in consoles {
+            info!(url, "serving the web console");
         }
     }
 

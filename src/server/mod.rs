@@ -48,7 +48,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::metrics::init();
     crate::process_metrics::init();
     api::usage::init(config.usage());
-    let adopts = config.adopts_etcd_data();
+    let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
     let claim_id = restore::if_empty(&config)?;
     let mut parts = Parts::of(config);
     parts.node.continue_claim(claim_id);
@@ -57,7 +57,14 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
     let runtimes = Runtimes::start()?;
-    let serving = serve(parts, locked, &mut held, runtimes.clients(), &mut signal);
+    let serving = serve(
+        parts,
+        has_console,
+        locked,
+        &mut held,
+        runtimes.clients(),
+        &mut signal,
+    );
     let ended = runtimes.shared.block_on(serving)?;
     runtimes.shut_down(DRAIN_TIMEOUT);
     Ok(ended)
@@ -93,6 +100,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 /// Serves until something ends it.
 async fn serve(
     parts: Parts,
+    has_console: bool,
     locked: Locked,
     held: &mut Option<DataDir>,
     clients: Placement,
@@ -144,13 +152,10 @@ async fn serve(
             info!("ready to serve client requests");
             let http = Http::new(joined, Surface::Client, origins)
                 .with_gateway(has_gateway)
+                .with_console(has_console)
                 .with_pprof(pprof);
-            server.accept_clients(
-                listeners.client,
-                listeners.client_http,
-                Arc::new(node.grpc()),
-                http,
-            );
+            let grpc = Arc::new(node.grpc());
+            server.accept_clients(listeners.client, listeners.client_http, grpc, http);
             process::notify_service_manager(ServiceState::Ready);
             end.comes().await?
         }

@@ -1,12 +1,12 @@
 //! Observes a cluster. Only the login enters the Raft log: alarms come from Status, since listing them is a proposal.
 
-use super::observed::{Chain, Cluster, Hash, Hashes, Member, Probe};
 use crate::Result;
 use crate::cli::Settings;
 use crate::client::{Client, Connection, Url};
 use crate::metrics::Metrics;
 use crate::tls::expiries;
 use futures_util::future::{join, join_all};
+use rusd_doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Probe};
 use rusd_proto::etcdserverpb as pb;
 use std::collections::BTreeSet;
 
@@ -290,6 +290,11 @@ async fn probe(client: &Client, member: &pb::Member, contact: &Contact) -> Probe
         serde_json::from_value(vars["cmdline"].clone())
             .map_err(|_| "no command line in the response".into())
     });
+    // Without its metrics, this URL may not be where the member serves HTTP.
+    let exposure = match metrics.is_ok() {
+        true => super::exposure::probe(client, url).await,
+        false => None,
+    };
     // The read may have waited for an election.
     let status = client
         .status(connection)
@@ -301,6 +306,8 @@ async fn probe(client: &Client, member: &pb::Member, contact: &Contact) -> Probe
         health,
         metrics,
         command_line,
+        kind: None,
+        exposure,
     }
 }
 

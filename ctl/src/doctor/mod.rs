@@ -1,17 +1,17 @@
-//! `rusdctl doctor`. `collect` observes the cluster, and `checks` is a pure function from observations to a report.
+//! `rusdctl doctor`. `collect` observes the cluster, and `rusd_doctor` has the rules.
 
-mod checks;
 mod collect;
-mod observed;
-mod report;
+mod exposure;
+mod tables;
 
-pub use report::tables;
+pub use tables::tables;
 
 use crate::Result;
 use crate::cli::Settings;
 use crate::client::Client;
+use rusd_doctor::report::Report;
 
-pub fn run(settings: &Settings, skip_hash: bool) -> Result<report::Report> {
+pub fn run(settings: &Settings, skip_hash: bool) -> Result<Report> {
     let client = Client::new(settings)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -20,5 +20,5 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<report::Report> {
     let cluster = runtime.block_on(collect::cluster(client, settings, skip_hash));
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
-    Ok(checks::diagnose(&cluster))
+    Ok(rusd_doctor::diagnose(&cluster))
 }

@@ -285,6 +285,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
              dead. An unreadable archive stops the start.";
         "backup-identity", Text, "", Works, "Path to the age private key that --restore-if-empty decrypts with.";
+        "enable-console", Bool, "true", Works, "Serve the web console at /ui/ wherever the JSON gateway is served.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
              no audit log.";

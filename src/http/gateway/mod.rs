@@ -6,7 +6,6 @@
 //! ```
 
 mod caller;
-mod errors;
 pub mod json;
 mod replies;
 mod requests;
@@ -20,7 +19,6 @@ use super::{AnyBody, Client, Sent, sent, text};
 use crate::api::{Api, CallType, Caller, context::TRANSPORT_OVERHEAD_BYTES};
 use crate::listen::memory::{Call, Sending, Share};
 use bytes::Bytes;
-use errors::{internal, invalid, refusal};
 use futures_util::{StreamExt, TryStreamExt};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
@@ -30,6 +28,7 @@ use percent_encoding::percent_decode_str;
 use replies::{Answer, Replies};
 use requests::{Requests, Text};
 use routes::Route;
+use rusd_gateway::errors::{self, internal, invalid, refusal};
 use rusd_proto::{Code, EtcdError};
 use std::sync::Arc;
 use std::time::Instant;

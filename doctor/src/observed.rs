@@ -2,14 +2,30 @@
 
 use crate::Result;
 use crate::metrics::Metrics;
-use crate::tls::Expiry;
 use rusd_proto::etcdserverpb as pb;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Who has observed the cluster. Remedies name what its user can change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Observer {
+    /// `rusdctl doctor`.
+    #[default]
+    Command,
+    /// `rusdctl console`.
+    Console,
+    /// A member, over its peer connections.
+    Member,
+}
+
+/// All observations.
 #[derive(Default)]
 pub struct Cluster {
+    /// Who has made them.
+    pub observer: Observer,
     /// Seconds since 1970.
     pub now: i64,
+    /// The cluster ID.
     pub id: u64,
     /// Empty if no endpoint returned the member list.
     pub members: Vec<Member>,
@@ -19,49 +35,126 @@ pub struct Cluster {
     pub failed_endpoints: Vec<(String, String)>,
     /// Given endpoints that belong to another cluster.
     pub foreign_endpoints: Vec<String>,
+    /// The certificates of all ports and files.
     pub certificates: Vec<Chain>,
     /// None if the comparison was skipped.
     pub hashes: Option<Hashes>,
 }
 
+/// A member of the list.
 pub struct Member {
+    /// Its entry in the list.
     pub listed: pb::Member,
+    /// Its responses.
     pub probe: Result<Probe>,
 }
 
 /// The responses of a reachable member.
 pub struct Probe {
+    /// Its client URL.
     pub endpoint: String,
+    /// A size or an index of 0 is unknown.
     pub status: pb::StatusResponse,
     /// The outcome of a linearizable read. For a learner: whether it has a leader.
     pub health: Result<()>,
+    /// Its `/metrics`.
     pub metrics: Result<Metrics>,
+    /// Its arguments.
     pub command_line: Result<Vec<String>>,
+    /// `rusd` or `etcd`, if that is known without the metrics.
+    pub kind: Option<&'static str>,
+    /// None if it is not known.
+    pub exposure: Option<Exposure>,
+}
+
+/// How any web page can read from a member's gateway, with no login and no client certificate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exposure {
+    /// By a cross-origin request, because `--cors` is open.
+    pub any_origin: bool,
+    /// By DNS rebinding, because `--host-whitelist` is open and there is no TLS.
+    pub any_host: bool,
+}
+
+impl Exposure {
+    /// The remedy for any exposure.
+    pub const REMEDY: &str = "Enable auth, or require client certificates. Until then, list your own names in --cors \
+                              and --host-whitelist.";
+
+    /// The flags that are open, as a clause. None if there is no exposure.
+    pub fn open_flags(self) -> Option<&'static str> {
+        match (self.any_origin, self.any_host) {
+            (true, true) => Some("--cors and --host-whitelist are open"),
+            (true, false) => Some("--cors is open"),
+            (false, true) => Some("--host-whitelist is open"),
+            (false, false) => None,
+        }
+    }
+
+    /// The warning for members whose [`open_flags`](Self::open_flags) are equal.
+    pub fn message(open_flags: &str, members: &str) -> String {
+        format!(
+            "Auth is off, and {open_flags} on {members}. Any web page can read and change all keys through a browser \
+             that can reach the cluster."
+        )
+    }
+}
+
+/// When a certificate expires.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Expiry {
+    /// Whom it names.
+    pub subject: String,
+    /// Seconds since 1970.
+    pub not_after: i64,
+}
+
+/// The expiry of each certificate that can be parsed.
+pub fn expiries(chain: &[impl AsRef<[u8]>]) -> Vec<Expiry> {
+    let parsed = chain
+        .iter()
+        .filter_map(|der| x509_parser::parse_x509_certificate(der.as_ref()).ok());
+    parsed
+        .map(|(_, it)| Expiry {
+            subject: it.subject().to_string(),
+            not_after: it.validity().not_after.timestamp(),
+        })
+        .collect()
 }
 
 /// The certificates of a port or a file.
+#[derive(Serialize, Deserialize)]
 pub struct Chain {
+    /// The port or the file, as part of a sentence.
     pub place: String,
     /// Whether this is a leaf certificate with its chain. A CA file may also contain unused ones.
     pub has_leaf: bool,
+    /// The certificates.
     pub certificates: Result<Vec<Expiry>>,
 }
 
 /// HashKV of the healthy members at one revision.
 #[derive(Default)]
 pub struct Hashes {
+    /// The revision.
     pub revision: i64,
+    /// By member ID.
     pub by_member: BTreeMap<u64, Hash>,
 }
 
+/// HashKV of one member.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Hash {
+    /// It has responded.
     Value {
+        /// The revision that it is compacted to.
         compacted: i64,
+        /// The hash.
         hash: u32,
     },
     /// The member lacks the revision after a linearizable read, although another member had it before.
     MissingRevision,
+    /// It has not responded with a hash.
     Failed(String),
 }
 
@@ -74,18 +167,22 @@ impl Member {
         }
     }
 
+    /// None if it is unreachable.
     pub fn status(&self) -> Option<&pb::StatusResponse> {
         Some(&self.probe.as_ref().ok()?.status)
     }
 
+    /// None if they could not be read.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.probe.as_ref().ok()?.metrics.as_ref().ok()
     }
 
+    /// Whether it is reachable and can serve.
     pub fn is_healthy(&self) -> bool {
         self.probe.as_ref().is_ok_and(|probe| probe.health.is_ok())
     }
 
+    /// Whether it is healthy and names itself as the leader.
     pub fn is_leader(&self) -> bool {
         self.is_healthy() && self.status().is_some_and(|it| it.leader == self.listed.id)
     }
@@ -93,11 +190,9 @@ impl Member {
     /// rusd reports an etcd version, so only the metrics distinguish the two.
     pub fn kind(&self) -> Option<&'static str> {
         let kinds = [("rusd_", "rusd"), ("etcd_server_go_version", "etcd")];
-        let metrics = self.metrics()?;
-        kinds
-            .into_iter()
-            .find(|it| metrics.has_prefix(it.0))
-            .map(|it| it.1)
+        let shows = |prefix| self.metrics().is_some_and(|it| it.has_prefix(prefix));
+        let shown = kinds.into_iter().find(|it| shows(it.0)).map(|it| it.1);
+        shown.or(self.probe.as_ref().ok()?.kind)
     }
 
     /// Negative if the quota is disabled. etcd 3.5 has it only as a metric.
@@ -115,11 +210,13 @@ impl Member {
         }
     }
 
+    /// In seconds, since its start.
     pub fn fsync_p99(&self) -> Option<f64> {
         self.metrics()?
             .p99("etcd_disk_wal_fsync_duration_seconds", |_| true)
     }
 
+    /// In seconds, since its start.
     pub fn round_trip_p99(&self, peer: &Member) -> Option<f64> {
         let id = format!("{:x}", peer.listed.id);
         let name = "etcd_network_peer_round_trip_time_seconds";
@@ -138,20 +235,30 @@ impl Member {
 }
 
 impl Cluster {
+    /// The members that are not learners.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.members
             .iter()
             .filter(|member| !member.listed.is_learner)
     }
 
+    /// How many voters are a majority.
     pub fn quorum(&self) -> usize {
         self.voters().count() / 2 + 1
     }
 
+    /// The members that have responded.
     pub fn reachable(&self) -> impl Iterator<Item = (&Member, &Probe)> {
         self.members
             .iter()
             .filter_map(|member| Some((member, member.probe.as_ref().ok()?)))
+    }
+
+    /// Committed entries that a member has not applied.
+    pub fn lag(&self, member: &Member) -> Option<u64> {
+        let commit = self.reachable().map(|it| it.1.status.raft_index).max()?;
+        let applied = member.status()?.raft_applied_index;
+        (applied > 0).then(|| commit.saturating_sub(applied))
     }
 
     /// The highest 99th percentile of the round trips from a member to its peers.

@@ -4,6 +4,7 @@ mod adoption;
 mod availability;
 mod backup;
 mod data;
+mod exposure;
 mod resources;
 mod settings;
 #[cfg(test)]
@@ -51,7 +52,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 13] = [
+const CHECKS: [(&str, Check); 14] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -65,8 +66,10 @@ const CHECKS: [(&str, Check); 13] = [
     ("disk", resources::disk),
     ("network", resources::network),
     ("backup", backup::continuous),
+    ("exposure", exposure::gateway),
 ];
 
+/// Runs every check.
 pub fn diagnose(cluster: &Cluster) -> Report {
     let is_reachable = cluster.reachable().next().is_some();
     let mut findings = Vec::new();
@@ -98,6 +101,7 @@ pub fn diagnose(cluster: &Cluster) -> Report {
     Report {
         blocked: findings.iter().any(|it| it.level == Level::Blocker),
         cluster_id: is_reachable.then(|| format!("{:x}", cluster.id)),
+        backup_age_seconds: backup::age(cluster),
         members: cluster
             .members
             .iter()
@@ -126,7 +130,9 @@ fn describe(cluster: &Cluster, member: &Member, findings: &[Finding]) -> MemberR
             (_, false) => "unhealthy",
             _ => "healthy",
         },
-        db_bytes: member.status().map(|it| it.db_size),
+        lag_entries: cluster.lag(member),
+        db_bytes: member.status().map(|it| it.db_size).filter(|it| *it > 0),
+        alarms: data::alarms_of(cluster, member),
         quota_bytes: member.quota(),
         fsync_p99_seconds: member.fsync_p99(),
         peer_round_trip_p99_seconds: cluster.round_trip_p99(member),

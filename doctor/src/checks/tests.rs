@@ -1,8 +1,7 @@
 use super::diagnose;
-use crate::doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Probe};
-use crate::doctor::report::Level::{self, Blocker, Unchecked, Warning};
 use crate::metrics::Metrics;
-use crate::tls::Expiry;
+use crate::observed::{Chain, Cluster, Expiry, Exposure, Hash, Hashes, Member, Probe};
+use crate::report::Level::{self, Blocker, Unchecked, Warning};
 use rusd_proto::etcdserverpb as pb;
 
 const METRICS: &str = r#"rusd_port_depth 0
@@ -38,6 +37,8 @@ fn healthy(size: u64) -> Cluster {
             health: Ok(()),
             metrics: Ok(Metrics(METRICS.into())),
             command_line: Ok(Vec::new()),
+            kind: None,
+            exposure: Some(Exposure::default()),
         }),
     };
     Cluster {
@@ -86,6 +87,13 @@ fn add_certificate(cluster: &mut Cluster, has_leaf: bool, expiries: &[i64]) {
         place: "a port".into(),
         has_leaf,
         certificates,
+    });
+}
+
+fn expose(cluster: &mut Cluster, id: usize, any_origin: bool, any_host: bool) {
+    probe(cluster, id).exposure = Some(Exposure {
+        any_origin,
+        any_host,
     });
 }
 
@@ -139,7 +147,25 @@ const CASES: &[Case] = &[
     (|c| add_certificate(c, true, &[1 << 30, -1]), Blocker, "certificates", "expired", "nnn"),
     (|c| add_certificate(c, false, &[-1]), Blocker, "certificates", "expired", "nnn"),
     (|c| add_certificate(c, false, &[-1, 1 << 30]), Warning, "certificates", "expired", "yyy"),
+    (|c| expose(c, 2, true, true), Warning, "exposure", "--cors and --host-whitelist are open on m2.", "yyy"),
+    (|c| { expose(c, 1, true, false); expose(c, 3, true, false) }, Warning, "exposure", "is open on m1, m3", "yyy"),
+    (|c| expose(c, 2, false, true), Warning, "exposure", "and --host-whitelist is open", "yyy"),
+    (|c| probe(c, 2).exposure = None, Unchecked, "exposure", "m2", "yyy"),
 ];
+
+#[test]
+fn a_member_has_its_lag_and_its_own_alarms() {
+    let mut cluster = healthy(3);
+    for (id, applied) in [(1, 9), (2, 5)] {
+        let status = &mut probe(&mut cluster, id).status;
+        (status.raft_index, status.raft_applied_index) = (applied, applied);
+        status.errors.push("memberID:2 alarm:NOSPACE".into());
+    }
+    let members = diagnose(&cluster).members.into_iter();
+    let shown = members.map(|it| format!("{:?} {:?}", it.lag_entries, it.alarms));
+    let expected = ["Some(0) []", r#"Some(4) ["NOSPACE"]"#, "None []"];
+    assert_eq!(shown.collect::<Vec<_>>(), expected);
+}
 
 #[test]
 fn each_problem_has_a_finding_with_a_remedy() {

@@ -1,54 +1,8 @@
-//! The result of `doctor`. Its fields are the JSON format.
+//! The report of `doctor` as tables.
 
 use crate::text;
-use serde::Serialize;
-
-#[derive(Debug, Serialize)]
-pub struct Report {
-    pub blocked: bool,
-    /// Hexadecimal, like member IDs: many JSON parsers round 64-bit numbers.
-    pub cluster_id: Option<String>,
-    pub members: Vec<MemberReport>,
-    pub findings: Vec<Finding>,
-}
-
-#[derive(Debug, Serialize)]
-pub struct MemberReport {
-    pub name: String,
-    pub id: String,
-    pub endpoint: Option<String>,
-    pub kind: Option<&'static str>,
-    pub version: Option<String>,
-    pub role: &'static str,
-    pub health: &'static str,
-    pub db_bytes: Option<i64>,
-    pub quota_bytes: Option<i64>,
-    pub fsync_p99_seconds: Option<f64>,
-    pub peer_round_trip_p99_seconds: Option<f64>,
-    pub can_restart: bool,
-    pub restart_reason: String,
-    /// Whether `--adopt-etcd-data` can replace it now. False for a rusd member.
-    pub can_adopt: bool,
-    pub adopt_reason: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Level {
-    Blocker,
-    Warning,
-    Unchecked,
-    Ok,
-}
-
-#[derive(Debug, Serialize)]
-pub struct Finding {
-    pub level: Level,
-    pub check: &'static str,
-    pub message: String,
-    /// None only at the level `Ok`.
-    pub remedy: Option<String>,
-}
+use rusd_doctor::report::{Level, MemberReport, Report};
+use rusd_doctor::units::quota_text;
 
 /// The report for people.
 pub fn tables(report: &Report) -> String {
@@ -84,7 +38,7 @@ pub fn tables(report: &Report) -> String {
     }
     let mut findings = vec![["LEVEL", "CHECK", "FINDING"].map(String::from)];
     for finding in &report.findings {
-        let level = format!("{:?}", finding.level).to_lowercase();
+        let level = finding.level.name();
         findings.push([level, finding.check.into(), finding.message.clone()]);
         if let Some(remedy) = &finding.remedy {
             findings.push([String::new(), String::new(), format!("Remedy: {remedy}")]);
@@ -103,14 +57,6 @@ pub fn tables(report: &Report) -> String {
         "Blockers: {blockers}. Warnings: {warnings}. Unchecked: {unchecked}.\n"
     ));
     sections.join("\n")
-}
-
-pub fn quota_text(quota: i64) -> String {
-    if quota < 0 {
-        "none".into()
-    } else {
-        text::bytes(quota)
-    }
 }
 
 fn member_row(member: &MemberReport) -> [String; 10] {

@@ -8,10 +8,12 @@ pub struct Metrics(pub String);
 /// One series.
 pub struct Sample<'a> {
     labels: &'a str,
+    /// Its value, which is finite.
     pub value: f64,
 }
 
 impl<'a> Sample<'a> {
+    /// The value of a label.
     pub fn label(&self, name: &str) -> Option<&'a str> {
         let mut pairs = self.labels.split(',');
         pairs.find_map(|pair| {
@@ -23,10 +25,12 @@ impl<'a> Sample<'a> {
 }
 
 impl Metrics {
+    /// Whether the name of any series has this prefix.
     pub fn has_prefix(&self, prefix: &str) -> bool {
         self.0.lines().any(|line| line.starts_with(prefix))
     }
 
+    /// The series of a metric.
     pub fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Sample<'a>> {
         self.0.lines().filter_map(move |line| {
             let rest = line.strip_prefix(name)?;
@@ -39,9 +43,8 @@ impl Metrics {
         })
     }
 
-    /// The 99th percentile of the histogram whose buckets pass the filter, interpolated within its bucket. None if the
-    /// histogram is absent or empty.
-    pub fn p99(&self, name: &str, filter: impl Fn(&Sample<'_>) -> bool) -> Option<f64> {
+    /// The sum of the histograms of a name whose buckets pass the filter.
+    pub fn histogram(&self, name: &str, filter: impl Fn(&Sample<'_>) -> bool) -> Histogram {
         let name = format!("{name}_bucket");
         let bucket = |it: Sample<'_>| Some((it.label("le")?.parse().ok()?, it.value));
         let mut buckets: Vec<(f64, f64)> = self
@@ -50,9 +53,37 @@ impl Metrics {
             .filter_map(bucket)
             .collect();
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
-        let rank = 0.99 * buckets.last().filter(|last| last.1 > 0.0)?.1;
+        let sum = |same: &[(f64, f64)]| (same[0].0, same.iter().map(|it| it.1).sum());
+        Histogram(buckets.chunk_by(|a, b| a.0 == b.0).map(sum).collect())
+    }
+
+    /// The 99th percentile of [`histogram`](Self::histogram).
+    pub fn p99(&self, name: &str, filter: impl Fn(&Sample<'_>) -> bool) -> Option<f64> {
+        self.histogram(name, filter).quantile(0.99)
+    }
+}
+
+/// Upper bounds in ascending order, each with the number of observations up to it.
+#[derive(Clone, Debug, Default)]
+pub struct Histogram(Vec<(f64, f64)>);
+
+impl Histogram {
+    /// The observations since an earlier state of the same histogram.
+    pub fn since(&self, earlier: &Self) -> Self {
+        let before = earlier
+            .0
+            .iter()
+            .map(|it| it.1)
+            .chain(std::iter::repeat(0.0));
+        let added = |(now, before): (&(f64, f64), f64)| (now.0, (now.1 - before).max(0.0));
+        Self(self.0.iter().zip(before).map(added).collect())
+    }
+
+    /// A quantile above 0, interpolated within its bucket. None if there is no observation.
+    pub fn quantile(&self, quantile: f64) -> Option<f64> {
+        let rank = quantile * self.0.last().filter(|last| last.1 > 0.0)?.1;
         let (mut lower, mut below) = (0.0, 0.0);
-        for (upper, count) in buckets {
+        for &(upper, count) in &self.0 {
             if !upper.is_finite() {
                 break;
             }

@@ -2,8 +2,9 @@
 
 use super::resources::SERVE_METRICS;
 use super::{Findings, Groups, names};
-use crate::doctor::observed::{Cluster, Member};
-use crate::doctor::report::{Level, quota_text};
+use crate::observed::{Cluster, Member};
+use crate::report::Level;
+use crate::units::quota_text;
 
 /// Flags that should be equal on all members, and that only the command line reveals.
 const FLAGS: [&str; 7] = [

@@ -1,9 +1,9 @@
 //! Quota headroom, latency and certificate expiry.
 
 use super::{Findings, names};
-use crate::doctor::observed::Cluster;
-use crate::doctor::report::Level;
-use crate::text::{bytes, millis};
+use crate::observed::{Cluster, Observer};
+use crate::report::Level;
+use crate::units::{bytes, millis};
 
 const QUOTA_WARNING_PERCENT: i128 = 80;
 const FSYNC_SECONDS_MAX: f64 = 0.010;
@@ -157,11 +157,11 @@ pub fn certificates(cluster: &Cluster, found: &mut Findings) {
         let place = chain.place.as_str();
         if let Err(error) = &chain.certificates {
             let message = format!("Cannot read the certificate of {place}: {error}.");
-            found.add(
-                Level::Unchecked,
-                message,
-                "Run from a host that can reach that port.",
-            );
+            let remedy = match cluster.observer {
+                Observer::Member => "Run `rusdctl doctor`.",
+                _ => "Run from a host that can reach that port.",
+            };
+            found.add(Level::Unchecked, message, remedy);
         }
         let all = || chain.certificates.iter().flatten();
         let is_needed = chain.has_leaf || all().all(|it| it.not_after < cluster.now);

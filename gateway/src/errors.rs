@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, Response, StatusCode};
+use http_body_util::Full;
 use rusd_proto::{Code, EtcdError};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -13,21 +14,23 @@ const TEXT_CHARS_MAX: usize = 512;
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// An error of the gateway's own.
-pub(super) fn refusal(code: Code, why: impl Display) -> EtcdError {
+pub fn refusal(code: Code, why: impl Display) -> EtcdError {
     let text = why.to_string().chars().take(TEXT_CHARS_MAX).collect();
     EtcdError::Unreadable { code, text }
 }
 
-pub(super) fn invalid(why: impl Display) -> EtcdError {
+/// A request that cannot be read.
+pub fn invalid(why: impl Display) -> EtcdError {
     refusal(Code::InvalidArgument, why)
 }
 
-pub(super) fn internal(why: impl Display) -> EtcdError {
+/// A failure of the translation itself.
+pub fn internal(why: impl Display) -> EtcdError {
     refusal(Code::Internal, why)
 }
 
 /// Refuses a request that is too large, as gRPC does (G-10).
-pub(super) fn check_size(bytes: usize, bytes_max: usize) -> Result<(), EtcdError> {
+pub fn check_size(bytes: usize, bytes_max: usize) -> Result<(), EtcdError> {
     if bytes <= bytes_max {
         return Ok(());
     }
@@ -36,8 +39,8 @@ pub(super) fn check_size(bytes: usize, bytes_max: usize) -> Result<(), EtcdError
 }
 
 /// The answer to a call that failed.
-pub(super) fn response(error: &EtcdError) -> Response<crate::http::Body> {
-    let mut response = crate::http::json(status(error), object(error).to_string());
+pub fn response(error: &EtcdError) -> Response<Full<Bytes>> {
+    let mut response = crate::json_response(status(error), object(error).to_string());
     if error.code() == Code::Unauthenticated
         && let Ok(text) = HeaderValue::try_from(error.to_string())
     {
@@ -47,7 +50,7 @@ pub(super) fn response(error: &EtcdError) -> Response<crate::http::Body> {
 }
 
 /// The last line of a stream that failed.
-pub(super) fn line(error: &EtcdError) -> Bytes {
+pub fn line(error: &EtcdError) -> Bytes {
     format!("{}\n", json!({ "error": object(error) })).into()
 }
 
@@ -55,7 +58,8 @@ fn object(error: &EtcdError) -> Value {
     json!({ "code": error.code() as i32, "message": error.to_string() })
 }
 
-pub(super) fn status(error: &EtcdError) -> StatusCode {
+/// The HTTP status of an error.
+pub fn status(error: &EtcdError) -> StatusCode {
     match error.code() {
         Code::Ok => StatusCode::OK,
         Code::Canceled => {

@@ -1,8 +1,8 @@
 //! The patches of the etcd members, and whether rusd can adopt a member.
 
 use super::{Findings, Groups};
-use crate::doctor::observed::{Cluster, Member};
-use crate::doctor::report::{Finding, Level};
+use crate::observed::{Cluster, Member};
+use crate::report::{Finding, Level};
 use rusd_proto::apply_mode::{ApplyMode, SUPPORTED};
 use rusd_proto::release::Release;
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! Alarms, and whether the members have the same keys.
 
 use super::{Findings, Groups, names};
-use crate::doctor::observed::{Cluster, Hash, Hashes};
-use crate::doctor::report::Level;
+use crate::observed::{Cluster, Hash, Hashes, Member, Observer};
+use crate::report::Level;
 use std::collections::BTreeSet;
 
 const REPLACE: &str = "Save a snapshot of each member. Then remove the member that differs from the majority, delete \
@@ -19,6 +19,13 @@ fn raised(cluster: &Cluster) -> BTreeSet<(&str, u64)> {
             Some((field("alarm:")?, id.unwrap_or(0)))
         })
         .collect()
+}
+
+pub fn alarms_of(cluster: &Cluster, member: &Member) -> Vec<String> {
+    let own = raised(cluster)
+        .into_iter()
+        .filter(|it| it.1 == member.listed.id);
+    own.map(|it| it.0.to_owned()).collect()
 }
 
 pub fn is_corrupt(cluster: &Cluster) -> bool {
@@ -55,11 +62,13 @@ pub fn alarms(cluster: &Cluster, found: &mut Findings) {
 
 pub fn agreement(cluster: &Cluster, found: &mut Findings) {
     let Some(hashes) = &cluster.hashes else {
-        return found.add(
-            Level::Unchecked,
-            "The data was not compared.",
-            "Run without --skip-hash.",
-        );
+        let remedy = match cluster.observer {
+            Observer::Command => "Run without --skip-hash.",
+            _ => {
+                "Start a comparison, or run `rusdctl doctor`. Every member then reads all of its keys."
+            }
+        };
+        return found.add(Level::Unchecked, "The data was not compared.", remedy);
     };
     let mut compactions = BTreeSet::new();
     for member in &cluster.members {
@@ -80,6 +89,7 @@ pub fn agreement(cluster: &Cluster, found: &mut Findings) {
                     }
                     _ if error.contains("compacted") => "Run again after the next write.",
                     _ if member.listed.is_learner => "Run again after promoting the learner.",
+                    _ if cluster.observer == Observer::Member => "Run `rusdctl doctor`.",
                     _ => "Run again with a longer --command-timeout.",
                 };
                 found.add(

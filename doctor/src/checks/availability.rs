@@ -1,8 +1,8 @@
 //! Reachability, health, the quorum, and whether a member can be restarted.
 
 use super::{Findings, names};
-use crate::doctor::observed::{Cluster, Member};
-use crate::doctor::report::{Finding, Level};
+use crate::observed::{Cluster, Member, Observer};
+use crate::report::{Finding, Level};
 
 /// A learner that is further behind the leader is reported.
 const LEARNER_LAG_MAX: u64 = 5000;
@@ -25,7 +25,10 @@ const REMEDIES: &[(&str, &str)] = &[
     ("Connection refused", "Start the member. If it runs at another address, add that address to --endpoints."),
 ];
 
-fn remedy(error: &str) -> &'static str {
+fn remedy(cluster: &Cluster, error: &str) -> &'static str {
+    if cluster.observer == Observer::Member && !error.contains("not started") {
+        return "Start the member. If it runs, check its peer URLs, the peer certificates and the firewall.";
+    }
     let known = REMEDIES.iter().find(|(part, _)| error.contains(part));
     known.map_or(
         "Check that the member runs. Check the URL and its scheme in --endpoints, and --cert and --key.",
@@ -42,7 +45,11 @@ pub fn endpoints(cluster: &Cluster, found: &mut Findings) {
     for (url, error) in &cluster.failed_endpoints {
         let is_reported = |it: &Member| it.probe.is_err() && it.listed.client_ur_ls.contains(url);
         if !cluster.members.iter().any(is_reported) {
-            found.add(level, format!("Cannot use {url}: {error}."), remedy(error));
+            found.add(
+                level,
+                format!("Cannot use {url}: {error}."),
+                remedy(cluster, error),
+            );
         }
     }
     for url in &cluster.foreign_endpoints {
@@ -55,11 +62,6 @@ pub fn endpoints(cluster: &Cluster, found: &mut Findings) {
 }
 
 pub fn health(cluster: &Cluster, found: &mut Findings) {
-    let commit = cluster
-        .reachable()
-        .map(|it| it.1.status.raft_index)
-        .max()
-        .unwrap_or(0);
     for member in &cluster.members {
         let name = member.name();
         let level = if member.listed.is_learner {
@@ -72,11 +74,11 @@ pub fn health(cluster: &Cluster, found: &mut Findings) {
             Err(error) => {
                 let message =
                     format!("{name} is unreachable, so the other checks omit it: {error}.");
-                found.add(level, message, remedy(error));
+                found.add(level, message, remedy(cluster, error));
                 continue;
             }
         };
-        let lag = commit.saturating_sub(probe.status.raft_applied_index);
+        let lag = cluster.lag(member).unwrap_or(0);
         if let Err(error) = &probe.health {
             let remedy = "Restore the quorum if it is lost. Otherwise check the member's log and its peer connections.";
             found.add(level, format!("{name} is unhealthy: {error}."), remedy);
@@ -120,11 +122,11 @@ pub fn quorum(cluster: &Cluster, found: &mut Findings) {
     }
     if !cluster.list_is_current {
         let message = "No quorum confirmed the member list, so it may be stale.";
-        found.add(
-            Level::Unchecked,
-            message,
-            "Add a healthy voter to --endpoints.",
-        );
+        let remedy = match cluster.observer {
+            Observer::Member => "Restore the quorum, or ask a healthy voter.",
+            _ => "Add a healthy voter to --endpoints.",
+        };
+        found.add(Level::Unchecked, message, remedy);
     }
 }
 

@@ -1,8 +1,8 @@
 //! The continuous backup. There is no finding if no member has one.
 
 use super::Findings;
-use crate::doctor::observed::{Cluster, Member};
-use crate::doctor::report::Level;
+use crate::observed::{Cluster, Member};
+use crate::report::Level;
 
 /// An idle cluster records a point each minute. The alert rule in packaging/prometheus has the same bound.
 const AGE_SECONDS_MAX: f64 = 300.0;
@@ -44,12 +44,20 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
     }
 }
 
+/// The age of the newest restorable point.
+pub fn age(cluster: &Cluster) -> Option<f64> {
+    let values = |name| cluster.members.iter().filter_map(move |it| value(it, name));
+    let has_point = values("rusd_backup_newest_point_timestamp_seconds").any(|time| time != 0.0);
+    let age = values("rusd_backup_age_seconds").reduce(f64::min);
+    age.filter(|_| has_point)
+}
+
 pub fn continuous(cluster: &Cluster, found: &mut Findings) {
     let members = || cluster.members.iter();
     let values = |name| members().filter_map(move |member| value(member, name));
-    let Some(age) = values("rusd_backup_age_seconds").reduce(f64::min) else {
+    if values("rusd_backup_age_seconds").next().is_none() {
         return;
-    };
+    }
     for member in members() {
         let samples = member
             .metrics()
@@ -66,15 +74,13 @@ pub fn continuous(cluster: &Cluster, found: &mut Findings) {
         }
     }
     let interval = values("rusd_backup_interval_seconds").fold(0.0, f64::max);
-    let message = format!("The newest restorable point is {age:.0} s old.");
-    if values("rusd_backup_newest_point_timestamp_seconds").all(|time| time == 0.0) {
+    let Some(age) = age(cluster) else {
         let remedy = "Wait for the first base snapshot, and check the members' logs.";
-        found.add(
-            Level::Warning,
-            "The backup has no restorable point.",
-            remedy,
-        );
-    } else if age > AGE_SECONDS_MAX + 2.0 * interval {
+        let message = "The backup has no restorable point.";
+        return found.add(Level::Warning, message, remedy);
+    };
+    let message = format!("The newest restorable point is {age:.0} s old.");
+    if age > AGE_SECONDS_MAX + 2.0 * interval {
         found.add(
             Level::Warning,
             message,

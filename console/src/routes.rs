@@ -1,0 +1,176 @@
+//! The paths below `/ui/`.
+
+use crate::assets::Asset;
+use crate::{Response, decode, diff};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, LOCATION};
+use http::{HeaderValue, Method, Request, StatusCode};
+use http_body::Body;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use rusd_gateway::errors::{self, internal, invalid, refusal};
+use rusd_gateway::json_response;
+use rusd_proto::{Code, EtcdError};
+use serde::{Deserialize, Serialize};
+use std::error::Error;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Two of the largest values in base64, and their key.
+const BODY_BYTES_MAX: usize = 3 * decode::VALUE_BYTES_MAX;
+/// How long a request may wait for its turn, and then for its body.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Decoding needs no login, so few requests at a time may use memory and CPU for it.
+static TURNS: Semaphore = Semaphore::const_new(2);
+
+/// The program that serves the console.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// A member.
+    Server,
+    /// `rusdctl console`.
+    Rusdctl,
+}
+
+/// A problem that the pages show before any login.
+#[derive(Clone, Debug, Serialize)]
+pub struct Warning {
+    /// The problem.
+    pub message: String,
+    /// How to solve it.
+    pub remedy: String,
+}
+
+/// The response of `/ui/api/config`.
+#[derive(Clone, Debug, Serialize)]
+pub struct Config {
+    /// The program.
+    pub mode: Mode,
+    /// Its version.
+    pub version: &'static str,
+    /// Whether writes are refused.
+    pub read_only: bool,
+    /// None if that is not known without a request to the cluster.
+    pub auth_enabled: Option<bool>,
+    /// Set if other sites can use the gateway through a visitor's browser.
+    pub exposure: Option<Warning>,
+}
+
+/// Whether a path is `/ui` or below it.
+pub fn is_console_path(path: &str) -> bool {
+    path == "/ui" || path.starts_with("/ui/")
+}
+
+/// Serves a request that has passed [`guard::check`](crate::guard::check). The caller then applies
+/// [`guard::protect`](crate::guard::protect).
+pub async fn serve<B>(request: Request<B>, config: &Config, accepts_gzip: bool) -> Response
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
+{
+    let is_get = [Method::GET, Method::HEAD].contains(request.method());
+    let outcome = match request.uri().path() {
+        "/ui/api/decode" => compute(request, decoded).await,
+        "/ui/api/diff" => compute(request, compared).await,
+        _ if !is_get => Err(refusal(Code::Unimplemented, "Method Not Allowed")),
+        "/ui/api/config" => json(config),
+        "/ui" => Ok(redirect(request.uri().query())),
+        path => {
+            let name = path.strip_prefix("/ui/").filter(|name| !name.is_empty());
+            let asset = Asset::at(name.unwrap_or("index.html"));
+            let asset = asset.ok_or_else(|| refusal(Code::NotFound, "Not Found"));
+            asset.map(|asset| asset.respond(request.headers(), accepts_gzip))
+        }
+    };
+    outcome.unwrap_or_else(|error| errors::response(&error))
+}
+
+/// The location is relative, so that it works behind a proxy that adds a prefix.
+fn redirect(query: Option<&str>) -> Response {
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    let with_query = query.and_then(|query| HeaderValue::try_from(format!("ui/?{query}")).ok());
+    let location = with_query.unwrap_or(HeaderValue::from_static("ui/"));
+    response.headers_mut().insert(LOCATION, location);
+    response
+}
+
+fn json(value: &impl Serialize) -> Result<Response, EtcdError> {
+    let text = serde_json::to_vec(value).map_err(internal)?;
+    Ok(json_response(StatusCode::OK, text))
+}
+
+/// Reads the body of a POST, within a limit of size and time. It must be declared as JSON, which a browser lets
+/// another site do only after a CORS preflight.
+pub async fn read_json<B>(request: Request<B>, bytes_max: usize) -> Result<Bytes, EtcdError>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
+{
+    if request.method() != Method::POST {
+        return Err(refusal(Code::Unimplemented, "Method Not Allowed"));
+    }
+    let declared = request.headers().get(CONTENT_TYPE);
+    let media_type = declared.and_then(|it| it.to_str().ok()?.split(';').next());
+    if media_type != Some("application/json") {
+        return Err(invalid("the Content-Type must be application/json"));
+    }
+    let body = Limited::new(request.into_body(), bytes_max).collect();
+    match timeout(WAIT_MAX, body).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(invalid(format_args!(
+            "the request is larger than {bytes_max} bytes"
+        ))),
+        Ok(Err(error)) => Err(invalid(error)),
+        Err(_) => Err(EtcdError::DeadlineExceeded),
+    }
+}
+
+async fn compute<B>(
+    request: Request<B>,
+    work: fn(Values) -> Result<Response, EtcdError>,
+) -> Result<Response, EtcdError>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
+{
+    let turn = timeout(WAIT_MAX, TURNS.acquire()).await;
+    let turn = turn.map_err(|_| EtcdError::TooManyRequests)?;
+    let body = read_json(request, BODY_BYTES_MAX).await?;
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work(serde_json::from_slice(&body).map_err(invalid)?)
+    });
+    done.await.map_err(internal)?
+}
+
+/// The request of `decode` or `diff`. As in the gateway, an absent field is empty.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Values {
+    key: Option<String>,
+    value: Option<String>,
+    old: Option<String>,
+    new: Option<String>,
+}
+
+fn bytes(name: &str, text: Option<String>) -> Result<Vec<u8>, EtcdError> {
+    match BASE64_STANDARD.decode(text.unwrap_or_default()) {
+        Err(error) => Err(invalid(format_args!("{name} is not base64: {error}"))),
+        Ok(bytes) if bytes.len() > decode::VALUE_BYTES_MAX => Err(invalid(format_args!(
+            "{name} has {} bytes, and the console decodes at most {}",
+            bytes.len(),
+            decode::VALUE_BYTES_MAX
+        ))),
+        Ok(bytes) => Ok(bytes),
+    }
+}
+
+fn decoded(request: Values) -> Result<Response, EtcdError> {
+    let (key, value) = (bytes("key", request.key)?, bytes("value", request.value)?);
+    json(&decode::decode(&key, &value))
+}
+
+fn compared(request: Values) -> Result<Response, EtcdError> {
+    let (old, new) = (bytes("old", request.old)?, bytes("new", request.new)?);
+    json(&diff::diff(&bytes("key", request.key)?, &old, &new))
+}

@@ -1,0 +1,91 @@
+//! The result of a diagnosis. Its fields are the JSON format of `rusdctl doctor`.
+
+use serde::Serialize;
+
+/// The state of a cluster.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    /// Whether a finding is a blocker.
+    pub blocked: bool,
+    /// Hexadecimal, like member IDs: many JSON parsers round 64-bit numbers.
+    pub cluster_id: Option<String>,
+    /// The age of the newest restorable point of the continuous backup, if there is one.
+    pub backup_age_seconds: Option<f64>,
+    /// In the order in which they were observed.
+    pub members: Vec<MemberReport>,
+    /// The worst first.
+    pub findings: Vec<Finding>,
+}
+
+/// The state of a member. None means unknown.
+#[derive(Debug, Serialize)]
+pub struct MemberReport {
+    /// Its ID if it has no name yet.
+    pub name: String,
+    /// Hexadecimal.
+    pub id: String,
+    /// Its client URL.
+    pub endpoint: Option<String>,
+    /// `rusd` or `etcd`.
+    pub kind: Option<&'static str>,
+    /// The etcd version that it reports.
+    pub version: Option<String>,
+    /// `leader`, `voter` or `learner`.
+    pub role: &'static str,
+    /// `healthy`, `unhealthy` or `unreachable`.
+    pub health: &'static str,
+    /// Committed entries that it has not applied.
+    pub lag_entries: Option<u64>,
+    /// The size of its database.
+    pub db_bytes: Option<i64>,
+    /// Negative if the quota is disabled.
+    pub quota_bytes: Option<i64>,
+    /// The alarms that are raised for it.
+    pub alarms: Vec<String>,
+    /// Since its start.
+    pub fsync_p99_seconds: Option<f64>,
+    /// To its slowest peer, since its start.
+    pub peer_round_trip_p99_seconds: Option<f64>,
+    /// Whether the cluster stays available while it restarts.
+    pub can_restart: bool,
+    /// Why, or why not.
+    pub restart_reason: String,
+    /// Whether `--adopt-etcd-data` can replace it now. False for a rusd member.
+    pub can_adopt: bool,
+    /// Why, or why not.
+    pub adopt_reason: String,
+}
+
+/// How serious a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// It must be repaired before any maintenance.
+    Blocker,
+    /// It needs attention.
+    Warning,
+    /// The check could not finish.
+    Unchecked,
+    /// The check has passed.
+    Ok,
+}
+
+impl Level {
+    /// Its name in reports.
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+/// One result of a check.
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    /// How serious it is.
+    pub level: Level,
+    /// The name of the check.
+    pub check: &'static str,
+    /// What was found.
+    pub message: String,
+    /// None only at the level `Ok`.
+    pub remedy: Option<String>,
+}

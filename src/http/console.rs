@@ -1,0 +1,57 @@
+//! The web console at `/ui/`.
+
+use super::{Body, Origins, metrics};
+use crate::api::{Context, Peer};
+use crate::config::EtcdUrl;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use rusd_console::{Config, Mode, Warning, guard};
+use rusd_doctor::observed::Exposure;
+
+const HOST_REMEDY: &str =
+    "use an IP address or an advertised client URL, or add the name to --host-whitelist";
+
+pub(super) async fn answer(
+    request: Request<Incoming>,
+    context: &Context,
+    origins: &Origins,
+    peer: &Peer,
+) -> Response<Body> {
+    // TLS rules out DNS rebinding. A `--host-whitelist` with names has accepted the host already.
+    let is_own =
+        |name: &str| peer.is_secure || origins.hosts.is_some() || is_advertised(context, name);
+    let mut response = match guard::check(&request, is_own) {
+        Ok(()) => {
+            let accepts_gzip = metrics::prefers_gzip(request.headers());
+            rusd_console::serve(request, &config(context, origins, peer), accepts_gzip).await
+        }
+        Err(refusal) => refusal.response(HOST_REMEDY),
+    };
+    guard::protect(response.headers_mut());
+    response
+}
+
+fn is_advertised(context: &Context, name: &str) -> bool {
+    let members = context.members().into_iter();
+    let mut urls = members.flat_map(|member| member.client_ur_ls);
+    urls.any(|url| {
+        let url = url.parse::<EtcdUrl>();
+        url.is_ok_and(|url| url.host().is_some_and(|it| it.eq_ignore_ascii_case(name)))
+    })
+}
+
+fn config(context: &Context, origins: &Origins, peer: &Peer) -> Config {
+    let auth_enabled = context.auth_enabled();
+    let exposure = origins.exposure(peer.is_secure, peer.certificate.is_some());
+    let warning = |open_flags| Warning {
+        message: Exposure::message(open_flags, "this member"),
+        remedy: Exposure::REMEDY.into(),
+    };
+    Config {
+        mode: Mode::Server,
+        version: env!("CARGO_PKG_VERSION"),
+        read_only: false,
+        auth_enabled: Some(auth_enabled),
+        exposure: exposure.open_flags().filter(|_| !auth_enabled).map(warning),
+    }
+}
