@@ -6,6 +6,7 @@ mod support;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 use support::{Options, PATIENCE, Server};
 
 /// The head, in small letters, and the body of a response. `headers` replaces the default `Host`.
@@ -135,4 +136,63 @@ fn the_console_is_off_with_its_flag_or_without_the_gateway() {
             assert_eq!(status(&server, target, &[]), 404, "{flag} {target}");
         }
     }
+}
+
+#[test]
+fn insight_is_for_root_and_reports_the_exposure() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::args(&["--bcrypt-cost=4"]));
+    let insight = |name: &str, headers: &[&str], body| {
+        post(&server, &format!("/v3/rusd/insight/{name}"), headers, body)
+    };
+    let exposure = |report: &Value| {
+        let mut findings = report["findings"].as_array().unwrap().iter();
+        findings.find(|it| it["check"] == "exposure").unwrap()["level"].clone()
+    };
+    let report = insight("doctor", &[], json!({}));
+    assert_eq!(exposure(&report), "warning", "{report}");
+    let member = &report["members"][0];
+    assert_eq!(
+        [&member["name"], &member["kind"]],
+        ["m1", "rusd"],
+        "{report}"
+    );
+
+    let deadline = Instant::now() + PATIENCE;
+    let sample = loop {
+        assert!(Instant::now() < deadline, "no sample shows the writes");
+        post(&server, "/v3/kv/put", &[], json!({"key": "YQ=="}));
+        let history = insight("metrics", &[], json!({}));
+        let mut samples = history["samples"].as_array().into_iter().flatten();
+        let fields = [
+            "writes_per_second",
+            "latency_p99_seconds",
+            "sync_p99_seconds",
+        ];
+        if let Some(sample) = samples.find(|it| fields.iter().all(|name| it[name].is_number())) {
+            break sample.clone();
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    };
+    let later = insight("metrics", &[], json!({"since_ms": sample["time_ms"]}));
+    assert!(
+        later["member_name"] == "m1" && later["samples"][0] != sample,
+        "{later}"
+    );
+
+    enable_auth(&server);
+    let [root, guest] = ["root", "guest"].map(|name| {
+        let login = post(
+            &server,
+            "/v3/auth/authenticate",
+            &[],
+            json!({"name": name, "password": "secret"}),
+        );
+        format!("authorization: {}", login["token"].as_str().unwrap())
+    });
+    for name in ["doctor", "metrics"] {
+        assert_eq!(insight(name, &[], json!({}))["code"], 3, "{name}");
+        assert_eq!(insight(name, &[&guest], json!({}))["code"], 7, "{name}");
+    }
+    assert_eq!(exposure(&insight("doctor", &[&root], json!({}))), "ok");
 }

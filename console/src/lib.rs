@@ -14,6 +14,7 @@ mod assets;
 pub mod decode;
 pub mod diff;
 pub mod guard;
+pub mod history;
 mod media;
 mod routes;
 

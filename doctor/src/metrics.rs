@@ -43,6 +43,25 @@ impl Metrics {
         })
     }
 
+    /// The value of a metric that has one series.
+    pub fn value(&self, name: &str) -> Option<f64> {
+        Some(self.samples(name).next()?.value)
+    }
+
+    /// The member that has exported the metrics.
+    pub fn member_id(&self) -> Option<u64> {
+        let id = self.samples("etcd_server_id").next()?.label("server_id")?;
+        u64::from_str_radix(id, 16).ok()
+    }
+
+    /// Checks that the metrics are those of a member. A proxy, or a URL with `localhost`, may lead to another one.
+    pub fn of_member(self, id: u64) -> crate::Result<Self> {
+        match self.member_id() == Some(id) {
+            true => Ok(self),
+            false => Err("the response is not from this member".into()),
+        }
+    }
+
     /// The sum of the histograms of a name whose buckets pass the filter.
     pub fn histogram(&self, name: &str, filter: impl Fn(&Sample<'_>) -> bool) -> Histogram {
         let name = format!("{name}_bucket");

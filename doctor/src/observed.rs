@@ -6,6 +6,16 @@ use rusd_proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The rules read only metrics with these prefixes, once they know the kind of a member.
+pub const METRIC_PREFIXES: [&str; 6] = [
+    "etcd_disk_wal_fsync_duration_seconds",
+    "etcd_network_active_peers",
+    "etcd_network_peer_round_trip_time_seconds",
+    "etcd_server_feature_enabled",
+    "etcd_server_quota_backend_bytes",
+    "rusd_backup_",
+];
+
 /// Who has observed the cluster. Remedies name what its user can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Observer {
@@ -123,7 +133,7 @@ pub fn expiries(chain: &[impl AsRef<[u8]>]) -> Vec<Expiry> {
 }
 
 /// The certificates of a port or a file.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Chain {
     /// The port or the file, as part of a sentence.
     pub place: String,

@@ -1,5 +1,6 @@
 //! The result of a diagnosis. Its fields are the JSON format of `rusdctl doctor`.
 
+use rusd_proto::rusdpb::{DoctorFinding, DoctorMember, DoctorResponse};
 use serde::Serialize;
 
 /// The state of a cluster.
@@ -88,4 +89,39 @@ pub struct Finding {
     pub message: String,
     /// None only at the level `Ok`.
     pub remedy: Option<String>,
+}
+
+impl From<Report> for DoctorResponse {
+    fn from(report: Report) -> Self {
+        let member = |it: MemberReport| DoctorMember {
+            name: it.name,
+            id: it.id,
+            endpoint: it.endpoint.unwrap_or_default(),
+            kind: it.kind.unwrap_or_default().into(),
+            version: it.version.unwrap_or_default(),
+            role: it.role.into(),
+            health: it.health.into(),
+            lag_entries: it.lag_entries,
+            db_bytes: it.db_bytes,
+            quota_bytes: it.quota_bytes,
+            fsync_p99_seconds: it.fsync_p99_seconds,
+            peer_round_trip_p99_seconds: it.peer_round_trip_p99_seconds,
+            alarms: it.alarms,
+            can_restart: it.can_restart,
+            restart_reason: it.restart_reason,
+        };
+        let finding = |it: Finding| DoctorFinding {
+            level: it.level.name(),
+            check: it.check.into(),
+            message: it.message,
+            remedy: it.remedy.unwrap_or_default(),
+        };
+        Self {
+            blocked: report.blocked,
+            cluster_id: report.cluster_id.unwrap_or_default(),
+            backup_age_seconds: report.backup_age_seconds,
+            members: report.members.into_iter().map(member).collect(),
+            findings: report.findings.into_iter().map(finding).collect(),
+        }
+    }
 }

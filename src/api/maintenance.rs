@@ -146,7 +146,7 @@ handles! {
 }
 
 impl Maintenance<'_> {
-    fn status(self) -> pb::StatusResponse {
+    pub(super) fn status(self) -> pb::StatusResponse {
         let (raft, limits) = (self.consensus().raft(), self.consensus().limits());
         let sizes = self.consensus().views().peek().sizes();
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -57,6 +57,7 @@ mod costly;
 mod downgrade;
 pub mod durations;
 pub mod health;
+pub(crate) mod insight;
 pub mod kv;
 mod leader;
 pub mod lease;
@@ -95,6 +96,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Api {
     context: Arc<Context>,
+    insight: insight::Insight,
     streams: watch::Streams,
     snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
@@ -108,6 +110,7 @@ impl Api {
         context.guard.connect(&context.proposer, context.clock);
         Self {
             context: Arc::new(context),
+            insight: insight::Insight::default(),
             streams: watch::Streams::default(),
             snapshots: snapshot::Snapshots::default(),
             costly_writes: costly::CostlyWrites::default(),

@@ -19,6 +19,11 @@ use std::time::Instant;
 #[rustfmt::skip]
 macro_rules! own_rpcs {
     ($with:ident) => { $with! {
+        Insight = "rusdpb.Insight", insight_server::InsightServer {
+            InsightMetrics = "Metrics", "insight/metrics", Root,
+                metrics as insight_metrics: MetricsRequest -> MetricsResponse;
+            InsightDoctor = "Doctor", "insight/doctor", Root, doctor as insight_doctor: DoctorRequest -> DoctorResponse;
+        }
         Usage = "rusdpb.Usage", usage_server::UsageServer {
             UsageSizes = "Sizes", "usage/sizes", Root, sizes as usage_sizes: SizesRequest -> SizesResponse;
             UsageActivity = "Activity", "usage/activity", Root,

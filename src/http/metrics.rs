@@ -117,10 +117,13 @@ fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
     words.map(shown).collect()
 }
 
+pub(crate) fn command_line() -> Vec<String> {
+    without_passwords(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()))
+}
+
 /// The command line, as Go programs publish it.
 pub fn vars() -> Response<Body> {
-    let words = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
-    let cmdline = without_passwords(words);
+    let cmdline = command_line();
     json(
         StatusCode::OK,
         serde_json::json!({ "cmdline": cmdline }).to_string(),

@@ -20,11 +20,13 @@
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the mode |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
+//! | `diagnosis` | the facts of all members, for `doctor` |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
 mod appends;
 mod comparison;
+mod diagnosis;
 mod dial;
 mod events;
 mod frame;

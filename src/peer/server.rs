@@ -4,7 +4,7 @@ use super::handshake::{self, Identity, Refusal, refusal};
 use super::peers::Peers;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
 use super::stream::{Kind, Outgoing};
-use super::{answers, comparison, events, metrics, mixed, snapshot};
+use super::{answers, comparison, diagnosis, events, metrics, mixed, snapshot};
 use crate::api::Api;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -127,6 +127,10 @@ impl PeerServer {
             "/version" => Ok(self.version()),
             "/downgrade/enabled" => Ok(self.downgrade().await),
             comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
+            diagnosis::FACTS_PATH => {
+                self.rusd_sender(request.headers())?;
+                Ok(diagnosis::report(&self.api).await)
+            }
             snapshot::PAGE_PATH => {
                 let from = self.rusd_sender(request.headers())?;
                 self.pins

@@ -5,6 +5,7 @@ mod bind;
 mod disk_waits;
 mod dispatch;
 mod error;
+mod insight;
 mod limits;
 mod restore;
 mod runtimes;
@@ -106,9 +107,9 @@ async fn serve(
     clients: Placement,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
-    let has_gateway = parts.listen.gateway;
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
-    let (listeners, options, origins) = bind_all(parts.listen, &tls)?;
+    let (listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
+    let setup = insight::setup(&parts.listen, &parts.tls, &origins);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
     let pprof = operations.serves_pprof;
@@ -129,6 +130,7 @@ async fn serve(
         signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
     };
     process::storage_is_open();
+    insight::start(&node, setup)?;
     tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
     for listener in listeners.peer {
@@ -151,7 +153,7 @@ async fn serve(
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
             let http = Http::new(joined, Surface::Client, origins)
-                .with_gateway(has_gateway)
+                .with_gateway(parts.listen.gateway)
                 .with_console(has_console)
                 .with_pprof(pprof);
             let grpc = Arc::new(node.grpc());

@@ -34,6 +34,7 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 /// The number counts the places in the file, so that a further one needs a reason too.
 #[rustfmt::skip]
 const TIMERS: &[(&str, usize, &str)] = &[
+    ("src/api/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
     ("src/api/leader.rs", 3, "one request waits for a leader, until its deadline"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
     ("src/api/watch.rs", 1, "one stream that requires a leader checks for one"),

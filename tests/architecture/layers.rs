@@ -280,7 +280,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-console",
-        ours: &["rusd-gateway", "rusd-proto"],
+        ours: &["rusd-doctor", "rusd-gateway", "rusd-proto"],
         foreign: &[
             "base64",
             "bytes",
@@ -387,8 +387,15 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusdctl",
-        ours: &["rusd-archive", "rusd-doctor", "rusd-proto"],
+        ours: &[
+            "rusd-archive",
+            "rusd-console",
+            "rusd-doctor",
+            "rusd-gateway",
+            "rusd-proto",
+        ],
         foreign: &[
+            "bytes",
             "clap",
             "clap_complete",
             "clap_mangen",
@@ -400,10 +407,13 @@ const ROOMS: &[Room] = &[
             "jiff",
             "prost",
             "ratatui",
+            "prost-reflect",
+            "rand",
             "rustls",
             "rustls-native-certs",
             "serde",
             "serde_json",
+            "subtle",
             "tokio",
             "tokio-rustls",
             "tonic",

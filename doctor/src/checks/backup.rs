@@ -8,7 +8,7 @@ use crate::report::Level;
 const AGE_SECONDS_MAX: f64 = 300.0;
 
 fn value(member: &Member, name: &str) -> Option<f64> {
-    Some(member.metrics()?.samples(name).next()?.value)
+    member.metrics()?.value(name)
 }
 
 fn explain(reason: &str) -> (&'static str, &'static str) {

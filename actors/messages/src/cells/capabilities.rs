@@ -8,10 +8,15 @@ use std::fmt;
 pub enum Capability {
     /// Timestamps in heartbeats, and promises not to vote in their responses.
     ReadLease,
+    /// `GET /rusd/facts`, for a diagnosis.
+    Facts,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
-const NAMES: &[(Capability, &str)] = &[(Capability::ReadLease, "read-lease")];
+const NAMES: &[(Capability, &str)] = &[
+    (Capability::ReadLease, "read-lease"),
+    (Capability::Facts, "facts"),
+];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
