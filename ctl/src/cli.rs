@@ -67,6 +67,7 @@ pub fn command() -> Command {
                 .after_help(NOTES)
                 .arg(skip_hash),
             crate::bench::command(),
+            crate::console::command(),
             crate::undelete::command(),
             crate::usage::command(),
             crate::top::command(),

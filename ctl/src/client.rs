@@ -72,7 +72,7 @@ impl fmt::Display for Url {
 }
 
 /// The innermost error, which has the detail.
-fn cause(error: &(dyn Error + 'static)) -> String {
+pub fn cause(error: &(dyn Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |&error| error.source());
     chain.last().unwrap_or(error).to_string()
 }
@@ -101,6 +101,7 @@ async fn open(
 }
 
 /// Makes connections and requests.
+#[derive(Clone)]
 pub struct Client {
     pub tls: Arc<Tls>,
     dial_timeout: Duration,
@@ -234,6 +235,10 @@ impl Client {
             Err(error) if error == "etcdserver: authentication is not enabled" => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    pub fn with_token(self, token: Option<AsciiMetadataValue>) -> Self {
+        Self { token, ..self }
     }
 
     pub fn has_token(&self) -> bool {

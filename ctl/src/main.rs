@@ -5,6 +5,7 @@
 mod bench;
 mod cli;
 mod client;
+mod console;
 mod doctor;
 mod text;
 mod tls;
@@ -47,6 +48,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             }
         }
         Some(("bench", args)) => (output, status) = bench::run(args)?,
+        Some(("console", args)) => {
+            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
+            match console::run(settings, args)? {}
+        }
         Some(("undelete", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             (output, status) = undelete::run(&settings, args)?;

@@ -6,9 +6,9 @@ use crate::client::{Client, Connection, Url};
 use crate::metrics::Metrics;
 use crate::tls::expiries;
 use futures_util::future::{join, join_all};
-use rusd_doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Probe};
+use rusd_doctor::observed::{Chain, Cluster, Exposure, Hash, Hashes, Member, Probe};
 use rusd_proto::etcdserverpb as pb;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bounds on the connections that a member list can cause.
 const MEMBERS_MAX: usize = 64;
@@ -27,10 +27,34 @@ fn header(status: &pb::StatusResponse) -> pb::ResponseHeader {
     status.header.unwrap_or_default()
 }
 
-pub async fn cluster(mut client: Client, settings: &Settings, skip_hash: bool) -> Cluster {
+/// What an earlier run has learned from TLS handshakes without a client certificate.
+pub struct Handshakes {
+    certificates: Vec<Chain>,
+    exposures: BTreeMap<u64, Exposure>,
+}
+
+impl Handshakes {
+    pub fn of(cluster: &Cluster) -> Self {
+        let exposure =
+            |(member, probe): (&Member, &Probe)| Some((member.listed.id, probe.exposure?));
+        Self {
+            certificates: cluster.certificates.clone(),
+            exposures: cluster.reachable().filter_map(exposure).collect(),
+        }
+    }
+}
+
+/// With `known`, those handshakes are not repeated.
+pub async fn cluster(
+    mut client: Client,
+    settings: &Settings,
+    skip_hash: bool,
+    known: Option<&Handshakes>,
+) -> Cluster {
     let mut cluster = Cluster {
         now: jiff::Timestamp::now().as_second(),
-        certificates: local_certificates(&client),
+        certificates: known
+            .map_or_else(|| local_certificates(&client), |it| it.certificates.clone()),
         ..Cluster::default()
     };
     let seeds = contact_endpoints(&mut client, settings, &mut cluster).await;
@@ -49,7 +73,7 @@ pub async fn cluster(mut client: Client, settings: &Settings, skip_hash: bool) -
         listed
             .into_iter()
             .zip(&found)
-            .map(|(listed, found)| observe(client, listed, found)),
+            .map(|(listed, found)| observe(client, listed, found, known)),
     );
     for (member, chains) in observed.await {
         cluster.members.push(member);
@@ -223,13 +247,17 @@ async fn observe(
     client: &Client,
     listed: pb::Member,
     found: &Result<Contact>,
+    known: Option<&Handshakes>,
 ) -> (Member, Vec<Chain>) {
     let probe = match found {
-        Ok(contact) => Ok(probe(client, &listed, contact).await),
+        Ok(contact) => Ok(probe(client, &listed, contact, known).await),
         Err(error) => Err(error.clone()),
     };
     let member = Member { listed, probe };
     let mut chains = Vec::new();
+    if known.is_some() {
+        return (member, chains);
+    }
     let mut add = |port: &str, certificates| {
         let place = format!("the {port} port of {}", member.name());
         chains.push(Chain {
@@ -263,7 +291,12 @@ async fn observe(
     (member, chains)
 }
 
-async fn probe(client: &Client, member: &pb::Member, contact: &Contact) -> Probe {
+async fn probe(
+    client: &Client,
+    member: &pb::Member,
+    contact: &Contact,
+    known: Option<&Handshakes>,
+) -> Probe {
     let Contact { connection, status } = contact;
     let url = &connection.url;
     let health = match member.is_learner {
@@ -276,24 +309,17 @@ async fn probe(client: &Client, member: &pb::Member, contact: &Contact) -> Probe
         }
     };
     let (metrics, vars) = join(client.get(url, "/metrics"), client.get(url, "/debug/vars")).await;
-    let id = format!("{:x}", member.id);
-    let metrics = metrics.map(Metrics).and_then(|metrics| {
-        let is_own = metrics
-            .samples("etcd_server_id")
-            .any(|it| it.label("server_id") == Some(&id));
-        is_own
-            .then_some(metrics)
-            .ok_or("the response is not from this member".into())
-    });
+    let metrics = metrics.and_then(|text| Metrics(text).of_member(member.id));
     let command_line = vars.and_then(|text| {
         let vars: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         serde_json::from_value(vars["cmdline"].clone())
             .map_err(|_| "no command line in the response".into())
     });
     // Without its metrics, this URL may not be where the member serves HTTP.
-    let exposure = match metrics.is_ok() {
-        true => super::exposure::probe(client, url).await,
-        false => None,
+    let exposure = match known.and_then(|it| it.exposures.get(&member.id)) {
+        Some(exposure) if url.tls => Some(*exposure),
+        _ if metrics.is_ok() => super::exposure::probe(client, url).await,
+        _ => None,
     };
     // The read may have waited for an election.
     let status = client

@@ -1,6 +1,6 @@
 //! `rusdctl doctor`. `collect` observes the cluster, and `rusd_doctor` has the rules.
 
-mod collect;
+pub mod collect;
 mod exposure;
 mod tables;
 
@@ -17,7 +17,7 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<Report> {
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let cluster = runtime.block_on(collect::cluster(client, settings, skip_hash));
+    let cluster = runtime.block_on(collect::cluster(client, settings, skip_hash, None));
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
     Ok(rusd_doctor::diagnose(&cluster))

@@ -30,7 +30,9 @@ pub fn run(args: Args<'_>) -> Result {
         "json" => true,
         "simple" | "table" => false,
         other => {
-            return Err(format!("usage cannot print --write-out {other}: use table or json").into());
+            return Err(
+                format!("usage cannot print --write-out {other}: use table or json").into(),
+            );
         }
     };
     let mut listing = Listing::new(args.optional("limit").copied(), is_json);

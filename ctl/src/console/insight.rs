@@ -1,0 +1,142 @@
+//! The Insight service for a cluster that may have no rusd member. rusdctl runs `doctor` itself, and samples `/metrics`
+//! if the current endpoint keeps no history.
+
+use super::calls::Call;
+use super::upstream::Upstream;
+use crate::client::Url;
+use crate::doctor::collect::{self, Handshakes};
+use bytes::Bytes;
+use prost::Message;
+use rusd_console::history::History;
+use rusd_doctor::metrics::Metrics;
+use rusd_doctor::observed::Observer;
+use rusd_gateway::errors::{internal, invalid, refusal};
+use rusd_proto::rusdpb::{DoctorRequest, DoctorResponse, MetricsRequest, MetricsResponse};
+use rusd_proto::{Code, EtcdError};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tonic::metadata::AsciiMetadataValue;
+
+/// Members log each handshake without a client certificate, so its results are reused for this long.
+const HANDSHAKES_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The samples of one member.
+#[derive(Default)]
+struct Sampled {
+    member_id: u64,
+    member_name: String,
+    history: History,
+    /// Why the last scrape has failed.
+    error: Option<String>,
+}
+
+#[derive(Default)]
+pub struct Insight {
+    sampled: RefCell<Sampled>,
+    /// An endpoint that has returned its own history, and so need not be sampled.
+    with_history: RefCell<Option<Url>>,
+    handshakes: RefCell<Option<(Instant, Rc<Handshakes>)>>,
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+impl Insight {
+    pub async fn keep_sampling(&self, upstream: &Upstream) {
+        loop {
+            let error = self.sample(upstream).await.err();
+            self.sampled.borrow_mut().error = error;
+            let pause = self.sampled.borrow().history.pause();
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn sample(&self, upstream: &Upstream) -> crate::Result<()> {
+        let link = upstream.link().await.map_err(|error| error.to_string())?;
+        let (client, url) = (upstream.client(None), &link.connection.url);
+        if self.with_history.borrow().as_ref() == Some(url) {
+            return Ok(());
+        }
+        let unreadable = |error: String| format!("cannot read {url}/metrics: {error}");
+        let metrics = Metrics(client.get(url, "/metrics").await.map_err(unreadable)?);
+        let (time_ms, id) = (now_ms(), metrics.member_id());
+        let member_id = id.ok_or_else(|| unreadable("it names no member".into()))?;
+        if self.sampled.borrow().member_id != member_id {
+            let list = client.members(&link.connection, false).await;
+            let mut members = list.unwrap_or_default().members.into_iter();
+            let name = members.find(|it| it.id == member_id).map(|it| it.name);
+            self.sampled.replace(Sampled {
+                member_id,
+                member_name: name.unwrap_or_else(|| format!("{member_id:x}")),
+                ..Sampled::default()
+            });
+        }
+        self.sampled.borrow_mut().history.record(time_ms, &metrics);
+        Ok(())
+    }
+
+    pub async fn metrics(
+        &self,
+        upstream: &Upstream,
+        call: &Call,
+        request: Bytes,
+        token: Option<&AsciiMetadataValue>,
+    ) -> Result<Bytes, EtcdError> {
+        match upstream.call(call, request.clone(), token).await {
+            Ok((response, _)) => {
+                let url = upstream.link().await.map(|it| it.connection.url.clone());
+                self.with_history.replace(url.ok());
+                return Ok(response);
+            }
+            Err(error) if error.code() == Code::Unimplemented => self.with_history.take(),
+            Err(error) => return Err(error),
+        };
+        let since_ms = MetricsRequest::decode(request).map_err(invalid)?.since_ms;
+        let sampled = self.sampled.borrow();
+        let response = MetricsResponse {
+            member_id: sampled.member_id,
+            member_name: sampled.member_name.clone(),
+            ..sampled.history.since(since_ms, now_ms())
+        };
+        match sampled
+            .error
+            .as_ref()
+            .filter(|_| response.samples.is_empty())
+        {
+            Some(error) => Err(refusal(Code::Unavailable, error)),
+            None => Ok(response.encode_to_vec().into()),
+        }
+    }
+
+    pub async fn doctor(
+        &self,
+        upstream: &Upstream,
+        request: Bytes,
+        token: Option<&AsciiMetadataValue>,
+    ) -> Result<Bytes, EtcdError> {
+        let compare_data = DoctorRequest::decode(request)
+            .map_err(invalid)?
+            .compare_data;
+        // This renews the operator's token, or tells the page to log in. A cluster that is down is a finding.
+        let status =
+            Call::at("maintenance/status").ok_or_else(|| internal("Status has no descriptor"))?;
+        let refused = upstream.call(&status, Bytes::new(), token).await.err();
+        if let Some(error) = refused.filter(|it| it.code() != Code::Unavailable) {
+            return Err(error);
+        }
+        let known = self.handshakes.borrow().clone();
+        let known = known.filter(|it| it.0.elapsed() < HANDSHAKES_INTERVAL);
+        let known = known.as_ref().map(|it| &*it.1);
+        let client = upstream.client(token);
+        let mut cluster = collect::cluster(client, &upstream.settings, !compare_data, known).await;
+        cluster.observer = Observer::Console;
+        if known.is_none() && cluster.reachable().next().is_some() {
+            let made = (Instant::now(), Rc::new(Handshakes::of(&cluster)));
+            self.handshakes.replace(Some(made));
+        }
+        let response = DoctorResponse::from(rusd_doctor::diagnose(&cluster));
+        Ok(response.encode_to_vec().into())
+    }
+}

@@ -1,0 +1,248 @@
+//! The connection to the cluster. It uses one endpoint at a time, and moves to the next one when that fails.
+
+use super::calls::Call;
+use super::codec::Marshalled;
+use crate::cli::Settings;
+use crate::client::{Client, Connection, cause};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use prost::Message;
+use rusd_gateway::errors::{internal, refusal};
+use rusd_proto::etcdserverpb::WatchResponse;
+use rusd_proto::{Code, EtcdError};
+use std::cell::{Cell, RefCell};
+use std::error::Error;
+use std::rc::Rc;
+use tokio::sync::{Mutex, watch};
+use tonic::Status;
+use tonic::client::Grpc;
+use tonic::metadata::AsciiMetadataValue;
+
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// A member refuses a request with these errors before it has any effect, and a new login cures them.
+const STALE_LOGIN: [&str; 3] = [
+    "invalid auth token",
+    "user name is empty",
+    "revision of auth store is old",
+];
+
+/// The first response of a call, and the further ones of a stream.
+pub type Responses = (Bytes, BoxStream<'static, Result<Bytes, EtcdError>>);
+
+pub struct Link {
+    pub connection: Connection,
+    /// The streams of a link end when it is dropped. Otherwise they would wait for ever on a member that hangs.
+    alive: watch::Sender<()>,
+}
+
+pub struct Upstream {
+    /// Without the user, so that `doctor` does not log in for each diagnosis.
+    pub settings: Settings,
+    pub user: Option<(String, String)>,
+    /// It has the token of `user`.
+    client: RefCell<Client>,
+    link: Mutex<Option<Rc<Link>>>,
+    /// The index of the endpoint to connect to next.
+    next: Cell<usize>,
+}
+
+impl Upstream {
+    /// Connects and logs in, so that wrong flags are reported at the start.
+    pub async fn connect(mut settings: Settings) -> crate::Result<Self> {
+        let upstream = Self {
+            client: RefCell::new(Client::new(&settings)?),
+            user: settings.user.take(),
+            settings,
+            link: Mutex::default(),
+            next: Cell::new(0),
+        };
+        let mut outcome = Ok(());
+        for _ in &upstream.settings.endpoints {
+            let link = upstream.link().await.map_err(|error| error.to_string())?;
+            outcome = upstream.log_in(&link).await;
+            match &outcome {
+                Err(error) if !error.contains("authentication failed") => {
+                    upstream.retire(&link).await
+                }
+                _ => break,
+            }
+        }
+        outcome.map_err(|error| format!("cannot log in with --user: {error}"))?;
+        Ok(upstream)
+    }
+
+    /// A client with the page's token if it has one, and otherwise with the operator's.
+    pub fn client(&self, token: Option<&AsciiMetadataValue>) -> Client {
+        let client = self.client.borrow().clone();
+        match token {
+            Some(token) => client.with_token(Some(token.clone())),
+            None => client,
+        }
+    }
+
+    async fn log_in(&self, link: &Link) -> crate::Result<()> {
+        if let Some((name, password)) = &self.user {
+            let mut client = self.client(None).with_token(None);
+            client.log_in(&link.connection, name, password).await?;
+            self.client.replace(client);
+        }
+        Ok(())
+    }
+
+    /// The current link, or one to the next endpoint that accepts a connection.
+    pub async fn link(&self) -> Result<Rc<Link>, EtcdError> {
+        let mut current = self.link.lock().await;
+        if let Some(link) = &*current {
+            return Ok(link.clone());
+        }
+        let (endpoints, mut errors) = (&self.settings.endpoints, Vec::new());
+        for _ in endpoints {
+            let url = &endpoints[self.next.replace((self.next.get() + 1) % endpoints.len())];
+            match self.client(None).connect(url).await {
+                Ok(connection) => {
+                    let alive = watch::Sender::new(());
+                    return Ok(current.insert(Rc::new(Link { connection, alive })).clone());
+                }
+                Err(error) => errors.push(format!("{url}: {error}")),
+            }
+        }
+        let message = format!(
+            "cannot connect to any of --endpoints: {}",
+            errors.join("; ")
+        );
+        Err(refusal(Code::Unavailable, message))
+    }
+
+    async fn retire(&self, link: &Rc<Link>) {
+        let mut current = self.link.lock().await;
+        current.take_if(|current| Rc::ptr_eq(current, link));
+    }
+
+    /// Makes a call. A read tries each endpoint. A write is not sent again if it may have been applied.
+    pub async fn call(
+        &self,
+        call: &Call,
+        request: Bytes,
+        token: Option<&AsciiMetadataValue>,
+    ) -> Result<Responses, EtcdError> {
+        let is_read = (call.is_read)(&request);
+        // One more than the endpoints, because the first attempt may find a connection that was closed long ago.
+        let mut retries = if is_read {
+            self.settings.endpoints.len()
+        } else {
+            0
+        };
+        let mut may_log_in = token.is_none() && self.user.is_some();
+        loop {
+            let link = self.link().await?;
+            let error = match self.attempt(&link, call, request.clone(), token).await {
+                Ok(responses) => return Ok(responses),
+                Err(error) => error,
+            };
+            let message = error.to_string();
+            if may_log_in && is_stale_login(&message) {
+                may_log_in = false;
+                let login = self.log_in(&link).await;
+                login.map_err(|error| {
+                    refusal(
+                        Code::Unavailable,
+                        format_args!("cannot log in with --user: {error}"),
+                    )
+                })?;
+                continue;
+            }
+            if error.code() != Code::Unavailable && !message.contains("not supported for learner") {
+                return Err(error);
+            }
+            self.retire(&link).await;
+            retries = match retries.checked_sub(1) {
+                Some(retries) => retries,
+                None if is_read => return Err(error),
+                None => {
+                    let message = format!(
+                        "{message}. The write may have been applied: check before you repeat it"
+                    );
+                    return Err(refusal(Code::Unavailable, message));
+                }
+            };
+        }
+    }
+
+    async fn attempt(
+        &self,
+        link: &Link,
+        call: &Call,
+        request: Bytes,
+        token: Option<&AsciiMetadataValue>,
+    ) -> Result<Responses, EtcdError> {
+        let is_watch = call.method.is_server_streaming();
+        let mut request = match call.method.name() {
+            // etcd refuses a login that carries an expired token.
+            "Authenticate" => tonic::Request::new(request),
+            _ => self.client(token).request(request),
+        };
+        if is_watch {
+            // A member without a leader then ends the watch, instead of falling silent.
+            let yes = AsciiMetadataValue::from_static("true");
+            request.metadata_mut().insert("hasleader", yes);
+        }
+        let path: http::uri::PathAndQuery = call.grpc_path().parse().map_err(internal)?;
+        let mut grpc = Grpc::new(link.connection.channel.clone())
+            .max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let first = async {
+            let ready = grpc.ready().await;
+            ready.map_err(|error| Status::from_error(error.into()))?;
+            // On the wire, a unary call is a stream with one response.
+            let mut rest = grpc
+                .server_streaming(request, path, Marshalled)
+                .await?
+                .into_inner();
+            let first = rest.message().await?;
+            if !is_watch {
+                rest.trailers().await?;
+            }
+            Ok::<_, Status>((first, rest))
+        };
+        let (url, limit) = (&link.connection.url, self.settings.command_timeout);
+        let Ok(first) = tokio::time::timeout(limit, first).await else {
+            let message = format!("no response from {url} within {limit:?} (--command-timeout)");
+            return Err(refusal(Code::Unavailable, message));
+        };
+        let (first, rest) = first.map_err(error_of)?;
+        let first = first.ok_or_else(|| internal(format_args!("{url} has sent no response")))?;
+        if !is_watch {
+            return Ok((first, stream::empty().boxed()));
+        }
+        // A watch reports a bad token in its first response.
+        let reason = WatchResponse::decode(first.clone())
+            .map_err(internal)?
+            .cancel_reason;
+        if token.is_none() && self.user.is_some() && is_stale_login(&reason) {
+            return Err(refusal(Code::Unauthenticated, reason));
+        }
+        let mut alive = link.alive.subscribe();
+        let rest = rest.take_until(async move { alive.changed().await });
+        Ok((first, rest.map(|it| it.map_err(error_of)).boxed()))
+    }
+}
+
+fn is_stale_login(error: &str) -> bool {
+    STALE_LOGIN.iter().any(|it| error.contains(it))
+}
+
+/// A status with a source is an error of the transport, not of the member.
+fn error_of(status: Status) -> EtcdError {
+    use Code::*;
+    #[rustfmt::skip]
+    const CODES: [Code; 13] = [
+        Canceled, Unknown, InvalidArgument, DeadlineExceeded, NotFound, PermissionDenied, ResourceExhausted,
+        FailedPrecondition, OutOfRange, Unimplemented, Internal, Unavailable, Unauthenticated,
+    ];
+    if let Some(source) = status.source() {
+        return refusal(Unavailable, cause(source));
+    }
+    let code = CODES
+        .into_iter()
+        .find(|it| *it as i32 == status.code() as i32);
+    refusal(code.unwrap_or(Unknown), status.message())
+}
