@@ -141,6 +141,7 @@ rusd_kit::run_dir!("tests/scripts/config", Loader::default(), [
     toml_file_is_the_base_layer
     v08_v13_o05_rules_of_values
     what_is_not_built_is_refused_by_name_unless_it_is_the_default
+    memory_limit
 ]);
 
 #[test]

@@ -60,7 +60,8 @@ pub struct Entry<'a> {
 /// Opens the audit log of the process.
 pub fn init(config: &Audit) -> io::Result<()> {
     LazyLock::force(&DROPPED);
-    let _set_once = LOG.set(AuditLog::open(config, ROOM_BYTES)?);
+    let scaled = rusd_messages::MemoryLimit::of_process().scale_usize(ROOM_BYTES);
+    let _set_once = LOG.set(AuditLog::open(config, scaled.max(ROOM_BYTES / 4))?);
     Ok(())
 }
 

@@ -29,6 +29,7 @@ pub struct Values {
     /// Whether `--report-version` is set, even if to 3.7.1.
     pub(super) is_version_given: bool,
     read_mode: ReadMode,
+    memory_limit_bytes: Option<u64>,
     /// `--adopt-etcd-data`.
     pub(super) adopts_etcd_data: bool,
     backup: Option<Backup>,
@@ -60,6 +61,11 @@ impl Config {
         &self.values.usage
     }
 
+    /// `--memory-limit`, if it is set. It is no field for the same reason.
+    pub fn memory_limit_bytes(&self) -> Option<u64> {
+        self.values.memory_limit_bytes
+    }
+
     /// The continuous backup, if there is one. It is no field for the same reason.
     pub fn backup(&self) -> Option<&Backup> {
         self.values.backup.as_ref()
@@ -83,6 +89,7 @@ impl Values {
                 .get::<String>("report-version")
                 .is_ok_and(|text| !text.is_empty()),
             read_mode: settings.get("read-mode")?,
+            memory_limit_bytes: super::memory::limit_bytes(settings)?,
             adopts_etcd_data: settings.get("adopt-etcd-data")?,
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,

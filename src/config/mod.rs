@@ -36,6 +36,7 @@ mod given;
 mod layers;
 mod literal;
 mod manual;
+mod memory;
 mod model;
 mod operations;
 pub mod render;

@@ -236,7 +236,7 @@ impl Unlinked {
             compact_step: mvcc.compact_step.clone(),
         });
         let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
-        let mvcc = self.mvcc.connect(links);
+        let mvcc = self.mvcc.connect_reporting(links, self.status.clone());
         // The proposals of one actor must stay in order. Those of clients have none.
         let raft = self.raft.deferring_ports();
         self.raft.connect(raft::Links {

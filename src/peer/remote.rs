@@ -42,7 +42,10 @@ const DRIFT_MAX: Duration = Duration::from_secs(1);
 /// Connections kept for questions.
 const IDLE_MAX: usize = 32;
 /// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
-const WAITING_BYTES_MAX: usize = 32 << 20;
+fn waiting_bytes_max() -> usize {
+    let memory = rusd_messages::MemoryLimit::of_process();
+    memory.scale_usize(32 << 20).max(8 << 20)
+}
 
 /// One other member.
 #[derive(Debug)]
@@ -391,7 +394,7 @@ impl Remote {
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
-        let waiting = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+        let waiting = Arc::new(Semaphore::new(waiting_bytes_max()));
         let mut incoming = Incoming::new(kind, self.id, self.shared.identity.member);
         loop {
             let frame = tokio::time::timeout(SILENCE_MAX, driver.until(body.frame()))
@@ -424,7 +427,7 @@ impl Remote {
 
     /// Hands a message to Raft once there is room for it.
     async fn deliver(&self, message: Message, waiting: &Arc<Semaphore>) -> Result<(), StreamEnd> {
-        let bytes = message.encoded_len().min(WAITING_BYTES_MAX);
+        let bytes = message.encoded_len().min(waiting_bytes_max());
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         let room = waiting.clone().acquire_many_owned(bytes).await.ok();

@@ -1,10 +1,38 @@
 //! How much memory the process may use.
 
+use rusd_messages::MemoryLimit;
+use std::io::Read;
 use std::path::Path;
 
-/// The smallest of the host's memory and the limits of the process's cgroup and its ancestors, in bytes. None if none
-/// of them is known.
+/// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
+/// bytes. None if none of them is known.
 pub fn memory_limit() -> Option<u64> {
+    MemoryLimit::of_process().bytes().or_else(system_limit)
+}
+
+/// Fixes the limit from which pools, queues and caches are sized. Only the first call in a process has an effect.
+pub(crate) fn limit_memory(configured_bytes: Option<u64>) {
+    if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
+        MemoryLimit::of_bytes(bytes).install();
+    }
+}
+
+/// The resident memory that the kernel cannot reclaim by dropping file pages. None on systems without /proc.
+pub(crate) fn anonymous_bytes() -> Option<u64> {
+    let mut text = [0; 128];
+    let mut file = std::fs::File::open("/proc/self/statm").ok()?;
+    let length = file.read(&mut text).ok()?;
+    let pages = anonymous_pages(std::str::from_utf8(text.get(..length)?).ok()?)?;
+    Some(pages.saturating_mul(super::page_bytes()))
+}
+
+/// The second number of /proc/self/statm counts all resident pages, and the third those of files.
+fn anonymous_pages(statm: &str) -> Option<u64> {
+    let mut pages = statm.split(' ').skip(1).map(str::parse::<u64>);
+    pages.next()?.ok()?.checked_sub(pages.next()?.ok()?)
+}
+
+fn system_limit() -> Option<u64> {
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_cgroup = cgroup_limit(&cgroups, Path::new("/sys/fs/cgroup"));
     of_cgroup
@@ -73,6 +101,12 @@ mod tests {
         let cgroups = "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\nnonsense\n";
         let files = [("memory/memory.limit_in_bytes", "4096\n")];
         assert_eq!(limit(cgroups, &files), Some(4096));
+    }
+
+    #[test]
+    fn pages_of_files_do_not_count_as_used() {
+        assert_eq!(anonymous_pages("9000 700 200 5 0 800 0\n"), Some(500));
+        assert_eq!(anonymous_pages("9000 700"), None);
     }
 
     #[test]

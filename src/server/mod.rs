@@ -48,6 +48,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::health::init();
     crate::http::metrics::init();
     crate::process_metrics::init();
+    process::limit_memory(config.memory_limit_bytes());
     api::usage::init(config.usage());
     let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
     let claim_id = restore::if_empty(&config)?;

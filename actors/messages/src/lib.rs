@@ -8,6 +8,7 @@
 //!   cells/       what is published instead of asked for, and who writes it
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers: messages to each; common: to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
+//!   memory       the memory limit, by which bounds shrink
 //!   clock, metrics, seldom, fatal: the time, the counters, lines for the log that could be too many, and the end of a
 //!   process, each in one place
 //! ```
@@ -23,6 +24,7 @@ pub mod consistency;
 pub mod fatal;
 pub mod lease;
 pub mod members;
+mod memory;
 pub mod metrics;
 pub mod mvcc;
 pub mod operations;
@@ -45,6 +47,7 @@ pub use cells::raft_status::RaftStatus;
 pub use clock::Clock;
 pub use common::{Role, RoleChanged, Stop, Tick};
 pub use fatal::{Fatal, fatal};
+pub use memory::MemoryLimit;
 pub use proposer::Proposer;
 pub use renewer::{Renewer, Renewing};
 pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};

@@ -26,6 +26,7 @@ pub enum Slice<T> {
 pub struct Read {
     /// Whose turn it takes.
     pub reader: ReaderId,
+    client: u64,
     work: Box<dyn Work>,
 }
 
@@ -39,8 +40,19 @@ impl Read {
         let reply = Some(reply);
         Self {
             reader,
+            client: u64::MAX,
             work: Box::new(Answering { reply, slice }),
         }
+    }
+
+    /// Names the client whose turns the reader shares. All reads without one count as a single client.
+    pub fn for_client(self, client: u64) -> Self {
+        Self { client, ..self }
+    }
+
+    /// The client that its reader belongs to.
+    pub fn client(&self) -> u64 {
+        self.client
     }
 
     /// Whether somebody still waits for the answer.

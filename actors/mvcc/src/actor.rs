@@ -94,6 +94,7 @@ impl Mvcc {
     fn drive(&mut self, input: impl FnOnce(&mut Core, &mut Vec<Effect>)) {
         let mut effects = std::mem::take(&mut self.effects);
         input(&mut self.connected().core, &mut effects);
+        self.connected().report_backlog();
         for effect in effects.drain(..) {
             self.perform(effect);
         }
@@ -116,7 +117,7 @@ impl Mvcc {
 
     fn apply(&mut self, entries: Vec<CommittedEntry>) {
         let count = entries.len();
-        self.connected().prefetch(&entries);
+        self.connected().before_apply(&entries);
         let slow = SlowApplies::over(self.config.warning_apply);
         let started = Instant::now();
         let mut entry_started = started;

@@ -6,10 +6,11 @@ use crate::readers::compaction_hash::CompactionHasher;
 use crate::start::Links;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::CommittedEntry;
-use rusd_messages::{Port, Refused, Reply};
+use rusd_messages::{Port, RaftStatus, Refused, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::Pin;
 use rusd_storage::engine::missed_recently;
+use std::sync::Arc;
 
 /// Hands a started actor what it works with.
 pub(crate) struct Connect {
@@ -18,6 +19,7 @@ pub(crate) struct Connect {
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,
     pub(crate) switched: Port<StateSwitched>,
+    pub(crate) status: Arc<RaftStatus>,
 }
 
 impl actix::Message for Connect {
@@ -34,8 +36,16 @@ impl Connect {
         }
     }
 
-    /// Reads ahead for a group of entries if the reads for the group before have waited for the disk.
-    pub(crate) fn prefetch(&self, entries: &[CommittedEntry]) {
+    /// Tells the write scheduler whether the engine is behind.
+    pub(crate) fn report_backlog(&self) {
+        let is_behind = self.core.is_engine_behind();
+        self.status.apply_load.set_engine_behind(is_behind);
+    }
+
+    /// Counts a group of entries, and reads ahead for it if the reads for the group before have waited for the disk.
+    pub(crate) fn before_apply(&self, entries: &[CommittedEntry]) {
+        let bytes = entries.iter().map(|entry| entry.data.len()).sum();
+        self.status.apply_load.add(entries.len(), bytes);
         if entries.len() > 1 && missed_recently() {
             self.core.prefetch(entries);
         }

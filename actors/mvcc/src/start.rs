@@ -18,7 +18,9 @@ use rusd_messages::mvcc::{
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
-use rusd_messages::{Clock, Index, LiveLeases, Moment, Port, Published, Stop, Tick};
+use rusd_messages::{
+    Clock, Index, LiveLeases, MemoryLimit, Moment, Port, Published, RaftStatus, Stop, Tick,
+};
 use rusd_state::StateMachine;
 use rusd_state::auth::AuthViews;
 use rusd_state::snapshot::Pin;
@@ -225,10 +227,17 @@ pub fn start_with(
 impl Started {
     /// Connects it: it tells everybody what was found on disk.
     pub fn connect(self, links: Links) -> Ports {
+        self.connect_reporting(links, Arc::default())
+    }
+
+    /// As [`connect`](Self::connect). It also publishes its load in `status`, for the write scheduler.
+    pub fn connect_reporting(self, links: Links, status: Arc<RaftStatus>) -> Ports {
         let live_leases = self.publications.live_leases;
         self.address.do_send(Connect {
             core: Core::new(self.machine, live_leases, links.demand.clone())
-                .sharing_tokens(self.publications.tokens),
+                .sharing_tokens(self.publications.tokens)
+                .within(MemoryLimit::of_process()),
+            status,
             links,
             writer: self.writer,
             hasher: self.hasher,

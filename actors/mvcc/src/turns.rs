@@ -1,10 +1,12 @@
 //! Whose read goes on next: pure, so that turns can be tested without threads.
 //!
 //! ```text
-//!   connections in turn --->  A   B   C            one slice of A's first read, one of B's, one of C's,
-//!                             |   |   |            one of A's second, ...
-//!        their reads in turn  a1  b1  c1
-//!                             a2
+//!             clients in turn --->  X       Y       one slice of a1, one of c1, one of b1, one of c1,
+//!                                   | \     |       one of a2, ...
+//!   their connections in turn --->  A   B   C
+//!                                   |   |   |
+//!         their reads in turn --->  a1  b1  c1
+//!                                   a2
 //! ```
 //!
 //! So a read waits for no more than a slice of everybody else's for each slice of its own, whatever somebody has asked
@@ -13,10 +15,11 @@
 //! # Memory
 //!
 //! A read holds what it has read until its reply is complete. Once all of them together hold more than
-//! [`HELD_BYTES_MAX`], those that hold more than a little pause, but for one, until that one is done.
+//! [`HELD_BYTES_MAX`], or less under a memory limit, those that hold more than a little pause, but for one, until that
+//! one is done.
 
-use rusd_messages::Delivery;
 use rusd_messages::reader::{Read, ReaderId};
+use rusd_messages::{Delivery, MemoryLimit};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
@@ -40,6 +43,10 @@ pub struct Turn<R> {
 pub trait InTurns {
     /// Whose turn it takes.
     fn reader(&self) -> ReaderId;
+    /// The client that the reader belongs to.
+    fn client(&self) -> u64 {
+        0
+    }
     /// Whether anybody waits for it.
     fn is_wanted(&self) -> bool;
 }
@@ -47,6 +54,10 @@ pub trait InTurns {
 impl InTurns for Delivery<Read> {
     fn reader(&self) -> ReaderId {
         self.message().reader
+    }
+
+    fn client(&self) -> u64 {
+        self.message().client()
     }
 
     fn is_wanted(&self) -> bool {
@@ -57,24 +68,36 @@ impl InTurns for Delivery<Read> {
 /// The reads that wait for a thread.
 #[derive(Debug)]
 pub struct Turns<R> {
-    /// Those with a read in `reads`, the next one first.
-    readers: VecDeque<ReaderId>,
-    reads: HashMap<ReaderId, VecDeque<Turn<R>>>,
+    /// Those with an entry in `readers`, the next one first.
+    clients: VecDeque<u64>,
+    /// For each client, its connections with a read in `reads`, the next one first.
+    readers: HashMap<u64, VecDeque<ReaderId>>,
+    reads: HashMap<(u64, ReaderId), VecDeque<Turn<R>>>,
     /// Reads that wait for memory.
     paused: VecDeque<Turn<R>>,
     /// What all of them hold, those at work with a thread included.
     held_bytes: u64,
+    held_bytes_max: u64,
     /// How many that hold more than a little are not paused.
     large_running: usize,
 }
 
 impl<R> Default for Turns<R> {
     fn default() -> Self {
+        Self::within(MemoryLimit::NONE)
+    }
+}
+
+impl<R> Turns<R> {
+    /// Without reads, for a process with this limit.
+    pub fn within(memory: MemoryLimit) -> Self {
         Self {
-            readers: VecDeque::new(),
+            clients: VecDeque::new(),
+            readers: HashMap::new(),
             reads: HashMap::new(),
             paused: VecDeque::new(),
             held_bytes: 0,
+            held_bytes_max: memory.scale(HELD_BYTES_MAX),
             large_running: 0,
         }
     }
@@ -83,8 +106,8 @@ impl<R> Default for Turns<R> {
 impl<R: InTurns> Turns<R> {
     /// A new read. It comes back if its connection has too many.
     pub fn add(&mut self, read: R) -> Result<(), R> {
-        let waiting = self.reads.get(&read.reader()).map_or(0, VecDeque::len);
-        if waiting >= READS_PER_CONNECTION_MAX {
+        let waiting = self.reads.get(&(read.client(), read.reader()));
+        if waiting.map_or(0, VecDeque::len) >= READS_PER_CONNECTION_MAX {
             return Err(read);
         }
         self.line_up(Turn {
@@ -96,23 +119,35 @@ impl<R: InTurns> Turns<R> {
 
     /// The read that is to go on now. Those that nobody waits for are dropped on the way.
     pub fn take(&mut self) -> Option<Turn<R>> {
-        while let Some(reader) = self.readers.pop_front() {
-            let Entry::Occupied(mut reads) = self.reads.entry(reader) else {
-                continue;
-            };
-            let next = reads.get_mut().pop_front();
-            if reads.get().is_empty() {
-                reads.remove();
-            } else {
-                self.readers.push_back(reader);
+        while let Some(turn) = self.next_in_line() {
+            if turn.read.is_wanted() {
+                return Some(turn);
             }
-            match next {
-                Some(turn) if turn.read.is_wanted() => return Some(turn),
-                Some(given_up) => self.ended(given_up),
-                None => {}
-            }
+            self.ended(turn);
         }
         None
+    }
+
+    /// Takes the first read of the first connection of the first client, and moves those two to the back.
+    fn next_in_line(&mut self) -> Option<Turn<R>> {
+        let client = self.clients.pop_front()?;
+        let readers = self.readers.get_mut(&client)?;
+        let reader = readers.pop_front()?;
+        let Entry::Occupied(mut reads) = self.reads.entry((client, reader)) else {
+            return None;
+        };
+        let next = reads.get_mut().pop_front();
+        if reads.get().is_empty() {
+            reads.remove();
+        } else {
+            readers.push_back(reader);
+        }
+        if readers.is_empty() {
+            self.readers.remove(&client);
+        } else {
+            self.clients.push_back(client);
+        }
+        next
     }
 
     /// A read has had its turn, holds so much now, and is to go on.
@@ -121,7 +156,7 @@ impl<R: InTurns> Turns<R> {
         turn.held_bytes = held_bytes;
         self.held_bytes += held_bytes;
         if held_bytes > SMALL_BYTES {
-            if self.held_bytes > HELD_BYTES_MAX && self.large_running > 0 {
+            if self.held_bytes > self.held_bytes_max && self.large_running > 0 {
                 self.forget_unwanted();
                 return self.paused.push_back(turn);
             }
@@ -134,7 +169,7 @@ impl<R: InTurns> Turns<R> {
     pub fn ended(&mut self, turn: Turn<R>) {
         self.release(&turn);
         drop(turn);
-        while self.large_running == 0 || self.held_bytes <= HELD_BYTES_MAX {
+        while self.large_running == 0 || self.held_bytes <= self.held_bytes_max {
             let Some(turn) = self.paused.pop_front() else {
                 return;
             };
@@ -164,10 +199,14 @@ impl<R: InTurns> Turns<R> {
     }
 
     fn line_up(&mut self, turn: Turn<R>) {
-        let reader = turn.read.reader();
-        let reads = self.reads.entry(reader).or_default();
+        let (client, reader) = (turn.read.client(), turn.read.reader());
+        let reads = self.reads.entry((client, reader)).or_default();
         if reads.is_empty() {
-            self.readers.push_back(reader);
+            let readers = self.readers.entry(client).or_default();
+            if readers.is_empty() {
+                self.clients.push_back(client);
+            }
+            readers.push_back(reader);
         }
         reads.push_back(turn);
     }
@@ -180,13 +219,17 @@ mod tests {
     use std::cell::Cell;
     use std::rc::Rc;
 
-    /// A read by the number of its connection and its name.
+    /// A read by the number of its connection and its name. The tens of that number are its client.
     #[derive(Debug, Clone)]
     struct Asked(u64, &'static str, Rc<Cell<bool>>);
 
     impl InTurns for Asked {
         fn reader(&self) -> ReaderId {
             ReaderId(self.0)
+        }
+
+        fn client(&self) -> u64 {
+            self.0 / 10
         }
 
         fn is_wanted(&self) -> bool {
@@ -228,6 +271,16 @@ mod tests {
         let mut turns = of(&reads.each_ref());
         let given = slices(&mut turns, 8, 0);
         assert_eq!(given, ["a1", "b", "a2", "b", "a3", "b", "a1", "b"]);
+    }
+
+    #[test]
+    fn many_connections_give_a_client_no_more_turns() {
+        let reads = [asked(1, "a"), asked(2, "b"), asked(3, "c"), asked(11, "y")];
+        let mut turns = of(&reads.each_ref());
+        assert_eq!(
+            slices(&mut turns, 7, 0),
+            ["a", "y", "b", "y", "c", "y", "a"]
+        );
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Every bound of this crate, with the reason for its value.
 
+use rusd_messages::MemoryLimit;
+
 /// How far the commit index may run ahead of the applied one before proposals are turned down (G-11).
 pub const APPLY_GAP_MAX: u64 = 5_000;
 
@@ -160,3 +162,36 @@ pub const FORWARDED_CHANGES_MAX: usize = 64;
 
 /// Messages of other members in the mailbox. Their bytes are bounded for each connection.
 pub const STEP_QUEUE: usize = 16_384;
+
+/// The bounds that shrink under a memory limit. Each has the name of its constant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scaled {
+    pub(crate) held_bytes: usize,
+    pub(crate) uncommitted_bytes: usize,
+    pub(crate) tail_unapplied_bytes: usize,
+    pub(crate) lag_entries: u64,
+    pub(crate) sending_entries: u64,
+    pub(crate) backup_entries: u64,
+}
+
+impl Scaled {
+    pub(crate) fn new(memory: MemoryLimit) -> Self {
+        let bytes = |full| memory.scale_usize(full).max(WRITE_BATCH_BYTES_MAX);
+        // Below a quarter, a short absence under load would cost a snapshot.
+        let lag_entries = memory.scale(LAG_ENTRIES_MAX).max(LAG_ENTRIES_MAX / 4);
+        Self {
+            held_bytes: bytes(HELD_BYTES_MAX),
+            uncommitted_bytes: bytes(UNCOMMITTED_BYTES_MAX),
+            tail_unapplied_bytes: bytes(TAIL_UNAPPLIED_BYTES),
+            lag_entries,
+            sending_entries: memory.scale(SENDING_ENTRIES_MAX).max(2 * lag_entries),
+            backup_entries: memory.scale(BACKUP_ENTRIES_MAX).max(2 * lag_entries),
+        }
+    }
+}
+
+impl Default for Scaled {
+    fn default() -> Self {
+        Self::new(MemoryLimit::NONE)
+    }
+}

@@ -28,7 +28,7 @@ use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
-use rusd_messages::{Clock, Port, RoleChanged, Stop, Tick};
+use rusd_messages::{Clock, MemoryLimit, Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
 /// The neighbours that Raft sends to.
@@ -149,11 +149,12 @@ impl Default for RaftConfig {
 /// Starts the actor on `arbiter`, which should be its own, and its writer thread.
 pub fn start(
     arbiter: &ArbiterHandle,
-    core: Core,
+    mut core: Core,
     writer: LogWriter,
     config: RaftConfig,
 ) -> std::io::Result<Started> {
     metrics::init();
+    core.limit_memory(MemoryLimit::of_process());
     let thread_writer = writer.another();
     let deferring = Deferring::default();
     let running = Running {

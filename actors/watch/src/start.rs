@@ -4,6 +4,7 @@ use crate::actor::{Connect, Connected, Watch};
 use crate::hub::{Hub, HubConfig};
 use crate::{limits, metrics};
 use actix::{Actor, Addr, ArbiterHandle};
+use rusd_messages::MemoryLimit;
 use rusd_messages::reader::History;
 use rusd_messages::watch::{
     CloseStream, Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, SinkReady,
@@ -108,6 +109,7 @@ pub fn start(arbiter: &ArbiterHandle, config: WatchConfig) -> Started {
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX / 4);
     let hub = Hub::new(HubConfig {
         ring_bytes,
+        watches_bytes: MemoryLimit::of_process().scale_usize(limits::WATCHES_BYTES),
         ..HubConfig::new(interval_ms.min(u64::MAX / 4), random.hash_one(0_u64))
     });
     let demand = Arc::<WatchDemand>::default();

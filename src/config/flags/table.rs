@@ -248,10 +248,14 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Storage engine. redb has bounded memory use. store is also bounded, compresses data and bypasses the \
              page cache. sled keeps the working set in memory. auto: the engine that created the data directory, or \
              redb for a new one.";
+        "memory-limit", Text, "", Works,
+            "Memory that the member may use, such as 512MiB or 2GB; at least 128MiB. Pools, queues and caches are \
+             sized from it, and writes that add data are rejected near it. The cgroup's limit or the host's memory \
+             applies if it is lower, or if this is empty.";
         "engine-cache-bytes", Uint(64), "0", Works,
-            "Size of the storage engine's cache. 0: a share of the cgroup's memory limit, or else of the host's \
-             memory: 1/256 for redb, 1/8 for store and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB \
-             (store: 16 GiB). sled uses more if the working set is larger.";
+            "Size of the storage engine's cache. 0: a share of the memory limit (see --memory-limit): 1/256 for \
+             redb, 1/8 for store and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB (store: 16 GiB). \
+             sled uses more if the working set is larger.";
         "engine-persist-bytes", Uint(64), "67108864", Works,
             "Flush the storage engine after this many bytes are written, so that the Raft log can be truncated.";
         "engine-persist-interval", Duration, "5s", Works,

@@ -12,6 +12,8 @@
 //! Messages of up to [`SMALL_BYTES`] never wait and are not counted; the number of open calls bounds them. Each
 //! connection has its part, so that one client alone does not shut out others. Several can: one that moves nothing
 //! while others wait for what it holds is disconnected ([`Share::stalled`]).
+//!
+//! The constants here are the bounds of a process with ample memory. They shrink with its [`MemoryLimit`].
 
 mod pool;
 mod receiving;
@@ -22,6 +24,7 @@ pub use receiving::Receiving;
 pub use sending::{Reserved, Sending};
 
 use pool::{Limits, Part, Pool};
+use rusd_messages::MemoryLimit;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -35,15 +38,21 @@ const REQUESTS: Limits = Limits {
     bytes: 512 << 20,
     part_bytes: 128 << 20,
     part_waiting: 1536,
+    // Their windows hold as much as the pool.
+    waiting: 8192,
 };
 /// Replies, and messages of streams.
 const REPLIES: Limits = Limits {
     bytes: 1 << 30,
     part_bytes: 256 << 20,
     part_waiting: 100_000,
+    // They hold nothing yet, and open calls are bounded.
+    waiting: usize::MAX,
 };
 /// Calls that are open, on all connections: what a call itself takes is some kilobytes.
 const CALLS_MAX: usize = 100_000;
+/// A connection with fewer open calls may exceed that bound by an eighth, so that a flood cannot shut it out.
+const FEW_CALLS: usize = 8;
 /// How long a call waits for memory. Longer than it takes to find out who stalls.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// A stream goes on when it can.
@@ -57,25 +66,32 @@ pub struct Memory {
     requests: Arc<Pool>,
     replies: Arc<Pool>,
     calls: AtomicUsize,
+    calls_max: usize,
 }
 
 impl Default for Memory {
     fn default() -> Self {
-        Self {
-            requests: Pool::new("requests", REQUESTS),
-            replies: Pool::new("replies", REPLIES),
-            calls: AtomicUsize::new(0),
-        }
+        Self::within(MemoryLimit::of_process())
     }
 }
 
 impl Memory {
+    fn within(memory: MemoryLimit) -> Self {
+        Self {
+            requests: Pool::new("requests", REQUESTS.within(memory)),
+            replies: Pool::new("replies", REPLIES.within(memory)),
+            calls: AtomicUsize::new(0),
+            calls_max: memory.scale_usize(CALLS_MAX),
+        }
+    }
+
     /// The part of a new connection.
     pub fn share(self: &Arc<Self>) -> Arc<Share> {
         Arc::new(Share {
             requests: self.requests.part(),
             replies: self.replies.part(),
             all: self.clone(),
+            calls: AtomicUsize::new(0),
             moves: AtomicU64::new(0),
             holds: Notify::new(),
         })
@@ -88,6 +104,8 @@ pub struct Share {
     all: Arc<Memory>,
     requests: Part,
     replies: Part,
+    /// Its open calls.
+    calls: AtomicUsize,
     /// Counts pieces of what is held that came or went.
     moves: AtomicU64,
     /// Something is held.
@@ -98,6 +116,7 @@ impl Share {
     /// Begins a call, unless there are too many.
     pub fn call(self: &Arc<Self>) -> Result<Arc<Call>, Full> {
         let open = self.all.calls.fetch_add(1, Ordering::Relaxed);
+        let own = self.calls.fetch_add(1, Ordering::Relaxed);
         // Takes itself off when it is dropped, also here.
         let call = Arc::new(Call {
             share: self.clone(),
@@ -105,7 +124,8 @@ impl Share {
             messages: Mutex::default(),
             has_messages: AtomicBool::new(false),
         });
-        if open < CALLS_MAX {
+        let calls_max = self.all.calls_max;
+        if open < calls_max || (own < FEW_CALLS && open < calls_max + calls_max / 8) {
             Ok(call)
         } else {
             Err(Full)
@@ -204,6 +224,7 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.share.all.calls.fetch_sub(1, Ordering::Relaxed);
+        self.share.calls.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -249,6 +270,17 @@ mod tests {
         assert_eq!(share.call().unwrap_err(), Full);
         drop(calls);
         assert!(share.call().is_ok());
+    }
+
+    #[tokio::test]
+    async fn p6_a_flood_of_calls_leaves_some_for_other_connections() {
+        let memory = Arc::new(Memory::within(MemoryLimit::of_bytes(256 << 20)));
+        let open_all = || {
+            let share = memory.share();
+            std::iter::from_fn(|| share.call().ok()).collect::<Vec<_>>()
+        };
+        let (flood, quiet) = (open_all(), open_all());
+        assert_eq!((flood.len(), quiet.len()), (CALLS_MAX / 16, FEW_CALLS));
     }
 
     #[tokio::test(start_paused = true)]

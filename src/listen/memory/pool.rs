@@ -1,6 +1,7 @@
 //! Memory that may be held at a time: one pool for all connections, and a part of it for each.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
+use rusd_messages::MemoryLimit;
 use rusd_messages::metrics::{counters, gauges};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -36,6 +37,20 @@ pub struct Limits {
     pub part_bytes: usize,
     /// How many of one connection may wait.
     pub part_waiting: usize,
+    /// How many of all connections may wait. A connection that has none waiting may always add one.
+    pub waiting: usize,
+}
+
+impl Limits {
+    /// These bounds, for a process with this limit.
+    pub fn within(self, memory: MemoryLimit) -> Self {
+        Self {
+            bytes: memory.scale_usize(self.bytes),
+            part_bytes: memory.scale_usize(self.part_bytes),
+            part_waiting: self.part_waiting,
+            waiting: memory.scale_usize(self.waiting),
+        }
+    }
 }
 
 /// All memory of a kind.
@@ -45,6 +60,8 @@ pub struct Pool {
     units: Arc<Semaphore>,
     /// How many wait for some that others hold.
     waiting: AtomicUsize,
+    /// How many wait, also for their own part.
+    queued: AtomicUsize,
     held: IntGauge,
     refusals: IntCounter,
 }
@@ -103,6 +120,7 @@ impl Pool {
             limits,
             units: Arc::new(Semaphore::new(limits.bytes / UNIT_BYTES)),
             waiting: AtomicUsize::new(0),
+            queued: AtomicUsize::new(0),
             held: HELD.with_label_values(&[name]),
             refusals: REFUSALS.with_label_values(&[name]),
         })
@@ -129,10 +147,12 @@ impl Part {
         if let Ok(held) = self.try_take(bytes) {
             return Ok(held);
         }
-        if self.waiting.load(Ordering::Relaxed) >= self.whole.limits.part_waiting {
+        let (limits, own) = (self.whole.limits, self.waiting.load(Ordering::Relaxed));
+        let all = self.whole.queued.load(Ordering::Relaxed);
+        if own >= limits.part_waiting || (own > 0 && all >= limits.waiting) {
             return self.refuse();
         }
-        let _waiting = Waiting::new(&self.waiting);
+        let _waiting = [&self.waiting, &self.whole.queued].map(Waiting::new);
         let taken = tokio::time::timeout(patience, self.take_in_turn(bytes, sign));
         taken
             .await
@@ -213,6 +233,7 @@ mod tests {
                 bytes: 10 * KIB,
                 part_bytes: 6 * KIB,
                 part_waiting: 1,
+                waiting: 100,
             },
         )
     }
@@ -230,6 +251,22 @@ mod tests {
         assert_eq!(part.take(4 * KIB, PATIENCE, || {}).await.unwrap_err(), Full);
         drop(second);
         assert!(!part.holds_any());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn when_too_many_wait_in_all_only_a_connection_with_none_may_wait() {
+        let limits = Limits {
+            part_waiting: 100,
+            waiting: 2,
+            ..pool().limits
+        };
+        let pool = Pool::new("test", limits);
+        let (flood, quiet) = (pool.part(), pool.part());
+        let _everything = flood.try_take(10 * KIB).unwrap();
+        let mut takes =
+            [&flood, &flood, &flood, &quiet].map(|part| Box::pin(part.take(KIB, PATIENCE, || {})));
+        let is_refused = takes.each_mut().map(|take| take.now_or_never().is_some());
+        assert_eq!(is_refused, [false, false, true, false]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 //! | cell | writer | readers |
 //! |---|---|---|
 //! | [`raft_status`] | Raft | handlers, health, metrics |
+//! | [`apply_load`], a part of it | state machine | the write scheduler |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |
 //! | [`simple_tokens`] | state machine; handlers note each use | handlers |
@@ -14,6 +15,7 @@
 //! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
 //! A [`key_set`] is a part of [`watch_demand`].
 
+pub mod apply_load;
 pub mod capabilities;
 pub mod connections;
 pub mod key_set;

@@ -1,5 +1,6 @@
 //! Raft's numbers. Writer: the Raft thread. Readers: the handlers of requests, health and metrics.
 
+use super::apply_load::ApplyLoad;
 use super::moment::Moment;
 use crate::{Index, MemberId, Term};
 use rusd_proto::EtcdError;
@@ -26,6 +27,8 @@ pub struct RaftStatus {
     pub applying: Moment,
     /// When the read lease of this leader expires. Read it with [`RaftStatus::lease_index`].
     pub lease_expiry: Moment,
+    /// What becomes of committed entries. The state machine writes it.
+    pub apply_load: ApplyLoad,
 }
 
 impl RaftStatus {

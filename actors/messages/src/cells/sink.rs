@@ -39,7 +39,8 @@ const LEAST_BYTES: usize = 64 << 10;
 
 /// The part of one stream among so many in what all may hold; never more than `most_bytes`.
 pub fn part_of_one(most_bytes: usize, streams: usize) -> usize {
-    let part = (ALL_BYTES / streams.max(1)).max(LEAST_BYTES);
+    let all_bytes = crate::MemoryLimit::of_process().scale_usize(ALL_BYTES);
+    let part = (all_bytes / streams.max(1)).max(LEAST_BYTES);
     part.min(most_bytes)
 }
 

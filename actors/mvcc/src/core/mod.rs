@@ -32,7 +32,7 @@ pub use effect::{Effect, Write};
 
 use crate::Progress;
 use crate::events::{event, previous};
-use batching::{Batching, UNWRITTEN_BYTES_MAX};
+use batching::{Batching, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_MIN};
 use bytes::Bytes;
 use hub::Hub;
 use outbox::Outbox;
@@ -43,7 +43,7 @@ use rusd_messages::members::{AlarmChange, MembersChanged};
 use rusd_messages::mvcc::{CommittedEntry, Digest, EntryKind, LEASE_KEYS_MAX};
 use rusd_messages::raft::{Applied as Credits, ConfApplied};
 use rusd_messages::watch::{Committed, Compacted, Event, Lagged, RevisionEvents, WatchDemand};
-use rusd_messages::{Index, LeaseId, LiveLeases, Published, Reply, fatal};
+use rusd_messages::{Index, LeaseId, LiveLeases, MemoryLimit, Published, Reply, fatal};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::{Applied, Effect as Change, Entry, StateMachine};
@@ -68,6 +68,7 @@ pub struct Core {
     physical_compactions: Vec<Reply<ApplyResult>>,
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
+    unwritten_bytes_max: usize,
     /// The engine is being replaced, and must get nothing of this state.
     is_frozen: bool,
 }
@@ -89,8 +90,25 @@ impl Core {
             revision_unreported: false,
             physical_compactions: Vec::new(),
             withheld_through: None,
+            unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
             is_frozen: false,
         }
+    }
+
+    /// Shrinks the engine's backlog for a process with this limit.
+    #[must_use]
+    pub fn within(self, memory: MemoryLimit) -> Self {
+        let scaled = memory.scale_usize(UNWRITTEN_BYTES_MAX);
+        Self {
+            unwritten_bytes_max: scaled.max(UNWRITTEN_BYTES_MIN),
+            ..self
+        }
+    }
+
+    /// Whether the engine's backlog is over half of its bound. Bulk writers then wait before they propose, so that
+    /// credits are not withheld, which would stop every write.
+    pub fn is_engine_behind(&self) -> bool {
+        self.machine.unwritten_bytes() > self.unwritten_bytes_max / 2
     }
 
     /// The state machine, to be looked at.
@@ -356,7 +374,7 @@ impl Core {
     pub fn engine_wrote(&mut self, seq: u64, effects: &mut Vec<Effect>) {
         self.machine.wrote(seq);
         self.batching.wrote();
-        if self.machine.unwritten_bytes() <= UNWRITTEN_BYTES_MAX
+        if self.machine.unwritten_bytes() <= self.unwritten_bytes_max
             && let Some(through) = self.withheld_through.take()
         {
             effects.push(Effect::Applied(Credits { through }));
@@ -423,7 +441,7 @@ impl Core {
     /// for both its credits and its answer.
     fn credit(&mut self, at_once: bool, effects: &mut Vec<Effect>) {
         let (through, _) = self.machine.applied();
-        if !at_once && self.machine.unwritten_bytes() > UNWRITTEN_BYTES_MAX {
+        if !at_once && self.machine.unwritten_bytes() > self.unwritten_bytes_max {
             self.withheld_through = Some(through);
         } else {
             self.withheld_through = None;

@@ -88,7 +88,9 @@ impl Core {
 
     /// A sole voter proposes nothing while a write is in flight: what comes meanwhile shares the next one.
     fn can_submit(&self) -> bool {
-        self.gate.takes_proposals() && !(self.is_sole_voter() && self.in_flight.is_some())
+        self.gate.takes_proposals()
+            && self.gate.uncommitted_bytes() < self.bounds.uncommitted_bytes
+            && !(self.is_sole_voter() && self.in_flight.is_some())
     }
 
     fn submit_read_round(&mut self) {
@@ -181,7 +183,7 @@ impl Core {
         let handed = self.applying.handed_through().min(persisted);
         let log = self.gate.mut_log();
         log.release(handed, limits::TAIL_KEEP_BYTES);
-        log.release(persisted, limits::TAIL_UNAPPLIED_BYTES);
+        log.release(persisted, self.bounds.tail_unapplied_bytes);
     }
 
     fn send_what_is_persisted(&mut self, effects: &mut Vec<Effect>) {

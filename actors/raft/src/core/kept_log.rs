@@ -17,6 +17,7 @@ pub(super) struct KeptLog {
     marks: VecDeque<(u64, u64)>,
     /// Members that are sent a snapshot, or have got one and yet to go on from it.
     awaited: BTreeMap<MemberId, Awaited>,
+    pub(super) bounds: limits::Scaled,
 }
 
 struct Awaited {
@@ -58,7 +59,7 @@ impl KeptLog {
 
     /// The entry through which the log may be truncated if the backup needs the entries after `hold`.
     pub(super) fn held(&self, last: Index, hold: Index) -> u64 {
-        let bound = self.bound(last, limits::BACKUP_ENTRIES_MAX, limits::BACKUP_BYTES_MAX);
+        let bound = self.bound(last, self.bounds.backup_entries, limits::BACKUP_BYTES_MAX);
         hold.0.max(bound)
     }
 
@@ -98,7 +99,7 @@ impl KeptLog {
         slowest: Index,
         matched: impl Fn(MemberId) -> Option<Index>,
     ) -> Index {
-        let lag = self.bound(last, limits::LAG_ENTRIES_MAX, limits::LAG_BYTES_MAX);
+        let lag = self.bound(last, self.bounds.lag_entries, limits::LAG_BYTES_MAX);
         // With its snapshot a member is still a whole transfer behind: it is awaited until the usual bound covers it.
         self.awaited.retain(|member, awaited| {
             matched(*member).is_some_and(|matched| {
@@ -109,7 +110,7 @@ impl KeptLog {
         let mut through = needed.0.min(slowest.0.max(lag));
         let present = self.awaited.values().filter(|awaited| !awaited.has_left);
         if let Some(beyond) = present.map(|awaited| awaited.beyond).min() {
-            let bound = self.bound(last, limits::SENDING_ENTRIES_MAX, limits::SENDING_BYTES_MAX);
+            let bound = self.bound(last, self.bounds.sending_entries, limits::SENDING_BYTES_MAX);
             through = through.min(beyond.max(bound));
         }
         Index(through)

@@ -61,7 +61,7 @@ use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
     EnginePersisted, IsInSync, Propose, ProposeChange, ReadIndex, TransferLeader,
 };
-use rusd_messages::{Index, MemberId, RaftStatus, Reply, RoleChanged, Term};
+use rusd_messages::{Index, MemberId, MemoryLimit, RaftStatus, Reply, RoleChanged, Term};
 use rusd_proto::{EtcdError, RequestKind};
 use snapshot::Install;
 use std::sync::Arc;
@@ -96,6 +96,7 @@ struct Transfer {
 /// See the module.
 pub struct Core {
     config: CoreConfig,
+    bounds: limits::Scaled,
     gate: Gate,
     status: Arc<RaftStatus>,
     now_ms: u64,
@@ -174,6 +175,7 @@ impl Core {
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
             config,
+            bounds: limits::Scaled::default(),
             gate,
             status,
             now_ms: 0,
@@ -204,6 +206,12 @@ impl Core {
             awaits_admission: false,
             lost: None,
         })
+    }
+
+    /// Shrinks the bounds on held proposals, cached entries and the retained log for a process with this limit.
+    pub fn limit_memory(&mut self, memory: MemoryLimit) {
+        self.bounds = limits::Scaled::new(memory);
+        self.kept_log.bounds = self.bounds;
     }
 
     /// Takes a proposal of this member, or answers why not. One whose caller has gone meanwhile is not made any more.
@@ -258,7 +266,7 @@ impl Core {
         let gap = self.gate.committed().0.saturating_sub(self.applied.0);
         let too_many = gap > limits::APPLY_GAP_MAX && !self.has_priority(proposal, gap)
             || self.proposals.waiting() >= limits::WAITING_MAX
-            || self.proposals.held_bytes() >= limits::HELD_BYTES_MAX;
+            || self.proposals.held_bytes() >= self.bounds.held_bytes;
         too_many.then_some(EtcdError::TooManyRequests)
     }
 

@@ -224,6 +224,11 @@ impl Gate {
             && raft.uncommitted_size() < limits::UNCOMMITTED_BYTES_MAX
     }
 
+    /// Bytes that this leader has appended and not committed.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.raft().uncommitted_size()
+    }
+
     /// Whether a change of the membership would be taken now: raft-rs puts nothing in the place of one that comes while
     /// another is under way. Other members sort that out as leaders.
     pub(crate) fn takes_change(&self) -> bool {

@@ -1,0 +1,64 @@
+//! The memory limit of the process, from which the bounds of pools and queues follow.
+
+use std::sync::OnceLock;
+
+/// With this much memory, every bound has its full size. All full sizes together are about three quarters of it.
+const AMPLE_BYTES: u64 = 4 << 30;
+
+static OF_PROCESS: OnceLock<MemoryLimit> = OnceLock::new();
+
+/// How much memory the process may use. Shells read it with [`MemoryLimit::of_process`] and pass it to their cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimit(Option<u64>);
+
+impl MemoryLimit {
+    /// No limit is known: every bound has its full size.
+    pub const NONE: Self = Self(None);
+    /// The smallest limit that a member is meant to run in. Bounds shrink no further below it.
+    pub const BYTES_MIN: u64 = 128 << 20;
+
+    /// A limit of so many bytes.
+    pub const fn of_bytes(bytes: u64) -> Self {
+        Self(Some(bytes))
+    }
+
+    /// The limit that was installed, if any.
+    pub fn of_process() -> Self {
+        OF_PROCESS.get().copied().unwrap_or_default()
+    }
+
+    /// Makes this the limit of the process, unless it has one. Call it before the actors start.
+    pub fn install(self) {
+        OF_PROCESS.get_or_init(|| self);
+    }
+
+    /// The limit, if it is known.
+    pub fn bytes(self) -> Option<u64> {
+        self.0
+    }
+
+    /// Shrinks a bound in proportion to the limit. `full` is its size with 4 GiB or more.
+    pub fn scale(self, full: u64) -> u64 {
+        let bytes = self.0.unwrap_or(AMPLE_BYTES);
+        let mebibytes = bytes.clamp(Self::BYTES_MIN, AMPLE_BYTES) >> 20;
+        full.saturating_mul(mebibytes) / (AMPLE_BYTES >> 20)
+    }
+
+    /// As [`scale`](Self::scale).
+    pub fn scale_usize(self, full: usize) -> usize {
+        usize::try_from(self.scale(full as u64)).unwrap_or(full)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounds_follow_the_limit_between_128_mib_and_4_gib() {
+        let scaled = [0, 128, 256, 1024, 4096, 1 << 20]
+            .map(|mebibytes: u64| MemoryLimit::of_bytes(mebibytes << 20).scale(512 << 20) >> 20);
+        assert_eq!(scaled, [16, 16, 32, 128, 512, 512]);
+        assert_eq!(MemoryLimit::NONE.scale_usize(100_000), 100_000);
+    }
+}
