@@ -5,6 +5,7 @@ use super::auth::Authorizer;
 use super::cluster::Cluster;
 use super::cold_reads;
 use super::consensus::Consensus;
+use super::fairness::Weight;
 use super::range_stream::Chunks;
 use super::reading::{Readers, Step};
 use super::slow::{self, Described};
@@ -86,7 +87,8 @@ impl Api {
             validate::put(&request)?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
-            auth.consensus().propose_for(&who, request, None).await
+            let weight = Weight::of_put(&request);
+            self.propose_in_turn(caller, &who, weight, request).await
         });
         self.unary(Rpc::Put, caller, asked, answer).await
     }
@@ -104,7 +106,8 @@ impl Api {
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.delete(&request)).await?;
             let cost_ns = cost::delete_ns(&**self.context.views.peek(), &request);
-            self.propose_costing(caller, &who, cost_ns, request).await
+            let weight = Weight::of_delete(&request, cost_ns);
+            self.propose_in_turn(caller, &who, weight, request).await
         })
         .await
     }
@@ -133,7 +136,8 @@ impl Api {
             self.check_txn_for_mode(caller, &request).await?;
             let cost_ns = cost::txn_ns(&**self.context.views.peek(), &request)?;
             let wrapped = Cluster::of(&self.context).fit_txn(&mut request)?;
-            let mut response = self.propose_costing(caller, &who, cost_ns, request).await?;
+            let weight = Weight::of_txn(&request, cost_ns);
+            let mut response = self.propose_in_turn(caller, &who, weight, request).await?;
             wrapped.undo(&mut response);
             operations::count_compares(compares, response.succeeded);
             Ok(response)

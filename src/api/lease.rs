@@ -4,6 +4,7 @@ use super::admission::Quota;
 use super::auth::Authorizer;
 use super::consensus::Consensus;
 use super::context::{answered, ask, refused, unfailing};
+use super::fairness::Weight;
 use super::metrics::Received;
 use super::{Answers, Api, Caller, Rpc};
 use bytes::Bytes;
@@ -48,7 +49,8 @@ impl Api {
             if request.id == 0 {
                 request.id = choose_id();
             }
-            auth.consensus().propose_for(&who, request, None).await
+            self.propose_in_turn(caller, &who, Weight::LEASE_GRANT, request)
+                .await
         })
         .await
     }
@@ -64,7 +66,8 @@ impl Api {
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.authenticated()).await?;
             self.check_revoke_for_mode(caller, request.id).await?;
-            auth.consensus().propose_for(&who, request, None).await
+            self.propose_in_turn(caller, &who, Weight::LEASE_REVOKE, request)
+                .await
         })
         .await
     }

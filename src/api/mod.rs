@@ -7,6 +7,7 @@
 //!                          +- auth       who calls, and whether they may
 //!                          +- observed   audit log, traces
 //!                          +- admission  quota
+//!                          +- fairness   writes, in turns
 //!                          +- reading    large reads, in turns      \
 //!                          +- costly     costly writes, in turns     |
 //!                          +- proposal   through the log             > the actors
@@ -56,6 +57,7 @@ pub mod context;
 mod costly;
 mod downgrade;
 pub mod durations;
+pub mod fairness;
 pub mod health;
 pub(crate) mod insight;
 pub mod kv;
@@ -100,6 +102,7 @@ pub struct Api {
     streams: watch::Streams,
     snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
+    write_gate: Arc<fairness::Gate>,
     modes: rusd_state::ModeView,
     usage: usage::Usage,
 }
@@ -108,7 +111,9 @@ impl Api {
     /// Over what requests share.
     pub fn new(mut context: Context) -> Self {
         context.guard.connect(&context.proposer, context.clock);
+        let memory = rusd_messages::MemoryLimit::of_process();
         Self {
+            write_gate: fairness::Gate::new(context.raft.clone(), memory),
             context: Arc::new(context),
             insight: insight::Insight::default(),
             streams: watch::Streams::default(),

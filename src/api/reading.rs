@@ -1,14 +1,16 @@
 //! Reads that are more than a moment's work. The threads of the requests do not do them: readers do, a slice at a time,
-//! in turns with the reads of other connections, and only while somebody waits for the answer.
+//! in turns with the reads of other clients and connections,
+//! and only while somebody waits for the answer.
 
-use super::Caller;
+use super::auth::Authorizer;
 use super::context::{ask, reply_or_fatal};
-use rusd_messages::Port;
+use super::{Caller, ClientKey};
 use rusd_messages::reader::{Read, ReaderId, Slice};
+use rusd_messages::{MemoryLimit, Port, Seldom};
 use rusd_proto::EtcdError;
 use rusd_state::KvError;
 use rusd_storage::{At, Budget, ReadView, Views};
-use std::sync::Arc;
+use std::sync::LazyLock;
 
 /// What a slice of a read came to.
 pub(super) enum Step<T> {
@@ -25,14 +27,26 @@ impl<T> Step<T> {
     }
 }
 
-/// Whose turns a caller takes: its connection's. The address of that in memory names it for as long as it has calls.
-pub(super) fn reader(caller: &Caller) -> ReaderId {
-    ReaderId(Arc::as_ptr(&caller.peer) as u64)
+/// Continues a read, unless its response has grown beyond half of the memory limit.
+fn more<T>(held_bytes: u64, memory: MemoryLimit) -> Slice<T> {
+    static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
+    let Some(limit_bytes) = memory.bytes().filter(|limit| held_bytes > limit / 2) else {
+        return Slice::More { held_bytes };
+    };
+    if let Some(times) = LOGGED.due("too large", 1) {
+        tracing::warn!(
+            limit_bytes,
+            times,
+            "rejected a read whose response exceeds half of the memory limit. Read in pages, or raise the limit"
+        );
+    }
+    Slice::Done(Err(EtcdError::TooManyRequests))
 }
 
 handles! {
     /// The reader threads, and the views that they read.
     Readers<'a>(context) {
+        auth: Authorizer<'a> = Authorizer::of(context),
         views: &'a Views = &context.views,
         read: &'a Port<Read> = &context.ports.read,
     }
@@ -45,13 +59,15 @@ impl Readers<'_> {
         caller: &Caller,
         mut step: impl FnMut(&Budget) -> Result<Step<T>, KvError> + Send + 'static,
     ) -> Result<T, EtcdError> {
-        let reader = reader(caller);
+        let key = ClientKey::of(caller, self.auth().user_of(caller).as_deref());
+        let (reader, memory) = (ReaderId(key.connection.0), MemoryLimit::of_process());
         let slice = move |budget_ns| match step(&Budget::of_ns(budget_ns)) {
             Ok(Step::Done(answer)) => Slice::Done(Ok(answer)),
-            Ok(Step::More(held_bytes)) => Slice::More { held_bytes },
+            Ok(Step::More(held_bytes)) => more(held_bytes, memory),
             Err(error) => Slice::Done(Err(reply_or_fatal(error))),
         };
-        ask(self.read(), |reply| Read::new(reader, reply, slice)).await
+        let read = |reply| Read::new(reader, reply, slice).for_client(key.client.0);
+        ask(self.read(), read).await
     }
 
     /// Has something read in turns from one view: the newest when the first turn comes. Compaction spares it from `at`
@@ -190,6 +206,17 @@ mod tests {
         let chunk = async { stream.next().await.unwrap() };
         let (slices, answer) = self::slices(&world, chunk).await;
         assert!(slices == 1 && answer.is_ok());
+    }
+
+    #[test]
+    fn a_response_may_take_half_of_the_memory_limit() {
+        let continues = |bytes| {
+            matches!(
+                more::<()>(bytes, MemoryLimit::of_bytes(100)),
+                Slice::More { .. }
+            )
+        };
+        assert_eq!([continues(50), continues(51)], [true, false]);
     }
 
     #[tokio::test]

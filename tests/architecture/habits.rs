@@ -35,6 +35,7 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 #[rustfmt::skip]
 const TIMERS: &[(&str, usize, &str)] = &[
     ("src/api/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
+    ("src/api/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/leader.rs", 3, "one request waits for a leader, until its deadline"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
     ("src/api/watch.rs", 1, "one stream that requires a leader checks for one"),

@@ -2,8 +2,7 @@
 
 use super::{Authorizer, Tokens};
 use crate::api::context::ask;
-use crate::api::reading::reader;
-use crate::api::{Caller, PeerAddress};
+use crate::api::{Caller, ConnectionId, PeerAddress};
 use rusd_messages::Reply;
 use rusd_messages::auth::{HashPassword, Login, Password, ReloadKeys, Source};
 use rusd_proto::EtcdError;
@@ -63,12 +62,13 @@ impl Authorizer<'_> {
     }
 }
 
+/// The client key of a caller who has not logged in yet.
 fn source(caller: &Caller) -> Source {
     Source {
         address: match caller.peer.address {
             PeerAddress::Tcp(address) => Some(address.ip()),
             PeerAddress::Unix(_) | PeerAddress::Member => None,
         },
-        connection: reader(caller).0,
+        connection: ConnectionId::of(caller).0,
     }
 }

@@ -1,0 +1,293 @@
+//! The shell of the scheduler: its lock, its clock, and the wake-ups of waiting writes.
+
+use super::cost::{KEY_COST, Weight};
+use super::metrics::METRICS;
+use super::pressure::Pressure;
+use super::{Bounds, Sample, Scheduler, Ticket};
+use crate::api::ClientKey;
+use rusd_messages::{MemoryLimit, RaftStatus};
+use rusd_proto::EtcdError;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// The bounds of a member with ample memory. The places are three quarters of the open calls.
+const BOUNDS: Bounds = Bounds {
+    window_max: 32 << 20,
+    places: 75_000,
+};
+/// While writes wait, the scheduler gets the time this often. An idle or uncontended member has no timer.
+const TICK: Duration = Duration::from_millis(5);
+
+#[derive(Debug)]
+struct State {
+    scheduler: Scheduler<oneshot::Sender<Ticket>>,
+    is_ticking: bool,
+}
+
+/// Every scheduled write passes it.
+#[derive(Debug)]
+pub(in crate::api) struct Gate {
+    state: Mutex<State>,
+    raft: Arc<RaftStatus>,
+    pressure: Pressure,
+    started: Instant,
+    /// The wall-clock time at `started`.
+    started_us: u64,
+}
+
+impl Gate {
+    pub(in crate::api) fn new(raft: Arc<RaftStatus>, memory: MemoryLimit) -> Arc<Self> {
+        let scheduler = Scheduler::new(Bounds {
+            window_max: memory.scale(BOUNDS.window_max),
+            places: memory.scale(BOUNDS.places),
+        });
+        METRICS.publish(scheduler.status());
+        Arc::new(Self {
+            state: Mutex::new(State {
+                scheduler,
+                is_ticking: false,
+            }),
+            raft,
+            pressure: Pressure::new(memory),
+            started: Instant::now(),
+            started_us: UNIX_EPOCH.elapsed().map_or(0, micros),
+        })
+    }
+
+    /// Admits a write if there is no contention.
+    pub(super) fn try_enter(&self, weight: Weight) -> Option<Pass<'_>> {
+        let is_held = self.is_held();
+        let ticket = self.lock().scheduler.admit(weight.cost, is_held)?;
+        Some(self.pass(ticket))
+    }
+
+    /// Waits for the turn of a write. The caller sets the timeout.
+    pub(super) async fn enter(
+        self: &Arc<Self>,
+        key: ClientKey,
+        weight: Weight,
+    ) -> Result<Pass<'_>, EtcdError> {
+        let arrived_us = self.now_us();
+        self.check_memory(weight)?;
+        let mut waiter = {
+            let mut state = self.lock();
+            state.scheduler.tick(arrived_us);
+            if let Some(ticket) = state.scheduler.admit_express(key, weight.cost) {
+                drop(state);
+                return Ok(self.pass(ticket));
+            }
+            let (sender, turn) = oneshot::channel();
+            if state.scheduler.enqueue(key, weight.cost, sender).is_err() {
+                METRICS.refused_by_queue.inc();
+                return Err(EtcdError::TooManyRequests);
+            }
+            let is_ticking = std::mem::replace(&mut state.is_ticking, true);
+            self.give_turns(state);
+            if !is_ticking {
+                tokio::spawn(Ticker(Some(self.clone())).run());
+            }
+            Waiter { gate: self, turn }
+        };
+        let ticket = (&mut waiter.turn).await.map_err(|_| EtcdError::Stopped)?;
+        let waited_us = self.now_us().saturating_sub(arrived_us);
+        METRICS.waited.observe(waited_us as f64 / 1e6);
+        Ok(self.pass(ticket))
+    }
+
+    /// Rejects a write that adds data if memory has run out.
+    pub(super) fn check_memory(&self, weight: Weight) -> Result<(), EtcdError> {
+        self.pressure.refresh(self.now_us());
+        if weight.grows && self.pressure.refuses_writes() {
+            METRICS.refused_by_memory.inc();
+            return Err(EtcdError::TooManyRequests);
+        }
+        Ok(())
+    }
+
+    fn pass(&self, ticket: Ticket) -> Pass<'_> {
+        Pass {
+            gate: self,
+            proposed_us: ticket.is_timed().then(|| self.now_us()),
+            ticket: Some(ticket),
+        }
+    }
+
+    fn finish(&self, ticket: Ticket, sample: Option<Sample>) {
+        let mut state = self.lock();
+        state.scheduler.finish(ticket, sample);
+        self.give_turns(state);
+    }
+
+    /// Wakes the writes that may be proposed. The lock is not held during a wake-up, which can be a system call.
+    fn give_turns<'a>(&'a self, mut state: MutexGuard<'a, State>) {
+        let is_held = self.is_held();
+        while let Some((caller, ticket)) = state.scheduler.next(is_held, |it| !it.is_closed()) {
+            drop(state);
+            let sent = caller.send(ticket);
+            state = self.lock();
+            if let Err(unused) = sent {
+                state.scheduler.finish(unused, None);
+            }
+        }
+    }
+
+    fn is_held(&self) -> bool {
+        self.raft.apply_load.is_engine_behind() || self.pressure.holds_writes()
+    }
+
+    fn now_us(&self) -> u64 {
+        self.started_us + micros(self.started.elapsed())
+    }
+
+    /// A panic ends the process, so nobody finds the lock poisoned.
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(0)
+}
+
+/// Ticks until no write waits. If its runtime drops it before that, the next waiting write starts another.
+struct Ticker(Option<Arc<Gate>>);
+
+impl Ticker {
+    async fn run(mut self) {
+        while let Some(gate) = self.0.clone() {
+            tokio::time::sleep(TICK).await;
+            let now_us = gate.now_us();
+            gate.pressure.refresh(now_us);
+            let mut state = gate.lock();
+            state.scheduler.tick(now_us);
+            let status = state.scheduler.status();
+            METRICS.publish(status);
+            if status.waiting == 0 {
+                state.is_ticking = false;
+                self.0 = None;
+            }
+            gate.give_turns(state);
+        }
+    }
+}
+
+impl Drop for Ticker {
+    fn drop(&mut self) {
+        if let Some(gate) = &self.0 {
+            gate.lock().is_ticking = false;
+        }
+    }
+}
+
+/// A waiting write. If it is canceled just after its turn has come, it returns the ticket.
+struct Waiter<'a> {
+    gate: &'a Gate,
+    turn: oneshot::Receiver<Ticket>,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.turn.close();
+        if let Ok(unused) = self.turn.try_recv() {
+            self.gate.finish(unused, None);
+        }
+    }
+}
+
+/// An admitted write. Dropping it without [`Pass::finish`] means that its caller has gone.
+pub(super) struct Pass<'a> {
+    gate: &'a Gate,
+    ticket: Option<Ticket>,
+    proposed_us: Option<u64>,
+}
+
+impl Pass<'_> {
+    /// The write has its reply. A failure says nothing about commit latency, because it may come at once.
+    pub(super) fn finish(mut self, has_succeeded: bool) {
+        let gate = self.gate;
+        let sample = self.proposed_us.filter(|_| has_succeeded).map(|since_us| {
+            let (now_us, load) = (gate.now_us(), &gate.raft.apply_load);
+            gate.pressure.refresh(now_us);
+            Sample {
+                now_us,
+                latency_us: now_us.saturating_sub(since_us),
+                applied_cost: load.bytes() + load.entries() * KEY_COST,
+            }
+        });
+        if let Some(ticket) = self.ticket.take() {
+            gate.finish(ticket, sample);
+        }
+    }
+}
+
+impl Drop for Pass<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            let now_us = self.gate.now_us();
+            self.gate.lock().scheduler.abandon(ticket, now_us);
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::api::{ClientId, ConnectionId};
+    use futures_util::FutureExt;
+
+    const KEY: ClientKey = ClientKey {
+        client: ClientId(1),
+        connection: ConnectionId(1),
+    };
+    /// More than the initial window.
+    const LARGE: Weight = Weight {
+        cost: 1 << 20,
+        apply_ns: 0,
+        grows: true,
+    };
+
+    fn gate(memory: MemoryLimit) -> Arc<Gate> {
+        Gate::new(Arc::default(), memory)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_is_canceled_at_its_turn_passes_the_turn_on() {
+        let gate = gate(MemoryLimit::NONE);
+        let first = gate.try_enter(LARGE).unwrap();
+        let [mut second, mut third] = [(); 2].map(|()| Box::pin(gate.enter(KEY, LARGE)));
+        assert!(second.as_mut().now_or_never().is_none());
+        assert!(third.as_mut().now_or_never().is_none());
+        first.finish(false);
+        assert!(third.as_mut().now_or_never().is_none());
+        drop(second);
+        third.now_or_never().unwrap().unwrap().finish(false);
+        assert_eq!(gate.lock().scheduler.status().in_flight, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn held_writes_resume_when_the_engine_has_caught_up_and_then_the_timer_stops() {
+        let gate = gate(MemoryLimit::NONE);
+        gate.raft.apply_load.set_engine_behind(true);
+        assert!(gate.try_enter(LARGE).is_none());
+        let mut held = Box::pin(gate.enter(KEY, LARGE));
+        assert!(tokio::time::timeout(4 * TICK, &mut held).await.is_err());
+        gate.raft.apply_load.set_engine_behind(false);
+        let resumed = tokio::time::timeout(2 * TICK, held).await;
+        resumed.unwrap().unwrap().finish(true);
+        let stopped = tokio::time::timeout(4 * TICK, std::future::pending::<()>()).await;
+        assert!(stopped.is_err() && !gate.lock().is_ticking);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test(start_paused = true)]
+    async fn without_memory_only_writes_that_add_nothing_are_admitted() {
+        let gate = gate(MemoryLimit::of_bytes(1));
+        let refused = gate.enter(KEY, Weight::LEASE_GRANT).await;
+        assert_eq!(refused.err(), Some(EtcdError::TooManyRequests));
+        assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
+        assert!(gate.enter(KEY, Weight::LEASE_REVOKE).await.is_ok());
+    }
+}
