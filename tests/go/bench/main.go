@@ -4,6 +4,7 @@
 //	                engines, and writes a table and a chart
 //	bench soak      runs a long mixed load and fails on a stall
 //	bench starve    watches small calls while a few clients make expensive ones
+//	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
@@ -27,7 +28,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|cluster|backup|scale|cost|usage|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|backup|scale|cost|usage|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -38,6 +39,8 @@ func main() {
 		err = soak(os.Args[2:])
 	case "starve":
 		err = starve(os.Args[2:])
+	case "isolation":
+		err = isolation(os.Args[2:])
 	case "cluster":
 		err = clusters(os.Args[2:])
 	case "backup":
