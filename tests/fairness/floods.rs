@@ -8,8 +8,8 @@ async fn a_flood_of_large_puts_waits_in_turns_and_every_put_is_applied() {
     const PUTS: i64 = 200;
     let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &Options::args(&["--memory-limit=256MiB"]));
-    let sized = server.wait_for_log("sized the storage engine's cache");
-    assert!(sized.contains("268435456"), "{sized}");
+    let has_limit = |line: &String| line.contains("engine's cache") && line.contains("268435456");
+    assert!(server.log_so_far().iter().any(has_limit));
     let (flooder, mut quiet) = (server.client().await, server.client().await);
     let flood = join_all((0..PUTS).map(|n| {
         let mut client = flooder.clone();
