@@ -483,3 +483,56 @@ async fn what_is_replayed_is_what_was() {
         assert_eq!(client.leases().await.unwrap().leases().len(), 1);
     }
 }
+
+/// From 32 MiB on a start loads the stored key index. It reads no value, so the scrub finds the damage.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_member_starts_from_its_index_and_is_rebuilt_after_a_scrub_finds_damage() {
+    const VALUES: usize = 34;
+    let value = |n: usize| format!("value-{n:02}-{}", "x".repeat(1 << 20));
+    let directory = tempfile::tempdir().unwrap();
+    let (data_dir, options) = (directory.path(), options("redb", "24h"));
+    let mut server = Server::start(data_dir, &options);
+    let mut client = server.client().await;
+    let lease = client.lease_grant(3600, None).await.unwrap().id();
+    let leased = || Some(etcd_client::PutOptions::new().with_lease(lease));
+    for (key, options) in [("kept", leased()), ("freed", leased()), ("freed", None)] {
+        client.put(key, "v", options).await.unwrap();
+    }
+    for n in 0..VALUES {
+        client.put(n.to_string(), value(n), None).await.unwrap();
+    }
+    client.maintenance_client().defragment().await.unwrap();
+    client.put("last", "v", leased()).await.unwrap();
+    server.kill();
+
+    let mut server = Server::start(data_dir, &options);
+    assert!(server.log.join("\n").contains("loaded the key index"));
+    let with_keys = Some(etcd_client::LeaseTimeToLiveOptions::new().with_keys());
+    let mut client = server.client().await;
+    let found = client.lease_time_to_live(lease, with_keys).await.unwrap();
+    assert_eq!(found.keys(), [b"kept", b"last"]);
+    server.stop();
+
+    let file = data_file(&live(data_dir));
+    let mut bytes = fs::read(&file).unwrap();
+    // Each value is at the start of a page.
+    for page in bytes.chunks_mut(4096) {
+        if page[..page.len().min(100)]
+            .windows(9)
+            .any(|found| found == b"value-03-")
+        {
+            page[200] ^= 1;
+        }
+    }
+    fs::write(file, bytes).unwrap();
+    let (code, log) = refused(data_dir, &options);
+    assert_eq!(code, Some(1), "{log}");
+    for part in ["loaded the key index", "verifying the storage", "checksum"] {
+        assert!(log.contains(part), "{part}: {log}");
+    }
+
+    let server = Server::start(data_dir, &options);
+    assert!(server.log.join("\n").contains("rebuilt the storage"));
+    let found = server.client().await.get("3", None).await.unwrap();
+    assert!(found.kvs()[0].value() == value(3).as_bytes());
+}

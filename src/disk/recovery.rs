@@ -21,7 +21,7 @@ use rusd_storage::engine::{
     Checkpoint, Engine, EngineDir, EngineError, EngineOptions, Replacement, caught, forget,
     forget_damage,
 };
-use rusd_storage::{MvccOptions, MvccStore};
+use rusd_storage::{MvccOptions, MvccStore, StorageResult};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
@@ -77,7 +77,7 @@ pub(super) fn open(
     options: &EngineOptions,
     log: &LogSpan<'_>,
 ) -> Result<Opened, RecoveryError> {
-    let (damage, old) = match open_live(base, options)? {
+    let (damage, old) = match open_live_by(base, options, MvccStore::open_indexed)? {
         Ok(opened) => {
             let (applied, _) = opened.machine.applied();
             if applied.0 >= log.begins_after {
@@ -184,17 +184,28 @@ pub(super) fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, Engine
     })
 }
 
-/// Opens what is live; what is wrong with it is the inner error.
+/// How the store in an engine is opened: from all of its records, or from its stored key index.
+type OpenStore = fn(Arc<dyn Engine>, MvccOptions) -> StorageResult<MvccStore>;
+
+/// Opens what is live, and reads all of it; what is wrong with it is the inner error.
 pub(super) fn open_live(
     base: &Path,
     options: &EngineOptions,
+) -> Result<Result<Opened, String>, RecoveryError> {
+    open_live_by(base, options, MvccStore::open)
+}
+
+fn open_live_by(
+    base: &Path,
+    options: &EngineOptions,
+    open_store: OpenStore,
 ) -> Result<Result<Opened, String>, RecoveryError> {
     let engines = match EngineDir::open(base, options) {
         Err(error) if error.is_rebuild() => return Ok(Err(error.to_string())),
         engines => engines?,
     };
     let engine = engines.engine();
-    Ok(match read(&engine)? {
+    Ok(match read_by(&engine, open_store)? {
         Ok(machine) => Ok(Opened { engines, machine }),
         Err(damage) => {
             let dir = engines.engine_dir();
@@ -211,8 +222,15 @@ pub(super) fn open_live(
 pub(super) fn read(
     engine: &Arc<dyn Engine>,
 ) -> Result<Result<StateMachine, String>, RecoveryError> {
+    read_by(engine, MvccStore::open)
+}
+
+fn read_by(
+    engine: &Arc<dyn Engine>,
+    open_store: OpenStore,
+) -> Result<Result<StateMachine, String>, RecoveryError> {
     let read = caught(|| {
-        let store = MvccStore::open(engine.clone(), MvccOptions::default())?;
+        let store = open_store(engine.clone(), MvccOptions::default())?;
         StateMachine::open(store)
     });
     match read {

@@ -172,9 +172,9 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Takes over a store, and reads leases, alarms, members and users from its engine.
-    pub fn open(store: MvccStore) -> Result<Self, StateError> {
+    pub fn open(mut store: MvccStore) -> Result<Self, StateError> {
         let engine = store.engine();
-        let leases = Leases::load(&*engine)?;
+        let leases = Leases::load(&*engine, store.take_leased_keys())?;
         let alarms = Alarms::load(&*engine)?;
         let members = Members::load(&*engine)?;
         let auth = Arc::new(Auth::load(&*engine)?);

@@ -120,6 +120,7 @@ const SHELLS: &[&str] = &[
     "actors/mvcc/src/engine/mod.rs",
     "actors/mvcc/src/engine/install.rs",
     "actors/mvcc/src/engine/persist.rs",
+    "actors/mvcc/src/engine/scrub.rs",
     "actors/mvcc/src/engine/thread.rs",
     "actors/mvcc/src/lib.rs",
     "actors/mvcc/src/metrics.rs",

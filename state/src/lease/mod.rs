@@ -23,7 +23,7 @@ use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
-use rusd_storage::mvcc::Snapshot;
+use rusd_storage::mvcc::{LeasedKeys, Snapshot};
 use rusd_storage::{BulkDelete, Change, ChangeKind, MvccStore, TxnEnd};
 
 use crate::error::StateError;
@@ -323,8 +323,11 @@ impl Leases {
     }
 
     /// Reads the leases, and gathers the attachments from the history of records, whose last word on a key counts. The
-    /// history is only read if there are leases.
-    pub(crate) fn load(engine: &dyn Engine) -> Result<Self, StateError> {
+    /// history is only read if there are leases, and the stored key index has not supplied `leased`.
+    pub(crate) fn load(
+        engine: &dyn Engine,
+        leased: Option<LeasedKeys>,
+    ) -> Result<Self, StateError> {
         let mut leases = Self::default();
         let mut failure = None;
         let (start, end) = Tree::Lease.range();
@@ -356,7 +359,11 @@ impl Leases {
         if let Some(failure) = failure {
             return Err(failure);
         }
-        if !leases.is_empty() {
+        if let Some(leased) = leased {
+            for (key, lease) in leased {
+                leases.attach(&key, lease);
+            }
+        } else if !leases.is_empty() {
             leases.gather_attachments(engine)?;
         }
         Ok(leases)

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineStats, Tally, Visit, WriteBatch, files,
+    Capabilities, Direction, Engine, EngineError, EngineStats, IndexFiles, Tally, Visit,
+    WriteBatch, files,
 };
 
 const FILE: &str = "DAMAGED";
@@ -73,6 +74,10 @@ impl<E: Engine> Engine for Marking<E> {
 
     fn tally(&self) -> Option<Tally> {
         self.inner.tally()
+    }
+
+    fn index_files(&self) -> Option<&IndexFiles> {
+        self.inner.index_files()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -48,6 +48,8 @@ mod dir;
 mod error;
 mod files;
 mod format;
+mod frames;
+mod index_files;
 mod memory;
 mod misses;
 mod opening;
@@ -78,6 +80,8 @@ pub use dir::{
 pub use error::EngineError;
 pub use files::replace as replace_file;
 use format::Layout;
+pub(crate) use index_files::IndexEntry;
+pub use index_files::{IndexFiles, IndexPolicy};
 pub use memory::{Faults, Memory};
 pub use misses::{WaitHook, missed_recently, set_wait_hook};
 pub use opening::{caught, opening};
@@ -234,6 +238,11 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
+    /// The key index that it keeps on disk once it is large; `None` if it cannot verify what it reads.
+    fn index_files(&self) -> Option<&IndexFiles> {
+        None
+    }
+
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
@@ -302,10 +311,19 @@ fn load_in_batches(
 
 /// Opens the engine in `dir`, creating both if they are absent.
 pub fn open(dir: &Path, options: &EngineOptions) -> Result<Arc<dyn Engine>, EngineError> {
+    open_with(dir, options, IndexPolicy::default())
+}
+
+/// As [`open`], with other sizes for the key index on disk.
+pub fn open_with(
+    dir: &Path,
+    options: &EngineOptions,
+    index: IndexPolicy,
+) -> Result<Arc<dyn Engine>, EngineError> {
     let name = options.kind.name();
     std::fs::create_dir_all(dir).map_err(|error| EngineError::io(name, dir, "create", &error))?;
     let found = format::check(dir, options.kind)?;
-    let engine = open_files(dir, options, found)?;
+    let engine = open_files(dir, options, found, index)?;
     if found != Some(Layout::Current) {
         format::mark(dir, options.kind)?;
     }
@@ -332,18 +350,23 @@ fn open_files(
     dir: &Path,
     options: &EngineOptions,
     found: Option<Layout>,
+    index: IndexPolicy,
 ) -> Result<Arc<dyn Engine>, EngineError> {
     let exists = found.is_some();
     match options.kind {
         EngineKind::Sled => {
             let engine = sled::Sled::open(dir, options, exists)?;
-            guarded(Packed::new(engine, dir), dir, found)
+            // Only a scan of all records shows that sled has fallen back to an older page.
+            guarded(Packed::new(engine, dir), dir, found, None)
         }
         EngineKind::Redb => {
             let engine = redb::Redb::open(dir, options, exists)?;
-            guarded(Packed::new(engine, dir), dir, found)
+            guarded(Packed::new(engine, dir), dir, found, Some(index))
         }
-        EngineKind::Store => guarded(store::Store::open(dir, options, exists)?, dir, found),
+        EngineKind::Store => {
+            let engine = store::Store::open(dir, options, exists)?;
+            guarded(engine, dir, found, Some(index))
+        }
         EngineKind::Memory => Ok(Arc::new(Memory::new())),
     }
 }
@@ -353,6 +376,7 @@ fn guarded<E: Engine>(
     engine: E,
     dir: &Path,
     found: Option<Layout>,
+    index: Option<IndexPolicy>,
 ) -> Result<Arc<dyn Engine>, EngineError> {
     // A damaged engine is never dropped. Ending it means to write, which it may do wrong, or panic at while it unwinds,
     // and that would end the process.
@@ -369,7 +393,7 @@ fn guarded<E: Engine>(
         Some(Layout::Current) | None => Counted::stored(&*engine, dir),
     });
     let counted = counted.map_err(|panic| EngineError::rebuild(engine.name(), dir, panic))??;
-    let tallied = Tallied::new(ManuallyDrop::into_inner(engine), dir, counted);
+    let tallied = Tallied::new(ManuallyDrop::into_inner(engine), dir, counted, index);
     Ok(Arc::new(Marking::new(tallied, dir)))
 }
 

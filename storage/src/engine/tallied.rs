@@ -10,6 +10,8 @@
 //!
 //! A record that is overwritten or removed is read first, to be taken back. Appends to `kv_rev`, nearly all there is,
 //! lie above everything that was there and need no look.
+//!
+//! The tallies before and after each write also go to the [`IndexFiles`], which name the engine's states by them.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -20,7 +22,8 @@ use parking_lot::Mutex;
 
 use super::tally::Tally;
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineStats, Op, Tree, Visit, WriteBatch,
+    Capabilities, Direction, Engine, EngineError, EngineStats, IndexFiles, IndexPolicy, Op, Tree,
+    Visit, WriteBatch,
 };
 
 /// Where the tally is. Nothing else may write there, and no scan shows it.
@@ -35,6 +38,7 @@ pub(super) struct Tallied<E> {
     inner: E,
     path: PathBuf,
     counted: Mutex<Counted>,
+    index: Option<IndexFiles>,
 }
 
 /// What an engine has to hold.
@@ -99,9 +103,10 @@ impl Counted {
 }
 
 impl<E: Engine> Tallied<E> {
-    /// Puts the count of an engine around it.
-    pub(super) fn new(inner: E, path: &Path, counted: Counted) -> Self {
+    /// Puts the count of an engine around it, and the key index on disk if there is a policy for one.
+    pub(super) fn new(inner: E, path: &Path, counted: Counted, index: Option<IndexPolicy>) -> Self {
         Self {
+            index: index.map(|policy| IndexFiles::open(path, policy, &counted.tally)),
             inner,
             path: path.to_owned(),
             counted: Mutex::new(counted),
@@ -148,9 +153,13 @@ impl<E: Engine> Tallied<E> {
         Ok(next)
     }
 
+    fn index_if_grown(&self, counted: &Counted) -> Result<(), EngineError> {
+        let create = |index: &IndexFiles| index.create_if_grown(&self.inner, &counted.tally, KEY);
+        self.index.as_ref().map_or(Ok(()), create)
+    }
+
     /// What was loaded in bulk came without its tally.
-    fn store_loaded(&self) -> Result<(), EngineError> {
-        let mut counted = self.counted.lock();
+    fn store_loaded(&self, counted: &mut Counted) -> Result<(), EngineError> {
         if counted.loaded {
             let mut batch = WriteBatch::new();
             batch.put(KEY, counted.tally.encode());
@@ -183,6 +192,10 @@ impl<E: Engine> Engine for Tallied<E> {
 
     fn tally(&self) -> Option<Tally> {
         Some(self.counted.lock().tally)
+    }
+
+    fn index_files(&self) -> Option<&IndexFiles> {
+        self.index.as_ref()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -221,14 +234,25 @@ impl<E: Engine> Engine for Tallied<E> {
         let next = self.after(&counted, batch)?;
         let mut with_tally = batch.clone();
         with_tally.put(KEY, next.tally.encode());
+        if let Some(index) = &self.index {
+            index.write(batch, &counted.tally, &next.tally);
+        }
         self.inner.write(&with_tally)?;
         *counted = next;
-        Ok(())
+        self.index_if_grown(&counted)
     }
 
     fn persist(&self) -> Result<(), EngineError> {
-        self.store_loaded()?;
-        self.inner.persist()
+        let mut counted = self.counted.lock();
+        self.store_loaded(&mut counted)?;
+        let index = self.index.as_ref();
+        let journal = index.map(IndexFiles::newest_journal);
+        drop(counted);
+        self.inner.persist()?;
+        if let Some((index, journal)) = index.zip(journal) {
+            index.persisted(journal);
+        }
+        Ok(())
     }
 
     fn bulk_load(
@@ -237,11 +261,21 @@ impl<E: Engine> Engine for Tallied<E> {
     ) -> Result<(), EngineError> {
         let mut counted = self.counted.lock();
         counted.loaded = true;
+        let index = self.index.as_ref();
+        let mut index = index.map(|index| index.append(&counted.tally));
         let mut loading = sorted.inspect(|(key, value)| {
             counted.tally.add(key, value);
             counted.raise(key);
+            if let Some(index) = &mut index {
+                index.add(key, value, &counted.tally);
+            }
         });
-        self.inner.bulk_load(&mut loading)
+        let loaded = self.inner.bulk_load(&mut loading);
+        if let Some(index) = index {
+            index.finish();
+        }
+        loaded?;
+        self.index_if_grown(&counted)
     }
 
     fn stats(&self) -> Result<EngineStats, EngineError> {
@@ -253,8 +287,12 @@ impl<E: Engine> Engine for Tallied<E> {
     }
 
     fn close(&self) -> Result<(), EngineError> {
-        self.store_loaded()?;
-        self.inner.close()
+        let stored = self.store_loaded(&mut self.counted.lock());
+        let closed = stored.and_then(|()| self.inner.close());
+        if let Some(index) = &self.index {
+            index.close();
+        }
+        closed
     }
 }
 
@@ -270,7 +308,7 @@ mod tests {
 
     fn fresh(inner: Memory) -> Tallied<Memory> {
         let counted = Counted::stored(&inner, Path::new("here")).unwrap();
-        Tallied::new(inner, Path::new("here"), counted)
+        Tallied::new(inner, Path::new("here"), counted, None)
     }
 
     fn recount(engine: &dyn Engine) -> Tally {

@@ -26,6 +26,7 @@ mod check;
 mod deleted;
 mod fields;
 mod liveness_log;
+mod load;
 mod node;
 mod older_revisions;
 mod packed;
@@ -45,6 +46,7 @@ use older_revisions::{OlderRevision, OlderRevisions};
 use tree::{Edit, Fate, Tree};
 
 pub(crate) use deleted::Selection;
+pub(crate) use load::IndexLoader;
 pub(crate) use older_revisions::Removed;
 pub use sizes::{ChildSize, Children, RangeSize};
 

@@ -5,6 +5,7 @@
 //! changes. Every inner node knows how many live keys each child holds, how many bytes their records take, and
 //! from which compacted revision on there is anything to remove below it.
 
+mod build;
 mod check;
 mod sizes;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use rusd_proto::ids::Revision;
 
+pub(super) use self::build::TreeBuilder;
 use super::deleted::{Deletion, Selection};
 use super::node::{Child, Delta, Inner, Leaf, NEVER, Node, Slot, Summary};
 use super::packed::separator;

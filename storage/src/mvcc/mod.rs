@@ -12,8 +12,7 @@
 //!
 //! The tree `kv_rev` holds every retained revision with its record ([`crate::revision`] draws the key,
 //! [`crate::record`] the value). It is all there is: the newest revision of each key is kept by the key index, in
-//! memory, which is rebuilt from `kv_rev` at open. A second record per put, by key, would double the engine's work to
-//! save a second at the start.
+//! memory. At open it is rebuilt from `kv_rev`, or loaded from the files that a large engine keeps of it (`indexed`).
 //!
 //! The store is one state machine with one writer. Readers take the latest published [`ReadView`]; its index is a tree
 //! that never changes, and the records it refers to are found in the ring or in the engine. Physical compaction, which
@@ -33,6 +32,7 @@ mod compaction_hash;
 mod embedded;
 mod hash;
 mod history;
+mod indexed;
 mod kept_hashes;
 mod meta;
 mod opened;
@@ -41,6 +41,7 @@ mod pins;
 mod read;
 mod removal;
 mod ring;
+mod scrub;
 mod shared;
 mod snapshot;
 mod txn;
@@ -61,10 +62,12 @@ pub use embedded::{
 };
 pub use hash::Hashing;
 pub use history::HistoryPage;
+pub use indexed::LeasedKeys;
 pub use kept_hashes::HashKv;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
 pub use read::{Estimate, ReadAt};
+pub use scrub::Scrub;
 pub use snapshot::{Cursor, Snapshot, SnapshotPage, Standing};
 pub use txn::{Change, ChangeKind, TxnEnd, WriteTxn};
 pub use view::{PinnedView, ReadView, Views};
@@ -215,6 +218,8 @@ pub struct MvccStore {
     key_buffer: BytesMut,
     /// Deletes of so many keys are done in bulk.
     bulk_keys_min: u64,
+    /// From the stored index, until they are taken.
+    leased_keys: Option<LeasedKeys>,
 }
 
 /// A batch that somebody is writing.
@@ -227,7 +232,24 @@ struct Taken {
 impl MvccStore {
     /// Opens the store that `engine` holds (an empty engine is an empty store) and rebuilds the key index.
     pub fn open(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
-        let opened = Opened::read(engine.as_ref(), &options)?;
+        let opened = Opened::read(engine.as_ref(), &options, false)?;
+        Ok(Self::of(engine, options, opened))
+    }
+
+    /// As [`open`](Self::open), but loads the key index from the engine's [`IndexFiles`](crate::engine::IndexFiles), and
+    /// reads no records. Damage to a record then shows when it is read, or in a [`Scrub`]. Without a usable index it
+    /// reads all records, and stores the index if the engine is large.
+    pub fn open_indexed(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
+        let (opened, leased_keys) = match indexed::load(engine.as_ref(), &options)? {
+            Some((opened, leased_keys)) => (opened, Some(leased_keys)),
+            None => (Opened::read(engine.as_ref(), &options, true)?, None),
+        };
+        let mut store = Self::of(engine, options, opened);
+        store.leased_keys = leased_keys;
+        Ok(store)
+    }
+
+    fn of(engine: Arc<dyn Engine>, options: MvccOptions, opened: Opened) -> Self {
         let mut pending = WriteBatch::new();
         if opened.meta.format.is_none() {
             meta::put_format(&mut pending);
@@ -269,9 +291,10 @@ impl MvccStore {
             taken_bytes: 0,
             key_buffer: BytesMut::with_capacity(KEY_BUFFER_BYTES),
             bulk_keys_min: u64::MAX,
+            leased_keys: None,
         };
         store.publish();
-        Ok(store)
+        store
     }
 
     /// The options that it was opened with.

@@ -1,7 +1,7 @@
 //! What an engine holds, read as a whole: the key index, and whether anything is missing.
 //!
-//! Every start reads every record to rebuild the index. It looks at three things on the way, since an engine may fall
-//! back to older pages where it finds damage, and does not say so:
+//! A start without a stored index reads every record to rebuild it. It checks three things on the way, since an engine
+//! may silently fall back to older pages where it finds damage:
 //!
 //! * each record is one that a store has written;
 //! * above the compacted revision, each revision up to the applied one has its records 0, 1, 2, ... without a gap:
@@ -37,7 +37,7 @@ pub(super) struct Opened {
     pub(super) logical_bytes: u64,
     pub(super) records: u64,
     /// The last record, or what stands for the one before the first.
-    last: RecordRevision,
+    pub(super) last: RecordRevision,
 }
 
 /// A record as the engine has it.
@@ -90,7 +90,7 @@ pub fn check_entry(key: &[u8], value: &[u8]) -> StorageResult<()> {
 }
 
 /// Removes what a crash has left of a batch that was written in parts. The mark goes last.
-fn discard_above(engine: &dyn Engine, revision: Revision) -> StorageResult<()> {
+pub(super) fn discard_above(engine: &dyn Engine, revision: Revision) -> StorageResult<()> {
     tracing::info!(
         revision = revision.0,
         "discarding a partly written bulk delete; it is replayed from the log"
@@ -116,7 +116,8 @@ fn discard_above(engine: &dyn Engine, revision: Revision) -> StorageResult<()> {
 }
 
 impl Opened {
-    pub(super) fn read(engine: &dyn Engine, options: &MvccOptions) -> StorageResult<Self> {
+    /// Reads the metadata, and no records.
+    pub(super) fn empty(engine: &dyn Engine, options: &MvccOptions) -> StorageResult<Self> {
         let meta = Meta::read(engine)?;
         if let Some(format) = meta.format.filter(|&format| format != meta::FORMAT) {
             return Err(StorageError::Damaged(format!(
@@ -134,7 +135,7 @@ impl Opened {
                 meta.revision
             )));
         }
-        let mut opened = Self {
+        Ok(Self {
             meta,
             index: KeyIndex::with_births(options.births_max),
             revision: meta.revision.max(compacted).max(FIRST_REVISION),
@@ -145,7 +146,19 @@ impl Opened {
                 main: compacted.max(FIRST_REVISION),
                 sub: 0,
             },
-        };
+        })
+    }
+
+    /// Reads all records. With `stores_index`, also writes the key index of a large engine to disk.
+    pub(super) fn read(
+        engine: &dyn Engine,
+        options: &MvccOptions,
+        stores_index: bool,
+    ) -> StorageResult<Self> {
+        let mut opened = Self::empty(engine, options)?;
+        let files = engine.index_files().filter(|_| stores_index);
+        let files = files.zip(engine.tally());
+        let mut stored = files.and_then(|(files, tally)| files.rebuild(&tally));
         let mut found = Tally::default();
         let mut result = Ok(());
         engine.scan(b"", END, Direction::Forward, &mut |key, value| {
@@ -153,14 +166,20 @@ impl Opened {
             if key.starts_with(&[Tree::KvRev.prefix()]) {
                 result = opened.add(key, value);
             }
-            if result.is_ok() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
+            if result.is_err() {
+                return ControlFlow::Break(());
             }
+            if let Some(stored) = &mut stored {
+                stored.add(key, value, &found);
+            }
+            ControlFlow::Continue(())
         })?;
         result?;
         opened.check_end()?;
+        // Only an index that is finished can match the engine, so a store that fails above is scanned again.
+        if let Some(stored) = stored {
+            stored.finish();
+        }
         match engine.tally() {
             Some(told) if told != found => {
                 return Err(StorageError::Damaged(format!(
@@ -170,19 +189,23 @@ impl Opened {
             }
             _ => {}
         }
-        if meta.unfinished {
+        if opened.meta.unfinished {
             discard_above(engine, opened.revision)?;
         }
-        if opened.records > 0 {
+        opened.log("rebuilt the key index");
+        Ok(opened)
+    }
+
+    pub(super) fn log(&self, message: &str) {
+        if self.records > 0 {
             tracing::info!(
-                revision = opened.revision.0,
-                compacted_revision = opened.compacted.0,
-                records = opened.records,
-                keys = opened.index.view().measure(&KeyRange::all()).0,
-                "rebuilt the key index"
+                revision = self.revision.0,
+                compacted_revision = self.compacted.0,
+                records = self.records,
+                keys = self.index.view().measure(&KeyRange::all()).0,
+                "{message}"
             );
         }
-        Ok(opened)
     }
 
     fn add(&mut self, key: &[u8], value: &[u8]) -> StorageResult<()> {

@@ -128,7 +128,12 @@ impl Shared {
         if at < self.pins.floor() {
             return StorageError::Superseded;
         }
-        StorageError::Damaged(format!("the record of revision {revision} is missing"))
+        let error = StorageError::Damaged(format!("the record of revision {revision} is missing"));
+        // The next start then reads all records, and finds whether the engine or the index was wrong.
+        if let Some(index) = self.engine().index_files() {
+            index.discard(&error);
+        }
+        error
     }
 }
 

@@ -118,7 +118,13 @@ impl Writer {
             CopyError::Live(error) if error.is_rebuild() => {
                 fatal("reading the engine to copy it", &error)
             }
-            CopyError::Damaged(error) => fatal("scanning the engine to copy it", &error),
+            CopyError::Damaged(error) => {
+                // Only a start that reads all records finds it.
+                if let Some(index) = self.engine.index_files() {
+                    index.discard(&error);
+                }
+                fatal("scanning the engine to copy it", &error)
+            }
             error => self.core.copy_failed(error.to_string()),
         }
     }

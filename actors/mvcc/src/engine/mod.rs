@@ -1,5 +1,5 @@
 //! The engine's threads: one writes sealed batches to it, and copies it when a copy is wanted; one makes it durable
-//! meanwhile.
+//! meanwhile; one verifies it (`scrub`).
 //!
 //! They are not on the path of an acknowledgement: the log is durable already, and readers find what is not written yet
 //! in the store's ring.
@@ -18,6 +18,7 @@ mod copying;
 pub mod core;
 mod install;
 mod persist;
+mod scrub;
 mod shrink;
 mod thread;
 
@@ -36,6 +37,7 @@ use rusd_state::StateMachine;
 use rusd_state::snapshot::{Pin, Pinning};
 use rusd_storage::engine::{Engine, EngineDir, Retired};
 use rusd_storage::{LogPosition, Sizes};
+use scrub::Scrubber;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -169,6 +171,7 @@ impl EngineWriter {
             core,
             epoch: Instant::now(),
             engine: engines.engine(),
+            scrubber: Scrubber::spawn(engines.clone())?,
             engines,
             work: work.downgrade(),
             copying: None,

@@ -4,6 +4,7 @@
 use super::copying::{Copying, Proof};
 use super::core::{Action, Core};
 use super::persist::Persister;
+use super::scrub::Scrubber;
 use super::{EngineReplaced, Work};
 use crate::core::Write;
 use crate::metrics::COMMIT_SECONDS;
@@ -29,6 +30,7 @@ pub(super) struct Writer {
     /// The checkpoint that is being read back.
     pub(super) proof: Option<Proof>,
     pub(super) persister: Persister,
+    pub(super) scrubber: Scrubber,
     pub(super) wrote: Port<EngineWrote>,
     pub(super) replaced: Port<EngineReplaced>,
     pub(super) persisted: Port<EnginePersisted>,
@@ -148,6 +150,7 @@ impl Writer {
     }
 
     fn close(&mut self) {
+        self.scrubber.stop();
         self.give_up_proof();
         self.persister.finish();
         if let Err(error) = self.engine.close() {

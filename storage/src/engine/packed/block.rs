@@ -18,8 +18,8 @@
 //! The offsets make a lookup a binary search that touches a few cache lines of
 //! the block and copies nothing but what it returns. A lookup trusts the
 //! checksum that it does not look at: it would cost more than the search. What
-//! reads a block as a whole looks ([`Block::verify`]), and every start and every
-//! rewrite read all blocks as a whole.
+//! reads a block as a whole looks ([`Block::verify`]), and every rewrite reads all
+//! blocks as a whole. So does a start, unless the engine verifies each page it reads.
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
+use super::checksums::Checksums;
 use super::page_cache::{Cached, PageCache};
 use crate::engine::misses;
 
@@ -40,6 +41,8 @@ pub(super) struct Recording<B> {
     /// Of the same file.
     pub page_cache: PageCache,
     pub last_error: LastError,
+    /// Present if the file was not checked as a whole when it was opened.
+    pub checksums: Option<Checksums>,
 }
 
 impl<B: StorageBackend> StorageBackend for Recording<B> {
@@ -48,12 +51,15 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.last_error
-            .record(match self.page_cache.read(offset, out) {
-                Cached::Yes => Ok(()),
-                Cached::No => misses::wait(|| self.file.read(offset, out)),
-                Cached::Unknown => self.file.read(offset, out),
-            })
+        let read = match self.page_cache.read(offset, out) {
+            Cached::Yes => Ok(()),
+            Cached::No => misses::wait(|| self.file.read(offset, out)),
+            Cached::Unknown => self.file.read(offset, out),
+        };
+        self.last_error.record(match &self.checksums {
+            Some(checksums) => read.and_then(|()| checksums.verify(offset, out)),
+            None => read,
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -65,6 +71,9 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if let Some(checksums) = &self.checksums {
+            checksums.wrote(offset, data);
+        }
         self.last_error.record(self.file.write(offset, data))
     }
 
@@ -151,6 +160,7 @@ mod tests {
             },
             page_cache: PageCache::default(),
             last_error: last_error.clone(),
+            checksums: None,
         };
         let db = redb::Database::builder()
             .create_with_backend(backend)

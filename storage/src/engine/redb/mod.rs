@@ -11,9 +11,12 @@
 //! - Readers share one read transaction per write: it is replaced when a write
 //!   commits. That is cheaper than one per read, and since it does not outlive
 //!   the next write it hardly delays the reuse of pages.
+//! - Opening checks the whole file. With a key index on disk, each page is
+//!   verified when it is read instead (`checksums`).
 //! - Memory stays within the cache; the file is reused but never shrinks, which
 //!   a rewrite into a new directory ([`EngineDir`](super::EngineDir)) mends.
 
+mod checksums;
 mod file;
 mod page_cache;
 
@@ -31,12 +34,13 @@ use redb::{
     WriteTransaction,
 };
 
+use self::checksums::Checksums;
 use self::file::{LastError, Recording};
 use self::page_cache::PageCache;
 use super::opening::caught;
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, Op, Visit,
-    WriteBatch, files,
+    Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, IndexFiles, Op,
+    Visit, WriteBatch, files,
 };
 
 const NAME: &str = "redb";
@@ -101,23 +105,29 @@ fn open_error(dir: &Path, failed: DatabaseError) -> EngineError {
     }
 }
 
+/// Also returns whether pages are verified when they are read, which is only tried with `is_indexed`.
 fn open_database(
     path: &Path,
     cache_bytes: usize,
     last_error: LastError,
-) -> Result<Database, DatabaseError> {
+    is_indexed: bool,
+) -> Result<(Database, bool), DatabaseError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let file = options.open(path)?;
     let page_cache = PageCache::of(&file);
     let file = FileBackend::new(file)?;
-    Database::builder()
+    let checksums = is_indexed.then(|| Checksums::from_root(&file)).flatten();
+    let verifies_reads = checksums.is_some();
+    let db = Database::builder()
         .set_cache_size(cache_bytes)
         .create_with_backend(Recording {
             file,
             page_cache,
             last_error,
-        })
+            checksums,
+        })?;
+    Ok((db, verifies_reads))
 }
 
 fn read_table(db: &Database) -> Result<ReadTable, redb::Error> {
@@ -135,11 +145,12 @@ impl Redb {
         let cache_bytes = usize::try_from(options.cache_bytes).unwrap_or(usize::MAX);
         let last_error = LastError::default();
         let opened = caught(|| {
-            let created = open_database(&path, cache_bytes, last_error.clone());
-            let created = created.map_err(|failed| open_error(dir, failed))?;
+            let is_indexed = IndexFiles::exist(dir);
+            let created = open_database(&path, cache_bytes, last_error.clone(), is_indexed);
+            let (created, verifies_reads) = created.map_err(|failed| open_error(dir, failed))?;
             // Dropped, a damaged one would write what it may have read wrong, or panic while it unwinds.
             let mut db = ManuallyDrop::new(created);
-            if exists {
+            if exists && !verifies_reads {
                 check(dir, &mut db)?;
             }
             let table = create_table(&db)

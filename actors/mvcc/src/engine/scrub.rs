@@ -1,0 +1,101 @@
+//! The thread that verifies the live engine in the background.
+//!
+//! A start from the stored key index reads no records, so a pass begins right after it. Further passes follow daily.
+//! Damage ends the process, and the next start rebuilds the engine from the checkpoint or from a peer.
+#![allow(clippy::disallowed_methods)]
+
+use crate::readers::priority::lower_priority;
+use flume::RecvTimeoutError;
+use rusd_messages::fatal;
+use rusd_storage::engine::{EngineDir, EngineError, IndexFiles};
+use rusd_storage::mvcc::Scrub;
+use rusd_storage::{StorageError, StorageResult};
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// A page and the pause before it: at most 16 MiB a second.
+const PAGE_BYTES: u64 = 1 << 20;
+const PAGE_PAUSE: Duration = Duration::from_micros(62_500);
+/// The pause between two passes.
+const PASS_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+/// How often a pass logs its progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// Dropping it stops the thread.
+pub(super) struct Scrubber {
+    running: Option<(flume::Sender<Infallible>, JoinHandle<()>)>,
+}
+
+impl Scrubber {
+    /// Starts no thread for an engine that every start reads in full.
+    pub(super) fn spawn(engines: Arc<EngineDir>) -> io::Result<Self> {
+        let Some(is_due) = engines.engine().index_files().map(IndexFiles::was_loaded) else {
+            return Ok(Self { running: None });
+        };
+        let (stop, stopped) = flume::bounded(0);
+        let thread = std::thread::Builder::new().name("engine-scrub".to_owned());
+        let thread = thread.spawn(move || run(&engines, is_due, &stopped))?;
+        Ok(Self {
+            running: Some((stop, thread)),
+        })
+    }
+
+    pub(super) fn stop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            let _aborted_already = thread.join();
+        }
+    }
+}
+
+impl Drop for Scrubber {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Waits. False if the thread is to stop.
+fn pause(stopped: &flume::Receiver<Infallible>, time: Duration) -> bool {
+    matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout))
+}
+
+fn run(engines: &EngineDir, mut is_due: bool, stopped: &flume::Receiver<Infallible>) {
+    lower_priority();
+    while std::mem::take(&mut is_due) || pause(stopped, PASS_PAUSE) {
+        match pass(engines, stopped) {
+            Ok(()) => {}
+            Err(error) if error.is_damage() => fatal("verifying the storage", &error),
+            Err(error) => {
+                tracing::error!(%error, "cannot verify the storage; check the disk. The next attempt is in 24 hours");
+            }
+        }
+    }
+}
+
+fn pass(engines: &EngineDir, stopped: &flume::Receiver<Infallible>) -> StorageResult<()> {
+    let (started, mut reported) = (Instant::now(), Instant::now());
+    let total_bytes = engines.engine().tally().map(|tally| tally.bytes);
+    let mut scrub = Scrub::begin(&*engines.engine())?;
+    tracing::info!(total_bytes, "verifying the storage in the background");
+    while pause(stopped, PAGE_PAUSE) {
+        match scrub.step(&*engines.engine(), PAGE_BYTES) {
+            Ok(true) => {
+                let took_ms = started.elapsed().as_millis() as u64;
+                tracing::info!(bytes = scrub.bytes(), took_ms, "verified the storage");
+                break;
+            }
+            // A closed engine was replaced: the next step reads its successor.
+            Ok(false) | Err(StorageError::Engine(EngineError::Closed { .. })) => {}
+            Err(error) => return Err(error),
+        }
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            let bytes = scrub.bytes();
+            tracing::info!(bytes, total_bytes, "still verifying the storage");
+        }
+    }
+    Ok(())
+}
