@@ -17,6 +17,7 @@ use crate::{BackupError, STEP_BYTES, schema, v2_store};
 pub struct Export {
     snapshot: Snapshot,
     roster: Roster,
+    has_policies: bool,
     /// Known after the first pass.
     head: Option<Head>,
     hash_kv: Option<u32>,
@@ -45,16 +46,18 @@ impl Export {
         Ok(Self {
             roster: Roster::of(&snapshot)?,
             snapshot,
+            has_policies: true,
             head: None,
             hash_kv: None,
             pass: Some(Pass::new()),
         })
     }
 
-    /// For etcd of this version instead, as `3.5.0`.
+    /// For etcd of this version instead, as `3.5.0`. Quotas and limits are left out.
     pub fn for_version(mut self, version: String) -> Self {
         self.roster.cluster_version = Some(version);
         self.roster.downgrade_target = None;
+        self.has_policies = false;
         self
     }
 
@@ -108,7 +111,9 @@ impl Export {
 
     fn end_pass(&mut self, mut writer: Writer) -> Result<Bytes, BackupError> {
         writer.end_bucket(schema::KEY.as_bytes())?;
-        for (name, records) in schema::small_buckets(&self.snapshot, &self.roster) {
+        let mut buckets = schema::small_buckets(&self.snapshot, &self.roster);
+        buckets.retain(|name, _| self.has_policies || *name != schema::RUSD);
+        for (name, records) in buckets {
             for (key, value) in records {
                 writer.put(&key, &value)?;
             }

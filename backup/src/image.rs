@@ -7,8 +7,8 @@ use std::{io, mem, panic, thread};
 use bytes::{Bytes, BytesMut};
 use rusd_bbolt::{Bucket, Reader, Source};
 use rusd_proto::ids::Revision;
-use rusd_state::StateMachine;
-use rusd_storage::engine::{Engine, EngineError};
+use rusd_state::{StateMachine, policy};
+use rusd_storage::engine::{Engine, EngineError, Tree};
 use rusd_storage::{MvccOptions, MvccStore, RecordRevision};
 
 use crate::schema::{self, SmallTrees};
@@ -29,6 +29,14 @@ impl<'a> Image<'a> {
         let reader = Reader::open(source)?;
         let buckets = reader.buckets()?;
         Ok(Self { reader, buckets })
+    }
+
+    /// Ignores the quotas and limits. An image from an etcd member has them only if its cluster was restored from a
+    /// snapshot of rusd, and they are not in force there.
+    #[must_use]
+    pub fn without_policies(mut self) -> Self {
+        self.buckets.retain(|it| it.name != schema::RUSD.as_bytes());
+        self
     }
 
     pub(crate) fn bucket(&self, name: &'static str) -> Result<&Bucket, BackupError> {
@@ -63,6 +71,7 @@ impl<'a> Image<'a> {
             mut standing,
             roster,
             mut rest,
+            policies,
             conf: _,
         } = self.small_trees()?;
         let mut newest = Revision(1);
@@ -75,6 +84,9 @@ impl<'a> Image<'a> {
         standing.revision = newest.max(standing.compacted.unwrap_or_default());
         standing.write(&mut rest);
         roster.write(&mut rest);
+        if let Some(record) = policies {
+            rest.put(Tree::Auth.key(policy::RECORD), record);
+        }
         engine.write(&rest)?;
         Ok(StateMachine::open(MvccStore::open(engine, options)?)?)
     }

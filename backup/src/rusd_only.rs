@@ -12,7 +12,9 @@ use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, RequestOp, TxnRequest};
 use rusd_proto::raftpb::{Entry, EntryType};
 use rusd_proto::request::first_request_field;
+use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_state::etcd_limits::{check_txn, is_plain};
+use rusd_state::policy;
 use rusd_storage::engine::{Direction, Engine, EngineError, Tree};
 use thiserror::Error;
 
@@ -36,6 +38,12 @@ pub enum RusdOnly {
          it, or use the rusdutl of the rusd version that ran last"
     )]
     Record(String),
+    /// etcd would not enforce them, and the other members would refuse it.
+    #[error(
+        "the cluster has quotas or rate limits, which etcd does not know. Start rusd, list them with `rusdctl quota \
+         list` and `rusdctl limit list`, and remove each with `rusdctl quota delete` or `rusdctl limit delete`"
+    )]
+    Policies,
     /// etcd exits when it loads the member.
     #[error(
         "member {id:x} has the peer URL {url:?}, which etcd may not parse. Start rusd and change the URL with `etcdctl \
@@ -84,6 +92,7 @@ pub enum Item<'a> {
 pub fn check(item: Item<'_>) -> Result<(), RusdOnly> {
     match item {
         Item::Record(key, value) => check_record(key, value),
+        Item::Entry { entry, .. } if sets_policy(entry) => Err(RusdOnly::Policies),
         Item::Entry { entry, with_auth } => {
             let index = entry.index;
             check_entry(entry, with_auth).map_err(|reason| RusdOnly::Entry { index, reason })
@@ -114,6 +123,7 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), RusdOnly> {
             let id = id.try_into().map_err(|_| unknown())?;
             Err(RusdOnly::UnflaggedLearner(u64::from_be_bytes(id)))
         }
+        (Tree::Auth, policy::RECORD) => Err(RusdOnly::Policies),
         // These are exported.
         (Tree::Auth, b"e" | b"v" | [b'r' | b'u', ..])
         | (Tree::Member, b"v" | b"d" | [b'r', _, _, _, _, _, _, _, _])
@@ -125,6 +135,13 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), RusdOnly> {
         | (Tree::Meta, b"format" | b"installed") => Ok(()),
         _ => Err(unknown()),
     }
+}
+
+/// etcd skips a deletion, which is right for a state without policies.
+fn sets_policy(entry: &Entry) -> bool {
+    let kind = policy::change_in(&entry.data).and_then(|change| change.kind);
+    entry.r#type == EntryType::EntryNormal as i32
+        && matches!(kind, Some(Kind::SetQuota(_) | Kind::SetLimit(_)))
 }
 
 fn check_urls(member: &Member) -> Result<(), RusdOnly> {
@@ -205,6 +222,29 @@ mod tests {
             of("unix://a:b"),
             Err(RusdOnly::PeerUrl { id: 7, .. })
         ));
+    }
+
+    #[test]
+    fn policies_are_refused_in_the_state_and_in_the_log() {
+        assert_eq!(
+            check(Item::Record(b"apolicies", b"")),
+            Err(RusdOnly::Policies)
+        );
+        for (kind, expected) in [
+            (Kind::SetQuota(Default::default()), Err(RusdOnly::Policies)),
+            (Kind::SetLimit(Default::default()), Err(RusdOnly::Policies)),
+            (Kind::DeleteQuota(Default::default()), Ok(())),
+        ] {
+            let (kind, members) = (Some(kind), Vec::new());
+            let (request, extension) =
+                policy::entry(rusd_proto::rusdpb::PolicyChange { kind, members });
+            let entry = &Entry {
+                data: [request.encode_to_vec(), extension].concat().into(),
+                ..Entry::default()
+            };
+            let with_auth = false;
+            assert_eq!(check(Item::Entry { entry, with_auth }), expected);
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@
 //!                    finishedCompactRev                the same                     m
 //!                    confState                         JSON: voters and learners    follows from c
 //!                    storageVersion                    "3.7.0"; none before 3.6     the cluster version
+//!   rusd             policies                          rusdpb.PolicyRecord          a
 //! ```
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use rusd_proto::ids::MemberId;
 use rusd_proto::member_json::MemberJson;
 use rusd_proto::raftpb::ConfState;
 use rusd_state::members::Roster;
+use rusd_state::policy;
 use rusd_storage::RecordRevision;
 use rusd_storage::engine::{Tree, WriteBatch};
 use rusd_storage::mvcc::{Snapshot, Standing};
@@ -32,6 +34,8 @@ use serde_json::{Value, json};
 
 pub const KEY: &str = "key";
 pub const META: &str = "meta";
+/// The bucket for what etcd does not know. etcd ignores it. It is absent while it would be empty.
+pub const RUSD: &str = "rusd";
 const MEMBERS: &str = "members";
 const REMOVED: &str = "members_removed";
 const CLUSTER: &str = "cluster";
@@ -86,6 +90,10 @@ pub fn small_buckets(snapshot: &Snapshot, roster: &Roster) -> BTreeMap<&'static 
     let auth = buckets.entry("auth").or_default();
     auth.entry(AUTH_REVISION.into())
         .or_insert(1u64.to_be_bytes().into());
+    let mut records = snapshot.small_tree(Tree::Auth);
+    if let Some((key, value)) = records.find(|(key, _)| *key == policy::RECORD) {
+        buckets.insert(RUSD, Records::from([(key.to_vec(), value.to_vec())]));
+    }
     buckets
 }
 
@@ -168,6 +176,8 @@ pub struct SmallTrees {
     pub standing: Standing,
     pub roster: Roster,
     pub rest: WriteBatch,
+    /// The record of quotas and limits. etcd keeps the one that it was restored with, and does not update it.
+    pub policies: Option<Vec<u8>>,
     /// Raft's configuration after the last membership change that etcd applied, if the backend has it.
     pub conf: Option<ConfState>,
 }
@@ -179,6 +189,7 @@ impl SmallTrees {
             standing,
             roster,
             rest,
+            policies,
             conf,
         } = self;
         let number = || value.try_into().ok().map(u64::from_be_bytes);
@@ -192,6 +203,7 @@ impl SmallTrees {
             }
             (META, CONF_STATE) => *conf = read_conf(value),
             (META, STORAGE_VERSION) => {}
+            (RUSD, policy::RECORD) => *policies = Some(value.to_vec()),
             (MEMBERS, _) => roster.members.push(MemberJson::decode(value).ok()?.into()),
             (REMOVED, _) => roster.removed.push(MemberId(id()?)),
             (CLUSTER, CLUSTER_VERSION) => {

@@ -37,6 +37,7 @@ pub mod kv;
 pub mod lease;
 pub mod machine;
 pub mod members;
+pub mod policy;
 mod request;
 pub mod snapshot;
 

@@ -8,6 +8,7 @@
 //! An entry at or below the applied index was applied before the last restart and is passed over.
 
 mod modes;
+mod policies;
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ use crate::kv::unread::{ReplyReads, Unread};
 use crate::kv::{delete, header, put, quota, txn};
 use crate::lease::Leases;
 use crate::members::{MemberChange, Members, is_version};
+use crate::policy::{Policies, PolicyView};
 use crate::request;
 use crate::snapshot::Pinning;
 
@@ -165,6 +167,7 @@ pub struct StateMachine {
     auth: Arc<Auth>,
     auth_views: AuthViews,
     mode_view: ModeView,
+    policies: PolicyView,
     digests: Digests,
     /// The last entry applied.
     applied: LogPosition,
@@ -182,6 +185,7 @@ impl StateMachine {
         let digest = Digest::of(&leases, &members, &alarms, &auth);
         let mut machine = Self {
             mode_view: Arc::new(Arc::new(members.modes).into()),
+            policies: Policies::load(&*engine)?.into(),
             leases,
             alarms,
             members,
@@ -282,6 +286,8 @@ impl StateMachine {
             let kind = "a password that is not hashed".to_owned();
             return Err(StateError::UnknownRequest { index, kind });
         } else if let Some(applied) = self.apply_auth(index, &request) {
+            Ok(applied)
+        } else if let Some(applied) = self.apply_policy(&request, &data) {
             Ok(applied)
         } else {
             return Self::pass_over(index, &request, &data);
@@ -676,6 +682,7 @@ impl StateMachine {
         self.auth_views.store(self.auth.clone());
         self.mode_view = older.mode_view();
         self.mode_view.store(Arc::new(self.members.modes));
+        self.succeed_policies(older);
         self.store.succeed(&older.store, last_read);
     }
 }

@@ -133,7 +133,8 @@ pub(super) fn stage(
     engine: Arc<dyn Engine>,
     origin: &Origin,
 ) -> Result<StateMachine, FetchError> {
-    let mut machine = Image::open(file)?.load(engine, MvccOptions::default(), &|_| {})?;
+    let image = Image::open(file)?.without_policies();
+    let mut machine = image.load(engine, MvccOptions::default(), &|_| {})?;
     origin.complete(&mut machine).map_err(BackupError::from)?;
     let (index, term) = machine.applied();
     if index.0.max(term.0) > COUNT_MAX || term.0 == 0 {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   e          one byte: 1 if auth is on                 absent: off
+//!   policies   rusdpb.PolicyRecord, which is not etcd's  absent: none
 //!   r <name>   authpb.Role
 //!   u <name>   authpb.User
 //!   v          the auth revision, 8 bytes big-endian     absent: 1
@@ -48,6 +49,7 @@ impl Auth {
         match (key, value) {
             ([_, ENABLED], [enabled @ (0 | 1)]) => self.enabled = *enabled == 1,
             ([_, REVISION], _) => self.revision = u64::from_be_bytes(value.try_into()?).max(1),
+            ([_, name @ ..], _) if name == crate::policy::RECORD => {}
             ([_, ROLE, name @ ..], _) => {
                 let role = Arc::new(authpb::Role::decode(value)?);
                 if role.key_permission.iter().any(|it| it.key.is_empty()) {
