@@ -1,5 +1,6 @@
 //! The shell: messages in, proposals out.
 
+use crate::prioritizing::Prioritizing;
 use crate::proposal::Proposal;
 use crate::reconciler::{MembersConfig, Reconciler};
 use crate::start::Links;
@@ -27,6 +28,7 @@ pub(crate) struct Members {
     proposed: Vec<(Proposal, Pending<ApplyResult>)>,
     joined: Option<Reply<()>>,
     pub(crate) supervision: Option<Supervision>,
+    pub(crate) prioritizing: Option<Prioritizing>,
 }
 
 impl Actor for Members {
@@ -60,6 +62,7 @@ impl Members {
             proposed: Vec::new(),
             joined: Some(joined),
             supervision: None,
+            prioritizing: None,
         }
     }
 
@@ -178,6 +181,9 @@ receive! { Members:
     Tick => |members, tick, context| {
         members.look_around();
         members.reconciler.tick(tick.now_ms);
+        if let Some(prioritizing) = &mut members.prioritizing {
+            prioritizing.tick(tick.now_ms, members.joined.is_none(), &members.published);
+        }
         if let (Some(supervision), Some(links)) = (&mut members.supervision, &members.links) {
             supervision.tick(tick.now_ms, members.config.member, &members.published, &links.proposer);
             if members.joined.is_none() {

@@ -17,7 +17,8 @@
 //!
 //! A second core, [`participation`], decides whether this member may vote and serve, and when it exits after its
 //! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
-//! A fourth, `modes`, decides when the apply mode changes.
+//! A fourth, `modes`, decides when the apply mode changes. A fifth, [`priority`], decides when leadership moves to a
+//! member with a higher `--leader-priority`; `prioritizing` performs its effects.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
 //! `version` compares versions, `report` tells operators what changed, `start` is how it is started, and `actor`
@@ -31,6 +32,8 @@ mod metrics;
 mod modes;
 mod nospace;
 pub mod participation;
+mod prioritizing;
+pub mod priority;
 mod proposal;
 pub mod reconciler;
 mod report;
@@ -41,6 +44,7 @@ mod waiting;
 
 pub use modes::ModeFacts;
 pub use nospace::{Clearing, Space};
+pub use prioritizing::PriorityLinks;
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;
 pub use report::removed as report_removal;

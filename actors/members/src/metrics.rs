@@ -1,10 +1,10 @@
-//! etcd's metrics of members and alarms.
+//! The metrics of members, alarms and leader priority.
 
 use crate::version::ClusterVersion;
-use prometheus::IntGaugeVec;
+use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use rusd_messages::Published;
 use rusd_messages::members::AlarmChange;
-use rusd_messages::metrics::gauges;
+use rusd_messages::metrics::{counter, gauge, gauges};
 use rusd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
 use std::sync::LazyLock;
 
@@ -25,10 +25,34 @@ static ALARMS: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     )
 });
 
+static PRIORITY: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "rusd_server_leader_priority",
+        "The --leader-priority of this member.",
+    )
+});
+
+static PRIORITY_TRANSFERS: LazyLock<IntCounter> = LazyLock::new(|| {
+    counter(
+        "rusd_server_leader_priority_transfers_total",
+        "Leadership transfers that this member has started to a member with a higher priority.",
+    )
+});
+
+pub(crate) fn priority(priority: u32) {
+    PRIORITY.set(priority.into());
+}
+
+pub(crate) fn priority_transfer() {
+    PRIORITY_TRANSFERS.inc();
+}
+
 /// Makes them visible from the start.
 pub(crate) fn init() {
     LazyLock::force(&CLUSTER_VERSION);
     LazyLock::force(&ALARMS);
+    LazyLock::force(&PRIORITY);
+    LazyLock::force(&PRIORITY_TRANSFERS);
 }
 
 /// The name of an alarm's kind, as etcd prints it.

@@ -101,6 +101,11 @@ impl Participation {
         }
     }
 
+    /// This member.
+    pub fn member(&self) -> MemberId {
+        self.config.member
+    }
+
     /// Whether this member has ever forced others out.
     pub fn was_forced(&self) -> bool {
         !self.config.former_peers.is_empty()

@@ -3,10 +3,13 @@
 use crate::actor::{Connect, Members};
 use crate::metrics;
 use crate::participation::Participation;
+use crate::prioritizing::{Prioritizing, PriorityLinks};
+use crate::priority::PriorityConfig;
 use crate::reconciler::MembersConfig;
 use crate::supervision::{Supervision, SupervisionLinks};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
+use rusd_messages::leadership::Notice;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Port, Proposer, Reply, RoleChanged, Stop, Tick};
@@ -18,6 +21,8 @@ const CHANGES_QUEUE: usize = 4_096;
 const ALARMS_QUEUE: usize = 4_096;
 /// Each stream to a peer reports at most ten times a second.
 const VERDICTS_QUEUE: usize = 1_024;
+/// Each peer sends one notice per election timeout.
+const NOTICES_QUEUE: usize = 64;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
 
@@ -71,6 +76,12 @@ impl Started {
     pub fn supervise(&self, core: Participation, links: SupervisionLinks) -> Port<PeerVerdict> {
         self.address.do_send(Supervision::new(core, links));
         Port::new("members_verdict", VERDICTS_QUEUE, &self.address)
+    }
+
+    /// Has it follow `--leader-priority`. Returns the port for the notices of peers.
+    pub fn prioritize(&self, config: PriorityConfig, links: PriorityLinks) -> Port<Notice> {
+        self.address.do_send(Prioritizing::new(config, links));
+        Port::new("members_notice", NOTICES_QUEUE, &self.address)
     }
 
     /// Connects it. Do so before anything is told to it.

@@ -10,6 +10,7 @@
 
 mod nospace;
 mod participation;
+mod priority;
 
 use goldenscript::{Command, Context};
 use rusd_kit::Args;

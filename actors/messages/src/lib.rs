@@ -22,6 +22,7 @@ mod common;
 pub mod compactor;
 pub mod consistency;
 pub mod fatal;
+pub mod leadership;
 pub mod lease;
 pub mod members;
 mod memory;

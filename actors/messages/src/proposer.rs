@@ -61,6 +61,24 @@ impl Proposer {
         self.tell(request, Some(term), reply).map(|()| pending)
     }
 
+    /// As [`propose`](Self::propose), with more encoded fields behind the request. It has no size limit, so the caller
+    /// must bound both.
+    pub fn propose_extended(
+        &self,
+        request: InternalRaftRequest,
+        fields: &[u8],
+    ) -> Result<Pending<ApplyResult>, EtcdError> {
+        let (id, (reply, pending)) = (self.ids.next(), Reply::channel());
+        let data = [&request::encode(id, request)[..], fields].concat().into();
+        self.send(Propose {
+            id,
+            data,
+            only_in_term: None,
+            reply,
+        })?;
+        Ok(pending)
+    }
+
     fn tell(
         &self,
         request: InternalRaftRequest,
@@ -84,6 +102,12 @@ impl Proposer {
             only_in_term,
             reply,
         };
+        self.send(proposal)
+    }
+
+    #[inline]
+    fn send(&self, proposal: Propose) -> Result<(), EtcdError> {
+        let bytes = proposal.data.len();
         self.port
             .tell_with(proposal, bytes)
             .map_err(|refused| match refused {

@@ -10,12 +10,18 @@ pub enum Capability {
     ReadLease,
     /// `GET /rusd/facts`, for a diagnosis.
     Facts,
+    /// Quotas and rate limits in the log and in snapshots.
+    Policies,
+    /// The notices of `--leader-priority`.
+    LeaderPriority,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
 const NAMES: &[(Capability, &str)] = &[
     (Capability::ReadLease, "read-lease"),
     (Capability::Facts, "facts"),
+    (Capability::Policies, "policies"),
+    (Capability::LeaderPriority, "leader-priority"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

@@ -2,9 +2,11 @@
 
 use super::apply_load::ApplyLoad;
 use super::moment::Moment;
+use crate::leadership::LeaderMove;
 use crate::{Index, MemberId, Term};
 use rusd_proto::EtcdError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// What the Raft thread publishes; each number by itself, so two of them may be of different moments.
 #[derive(Debug, Default)]
@@ -17,6 +19,10 @@ pub struct RaftStatus {
     is_learner: AtomicBool,
     /// The first entry that the backup needs; 0 without a backup. The backup actor writes it, and Raft reads it.
     log_hold: AtomicU64,
+    /// Whether the member has begun to shut down. The server writes it, and the members actor reads it.
+    is_stopping: AtomicBool,
+    /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
+    leader_move: Mutex<Option<LeaderMove>>,
     /// When a leader was elected last.
     pub elected: Moment,
     /// The last tick that the Raft thread has taken.
@@ -96,6 +102,32 @@ impl RaftStatus {
     pub fn set_log_hold(&self, index: Index) {
         self.log_hold
             .store(index.0.saturating_add(1), Ordering::Release);
+    }
+
+    /// Whether the member has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Publishes that the member has begun to shut down.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+    }
+
+    /// The last `MoveLeader` request that this member has accepted.
+    pub fn leader_move(&self) -> Option<LeaderMove> {
+        *self
+            .leader_move
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Publishes a `MoveLeader` request before its transfer starts. None withdraws one that has failed.
+    pub fn set_leader_move(&self, moved: Option<LeaderMove>) {
+        *self
+            .leader_move
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = moved;
     }
 
     /// Whether this member has no vote yet.
