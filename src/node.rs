@@ -340,6 +340,7 @@ fn api(
         version,
         is_version_given: _,
         modes,
+        policies,
         limits,
         stop_serving_on_defragment,
         strict_reconfig_check,
@@ -387,7 +388,8 @@ fn api(
         applied: publications.applied,
         published: publications.published,
     };
-    Ok((Arc::new(Api::new(context).with_modes(modes)), graph.joined))
+    let api = Api::new(context).with_modes(modes);
+    Ok((Arc::new(api.with_policies(policies)), graph.joined))
 }
 
 fn watch_ports(hub: rusd_watch::Ports) -> context::WatchPorts {

@@ -10,6 +10,7 @@ use super::{Api, Caller, Rpc};
 use crate::config::{EtcdUrl, Urls};
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
+use rusd_messages::leadership::LeaderMove;
 use rusd_messages::peers::LeaderQuestion;
 use rusd_messages::raft::{IsInSync, ProposeChange, TransferLeader};
 use rusd_messages::{MemberId, Port, Published, Reply};
@@ -233,12 +234,32 @@ impl Cluster<'_> {
     }
 
     /// Hands leadership to another member, and waits until that one has it.
-    pub(super) async fn transfer_leader(self, target: MemberId) -> Result<(), EtcdError> {
+    async fn transfer_leader(self, target: MemberId) -> Result<(), EtcdError> {
         let transfer = |reply| TransferLeader { target, reply };
         let transferred = ask(self.transfer_port(), transfer);
         let limit = self.consensus().limits().request_timeout;
         let transferred = tokio::time::timeout(limit, transferred).await;
         transferred.unwrap_or(Err(EtcdError::TimeoutLeaderTransfer))
+    }
+
+    /// Transfers leadership for an operator. That overrides `--leader-priority` for a while.
+    pub(super) async fn move_leader(self, target: MemberId) -> Result<(), EtcdError> {
+        let raft = self.consensus().raft();
+        let (term, at_ms) = (raft.term(), self.consensus().clock().now_ms());
+        let (before, moved) = (
+            raft.leader_move(),
+            Some(LeaderMove {
+                target,
+                term,
+                at_ms,
+            }),
+        );
+        raft.set_leader_move(moved);
+        let transferred = self.transfer_leader(target).await;
+        if transferred.is_err() && raft.leader_move() == moved {
+            raft.set_leader_move(before);
+        }
+        transferred
     }
 
     /// Hands leadership to another member, if this one has it and there is another.

@@ -6,6 +6,7 @@ use super::cluster::Cluster;
 use super::cold_reads;
 use super::consensus::Consensus;
 use super::fairness::Weight;
+use super::policy::Enforcer;
 use super::range_stream::Chunks;
 use super::reading::{Readers, Step};
 use super::slow::{self, Described};
@@ -16,6 +17,7 @@ use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::{Access, Rights};
 use rusd_state::kv::size::ReplySize;
 use rusd_state::kv::{cost, quota, range, txn, validate};
+use rusd_state::policy::Request;
 use rusd_storage::At;
 use std::pin::pin;
 use std::time::Instant;
@@ -35,7 +37,7 @@ impl Api {
             validate::range(&request)?;
             let (timed, started) = (Timed::range_request(), Instant::now());
             let kv = Kv::of(context);
-            let answer = kv.read_up_to_date(caller, &request).await;
+            let answer = kv.read_up_to_date(caller, &request, &self.policies).await;
             slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
             timed.end(answer.is_ok());
             self.usage
@@ -64,6 +66,8 @@ impl Api {
                 .auth()
                 .authorize(caller, |may| may_read(may, &request))
                 .await?;
+            self.policies
+                .limit(kv.consensus(), (caller, &who), Request::Range(&request))?;
             if range::is_plain(&request) {
                 return Ok(Chunks::paged(context, caller, who, request));
             }
@@ -87,6 +91,8 @@ impl Api {
             validate::put(&request)?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
+            self.admit_write(caller, &who, Request::Put(&request))
+                .await?;
             let weight = Weight::of_put(&request);
             self.propose_in_turn(caller, &who, weight, request).await
         });
@@ -125,7 +131,9 @@ impl Api {
             quota.admit(cost, caller, |may| may.txn(&request)).await?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
-                let answer = Kv::of(&self.context).read_only_txn(caller, &request).await;
+                let answer = Kv::of(&self.context)
+                    .read_only_txn(caller, &request, &self.policies)
+                    .await;
                 self.usage.txn(&request, answer.as_ref().ok());
                 return answer;
             }
@@ -133,6 +141,8 @@ impl Api {
             self.catch_up_for_mode(Some(&request)).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.txn(&request)).await?;
+            self.admit_write(caller, &who, Request::Txn(&request))
+                .await?;
             self.check_txn_for_mode(caller, &request).await?;
             let cost_ns = cost::txn_ns(&**self.context.views.peek(), &request)?;
             let wrapped = Cluster::of(&self.context).fit_txn(&mut request)?;
@@ -185,6 +195,7 @@ impl Kv<'_> {
         self,
         caller: &Caller,
         request: &pb::RangeRequest,
+        policies: &Enforcer,
     ) -> Result<pb::RangeResponse, EtcdError> {
         if !request.serializable {
             self.consensus().linearize().await?;
@@ -193,6 +204,7 @@ impl Kv<'_> {
             .auth()
             .authorize(caller, |may| may_read(may, request))
             .await?;
+        policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
         let response = self.read(caller, request).await?;
         self.auth().confirm(&who).map(|()| response)
     }
@@ -220,6 +232,7 @@ impl Kv<'_> {
         self,
         caller: &Caller,
         request: &pb::TxnRequest,
+        policies: &Enforcer,
     ) -> Result<pb::TxnResponse, EtcdError> {
         if !txn::is_serializable(request) {
             self.consensus().linearize().await?;
@@ -228,6 +241,7 @@ impl Kv<'_> {
             .auth()
             .authorize(caller, |may| may.txn(request))
             .await?;
+        policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
             Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,

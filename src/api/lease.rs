@@ -17,6 +17,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::Access;
 use rusd_state::kv::quota;
+use rusd_state::policy::Request;
 use std::pin::Pin;
 use tokio_stream::StreamExt;
 
@@ -41,6 +42,7 @@ impl Api {
             quota.admit(cost, caller, |may| may.authenticated()).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.authenticated()).await?;
+            self.admit_write(caller, &who, Request::LeaseGrant).await?;
             if request.ttl > MAX_TTL_S {
                 return Err(EtcdError::LeaseTtlTooLarge);
             }

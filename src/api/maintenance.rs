@@ -119,7 +119,7 @@ impl Api {
             if !cluster.consensus().is_leader() {
                 return Err(EtcdError::NotLeader);
             }
-            cluster.transfer_leader(MemberId(request.target_id)).await?;
+            cluster.move_leader(MemberId(request.target_id)).await?;
             Ok(pb::MoveLeaderResponse::default())
         })
         .await

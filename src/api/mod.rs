@@ -6,7 +6,8 @@
 //!                          +- call       leader requirement, deadline, counters, log of slow calls
 //!                          +- auth       who calls, and whether they may
 //!                          +- observed   audit log, traces
-//!                          +- admission  quota
+//!                          +- admission  storage quota
+//!                          +- policy     prefix quotas, rate limits
 //!                          +- fairness   writes, in turns
 //!                          +- reading    large reads, in turns      \
 //!                          +- costly     costly writes, in turns     |
@@ -68,6 +69,7 @@ pub mod metrics;
 mod modes;
 mod observed;
 pub(crate) mod own;
+mod policy;
 pub mod proposal;
 pub mod range_stream;
 mod reading;
@@ -105,6 +107,7 @@ pub struct Api {
     write_gate: Arc<fairness::Gate>,
     modes: rusd_state::ModeView,
     usage: usage::Usage,
+    policies: policy::Enforcer,
 }
 
 impl Api {
@@ -121,6 +124,7 @@ impl Api {
             costly_writes: costly::CostlyWrites::default(),
             modes: Default::default(),
             usage: usage::Usage::default(),
+            policies: policy::Enforcer::default(),
         }
     }
 

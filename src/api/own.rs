@@ -24,6 +24,20 @@ macro_rules! own_rpcs {
                 metrics as insight_metrics: MetricsRequest -> MetricsResponse;
             InsightDoctor = "Doctor", "insight/doctor", Root, doctor as insight_doctor: DoctorRequest -> DoctorResponse;
         }
+        Policy = "rusdpb.Policy", policy_server::PolicyServer {
+            QuotaSet = "QuotaSet", "policy/quota/set", Root,
+                quota_set as quota_set: QuotaSetRequest -> QuotaSetResponse;
+            QuotaList = "QuotaList", "policy/quota/list", Root,
+                quota_list as quota_list: QuotaListRequest -> QuotaListResponse;
+            QuotaDelete = "QuotaDelete", "policy/quota/delete", Root,
+                quota_delete as quota_delete: QuotaDeleteRequest -> QuotaDeleteResponse;
+            LimitSet = "LimitSet", "policy/limit/set", Root,
+                limit_set as limit_set: LimitSetRequest -> LimitSetResponse;
+            LimitList = "LimitList", "policy/limit/list", Root,
+                limit_list as limit_list: LimitListRequest -> LimitListResponse;
+            LimitDelete = "LimitDelete", "policy/limit/delete", Root,
+                limit_delete as limit_delete: LimitDeleteRequest -> LimitDeleteResponse;
+        }
         Usage = "rusdpb.Usage", usage_server::UsageServer {
             UsageSizes = "Sizes", "usage/sizes", Root, sizes as usage_sizes: SizesRequest -> SizesResponse;
             UsageActivity = "Activity", "usage/activity", Root,

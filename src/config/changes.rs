@@ -30,6 +30,7 @@ pub struct Values {
     pub(super) is_version_given: bool,
     read_mode: ReadMode,
     memory_limit_bytes: Option<u64>,
+    leader_priority: u32,
     /// `--adopt-etcd-data`.
     pub(super) adopts_etcd_data: bool,
     backup: Option<Backup>,
@@ -66,6 +67,11 @@ impl Config {
         self.values.memory_limit_bytes
     }
 
+    /// `--leader-priority`. It is no field for the same reason.
+    pub fn leader_priority(&self) -> u32 {
+        self.values.leader_priority
+    }
+
     /// The continuous backup, if there is one. It is no field for the same reason.
     pub fn backup(&self) -> Option<&Backup> {
         self.values.backup.as_ref()
@@ -90,6 +96,7 @@ impl Values {
                 .is_ok_and(|text| !text.is_empty()),
             read_mode: settings.get("read-mode")?,
             memory_limit_bytes: super::memory::limit_bytes(settings)?,
+            leader_priority: settings.get("leader-priority")?,
             adopts_etcd_data: settings.get("adopt-etcd-data")?,
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,

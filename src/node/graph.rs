@@ -58,7 +58,8 @@ pub struct Unlinked {
     request_ids: Arc<RequestIds>,
     clock: Clock,
     joined: Pending<()>,
-    connections: Arc<Connections>,
+    pub(super) connections: Arc<Connections>,
+    pub(super) leader_priority: u32,
     outbox: Arc<Outbox>,
     snapshot: rusd_snapshot::Started,
     membership: Port<MembersChanged>,
@@ -150,6 +151,7 @@ impl Unlinked {
         Ok(Self {
             auth,
             credentials,
+            leader_priority: members.leader_priority,
             raft,
             raft_runtime: threads.raft_runtime.clone(),
             mvcc,
@@ -389,6 +391,7 @@ fn members_config(
         name,
         client_urls,
         cluster_version,
+        leader_priority: _,
     } = parts;
     MembersConfig {
         member,

@@ -103,6 +103,7 @@ pub(super) struct MembersParts {
     pub(super) name: String,
     pub(super) client_urls: Vec<String>,
     pub(super) cluster_version: ClusterVersion,
+    pub(super) leader_priority: u32,
 }
 
 /// What handlers of requests are told.
@@ -112,6 +113,8 @@ pub(super) struct RequestParts {
     pub(super) is_version_given: bool,
     /// That of the state machine, once the disk is open.
     pub(super) modes: rusd_state::ModeView,
+    /// Likewise.
+    pub(super) policies: rusd_state::policy::PolicyView,
     pub(super) limits: Limits,
     pub(super) stop_serving_on_defragment: bool,
     pub(super) strict_reconfig_check: bool,
@@ -124,7 +127,7 @@ impl Parts {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         let is_version_given = config.given_version().is_some();
         let read_lease = config.read_mode() == config::ReadMode::Lease;
-        let backup = config.backup().cloned();
+        let (backup, priority) = (config.backup().cloned(), config.leader_priority());
         let Config {
             member,
             listen,
@@ -163,7 +166,7 @@ impl Parts {
             lease: lease_config(election_ms, request_timeout, &gates),
             compactor: compactor_config(compaction),
             checks_ms: checks_ms(&cluster, &gates),
-            members: members_parts(&name, &cluster, reported_version),
+            members: members_parts(&name, &cluster, reported_version, priority),
         };
         let requests = request_parts(reported_version, is_version_given, limits, &cluster, &gates);
         let peers = peer_parts(&cluster, &tls, &gates);
@@ -260,6 +263,7 @@ fn request_parts(
         version,
         is_version_given,
         modes: Default::default(),
+        policies: Default::default(),
         limits,
         stop_serving_on_defragment: gates.enabled(Gate::StopGrpcServiceOnDefrag),
         strict_reconfig_check: cluster.strict_reconfig_check,
@@ -395,8 +399,14 @@ pub(super) fn compactor_config(compaction: config::Compaction) -> CompactorConfi
     }
 }
 
-fn members_parts(name: &str, cluster: &config::Cluster, version: ReportedVersion) -> MembersParts {
+fn members_parts(
+    name: &str,
+    cluster: &config::Cluster,
+    version: ReportedVersion,
+    leader_priority: u32,
+) -> MembersParts {
     MembersParts {
+        leader_priority,
         name: name.to_owned(),
         client_urls: cluster.advertise_client_urls.to_strings(),
         cluster_version: ClusterVersion {

@@ -101,7 +101,7 @@ impl Peering {
             answer_timeout: requests.limits.request_timeout,
         };
         let removed = shared.removed.clone();
-        let peers = Arc::new(supervised_peers(shared, graph, ends));
+        let peers = supervised_peers(shared, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -144,24 +144,29 @@ impl Peering {
     }
 }
 
-/// Peers that report to the members actor, and poll former peers for it.
-fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Peers {
+/// Peers that report to the members actor, and poll former peers and send notices for it.
+fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Arc<Peers> {
     let PeerEnds {
         verdicts,
         polls,
         removed,
         was_forced,
         modes,
+        notices: (heard, outgoing),
     } = ends;
     let is_removed = shared.removed.clone();
     tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
     let polling = peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
     tokio::spawn(polling);
-    Peers::new(shared, graph.outbox.clone())
+    let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
         .reporting_to(verdicts)
         .forced(was_forced)
         .gated_by(modes)
+        .notifying(heard);
+    let peers = Arc::new(peers);
+    tokio::spawn(peer::send_notices(peers.clone(), outgoing));
+    peers
 }
 
 fn receiver(

@@ -1,4 +1,5 @@
-//! Links the members actor to what it supervises: Raft's admission, the polls of former peers, the exit, the quota.
+//! Links the members actor to what it supervises: Raft's admission, the polls of former peers, the exit, the quota,
+//! and leader priority.
 
 use super::graph::Unlinked;
 use super::parts::RequestParts;
@@ -6,13 +7,17 @@ use super::peering::dial_timeout;
 use crate::disk::Disk;
 use crate::peer::ModeGate;
 use rusd_members::participation::{Participation, ParticipationConfig};
-use rusd_members::{ModeFacts, Space, SupervisionLinks};
+use rusd_members::priority::PriorityConfig;
+use rusd_members::{ModeFacts, PriorityLinks, Space, SupervisionLinks};
+use rusd_messages::leadership::Notice;
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
 use std::sync::Arc;
 
 /// One poll is in flight for each former peer, and the log remembers no more of them than this.
 const POLLS_QUEUE: usize = 64;
+/// Only the newest notice is sent.
+const NOTICES_QUEUE: usize = 16;
 
 /// The transport's ends of the links.
 pub struct PeerEnds {
@@ -22,6 +27,8 @@ pub struct PeerEnds {
     pub removed: Pending<()>,
     pub was_forced: bool,
     pub modes: Arc<ModeGate>,
+    /// Takes the notices that arrive, and yields those to send.
+    pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
 }
 
 /// The core, with the peers that the disk knows of.
@@ -57,7 +64,10 @@ pub fn link(
             clear_percent: limits.nospace_clear_percent,
         }
     };
-    let modes = Arc::new(ModeGate::new(requests.modes.clone()));
+    let modes = Arc::new(ModeGate::new(
+        requests.modes.clone(),
+        requests.policies.clone(),
+    ));
     let (gate, version) = (modes.clone(), requests.version.release());
     let mode_facts = move || ModeFacts {
         modes: gate.modes(),
@@ -74,10 +84,31 @@ pub fn link(
     };
     let ends = PeerEnds {
         was_forced: participation.was_forced(),
+        notices: prioritize(actors, participation.member(), requests),
         verdicts: actors.members.supervise(participation, links),
         polls,
         removed,
         modes,
     };
     (ends, exit)
+}
+
+fn prioritize(
+    actors: &Unlinked,
+    member: MemberId,
+    requests: &RequestParts,
+) -> (Port<Notice>, flume::Receiver<Delivery<Notice>>) {
+    let (send, outgoing) = Port::to_thread("send_notice", NOTICES_QUEUE);
+    let config = PriorityConfig {
+        member,
+        priority: actors.leader_priority,
+        interval_ms: super::millis(requests.limits.election_timeout),
+    };
+    let links = PriorityLinks {
+        raft: actors.status.clone(),
+        connections: actors.connections.clone(),
+        transfer: actors.raft.ports.transfer_leader.clone(),
+        send,
+    };
+    (actors.members.prioritize(config, links), outgoing)
 }

@@ -50,7 +50,7 @@ impl Stored {
     }
 }
 
-/// Updates the version that the log keeps, and passes it and the apply modes on to the parts that use them.
+/// Updates the version that the log keeps, and passes it, the apply modes and the policies on to their users.
 pub(super) fn settle(
     disk: &mut Disk,
     requests: &mut RequestParts,
@@ -58,6 +58,7 @@ pub(super) fn settle(
     facts: &mut Facts,
 ) -> Result<(), DiskError> {
     requests.modes = disk.machine.mode_view();
+    requests.policies = disk.machine.policy_view();
     let mode = disk.machine.modes().current;
     let stored = Stored::of(disk.machine.members(), mode, disk.identity.member);
     let before = disk::inherited::read(&disk.log)?;

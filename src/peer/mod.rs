@@ -18,9 +18,10 @@
 //! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
-//! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the mode |
+//! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `leadership` | the notices of `--leader-priority` |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
@@ -32,6 +33,7 @@ mod events;
 mod frame;
 mod handshake;
 mod join;
+mod leadership;
 mod messages;
 mod metrics;
 pub mod mixed;
@@ -57,6 +59,7 @@ pub use frame::Frame;
 pub use handshake::Identity;
 pub(crate) use join::join_with_survey;
 pub use join::{JoinError, join};
+pub(crate) use leadership::send_notices;
 pub(crate) use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;

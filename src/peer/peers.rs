@@ -10,6 +10,7 @@ use super::{events, metrics};
 use crate::config::EtcdUrl;
 use crate::disk::note_others;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
+use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Delivery, MemberId, Port, Published};
@@ -33,6 +34,7 @@ pub struct Peers {
     verdicts: Verdicts,
     was_forced: bool,
     modes: Arc<ModeGate>,
+    notices: Option<Port<Notice>>,
     reading: Option<Handle>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
@@ -55,6 +57,7 @@ impl Peers {
             verdicts: Verdicts::default(),
             was_forced: false,
             modes: Arc::default(),
+            notices: None,
             reading: None,
             outbox,
             peers: Mutex::default(),
@@ -83,6 +86,16 @@ impl Peers {
     pub(crate) fn gated_by(mut self, modes: Arc<ModeGate>) -> Self {
         self.modes = modes;
         self
+    }
+
+    /// Sends the leadership notices of peers to the members actor.
+    pub(crate) fn notifying(mut self, notices: Port<Notice>) -> Self {
+        self.notices = Some(notices);
+        self
+    }
+
+    pub(super) fn notices(&self) -> Option<&Port<Notice>> {
+        self.notices.as_ref()
     }
 
     pub(super) fn modes(&self) -> &ModeGate {

@@ -4,7 +4,7 @@ use super::handshake::{self, Identity, Refusal, refusal};
 use super::peers::Peers;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
 use super::stream::{Kind, Outgoing};
-use super::{answers, comparison, diagnosis, events, metrics, mixed, snapshot};
+use super::{answers, comparison, diagnosis, events, leadership, metrics, mixed, snapshot};
 use crate::api::Api;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -112,6 +112,7 @@ impl PeerServer {
         let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
         let wanted = match path.as_str() {
             "/raft" | snapshot::IMAGE_PATH | "/leases" | "/leases/internal" => Method::POST,
+            leadership::PATH => Method::POST,
             _ if promoted.or(caught_up).is_some() || path == snapshot::PAGE_PATH => Method::POST,
             _ => Method::GET,
         };
@@ -142,6 +143,10 @@ impl PeerServer {
                 self.receiver
                     .catch_up(from, caught_up.unwrap_or_default())
                     .await
+            }
+            leadership::PATH => {
+                let from = self.rusd_sender(request.headers())?;
+                leadership::receive(&self.peers, from, read(request).await?)
             }
             "/leases" => answers::renew(self.api.context(), read(request).await?).await,
             "/leases/internal" => {

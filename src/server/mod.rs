@@ -183,6 +183,7 @@ async fn launch(
 
 /// Stops serving, so that the other members can continue without this one.
 async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
+    node.api().context().raft.set_stopping();
     if let Ended::Signal(signal) = ended {
         info!(signal = signal.name(), "received signal; shutting down");
         node.api().context().hand_over().await;

@@ -271,6 +271,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "read-mode", Word(ReadMode::WORDS), ReadMode::Index.as_str(), Works,
             "How the leader confirms a linearizable read. index: with a round trip to a quorum. lease: without one, \
              while a quorum of voters has this setting. It assumes that their clock rates differ by at most 20%.";
+        "leader-priority", Uint(32), "0", Works,
+            "Leadership moves to the healthy, caught-up member with the highest priority. It does not move between \
+             members of equal priority.";
         "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of each Raft log file, from 1 MiB to 1 GiB.";
         "reader-threads", Uint(32), "2", Works, "Number of threads that serve large ranges, history and hashes.";
         "watch-ring-bytes", Uint(64), "8388608", Works,
