@@ -26,7 +26,7 @@ step_upgrade() {
     local old
     old="$(scripts/last-release.sh)"
     RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster -- upgrade read_lease
-    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours -count=1 -run TestTheLastRelease
+    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours ./ctl -count=1 -run 'LastRelease|PoliciesExclude'
 }
 
 step_simulation() { scripts/simulate.sh; }

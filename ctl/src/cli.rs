@@ -71,6 +71,8 @@ pub fn command() -> Command {
             crate::undelete::command(),
             crate::usage::command(),
             crate::top::command(),
+            crate::policy::quota::command(),
+            crate::policy::limit::command(),
             Command::new("completion")
                 .about("Prints shell completions")
                 .arg(shell),

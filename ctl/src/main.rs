@@ -7,6 +7,7 @@ mod cli;
 mod client;
 mod console;
 mod doctor;
+mod policy;
 mod text;
 mod tls;
 mod top;
@@ -17,6 +18,7 @@ use clap::ArgMatches;
 use rusd_doctor::metrics;
 use std::io::{ErrorKind, Write, stdout};
 use std::process::ExitCode;
+use usage::block_on;
 
 /// Every error is for a person to read.
 type Result<T> = std::result::Result<T, String>;
@@ -58,6 +60,12 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         }
         Some(("usage", args)) => output = usage::run(&cli::Settings::of(args)?, args)?,
         Some(("top", args)) => (output, status) = top::run(&cli::Settings::of(args)?, args)?,
+        Some(("quota", args)) => {
+            output = block_on(policy::quota::run(&cli::Settings::of(args)?, args))?.into()
+        }
+        Some(("limit", args)) => {
+            output = block_on(policy::limit::run(&cli::Settings::of(args)?, args))?.into()
+        }
         Some(("completion", args)) => {
             let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
             clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);

@@ -61,3 +61,33 @@ fn bench_refuses_a_bad_flag_by_name() {
         );
     }
 }
+
+#[test]
+fn an_invalid_size_rate_or_prefix_is_refused_by_name() {
+    for (line, expected) in [
+        ("quota set /a --max-bytes 10XB", "'10XB' for '--max-bytes"),
+        ("quota set /a --max-keys -1", "'-1' for '--max-keys"),
+        ("quota set /a", "--max-bytes <SIZE>|--max-keys"),
+        ("quota set  --max-keys 1", "PREFIX is empty"),
+        (
+            "limit set --prefix /a --requests-per-second 0",
+            "'0' for '--requests-per-second",
+        ),
+        (
+            "limit set --for-user a --bytes-per-second fast",
+            "'fast' for '--bytes-per-second",
+        ),
+        (
+            "limit set --user a --requests-per-second 1",
+            "--prefix <PREFIX>|--for-user",
+        ),
+        (
+            "limit delete --prefix /a --for-user a",
+            "cannot be used with",
+        ),
+    ] {
+        let args: Vec<&str> = line.split(' ').chain(["--endpoints=127.0.0.1:0"]).collect();
+        let (status, text) = run(&args);
+        assert!(status == 2 && text.contains(expected), "{line}: {text}");
+    }
+}

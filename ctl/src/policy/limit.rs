@@ -1,0 +1,168 @@
+//! `rusdctl limit set`, `list` and `delete`.
+
+use super::{
+    Service, Session, amount, amount_arg, amounts, bound, bound_text, mode_text, prefix_arg,
+    size_text,
+};
+use crate::cli::Settings;
+use crate::{Result, text};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, ArgGroup, ArgMatches, Command};
+use rusd_proto::rusdpb as pb;
+use rusd_proto::text::key_text;
+use serde::Serialize;
+use tonic::Request;
+
+const REQUESTS: &str = "requests-per-second";
+const BYTES: &str = "bytes-per-second";
+
+#[rustfmt::skip]
+pub fn command() -> Command {
+    let with_subject = |name| Command::new(name)
+        .args([
+            prefix_arg("prefix").long("prefix"),
+            Arg::new("for-user").long("for-user").value_name("NAME").value_parser(NonEmptyStringValueParser::new())
+                .help("The user whose requests are limited. With auth disabled, a client certificate's common name"),
+        ])
+        .group(ArgGroup::new("subject").args(["prefix", "for-user"]).required(true));
+    let set = with_subject("set")
+        .about("Creates or replaces the rate limit of a user or a prefix. Each member applies it by itself")
+        .args([
+            amount_arg(REQUESTS, "NUMBER", amounts::count).help("Maximum requests per second"),
+            amount_arg(BYTES, "SIZE", amounts::size).help("Maximum bytes written and read per second, such as 10MB"),
+            super::dry_run_arg(),
+        ])
+        .group(ArgGroup::new("bounds").args([REQUESTS, BYTES]).required(true).multiple(true));
+    Command::new("limit")
+        .about("Manages rate limits of users and prefixes")
+        .subcommand_required(true)
+        .subcommands([
+            set,
+            Command::new("list").about("Lists the rate limits"),
+            with_subject("delete").about("Deletes the rate limit of a user or a prefix"),
+        ])
+}
+
+#[derive(Serialize)]
+struct Row {
+    user: Option<String>,
+    prefix: Option<String>,
+    requests_per_second: Option<u64>,
+    bytes_per_second: Option<u64>,
+    dry_run: bool,
+    /// Absent from the output of `set`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exceeded: Option<u64>,
+}
+
+impl Row {
+    fn of(limit: pb::Limit, exceeded: Option<u64>) -> Self {
+        Self {
+            prefix: limit.user.is_empty().then(|| key_text(&limit.prefix)),
+            user: Some(limit.user).filter(|it| !it.is_empty()),
+            requests_per_second: bound(limit.requests_per_second),
+            bytes_per_second: bound(limit.bytes_per_second),
+            dry_run: limit.dry_run,
+            exceeded,
+        }
+    }
+
+    /// `user` or `prefix`, and which one.
+    fn subject(&self) -> (&'static str, &str) {
+        match &self.user {
+            Some(user) => ("user", user),
+            None => ("prefix", self.prefix.as_deref().unwrap_or_default()),
+        }
+    }
+
+    fn cells(&self) -> [String; 6] {
+        let (kind, name) = self.subject();
+        [
+            kind.to_owned(),
+            name.to_owned(),
+            bound_text(self.requests_per_second, |it| it.to_string()),
+            bound_text(self.bytes_per_second, size_text),
+            mode_text(self.dry_run),
+            bound_text(self.exceeded, |it| it.to_string()),
+        ]
+    }
+}
+
+fn table(rows: &[Row]) -> String {
+    let head = ["KIND", "NAME", "REQUESTS/S", "BYTES/S", "MODE", "EXCEEDED"].map(String::from);
+    let rows: Vec<_> = [head]
+        .into_iter()
+        .chain(rows.iter().map(Row::cells))
+        .collect();
+    text::table(&rows)
+}
+
+/// A limit that has only its user or its prefix.
+fn subject(args: &ArgMatches) -> Result<pb::Limit> {
+    Ok(pb::Limit {
+        user: args.get_one("for-user").cloned().unwrap_or_default(),
+        prefix: super::prefix(args, "prefix")?.into(),
+        ..pb::Limit::default()
+    })
+}
+
+pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
+    match args.subcommand() {
+        Some(("set", args)) => set(settings, args).await,
+        Some(("delete", args)) => {
+            let limit = subject(args)?;
+            let (row, pb::Limit { user, prefix, .. }) = (Row::of(limit.clone(), None), limit);
+            let delete = async |it: &mut Service, request: Request<pb::LimitDeleteRequest>| {
+                it.limit_delete(request).await
+            };
+            let session = Session::open(settings).await?;
+            session
+                .call(pb::LimitDeleteRequest { user, prefix }, delete)
+                .await?;
+            let (kind, name) = row.subject();
+            super::deleted(settings, "limit", kind, name)
+        }
+        _ => list(settings).await,
+    }
+}
+
+async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
+    let limit = pb::Limit {
+        requests_per_second: amount(args, REQUESTS),
+        bytes_per_second: amount(args, BYTES),
+        dry_run: args.get_flag("dry-run"),
+        ..subject(args)?
+    };
+    let (row, limit) = (Row::of(limit.clone(), None), Some(limit));
+    let set =
+        async |it: &mut Service, request: Request<pb::LimitSetRequest>| it.limit_set(request).await;
+    let session = Session::open(settings).await?;
+    session.call(pb::LimitSetRequest { limit }, set).await?;
+    match settings.json {
+        true => text::json(&row),
+        false => Ok(table(&[row])),
+    }
+}
+
+async fn list(settings: &Settings) -> Result<String> {
+    let list = async |it: &mut Service, request: Request<pb::LimitListRequest>| {
+        it.limit_list(request).await
+    };
+    let session = Session::open(settings).await?;
+    let (first, others) = session
+        .call_all(pb::LimitListRequest::default(), list, |it| it.header)
+        .await?;
+    let with_all_counts = |status: pb::LimitStatus| {
+        let same = others
+            .iter()
+            .flat_map(|it| &it.limits)
+            .filter(|it| it.limit == status.limit);
+        let exceeded = same.fold(status.exceeded, |sum, it| sum.saturating_add(it.exceeded));
+        Row::of(status.limit.unwrap_or_default(), Some(exceeded))
+    };
+    let rows: Vec<Row> = first.limits.into_iter().map(with_all_counts).collect();
+    match settings.json {
+        true => text::json(&rows),
+        false => Ok(table(&rows)),
+    }
+}

@@ -1,0 +1,186 @@
+//! `rusdctl quota` and `rusdctl limit`: manage prefix quotas and rate limits.
+
+mod amounts;
+pub mod limit;
+pub mod quota;
+
+use crate::cli::Settings;
+use crate::client::{Client, Connection};
+use crate::{Result, text};
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use futures_util::future::join_all;
+use rusd_proto::etcdserverpb::ResponseHeader;
+use rusd_proto::rusdpb::policy_client::PolicyClient;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+type Service = PolicyClient<Channel>;
+
+fn prefix_arg(name: &'static str) -> Arg {
+    let arg = Arg::new(name).value_name("PREFIX");
+    arg.value_parser(value_parser!(OsString))
+        .help("The prefix of the keys")
+}
+
+fn amount_arg(name: &'static str, value: &'static str, parse: fn(&str) -> Result<u64>) -> Arg {
+    let arg = Arg::new(name).long(name).value_name(value);
+    arg.allow_hyphen_values(true).value_parser(parse)
+}
+
+fn dry_run_arg() -> Arg {
+    let arg = Arg::new("dry-run")
+        .long("dry-run")
+        .action(ArgAction::SetTrue);
+    arg.help("Set it in a mode that only counts the requests that exceed it")
+}
+
+/// Empty if the argument is absent.
+fn prefix(args: &ArgMatches, name: &str) -> Result<Vec<u8>> {
+    match args.get_one::<OsString>(name) {
+        Some(prefix) if prefix.is_empty() => {
+            Err("PREFIX is empty: give at least one byte, such as /".into())
+        }
+        prefix => Ok(prefix.cloned().unwrap_or_default().into_vec()),
+    }
+}
+
+/// 0 if the flag is absent.
+fn amount(args: &ArgMatches, name: &str) -> u64 {
+    args.get_one(name).copied().unwrap_or(0)
+}
+
+fn bound(value: u64) -> Option<u64> {
+    (value != 0).then_some(value)
+}
+
+fn size_text(bytes: u64) -> String {
+    text::bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+fn bound_text(bound: Option<u64>, show: fn(u64) -> String) -> String {
+    bound.map_or_else(|| "-".to_owned(), show)
+}
+
+fn mode_text(is_dry_run: bool) -> String {
+    if is_dry_run { "dry-run" } else { "enforce" }.to_owned()
+}
+
+/// The output of a deletion.
+fn deleted(settings: &Settings, policy: &str, kind: &str, name: &str) -> Result<String> {
+    match settings.json {
+        true => text::json(&serde_json::json!({ kind: name, "deleted": true })),
+        false => Ok(format!(
+            "Deleted the {policy} of {kind} {}\n",
+            text::printable(name)
+        )),
+    }
+}
+
+/// The endpoints that accept connections, in the order given.
+struct Session {
+    client: Client,
+    first: Connection,
+    others: Vec<Result<Connection>>,
+}
+
+impl Session {
+    async fn open(settings: &Settings) -> Result<Self> {
+        let mut client = Client::new(settings)?;
+        let dialer = &client;
+        let attempts = settings.endpoints.iter().map(|url| async move {
+            let connected = dialer.connect(url).await;
+            connected.map_err(|error| format!("{url}: {error}"))
+        });
+        let mut others = join_all(attempts).await;
+        let Some(at) = others.iter().position(|it| it.is_ok()) else {
+            let errors: Vec<String> = others.into_iter().filter_map(|it| it.err()).collect();
+            return Err(format!(
+                "cannot connect to --endpoints: {}",
+                errors.join("; ")
+            ));
+        };
+        let first = others.remove(at)?;
+        if let Some((name, password)) = &settings.user {
+            client.log_in(&first, name, password).await?;
+        }
+        Ok(Self {
+            client,
+            first,
+            others,
+        })
+    }
+
+    async fn call_at<Q, T>(
+        &self,
+        to: &Connection,
+        request: Q,
+        method: impl Method<Q, T>,
+    ) -> Result<T> {
+        let mut service = PolicyClient::new(to.channel.clone());
+        let explain = |status: Status| match status.code() {
+            Code::Unimplemented => Status::unimplemented(format!(
+                "{} runs etcd or an earlier build of rusd, which have no quotas and limits",
+                to.url
+            )),
+            _ => status,
+        };
+        let call = async {
+            method(&mut service, self.client.request(request))
+                .await
+                .map_err(explain)
+        };
+        self.client.call(call).await
+    }
+
+    async fn call<Q, T>(&self, request: Q, method: impl Method<Q, T>) -> Result<T> {
+        self.call_at(&self.first, request, method).await
+    }
+
+    /// The response of the first endpoint, and one of each other member among the endpoints. Each member counts for
+    /// itself, so the caller adds up their counts.
+    async fn call_all<Q: Clone, T>(
+        &self,
+        request: Q,
+        method: impl Method<Q, T> + Copy,
+        header: fn(&T) -> Option<ResponseHeader>,
+    ) -> Result<(T, Vec<T>)> {
+        let first = self.call(request.clone(), method).await?;
+        let own = header(&first).unwrap_or_default();
+        let (mut seen, mut responses) = (BTreeSet::from([own.member_id]), Vec::new());
+        for other in &self.others {
+            let response = match other {
+                Ok(to) => {
+                    let response = self.call_at(to, request.clone(), method).await;
+                    response.map_err(|error| format!("{}: {error}", to.url))
+                }
+                Err(error) => Err(error.clone()),
+            };
+            match response.map(|it| (header(&it).unwrap_or_default(), it)) {
+                Ok((from, it))
+                    if from.cluster_id == own.cluster_id && seen.insert(from.member_id) =>
+                {
+                    responses.push(it)
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    eprintln!("Warning: the counts leave out {}", text::printable(&error))
+                }
+            }
+        }
+        Ok((first, responses))
+    }
+}
+
+/// A method of the service.
+trait Method<Q, T>:
+    AsyncFn(&mut Service, Request<Q>) -> std::result::Result<Response<T>, Status>
+{
+}
+
+impl<Q, T, F> Method<Q, T> for F where
+    F: AsyncFn(&mut Service, Request<Q>) -> std::result::Result<Response<T>, Status>
+{
+}
