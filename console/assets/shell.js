@@ -50,7 +50,7 @@ const notFound = () => ({
 /** @param {() => void} signOut */
 function account(signOut) {
   const { user, authEnabled, config } = identity;
-  const name = user ? label(user) : authEnabled ? "Client certificate" : "No authentication";
+  const name = label(user) || (authEnabled === false ? "No authentication" : "rusdctl’s credentials");
   return h(
     "div",
     { class: "account" },

@@ -13,6 +13,7 @@ export const identity = {
   config: { mode: "server", version: "", read_only: false, auth_enabled: false, exposure: null },
   /** Empty if authentication is off, or if a client certificate names the user. */
   user: "",
+  /** @type {boolean | null} Null if the cluster did not answer. */
   authEnabled: false,
   isRoot: true,
   /** @type {string[]} */
@@ -58,8 +59,8 @@ export async function loadOperator(user) {
     identity.authEnabled = Boolean((await callOnce("auth/status", {}, { timeout: 3000 })).enabled);
   } catch (error) {
     // Without a quorum there is no answer, and the overview is needed most.
-    if (!(error instanceof ApiError) || !(error.needsLogin || error.code === Code.denied)) return true;
-    identity.authEnabled = true;
+    const isRefused = error instanceof ApiError && (error.needsLogin || error.code === Code.denied);
+    Object.assign(identity, { authEnabled: isRefused || null, user: user ?? "" });
   }
   if (!identity.authEnabled) return true;
   try {

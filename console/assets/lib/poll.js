@@ -31,12 +31,12 @@ export async function untilVisible(signal) {
 /**
  * Runs the task now, and again at an interval after each run, until the signal aborts or the task returns false.
  * @param {AbortSignal} signal
- * @param {number} milliseconds
+ * @param {number | (() => number)} milliseconds
  * @param {() => Promise<boolean | void> | boolean | void} task
  */
 export async function poll(signal, milliseconds, task) {
   while (!signal.aborted && (await task()) !== false) {
-    await sleep(milliseconds, signal);
+    await sleep(typeof milliseconds === "number" ? milliseconds : milliseconds(), signal);
     await untilVisible(signal);
   }
 }

@@ -134,7 +134,7 @@ async function read(signal) {
     permissions: (await call("auth/role/get", { role: name }, signal)).perm ?? [],
   }));
   const forms = isRoot && !config.read_only ? accessForms(signal) : null;
-  return [!identity.authEnabled && authNotice(), usersCard(users, roleNames, forms), rolesCard(roles, forms)];
+  return [identity.authEnabled === false && authNotice(), usersCard(users, roleNames, forms), rolesCard(roles, forms)];
 }
 
 /** @type {import("../../shell.js").View} */

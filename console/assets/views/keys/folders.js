@@ -85,14 +85,14 @@ export class Folders {
   }
 
   /**
-   * Opens the folders that lead to a key or folder.
+   * Opens the folders that lead to a key, or to a folder and its children.
    * @param {Pick<Child, "path" | "isFolder">} target
    */
   async reveal(target) {
     let folder = this.root;
     for (let depth = 0; depth < DEPTH_MAX && target.path.startsWith(folder.path); depth++) {
-      if (isSame(folder, target)) return;
       await this.#expand(folder);
+      if (isSame(folder, target)) return;
       const { contents } = folder;
       const wanted = childOf(folder.path, target.path);
       if (!contents || (target.isFolder && !wanted.isFolder)) return;

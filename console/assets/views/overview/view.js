@@ -103,14 +103,20 @@ export function overviewView({ period }, signal) {
     patch(bottom, cluster.isChecked && card("Checks", action, others));
   }
 
-  poll(signal, 10_000, async () => {
-    try {
-      Object.assign(state, { cluster: await readCluster(signal), readAt: Date.now(), error: undefined });
-    } catch (error) {
-      state.error = error;
-    }
-    draw();
-  });
+  // During a failure, the reader is waiting for the next change.
+  const isFailing = () => state.error || state.cluster?.members.some(({ health }) => health?.startsWith("un"));
+  poll(
+    signal,
+    () => (isFailing() ? 2000 : 10_000),
+    async () => {
+      try {
+        Object.assign(state, { cluster: await readCluster(signal), readAt: Date.now(), error: undefined });
+      } catch (error) {
+        state.error = error;
+      }
+      draw();
+    },
+  );
   const charts =
     identity.isRoot &&
     chartsSection(period, signal, (sample) => {
