@@ -27,6 +27,7 @@ step_upgrade() {
     old="$(scripts/last-release.sh)"
     RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster -- upgrade read_lease
     RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours ./ctl -count=1 -run 'LastRelease|PoliciesExclude'
+    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./operations -count=1 -run TestRunbooks/members
 }
 
 step_simulation() { scripts/simulate.sh; }

@@ -119,7 +119,7 @@ type operator struct {
 
 func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 	// Like any cluster that has served for a while, it has not all of its log.
-	o := &operator{Cluster: &h.Cluster{Flags: []string{shortLog}}, t: t, sections: readGuide(t, chapter), home: t.TempDir()}
+	o := &operator{Cluster: &h.Cluster{Flags: []string{shortLog}}, t: t, sections: readGuide(chapter), home: t.TempDir()}
 	o.dataDirs = "/var/lib"
 	closeLater(t, o.Cluster)
 	namespace.IP(t, "link set lo up")
@@ -132,7 +132,7 @@ func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 		h.Check(t, os.Symlink(program, filepath.Join(o.home, name)))
 	}
 	h.Check(t, os.WriteFile(filepath.Join(o.home, "variables"), []byte("PATH=$PWD:$PATH"), 0o600))
-	for _, command := range readGuide(t, guideSetup)[guideSetup] {
+	for _, command := range readGuide(guideSetup)[guideSetup] {
 		o.run(command)
 	}
 	for n := 1; n <= 3; n++ {
@@ -145,21 +145,13 @@ func newOperator(t *testing.T, etcd kind, chapter string) *operator {
 	return o
 }
 
-var (
-	shellBlock    = regexp.MustCompile("(?s)```sh\n(.*?)\n```")
-	serverCommand = regexp.MustCompile(`^(etcd|rusd) `)
-)
+var serverCommand = regexp.MustCompile(`^(etcd|rusd) `)
 
-func readGuide(t *testing.T, chapter string) map[string][]string {
-	page := string(h.Need(os.ReadFile(filepath.Join(h.Root(), "docs", "migrate.md")))(t))
-	_, text, _ := strings.Cut(strings.ReplaceAll(page, "\\\n", ""), "\n## "+chapter)
-	text, _, _ = strings.Cut(text, "\n## ")
+// readGuide returns the commands under each heading of a chapter, one per line.
+func readGuide(chapter string) map[string][]string {
 	sections := map[string][]string{}
-	for section := range strings.SplitSeq(chapter+text, "\n### ") {
-		heading, _, _ := strings.Cut(section, "\n")
-		for _, block := range shellBlock.FindAllStringSubmatch(section, -1) {
-			sections[heading] = append(sections[heading], strings.Split(block[1], "\n")...)
-		}
+	for heading, blocks := range h.Chapters("migrate.md")[chapter] {
+		sections[heading] = strings.Split(strings.ReplaceAll(strings.Join(blocks, "\n"), "\\\n", ""), "\n")
 	}
 	return sections
 }

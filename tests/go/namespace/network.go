@@ -31,9 +31,9 @@ func NewNetwork(t *testing.T) Network {
 
 var switches = []string{"clients", "peers"}
 
-// Reserve makes room in a cluster for a member on a host of its own.
-func (n Network) Reserve(c *h.Cluster, kind h.Options) *h.Member {
-	t, host := n.t, len(c.Members)+1
+// AddHost creates a host, and returns the path of its network namespace.
+func (n Network) AddHost(host int) string {
+	t := n.t
 	IP(t, "netns add m%d", host)
 	IP(t, "-n m%d link set lo up", host)
 	for network, name := range switches {
@@ -41,7 +41,13 @@ func (n Network) Reserve(c *h.Cluster, kind h.Options) *h.Member {
 		IP(t, "-n m%d address add 10.0.%d.%[1]d/24 dev %[3]s", host, network, name)
 		IP(t, "-n m%d link set %s up", host, name)
 	}
-	script := fmt.Sprintf("#!/bin/sh\nexec nsenter --net=/run/netns/m%d '%s' \"$@\"\n", host, kind.Bin)
+	return fmt.Sprint("/run/netns/m", host)
+}
+
+// Reserve makes room in a cluster for a member on a host of its own.
+func (n Network) Reserve(c *h.Cluster, kind h.Options) *h.Member {
+	t, host := n.t, len(c.Members)+1
+	script := fmt.Sprintf("#!/bin/sh\nexec nsenter --net=%s '%s' \"$@\"\n", n.AddHost(host), kind.Bin)
 	kind.Bin = filepath.Join(t.TempDir(), filepath.Base(kind.Bin))
 	h.Check(t, os.WriteFile(kind.Bin, []byte(script), 0o755))
 	return h.Need(c.ReserveAt(kind, fmt.Sprintf("10.0.0.%d:2379", host), fmt.Sprintf("10.0.1.%d:2380", host)))(t)

@@ -230,7 +230,7 @@ func TestSnapshotsCarryTheApplyMode(t *testing.T) {
 	}
 }
 
-// PP-47, PP-59.
+// PP-59.
 func TestTheVersionAndTheModeStayUntilTheyAreRaised(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "rusd.toml")
 	configure := func(text string) { h.Check(t, os.WriteFile(config, []byte(text), 0o600)) }

@@ -1,0 +1,257 @@
+package operations
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	h "rusd/tests/harness"
+	"rusd/tests/namespace"
+)
+
+const (
+	runbooks = "runbooks.md"
+	// shellSetup is the chapter whose commands come before each step.
+	shellSetup = "Preparing the shell"
+)
+
+// tasks follow the chapters of docs/runbooks.md. Those in one list run in order, on one cluster.
+// Each begins with the one value "first" under /app/.
+var tasks = map[string][]struct {
+	chapter string
+	follow  func(*hosts)
+}{
+	"members": {
+		{"Upgrading rusd", (*hosts).upgrade},
+		{"Bootstrapping a cluster with TLS", (*hosts).requireCertificates},
+		{"Recovering from a full quota", (*hosts).fillQuota},
+		{"Replacing a member", (*hosts).replaceMember},
+	},
+	"recovery": {
+		{"Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
+		{"Continuous backup and point-in-time restore", (*hosts).restorePointInTime},
+		{"Recovering from quorum loss", (*hosts).loseQuorum},
+	},
+}
+
+// RUSD_TEST_LAST_RELEASE is the program to upgrade from. Without it, the upgrade is a rolling restart.
+func TestRunbooks(t *testing.T) {
+	t.Parallel()
+	chapters := h.Chapters(runbooks)
+	untested := maps.Clone(chapters)
+	delete(untested, shellSetup)
+	for name, list := range tasks {
+		for _, task := range list {
+			delete(untested, task.chapter)
+		}
+		t.Run(name, func(t *testing.T) {
+			// The PID namespace ends the servers even if this process is killed.
+			namespace.Run(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWPID, func(t *testing.T) {
+				s := newHosts(t)
+				s.bootstrap(name == "members")
+				for _, task := range list {
+					s.etcdctl(1, "del /app/ --prefix")
+					s.etcdctl(1, "put /app/a first")
+					task.follow(s)
+					for heading := range chapters[task.chapter] {
+						if !slices.Contains(s.followed, heading) {
+							t.Errorf("the commands under %q were not run", heading)
+						}
+					}
+				}
+			})
+		})
+	}
+	for chapter := range untested {
+		t.Errorf("the chapter %q has no test", chapter)
+	}
+}
+
+func (s *hosts) bootstrap(isLastRelease bool) {
+	server := h.SubjectBin()
+	if isLastRelease {
+		server = cmp.Or(os.Getenv("RUSD_TEST_LAST_RELEASE"), server)
+	}
+	for n := 1; n <= 3; n++ {
+		s.install(n, server)
+	}
+	s.follow("Create the CA", 1)
+	s.follow("Issue a member certificate", 1, 2, 3)
+	s.follow("Configure the member", 1, 2, 3)
+	s.startAll()
+}
+
+func (s *hosts) startAll() {
+	s.follow("Start the member", 1, 2, 3)
+	s.follow("Finish the bootstrap", 1, 2, 3)
+}
+
+// expect checks that these hosts are the cluster's voters, and that each has these values under /app/.
+func (s *hosts) expect(values string, on ...int) {
+	s.t.Helper()
+	s.follow("Check the cluster", on[0])
+	members := s.etcdctl(on[0], "member list")
+	if strings.Count(members, "\n") != len(on) {
+		s.t.Errorf("expected the members %v:\n%s", on, members)
+	}
+	for _, n := range on {
+		contains(s.t, members, fmt.Sprintf(", started, m%d, https://10.0.0.%[1]d:2380, https://10.0.0.%[1]d:2379, false", n))
+		if got := strings.Join(strings.Fields(s.etcdctl(n, "get /app/ --prefix --print-value-only")), " "); got != values {
+			s.t.Errorf("m%d has %q, expected %q", n, got, values)
+		}
+	}
+}
+
+func (s *hosts) requireCertificates() {
+	for _, c := range []struct {
+		certificate, port string
+		isAccepted        bool
+	}{{"root", "2379", true}, {"", "2379", false}, {"m1", "2380", true}, {"root", "2380", false}, {"", "2380", false}} {
+		command := "curl -fsS --cacert ca.crt https://10.0.0.2:" + c.port + "/version"
+		if c.certificate != "" {
+			command += fmt.Sprintf(" --cert %s.crt --key %[1]s.key", c.certificate)
+		}
+		if _, err := s.try(1, command); (err == nil) != c.isAccepted {
+			s.t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func (s *hosts) replaceMember() {
+	s.kill(3)
+	s.set("OLD", "m9")
+	_, err := s.try(1, strings.Join(s.steps["Remove the old member"], "\n"))
+	contains(s.t, err, "no member is named m9")
+	s.set("OLD", "m3")
+	s.follow("Remove the old member", 1)
+
+	s.install(4, h.SubjectBin())
+	s.follow("Issue a member certificate", 4)
+	s.follow("Configure the member", 4)
+	s.set("PEER", "10.0.0.1")
+	s.follow("Add the new member", 4)
+	s.expect("first", 1, 2, 4)
+}
+
+func (s *hosts) loseQuorum() {
+	s.kill(2, 3)
+	s.follow("Stop every old member", 1, 2, 3)
+	contains(s.t, s.follow("Choose the member to keep", 1), " of term ")
+	s.follow("Force a new cluster", 1)
+	s.follow("Restart without the flag", 1)
+	s.set("PEER", "10.0.0.1")
+	s.follow("Add the new member", 2, 3)
+	s.expect("first", 1, 2, 3)
+
+	s.kill(1)
+	s.etcdctl(2, "put /app/b second")
+}
+
+const smallQuota = 1 << 20
+
+func (s *hosts) fillQuota() {
+	for n := 1; n <= 3; n++ {
+		s.run(n, fmt.Sprintf("sed -i '/^quota-backend-bytes/s/=.*/= %d/' /etc/rusd/rusd.toml; systemctl reload rusd", smallQuota))
+	}
+	s.awaitSizes(func(_, quota int64) bool { return quota == smallQuota })
+	const putLarge = "head -c 300000 /dev/urandom | etcdctl --endpoints $HOST:2379 put /large"
+	for _, remedy := range []func(){
+		func() { s.follow("Compact the history", 1) },
+		func() { s.follow("Raise the quota", 1, 2, 3) },
+	} {
+		await(s.t, "database space exceeded", func() string {
+			_, err := s.try(1, putLarge)
+			return fmt.Sprint(err)
+		})
+		await(s.t, "NOSPACE", func() string { return s.etcdctl(1, "alarm list") })
+		remedy()
+		s.awaitSizes(func(size, quota int64) bool { return size < quota/2 })
+		contains(s.t, s.follow("Compare the size with the quota", 1), "DB SIZE", "QUOTA")
+		s.follow("Disarm the alarm", 1)
+		s.run(1, "put() { "+putLarge+"; }; retry put")
+	}
+	s.expect("first", 1, 2, 3)
+}
+
+// awaitSizes waits until a condition holds for the database size and the quota of each member.
+func (s *hosts) awaitSizes(holds func(size, quota int64) bool) {
+	s.t.Helper()
+	h.Check(s.t, h.Until(patience, func() error {
+		var members []struct {
+			Status struct{ DbSize, DbSizeQuota int64 }
+		}
+		status, err := s.try(1, "etcdctl --endpoints $HOST:2379 endpoint status --cluster -w json")
+		if err != nil {
+			return err
+		}
+		h.Check(s.t, json.Unmarshal([]byte(status), &members))
+		for _, m := range members {
+			if len(members) != 3 || !holds(m.Status.DbSize, m.Status.DbSizeQuota) {
+				return fmt.Errorf("sizes and quotas: %+v", members)
+			}
+		}
+		return nil
+	}))
+}
+
+func (s *hosts) restoreSnapshot() {
+	s.follow("Save a snapshot", 2)
+	s.etcdctl(1, "put /app/b after-the-snapshot")
+	s.restoreAll("Restore the snapshot", 1)
+}
+
+// restoreAll replaces the cluster for the nth time. It must then have only its first key, and a raised revision.
+func (s *hosts) restoreAll(heading string, n int) {
+	s.follow("Stop every old member", 1, 2, 3)
+	s.set("TOKEN", fmt.Sprint("restore-", n))
+	s.follow(heading, 1, 2, 3)
+	s.startAll()
+	s.expect("first", 1, 2, 3)
+	contains(s.t, s.etcdctl(1, "put /app/b after-the-restore -w fields"), fmt.Sprintf(`"Revision" : %d000000`, n))
+}
+
+func (s *hosts) restorePointInTime() {
+	s.follow("Turn on the continuous backup", 1, 2, 3)
+	s.follow("Verify the archive", 1)
+	s.set("TIME", s.putAndArchive("/marker", "the-point"))
+	s.etcdctl(1, "del /app/a")
+	s.putAndArchive("/app/b", "after-the-point")
+
+	s.set("PREFIX", "/app/")
+	s.follow("Undelete keys", 2)
+	s.expect("first after-the-point", 1, 2, 3)
+	s.restoreAll("Restore a point in time", 2)
+}
+
+var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
+
+// putAndArchive writes a new key, waits until the archive has it, and returns its time there.
+func (s *hosts) putAndArchive(key, value string) string {
+	s.etcdctl(1, "put "+key+" "+value)
+	var history string
+	await(s.t, value, func() string {
+		history, _ = s.try(1, "rusdutl backup history file:///mnt/backup/rusd "+key)
+		return history
+	})
+	return timestamp.FindString(history)
+}
+
+func (s *hosts) upgrade() {
+	s.follow("Save a snapshot", 1)
+	s.set("PACKAGE", h.SubjectBin())
+	for n := 1; n <= 3; n++ {
+		s.follow("Upgrade one member", n)
+		s.etcdctl(n, fmt.Sprintf("put /app/m%d m%[1]d", n))
+		if starts := s.run(n, `grep "starting an etcd server" "$ROOT/log" | grep -c rusd-version`); starts != "2\n" {
+			s.t.Errorf("starts of m%d: %s", n, starts)
+		}
+	}
+	s.expect("first m1 m2 m3", 1, 2, 3)
+}
