@@ -56,16 +56,27 @@ fn enable_auth(server: &Server) {
     }
 }
 
-fn assert_other_sites_are_refused(server: &Server) {
+/// The header with a new token.
+fn log_in(server: &Server, name: &str) -> String {
+    let request = json!({"name": name, "password": "secret"});
+    let login = post(server, "/v3/auth/authenticate", &[], request);
+    format!("authorization: {}", login["token"].as_str().unwrap())
+}
+
+fn assert_other_sites_are_refused(server: &Server, login: &str) {
     let (origin, host) = ("origin: http://other.example", "host: other.example");
     for target in [
         "GET /ui/api/config",
         "POST /ui/api/decode",
         "POST /ui/api/diff",
     ] {
-        assert_eq!(status(server, target, &[]), 200, "{target}");
-        assert_eq!(status(server, target, &[origin]), 403, "{target}");
-        assert_eq!(status(server, target, &[host, origin]), 421, "{target}");
+        assert_eq!(status(server, target, &[login]), 200, "{target}");
+        assert_eq!(status(server, target, &[login, origin]), 403, "{target}");
+        assert_eq!(
+            status(server, target, &[login, host, origin]),
+            421,
+            "{target}"
+        );
     }
     assert_eq!(status(server, "GET /ui/", &[host]), 421);
     let (head, _) = send(server, "OPTIONS /ui/api/decode", &[origin], "");
@@ -89,7 +100,7 @@ fn other_sites_cannot_use_the_console_with_auth_off_or_on() {
         line.contains(&format!("{}/ui/", server.client_url)),
         "{line}"
     );
-    assert_other_sites_are_refused(&server);
+    assert_other_sites_are_refused(&server, "accept: */*");
 
     let other = ["host: other.example", "origin: http://other.example"];
     let (head, _) = send(&server, "POST /v3/maintenance/status", &other, "{}");
@@ -101,7 +112,13 @@ fn other_sites_cannot_use_the_console_with_auth_off_or_on() {
     assert!(warning.contains("--cors and --host-whitelist"), "{warning}");
 
     enable_auth(&server);
-    assert_other_sites_are_refused(&server);
+    assert_other_sites_are_refused(&server, &log_in(&server, "guest"));
+    assert_eq!(status(&server, "POST /ui/api/decode", &[]), 400);
+    assert_eq!(
+        status(&server, "POST /ui/api/diff", &["authorization: a.1"]),
+        401
+    );
+    assert_eq!(status(&server, "GET /ui/", &[]), 200);
     let config = config(&server);
     assert_eq!(
         (&config["auth_enabled"], &config["exposure"]),
@@ -181,15 +198,7 @@ fn insight_is_for_root_and_reports_the_exposure() {
     );
 
     enable_auth(&server);
-    let [root, guest] = ["root", "guest"].map(|name| {
-        let login = post(
-            &server,
-            "/v3/auth/authenticate",
-            &[],
-            json!({"name": name, "password": "secret"}),
-        );
-        format!("authorization: {}", login["token"].as_str().unwrap())
-    });
+    let [root, guest] = ["root", "guest"].map(|name| log_in(&server, name));
     for name in ["doctor", "metrics"] {
         assert_eq!(insight(name, &[], json!({}))["code"], 3, "{name}");
         assert_eq!(insight(name, &[&guest], json!({}))["code"], 7, "{name}");

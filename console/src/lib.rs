@@ -18,7 +18,7 @@ pub mod history;
 mod media;
 mod routes;
 
-pub use routes::{Config, Mode, Warning, is_console_path, read_json, serve};
+pub use routes::{Config, Mode, Warning, is_console_path, needs_login, read_json, serve};
 
 /// A response of the console.
 pub type Response = http::Response<http_body_util::Full<bytes::Bytes>>;

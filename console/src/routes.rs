@@ -19,10 +19,14 @@ use tokio::time::timeout;
 
 /// Two of the largest values in base64, and their key.
 const BODY_BYTES_MAX: usize = 3 * decode::VALUE_BYTES_MAX;
-/// How long a request may wait for its turn, and then for its body.
+/// A body up to this size reserves no memory, so that it never waits for slow uploads.
+const SMALL_BODY_BYTES: u64 = 16 * 1024;
+/// How long a request may wait for memory, for its body, and for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Decoding needs no login, so few requests at a time may use memory and CPU for it.
-static TURNS: Semaphore = Semaphore::const_new(2);
+/// The memory of the larger bodies, in bytes.
+static BODIES: Semaphore = Semaphore::const_new(BODY_BYTES_MAX);
+/// A decoder can take several times the size of its value, so one runs at a time.
+static TURN: Semaphore = Semaphore::const_new(1);
 
 /// The program that serves the console.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -61,6 +65,11 @@ pub struct Config {
 /// Whether a path is `/ui` or below it.
 pub fn is_console_path(path: &str) -> bool {
     path == "/ui" || path.starts_with("/ui/")
+}
+
+/// Whether the caller of [`serve`] must first check the login or the session.
+pub fn needs_login(path: &str) -> bool {
+    path.starts_with("/ui/api/") && path != "/ui/api/config"
 }
 
 /// Serves a request that has passed [`guard::check`](crate::guard::check). The caller then applies
@@ -133,11 +142,21 @@ async fn compute<B>(
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
-    let turn = timeout(WAIT_MAX, TURNS.acquire()).await;
-    let turn = turn.map_err(|_| EtcdError::TooManyRequests)?;
+    let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
+    let busy = |_| EtcdError::TooManyRequests;
+    let mut memory = None;
+    if announced > SMALL_BODY_BYTES {
+        let reserved = announced.min(BODY_BYTES_MAX as u64) as u32;
+        memory = Some(
+            timeout(WAIT_MAX, BODIES.acquire_many(reserved))
+                .await
+                .map_err(busy)?,
+        );
+    }
     let body = read_json(request, BODY_BYTES_MAX).await?;
+    let turn = timeout(WAIT_MAX, TURN.acquire()).await.map_err(busy)?;
     let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _held = (memory, turn);
         work(serde_json::from_slice(&body).map_err(invalid)?)
     });
     done.await.map_err(internal)?

@@ -88,8 +88,8 @@ pub struct Exposure {
 
 impl Exposure {
     /// The remedy for any exposure.
-    pub const REMEDY: &str = "Enable auth, or require client certificates. Until then, list your own names in --cors \
-                              and --host-whitelist.";
+    pub const REMEDY: &str = "Enable auth, or require client certificates. Listing your own names in --cors and \
+                              --host-whitelist stops other sites from reading, but not from writing.";
 
     /// The flags that are open, as a clause. None if there is no exposure.
     pub fn open_flags(self) -> Option<&'static str> {

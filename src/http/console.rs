@@ -1,12 +1,15 @@
 //! The web console at `/ui/`.
 
-use super::{Body, Origins, metrics};
-use crate::api::{Context, Peer};
+use super::{Body, Origins, gateway, metrics};
+use crate::api::{Context, Peer, Rpc};
 use crate::config::EtcdUrl;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use rusd_console::{Config, Mode, Warning, guard};
 use rusd_doctor::observed::Exposure;
+use rusd_gateway::errors;
+use rusd_proto::EtcdError;
+use std::sync::Arc;
 
 const HOST_REMEDY: &str =
     "use an IP address or an advertised client URL, or add the name to --host-whitelist";
@@ -15,20 +18,38 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     context: &Context,
     origins: &Origins,
-    peer: &Peer,
+    peer: &Arc<Peer>,
 ) -> Response<Body> {
     // TLS rules out DNS rebinding. A `--host-whitelist` with names has accepted the host already.
     let is_own =
         |name: &str| peer.is_secure || origins.hosts.is_some() || is_advertised(context, name);
     let mut response = match guard::check(&request, is_own) {
-        Ok(()) => {
-            let accepts_gzip = metrics::prefers_gzip(request.headers());
-            rusd_console::serve(request, &config(context, origins, peer), accepts_gzip).await
-        }
+        Ok(()) => match serve(request, context, origins, peer).await {
+            Ok(response) => response,
+            Err(error) => errors::response(&error),
+        },
         Err(refusal) => refusal.response(HOST_REMEDY),
     };
     guard::protect(response.headers_mut());
     response
+}
+
+async fn serve(
+    request: Request<Incoming>,
+    context: &Context,
+    origins: &Origins,
+    peer: &Arc<Peer>,
+) -> Result<Response<Body>, EtcdError> {
+    if rusd_console::needs_login(request.uri().path()) {
+        // Decoding reads no key, but takes CPU and memory. Like Status, it is for any user.
+        let caller = gateway::caller::of(request.headers(), peer)?;
+        context.authorize_call(Rpc::Status, &caller).await?;
+    }
+    let (config, accepts_gzip) = (
+        config(context, origins, peer),
+        metrics::prefers_gzip(request.headers()),
+    );
+    Ok(rusd_console::serve(request, &config, accepts_gzip).await)
 }
 
 fn is_advertised(context: &Context, name: &str) -> bool {

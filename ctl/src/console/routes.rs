@@ -16,6 +16,7 @@ use rusd_gateway::{json, json_response};
 use rusd_proto::{Code, EtcdError};
 use serde_json::{Value, json};
 use std::convert::Infallible;
+use std::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
 const SESSION_HEADER: &str = "x-rusd-session";
@@ -57,8 +58,12 @@ impl Console {
     async fn route(&self, request: Request<Incoming>) -> Result<Response, EtcdError> {
         let path = request.uri().path();
         let secret = request.headers().get(SESSION_HEADER);
-        let has_session = secret.is_some_and(|it| self.sessions.borrow().is_open(it.as_bytes()));
-        let is_page = rusd_console::is_console_path(path) && !path.starts_with("/ui/api/");
+        let has_session = secret.is_some_and(|it| {
+            self.sessions
+                .borrow_mut()
+                .renew(it.as_bytes(), Instant::now())
+        });
+        let is_page = rusd_console::is_console_path(path) && !rusd_console::needs_login(path);
         match path {
             "/" => {
                 let mut response = whole(json_response(StatusCode::TEMPORARY_REDIRECT, "{}"));
@@ -67,7 +72,7 @@ impl Console {
                 Ok(response)
             }
             "/ui/api/session" => self.open_session(request).await,
-            _ if !(has_session || is_page || path == "/ui/api/config") => Ok(no_session()),
+            _ if !has_session && !is_page => Ok(no_session()),
             _ if rusd_console::is_console_path(path) => {
                 let config = Config {
                     mode: Mode::Rusdctl,
@@ -93,7 +98,7 @@ impl Console {
         let body = read_json(request, TOKEN_BYTES_MAX).await?;
         let body: Value = serde_json::from_slice(&body).map_err(invalid)?;
         let token = body["token"].as_str().unwrap_or_default();
-        let Some(session) = self.sessions.borrow_mut().open(token) else {
+        let Some(session) = self.sessions.borrow_mut().open(token, Instant::now()) else {
             return Ok(no_session());
         };
         self.announce();

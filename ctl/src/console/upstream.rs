@@ -206,7 +206,14 @@ impl Upstream {
         let (url, limit) = (&link.connection.url, self.settings.command_timeout);
         let Ok(first) = tokio::time::timeout(limit, first).await else {
             let message = format!("no response from {url} within {limit:?} (--command-timeout)");
-            return Err(refusal(Code::Unavailable, message));
+            // A slow call on a healthy member is no reason to fail over, which would end all watches.
+            let client = self.client(token);
+            let read = client.members(&link.connection, true);
+            let code = match tokio::time::timeout(self.settings.dial_timeout, read).await {
+                Ok(Ok(_)) => Code::DeadlineExceeded,
+                _ => Code::Unavailable,
+            };
+            return Err(refusal(code, message));
         };
         let (first, rest) = first.map_err(error_of)?;
         let first = first.ok_or_else(|| internal(format_args!("{url} has sent no response")))?;

@@ -22,5 +22,5 @@ pub fn gateway(cluster: &Cluster, found: &mut Findings) {
             "Check --cors and --host-whitelist there, or enable auth.",
         );
     }
-    found.otherwise_ok("No member's gateway is open to other sites without a login.");
+    found.otherwise_ok("No member lets other sites read keys without a login.");
 }

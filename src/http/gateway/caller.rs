@@ -9,7 +9,7 @@ use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::time::Instant;
 
-pub(super) fn of(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller, EtcdError> {
+pub(in crate::http) fn of(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Caller, EtcdError> {
     let mut caller = Caller::new(peer.clone());
     caller.token = headers
         .get("grpc-metadata-token")

@@ -5,7 +5,7 @@
 //!                          values, json                    json, errors
 //! ```
 
-mod caller;
+pub(super) mod caller;
 pub mod json;
 mod replies;
 mod requests;
