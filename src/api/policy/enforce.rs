@@ -113,10 +113,10 @@ fn charge(
     }
     // Limits in dry-run mode come last, so they see only the requests that are accepted.
     applicable.sort_by_key(|at| limits[*at].dry_run);
-    let bytes = rate::cost_bytes(&**consensus.views().peek(), request);
+    let cost = rate::Cost::of(&**consensus.views().peek(), request);
     let now_ms = consensus.clock().now_ms();
     for (charged, &at) in applicable.iter().enumerate() {
-        let taken = meters.limits[at].buckets().take(&limits[at], bytes, now_ms);
+        let taken = meters.limits[at].buckets().take(&limits[at], cost, now_ms);
         let Err(throttled) = taken else {
             continue;
         };
@@ -125,7 +125,7 @@ fn charge(
             for &earlier in &applicable[..charged] {
                 meters.limits[earlier]
                     .buckets()
-                    .refund(&limits[earlier], bytes);
+                    .refund(&limits[earlier], cost);
             }
             return Err(throttled.error(&limits[at]));
         }

@@ -12,9 +12,11 @@ use crate::kv::range;
 
 /// A bucket counts in thousandths, so that each millisecond adds a whole number.
 const UNIT: i128 = 1_000;
+/// The reads of one request cost at most so many seconds of the rate, so that one large list causes no long outage.
+const READ_SECONDS_MAX: u64 = 10;
 
 /// The positions in [`Policies::limits`] of the limits that a request counts against, ascending. A range counts against
-/// the prefixes of its first key. A transaction that deletes and has no put counts against none.
+/// the prefixes of its first key. A conditional delete counts against none.
 pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>) -> Vec<usize> {
     let limits = policies.limits();
     let of_prefixes = &limits[..limits.partition_point(|it| it.user.is_empty())];
@@ -24,9 +26,9 @@ pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>)
         Request::Range(range) => add(&range.key),
         Request::Put(put) => add(&put.key),
         Request::Txn(txn) => {
-            let mut writes = Writes::default();
-            visit_keys(txn, &mut writes, &mut add);
-            if writes.has_delete && !writes.has_put {
+            let mut operations = Operations::default();
+            operations.collect(txn, &mut add);
+            if operations.only_deletes() {
                 return Vec::new();
             }
         }
@@ -42,55 +44,100 @@ fn prefix_of(limit: &Limit) -> &[u8] {
     &limit.prefix
 }
 
+/// The operations of a transaction, in all of its branches.
 #[derive(Default)]
-struct Writes {
+struct Operations<'a> {
     has_put: bool,
-    has_delete: bool,
+    ranges: Vec<&'a pb::RangeRequest>,
+    deleted: Vec<&'a [u8]>,
 }
 
-/// Visits the keys that are compared, read or put. Recurses no deeper than the decoder let the request nest.
-fn visit_keys(txn: &pb::TxnRequest, writes: &mut Writes, visit: &mut dyn FnMut(&[u8])) {
-    for compare in &txn.compare {
-        visit(&compare.key);
-    }
-    for op in txn.success.iter().chain(&txn.failure) {
-        match &op.request {
-            Some(request_op::Request::RequestRange(range)) => visit(&range.key),
-            Some(request_op::Request::RequestPut(put)) => {
-                writes.has_put = true;
-                visit(&put.key);
+impl<'a> Operations<'a> {
+    /// Visits the keys that are compared, read or put. Recurses no deeper than the decoder let the request nest.
+    fn collect(&mut self, txn: &'a pb::TxnRequest, visit: &mut dyn FnMut(&[u8])) {
+        for compare in &txn.compare {
+            visit(&compare.key);
+        }
+        for op in txn.success.iter().chain(&txn.failure) {
+            match &op.request {
+                Some(request_op::Request::RequestRange(range)) => {
+                    self.ranges.push(range);
+                    visit(&range.key);
+                }
+                Some(request_op::Request::RequestPut(put)) => {
+                    self.has_put = true;
+                    visit(&put.key);
+                }
+                Some(request_op::Request::RequestDeleteRange(delete)) => {
+                    self.deleted.push(&delete.key)
+                }
+                Some(request_op::Request::RequestTxn(nested)) => self.collect(nested, visit),
+                None => {}
             }
-            Some(request_op::Request::RequestDeleteRange(_)) => writes.has_delete = true,
-            Some(request_op::Request::RequestTxn(nested)) => visit_keys(nested, writes, visit),
-            None => {}
         }
+    }
+
+    /// Whether it is a conditional delete: it puts nothing, and reads only single keys that it may delete.
+    fn only_deletes(mut self) -> bool {
+        self.deleted.sort_unstable();
+        let is_deleted = |it: &&pb::RangeRequest| {
+            it.range_end.is_empty() && self.deleted.binary_search(&&it.key[..]).is_ok()
+        };
+        !self.has_put && !self.deleted.is_empty() && self.ranges.iter().all(is_deleted)
     }
 }
 
-/// The bytes that a request writes, and those that the key index expects it to read. A transaction costs as much as
-/// its more expensive branch.
-pub fn cost_bytes(reader: &impl ReadAt, request: Request<'_>) -> u64 {
-    match request {
-        Request::Range(it) if it.range_end.is_empty() && !it.count_only && !it.keys_only => {
-            reader.estimate(&KeyRange::One(it.key.clone())).bytes
-        }
-        Request::Range(it) => range::estimate(reader, it).bytes,
-        Request::Put(put) => put.encoded_len() as u64,
-        Request::Txn(txn) => {
-            branch_bytes(reader, &txn.success).max(branch_bytes(reader, &txn.failure))
-        }
-        Request::LeaseGrant => 0,
-    }
+/// The bytes of a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cost {
+    written: u64,
+    /// As the key index estimates them.
+    read: u64,
 }
 
-fn branch_bytes(reader: &impl ReadAt, branch: &[pb::RequestOp]) -> u64 {
-    let requests = branch.iter().filter_map(|op| match op.request.as_ref()? {
-        request_op::Request::RequestRange(range) => Some(Request::Range(range)),
-        request_op::Request::RequestPut(put) => Some(Request::Put(put)),
-        request_op::Request::RequestTxn(nested) => Some(Request::Txn(nested)),
-        request_op::Request::RequestDeleteRange(_) => None,
-    });
-    requests.fold(0, |sum: u64, it| sum.saturating_add(cost_bytes(reader, it)))
+impl Cost {
+    /// A transaction costs as much as its more expensive branch.
+    pub fn of(reader: &impl ReadAt, request: Request<'_>) -> Self {
+        let (written, read) = match request {
+            Request::Range(it) if it.range_end.is_empty() && !it.count_only && !it.keys_only => {
+                (0, reader.estimate(&KeyRange::One(it.key.clone())).bytes)
+            }
+            Request::Range(it) => (0, range::estimate(reader, it).bytes),
+            Request::Put(put) => (put.encoded_len() as u64, 0),
+            Request::Txn(txn) => {
+                let (success, failure) = (
+                    Self::of_branch(reader, &txn.success),
+                    Self::of_branch(reader, &txn.failure),
+                );
+                return std::cmp::max_by_key(success, failure, |it| {
+                    it.written.saturating_add(it.read)
+                });
+            }
+            Request::LeaseGrant => (0, 0),
+        };
+        Self { written, read }
+    }
+
+    fn of_branch(reader: &impl ReadAt, branch: &[pb::RequestOp]) -> Self {
+        let mut sum = Self::default();
+        for op in branch {
+            let request = match &op.request {
+                Some(request_op::Request::RequestRange(range)) => Request::Range(range),
+                Some(request_op::Request::RequestPut(put)) => Request::Put(put),
+                Some(request_op::Request::RequestTxn(nested)) => Request::Txn(nested),
+                Some(request_op::Request::RequestDeleteRange(_)) | None => continue,
+            };
+            let cost = Self::of(reader, request);
+            sum.written = sum.written.saturating_add(cost.written);
+            sum.read = sum.read.saturating_add(cost.read);
+        }
+        sum
+    }
+
+    fn charged_to(self, limit: &Limit) -> u64 {
+        let read_max = limit.bytes_per_second.saturating_mul(READ_SECONDS_MAX);
+        self.written.saturating_add(self.read.min(read_max))
+    }
 }
 
 /// A request that a limit does not admit now.
@@ -138,7 +185,7 @@ impl Buckets {
     }
 
     /// Charges a request, unless it is throttled.
-    pub fn take(&mut self, limit: &Limit, bytes: u64, now_ms: u64) -> Result<(), Throttled> {
+    pub fn take(&mut self, limit: &Limit, cost: Cost, now_ms: u64) -> Result<(), Throttled> {
         // Threads read the clock before they get their turn, so it may seem to go back.
         let elapsed_ms = i128::from(now_ms.saturating_sub(self.updated_ms));
         self.updated_ms = self.updated_ms.max(now_ms);
@@ -161,17 +208,19 @@ impl Buckets {
             }
         }
         longest.map_or(Ok(()), Err)?;
-        self.add(limit, bytes, UNIT);
+        self.add(limit, cost, UNIT);
         Ok(())
     }
 
     /// Returns the charge for a request that another limit has throttled.
-    pub fn refund(&mut self, limit: &Limit, bytes: u64) {
-        self.add(limit, bytes, -UNIT);
+    pub fn refund(&mut self, limit: &Limit, cost: Cost) {
+        self.add(limit, cost, -UNIT);
     }
 
-    fn add(&mut self, limit: &Limit, bytes: u64, factor: i128) {
-        let costs = Self::rates(limit).into_iter().zip([1, bytes]);
+    fn add(&mut self, limit: &Limit, cost: Cost, factor: i128) {
+        let costs = Self::rates(limit)
+            .into_iter()
+            .zip([1, cost.charged_to(limit)]);
         for (spent, ((_, rate), cost)) in self.spent.iter_mut().zip(costs) {
             if rate != 0 {
                 *spent = (*spent + i128::from(cost) * factor).max(0);

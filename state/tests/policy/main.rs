@@ -124,8 +124,8 @@ impl Runner {
         self.buckets
             .resize(policies.limits().len(), rate::Buckets::default());
         for at in rate::applicable(&policies, args.text("as"), request) {
-            let (limit, bytes) = (&policies.limits()[at], rate::cost_bytes(keys, request));
-            if let Err(throttled) = self.buckets[at].take(limit, bytes, args.option("at")) {
+            let (limit, cost) = (&policies.limits()[at], rate::Cost::of(keys, request));
+            if let Err(throttled) = self.buckets[at].take(limit, cost, args.option("at")) {
                 return throttled.error(limit).to_string();
             }
         }
