@@ -5,7 +5,7 @@ use super::graph::Unlinked;
 use super::parts::RequestParts;
 use super::peering::dial_timeout;
 use crate::disk::Disk;
-use crate::peer::ModeGate;
+use crate::peer::{ModeGate, PolicyGate};
 use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::priority::PriorityConfig;
 use rusd_members::{ModeFacts, PriorityLinks, Space, SupervisionLinks};
@@ -64,10 +64,17 @@ pub fn link(
             clear_percent: limits.nospace_clear_percent,
         }
     };
-    let modes = Arc::new(ModeGate::new(
-        requests.modes.clone(),
-        requests.policies.clone(),
-    ));
+    let ParticipationConfig {
+        member,
+        incarnation,
+        ..
+    } = *participation.config();
+    let policies = PolicyGate {
+        policies: requests.policies.clone(),
+        published: actors.publications.published.clone(),
+        own: (member, incarnation),
+    };
+    let modes = Arc::new(ModeGate::new(requests.modes.clone(), policies));
     let (gate, version) = (modes.clone(), requests.version.release());
     let mode_facts = move || ModeFacts {
         modes: gate.modes(),
@@ -84,7 +91,7 @@ pub fn link(
     };
     let ends = PeerEnds {
         was_forced: participation.was_forced(),
-        notices: prioritize(actors, participation.member(), requests),
+        notices: prioritize(actors, member, requests),
         verdicts: actors.members.supervise(participation, links),
         polls,
         removed,

@@ -21,6 +21,7 @@
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `policy_gate` | peers that do not support quotas and rate limits |
 //! | `leadership` | the notices of `--leader-priority` |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
@@ -40,6 +41,7 @@ pub mod mixed;
 mod modes;
 mod neighbours;
 mod peers;
+mod policy_gate;
 mod questions;
 mod remote;
 mod responses;
@@ -63,6 +65,7 @@ pub(crate) use leadership::send_notices;
 pub(crate) use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;
+pub(crate) use policy_gate::PolicyGate;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
 pub use server::{MESSAGES_BYTES_MAX, PeerServer};

@@ -2,12 +2,11 @@
 //! from logs and etcd members that need them. While there are quotas or limits, every peer must support them.
 
 use super::handshake::{self, Refusal, refusal};
+use super::policy_gate::PolicyGate;
 use http::{HeaderMap, StatusCode};
 use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_proto::apply_mode::{ApplyMode, Modes};
 use rusd_state::ModeView;
-use rusd_state::policy::PolicyView;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -15,11 +14,6 @@ const NO_MODES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "this cluster's log needs the apply rules of an older etcd patch, which rusd release d290ad7 lacks: upgrade \
      that member",
-);
-const NO_POLICIES: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas or rate limits, which etcd and earlier builds of rusd lack: run this build of rusd on \
-     that member, or remove them with `rusdctl quota delete` and `rusdctl limit delete`",
 );
 pub(super) const UNAWARE_MEMBER: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
@@ -31,13 +25,13 @@ pub(super) const UNAWARE_MEMBER: Refusal = refusal(
 #[derive(Debug, Default)]
 pub(crate) struct ModeGate {
     view: ModeView,
-    policies: PolicyView,
+    pub(super) policies: PolicyGate,
     /// The members whose newest response came from a build without apply modes.
     unaware: Mutex<BTreeSet<MemberId>>,
 }
 
 impl ModeGate {
-    pub(crate) fn new(view: ModeView, policies: PolicyView) -> Self {
+    pub(crate) fn new(view: ModeView, policies: PolicyGate) -> Self {
         let unaware = Mutex::default();
         Self {
             view,
@@ -75,11 +69,7 @@ impl ModeGate {
 
     /// Whether the other side can apply the log as this member does.
     pub(super) fn admits(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        if self.policies.is_any()
-            && !handshake::capabilities(headers).contains(Capability::Policies)
-        {
-            return Err(NO_POLICIES);
-        }
+        self.policies.admits(PolicyGate::is_aware(headers))?;
         let has_quirks = || {
             let mode = handshake::version_text(headers)
                 .parse()

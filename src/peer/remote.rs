@@ -5,6 +5,7 @@ use super::dial::{self, DialError, Driver};
 use super::frame::{Frame, FrameError};
 use super::handshake::{self, LOST_DATA};
 use super::modes::ModeGate;
+use super::policy_gate::PolicyGate;
 use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
@@ -134,6 +135,8 @@ enum StreamEnd {
     },
     #[error("the peer sent a message with another member's ID")]
     Impostor,
+    #[error("{0}")]
+    Excluded(&'static str),
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error("the connection failed: {0}")]
@@ -344,10 +347,12 @@ impl Remote {
         let opened = Instant::now();
         let _open = Open::new(self, response.headers());
         self.report(Verdict::NoObjection).await;
+        let is_aware = PolicyGate::is_aware(response.headers());
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
-            self.clone().read(kind, response.into_body(), driver),
+            self.clone()
+                .read(kind, is_aware, response.into_body(), driver),
             &self.reading,
         );
         let Some(Ok(Err(end))) = reader.join_next().await else {
@@ -390,6 +395,7 @@ impl Remote {
     async fn read(
         self: Arc<Self>,
         kind: Kind,
+        is_aware: bool,
         mut body: hyper::body::Incoming,
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
@@ -401,6 +407,8 @@ impl Remote {
                 .await
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
+            let admitted = self.modes.policies.admits(is_aware);
+            admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);
             incoming.push(data);

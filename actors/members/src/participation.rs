@@ -101,9 +101,9 @@ impl Participation {
         }
     }
 
-    /// This member.
-    pub fn member(&self) -> MemberId {
-        self.config.member
+    /// What it was created with.
+    pub fn config(&self) -> &ParticipationConfig {
+        &self.config
     }
 
     /// Whether this member has ever forced others out.

@@ -309,3 +309,27 @@ func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 		})
 	}
 }
+
+func TestPoliciesThatWereDeletedDoNotKeepAMemberFromItsEtcdLeader(t *testing.T) {
+	t.Parallel()
+	g := startGoverned(t, ofRusd())
+	leader, stale := g.Members[0], g.addLearner()
+	g.await(leader, "quota set /a/ --max-keys 1", "enforce")
+	h.Check(t, stale.CatchUp(leader))
+	h.Check(t, stale.Terminate(h.Patience))
+	g.ctl(leader, "quota delete /a/")
+	h.Check(t, leader.Terminate(h.Patience))
+	h.Need(execute(h.RusdutlBin(), "revert", "--data-dir="+leader.DataDir()))(t)
+
+	etcd := exec.Command(h.EtcdBin(), leader.Args()...)
+	etcd.Env = h.CleanEnv()
+	h.Check(t, etcd.Start())
+	t.Cleanup(func() {
+		_ = etcd.Process.Kill()
+		_ = etcd.Wait()
+	})
+	h.Check(t, stale.Restart())
+	if own := g.ownQuotas(stale); own != "" {
+		t.Fatalf("the deleted quota is still there: %s", own)
+	}
+}
