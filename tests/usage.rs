@@ -104,6 +104,10 @@ async fn with_auth_only_root_sees_usage() {
         assert!(ask(&alice).contains("permission denied"));
         assert!(ask(&root).contains(" 200 OK"));
     }
+    let denied = post(&server, "/v3/kv/put", "", r#"{"key":"eA=="}"#);
+    assert!(denied.contains("user name is empty"));
+    let activity = post(&server, "/v3/rusd/usage/activity", &root, "{}");
+    assert!(!activity.contains("hot_keys"), "{activity}");
     let response = post(&server, "/v3/rusd/usage/clients", &root, "{}");
     let json: serde_json::Value =
         serde_json::from_str(response.split("\r\n\r\n").nth(1).unwrap()).unwrap();

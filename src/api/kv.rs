@@ -10,6 +10,7 @@ use super::policy::Enforcer;
 use super::range_stream::Chunks;
 use super::reading::{Readers, Step};
 use super::slow::{self, Described};
+use super::usage::Usage;
 use super::{Answers, Api, Caller, Rpc};
 use rusd_messages::{Timed, operations};
 use rusd_proto::EtcdError;
@@ -37,11 +38,11 @@ impl Api {
             validate::range(&request)?;
             let (timed, started) = (Timed::range_request(), Instant::now());
             let kv = Kv::of(context);
-            let answer = kv.read_up_to_date(caller, &request, &self.policies).await;
+            let answer = kv
+                .read_up_to_date(caller, &request, &self.policies, &self.usage)
+                .await;
             slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
             timed.end(answer.is_ok());
-            self.usage
-                .range(started, &request.key, answer.as_ref().ok());
             answer
         });
         self.unary(Rpc::Range, caller, request.clone(), answer)
@@ -57,7 +58,6 @@ impl Api {
         let context = self.context.clone();
         self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
-            self.usage.range(Instant::now(), &request.key, None);
             let kv = Kv::of(&self.context);
             if !request.serializable {
                 kv.consensus().linearize().await?;
@@ -66,6 +66,7 @@ impl Api {
                 .auth()
                 .authorize(caller, |may| may_read(may, &request))
                 .await?;
+            drop(self.usage.range(&request.key));
             self.policies
                 .limit(kv.consensus(), (caller, &who), Request::Range(&request))?;
             if range::is_plain(&request) {
@@ -84,13 +85,15 @@ impl Api {
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
-        self.usage.write(&request.key, &request.value);
         let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::put_cost(&request));
-            quota.admit(cost, caller, |may| may.put(&request)).await?;
-            validate::put(&request)?;
+            let count = || self.usage.write(&request.key, &request.value);
             let auth = Authorizer::of(&self.context);
+            let admitted = quota.admit(cost, caller, |may| may.put(&request)).await;
+            admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.put(&request), count))?;
+            validate::put(&request)?;
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
+            count();
             self.admit_write(caller, &who, Request::Put(&request))
                 .await?;
             let weight = Weight::of_put(&request);
@@ -105,12 +108,12 @@ impl Api {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
-        self.usage.write(&request.key, &[]);
         self.unary(Rpc::DeleteRange, caller, request.clone(), async {
             validate::delete_range(&request)?;
             self.catch_up_for_mode(None).await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.delete(&request)).await?;
+            self.usage.write(&request.key, &[]);
             let cost_ns = cost::delete_ns(&**self.context.views.peek(), &request);
             let weight = Weight::of_delete(&request, cost_ns);
             self.propose_in_turn(caller, &who, weight, request).await
@@ -128,19 +131,19 @@ impl Api {
         let asked = Described::new(&request, request.success.len());
         let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::txn_cost(&request));
-            quota.admit(cost, caller, |may| may.txn(&request)).await?;
+            let auth = Authorizer::of(&self.context);
+            let admitted = quota.admit(cost, caller, |may| may.txn(&request)).await;
+            let count = || drop(self.usage.txn(&request));
+            admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.txn(&request), count))?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
-                let answer = Kv::of(&self.context)
-                    .read_only_txn(caller, &request, &self.policies)
+                return Kv::of(&self.context)
+                    .read_only_txn(caller, &request, &self.policies, &self.usage)
                     .await;
-                self.usage.txn(&request, answer.as_ref().ok());
-                return answer;
             }
-            self.usage.txn(&request, None);
             self.catch_up_for_mode(Some(&request)).await?;
-            let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.txn(&request)).await?;
+            drop(self.usage.txn(&request));
             self.admit_write(caller, &who, Request::Txn(&request))
                 .await?;
             self.check_txn_for_mode(caller, &request).await?;
@@ -196,6 +199,7 @@ impl Kv<'_> {
         caller: &Caller,
         request: &pb::RangeRequest,
         policies: &Enforcer,
+        usage: &Usage,
     ) -> Result<pb::RangeResponse, EtcdError> {
         if !request.serializable {
             self.consensus().linearize().await?;
@@ -204,8 +208,10 @@ impl Kv<'_> {
             .auth()
             .authorize(caller, |may| may_read(may, request))
             .await?;
+        let counted = usage.range(&request.key);
         policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
         let response = self.read(caller, request).await?;
+        counted.answered(&response);
         self.auth().confirm(&who).map(|()| response)
     }
 
@@ -233,6 +239,7 @@ impl Kv<'_> {
         caller: &Caller,
         request: &pb::TxnRequest,
         policies: &Enforcer,
+        usage: &Usage,
     ) -> Result<pb::TxnResponse, EtcdError> {
         if !txn::is_serializable(request) {
             self.consensus().linearize().await?;
@@ -241,6 +248,7 @@ impl Kv<'_> {
             .auth()
             .authorize(caller, |may| may.txn(request))
             .await?;
+        let counted = usage.txn(request);
         policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
@@ -250,6 +258,7 @@ impl Kv<'_> {
         let slow_after = self.consensus().limits().warning_apply;
         slow::warn_if_slow_txn(slow_after, started, request, &answer);
         let mut response = answer?;
+        counted.answered(&response);
         self.auth().confirm(&who)?;
         timed.end(true);
         operations::count_read_only(request.compare.len(), &response);

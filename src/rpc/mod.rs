@@ -105,6 +105,13 @@ impl Connection {
         Box::pin(self.respond(request, call))
     }
 
+    /// Counts a call that was one too many, for its client.
+    pub(crate) fn count_overload(&self, request: &Request<Incoming>) {
+        if let Ok(metadata) = Metadata::read(request.headers(), &self.peer) {
+            self.grpc.api.count_overload(&metadata.caller);
+        }
+    }
+
     /// As [`call`](Self::call), without a box.
     pub(crate) fn respond(
         &self,

@@ -75,6 +75,7 @@ impl Services {
         let held = Box::pin(self.share.reserve(reply_bytes));
         let held = until(|| self.given_up_at(), held).await;
         let held = held.ok_or_else(|| status(EtcdError::DeadlineExceeded))?;
+        let held = held.inspect_err(|_| self.api.count_overload(&self.caller));
         let held = held.map_err(|Full| status(EtcdError::TooManyRequests))?;
         Ok(held.map(Reserved::new))
     }

@@ -54,7 +54,12 @@ impl hyper::service::Service<Request<Incoming>> for App {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let call = match self.share.call() {
             Ok(call) => call,
-            Err(Full) => return Box::pin(std::future::ready(Ok(too_many_calls(&request)))),
+            Err(Full) => {
+                if let Some(grpc) = self.grpc.as_ref().filter(|_| rpc::is_grpc(&request)) {
+                    grpc.count_overload(&request);
+                }
+                return Box::pin(std::future::ready(Ok(too_many_calls(&request))));
+            }
         };
         match (&self.grpc, &self.http) {
             (Some(grpc), _) if rpc::is_grpc(&request) => {

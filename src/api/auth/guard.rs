@@ -112,6 +112,18 @@ impl Authorizer<'_> {
         }
     }
 
+    /// Calls `then` if `rule` allows the caller, by what this member has applied.
+    pub(in crate::api) fn if_allowed(
+        self,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+        then: impl FnOnce(),
+    ) {
+        if self.authorize_here(caller, rule).is_ok() {
+            then();
+        }
+    }
+
     /// Catches up with the key files and the leader. False if neither can change the verdict.
     async fn catches_up_after(self, refusal: &EtcdError) -> bool {
         let has_reloaded = self.reloads_keys_after(refusal).await;

@@ -135,6 +135,13 @@ impl Connections {
         row.map(|row| row.account.add(epoch, traffic)).is_some()
     }
 
+    /// Notes that a row still belongs to `client`, if it does.
+    pub(super) fn confirm(&mut self, key: RowKey, client: &ClientName, epoch: Epoch) {
+        if let Some(row) = self.0.get_mut(&key).filter(|row| row.client == *client) {
+            row.identified = row.identified.max(epoch);
+        }
+    }
+
     /// Counts traffic of an identified client. Returns the rows that have left the table.
     pub(super) fn add_for(
         &mut self,
@@ -268,7 +275,10 @@ mod tests {
         connections.add_for(named("a"), Epoch(0), &ONE);
         assert!(connections.add(key, Epoch(0), &ONE));
         assert!(!connections.add(key, Epoch(1), &ONE));
-        assert!(connections.add_for(named("a"), Epoch(1), &ONE).is_empty());
+        for (user, is_same) in [("b", false), ("a", true)] {
+            connections.confirm(key, &named(user).1, Epoch(1));
+            assert_eq!(connections.add(key, Epoch(1), &ONE), is_same);
+        }
         let left = connections.add_for(named("b"), Epoch(2), &ONE);
         assert_eq!(
             (&*left[0].client.name, left[0].account.total.requests),

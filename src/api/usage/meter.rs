@@ -80,6 +80,12 @@ impl Meter {
             return;
         }
         let client = identify();
+        let mut rows = lock(shard);
+        rows.confirm(key, &client, epoch);
+        if rows.add(key, epoch, traffic) {
+            return;
+        }
+        drop(rows);
         // A report holds this lock too, so it sees a row that moves exactly once.
         let mut clients = lock(&self.clients);
         let evicted = lock(shard).add_for((key, client, peer), epoch, traffic);
@@ -174,6 +180,12 @@ impl Api {
         let identify = || ClientName::of(Client::of(caller, self.client_user(caller).as_deref()));
         let meter = &self.usage.meter;
         meter.count((key, &caller.peer), epoch, &traffic, identify);
+    }
+
+    /// Counts a call that a transport has refused for lack of memory.
+    pub(crate) fn count_overload(&self, caller: &Caller) {
+        let refusal = Err::<Option<&()>, _>(&EtcdError::TooManyRequests);
+        self.count_call(caller, (Instant::now(), Duration::ZERO), || 0, refusal);
     }
 
     /// Counts the messages of a stream for the client that opened it.

@@ -79,8 +79,11 @@ fn families(meter: &Meter, view: &ReadView) -> prometheus::Result<Vec<MetricFami
     let (mut largest, mut busiest) = (Vec::new(), Vec::new());
     for prefix in &meter.settings.metrics_prefixes {
         let prefix = Bytes::from(prefix.clone());
-        largest.extend(sizes::largest(view, prefix.clone(), top));
-        busiest.extend(meter.activity(prefix, top).children);
+        // A key that equals its prefix would replace the series of that prefix.
+        let sizes = sizes::largest(view, prefix.clone(), top).into_iter();
+        largest.extend(sizes.filter(|child| child.prefix != prefix));
+        let rates = meter.activity(prefix.clone(), top).children.into_iter();
+        busiest.extend(rates.filter(|child| child.prefix != prefix));
     }
     let mut families = Vec::new();
     gauges(&SIZES, &largest, |it| &it.prefix, &mut families)?;

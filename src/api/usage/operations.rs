@@ -1,5 +1,5 @@
-//! Which keys a request counts for. A range counts for its first key. Writes count when they arrive, so a flood that
-//! is being rejected still shows.
+//! Which keys a request counts for. A range counts for its first key. A request counts once auth has allowed it, so a
+//! flood that a quota rejects still shows, and a caller without a login cannot put names into the sample.
 
 use super::Usage;
 use super::meter::Meter;
@@ -16,19 +16,6 @@ fn record_bytes(response: &pb::RangeResponse) -> usize {
 }
 
 impl Usage {
-    /// Counts a range that began at `started`, with its response if it has one.
-    pub(in crate::api) fn range(
-        &self,
-        started: Instant,
-        key: &[u8],
-        response: Option<&pb::RangeResponse>,
-    ) {
-        if let Some(epoch) = self.meter.epoch(started) {
-            let bytes = response.map_or(0, record_bytes);
-            self.meter.reads.count(epoch, bytes, || key);
-        }
-    }
-
     /// Counts a put, or a delete with an empty `value`.
     pub(in crate::api) fn write(&self, key: &[u8], value: &[u8]) {
         if let Some(epoch) = self.meter.epoch(Instant::now()) {
@@ -36,11 +23,71 @@ impl Usage {
         }
     }
 
-    /// Counts the operations of a transaction. With a response, they are those of the branch that ran.
-    pub(in crate::api) fn txn(&self, request: &pb::TxnRequest, response: Option<&pb::TxnResponse>) {
+    /// Counts a range when the result is answered or dropped.
+    pub(in crate::api) fn range<'a>(&'a self, key: &'a [u8]) -> CountedRange<'a> {
+        CountedRange {
+            meter: &self.meter,
+            key,
+            bytes: 0,
+        }
+    }
+
+    /// Counts the operations of a transaction when the result is answered or dropped.
+    pub(in crate::api) fn txn<'a>(&'a self, request: &'a pb::TxnRequest) -> CountedTxn<'a> {
+        CountedTxn {
+            meter: &self.meter,
+            request: Some(request),
+        }
+    }
+}
+
+/// A range in progress. It also counts if it fails, or if its client gives up.
+pub(in crate::api) struct CountedRange<'a> {
+    meter: &'a Meter,
+    key: &'a [u8],
+    bytes: usize,
+}
+
+impl CountedRange<'_> {
+    pub(in crate::api) fn answered(mut self, response: &pb::RangeResponse) {
+        self.bytes = record_bytes(response);
+        drop(self);
+    }
+}
+
+impl Drop for CountedRange<'_> {
+    fn drop(&mut self) {
         if let Some(epoch) = self.meter.epoch(Instant::now()) {
+            self.meter.reads.count(epoch, self.bytes, || self.key);
+        }
+    }
+}
+
+/// As [`CountedRange`], for a transaction.
+pub(in crate::api) struct CountedTxn<'a> {
+    meter: &'a Meter,
+    /// None once it is counted.
+    request: Option<&'a pb::TxnRequest>,
+}
+
+impl CountedTxn<'_> {
+    /// Counts the branch that ran.
+    pub(in crate::api) fn answered(mut self, response: &pb::TxnResponse) {
+        self.count(Some(response));
+    }
+
+    fn count(&mut self, response: Option<&pb::TxnResponse>) {
+        if let Some(request) = self.request.take()
+            && let Some(epoch) = self.meter.epoch(Instant::now())
+        {
             self.meter.txn(epoch, request, response);
         }
+    }
+}
+
+impl Drop for CountedTxn<'_> {
+    fn drop(&mut self) {
+        self.count(None);
     }
 }
 

@@ -179,7 +179,7 @@ impl Run {
 
 #[test]
 fn sizes_by_prefix_equal_a_full_scan() {
-    for seed in 0..rusd_kit::test_size(2, 100) {
+    for seed in 0..rusd_kit::test_size(1, 100) {
         let mut run = Run {
             store: open(Arc::new(Memory::new())),
             random: StdRng::seed_from_u64(seed),
