@@ -10,7 +10,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Propose, ReadIndex};
-use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId};
+use rusd_messages::{Index, MemberId, MemoryLimit, Pending, RaftStatus, Reply, RequestId};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{EtcdError, request};
@@ -302,6 +302,21 @@ fn membership_changes_keep_their_bytes() {
         }
     }
     assert_eq!(leader.core.counts().refusals.of(Refusal::Busy), 0);
+}
+
+/// raft-rs does not reset its count of uncommitted bytes when a leader steps down.
+#[test]
+fn a_leader_that_is_deposed_with_a_full_uncommitted_log_forwards_proposals() {
+    let mut node = Node::new(&[ME, 0xa2, 0xa3], 1);
+    node.core.limit_memory(MemoryLimit::of_bytes(256 << 20));
+    node.lead(&[0xa2]);
+    for id in 1..=10 {
+        node.propose(id, 1 << 20);
+    }
+    assert_eq!(node.disk.lock().last(), 4 + 8, "8 MiB may be uncommitted");
+    node.step(message(MessageType::MsgHeartbeat, 0xa2, 3));
+    let sent = node.propose(11, 1);
+    assert_eq!(of_type(&sent, MessageType::MsgPropose).len(), 1);
 }
 
 /// The state machine of a follower does not get on, and its leader does.

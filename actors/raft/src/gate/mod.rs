@@ -221,12 +221,15 @@ impl Gate {
             && raft.lead_transferee.is_none()
             && raft.prs().get(raft.id).is_some()
             && !(self.leads() && self.membership.is_leaving())
-            && raft.uncommitted_size() < limits::UNCOMMITTED_BYTES_MAX
+            && self.uncommitted_bytes() < limits::UNCOMMITTED_BYTES_MAX
     }
 
-    /// Bytes that this leader has appended and not committed.
+    /// Bytes that this leader has appended and not committed. raft-rs keeps the last count after a leader steps down.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
-        self.raft().uncommitted_size()
+        match self.leads() {
+            true => self.raft().uncommitted_size(),
+            false => 0,
+        }
     }
 
     /// Whether a change of the membership would be taken now: raft-rs puts nothing in the place of one that comes while
