@@ -58,6 +58,7 @@ pub mod context;
 mod costly;
 mod downgrade;
 pub mod durations;
+#[doc(hidden)] // Public for its tests only.
 pub mod fairness;
 pub mod health;
 pub(crate) mod insight;

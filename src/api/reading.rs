@@ -27,17 +27,31 @@ impl<T> Step<T> {
     }
 }
 
-/// Continues a read, unless its response has grown beyond half of the memory limit.
+/// Whether a response of this size may not grow further: it has half of the limit, or it is large and memory is nearly
+/// used up. `used_bytes` reads the memory use of the process.
+fn is_too_large(
+    held_bytes: u64,
+    limit_bytes: u64,
+    used_bytes: impl FnOnce() -> Option<u64>,
+) -> bool {
+    let is_nearly_full = |used_bytes| used_bytes > limit_bytes - limit_bytes / 20;
+    held_bytes > limit_bytes / 2
+        || (held_bytes > limit_bytes / 128 && used_bytes().is_some_and(is_nearly_full))
+}
+
+/// Continues a read, unless its response is too large.
 fn more<T>(held_bytes: u64, memory: MemoryLimit) -> Slice<T> {
     static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
-    let Some(limit_bytes) = memory.bytes().filter(|limit| held_bytes > limit / 2) else {
+    let is_exceeded =
+        |limit: &u64| is_too_large(held_bytes, *limit, crate::process::anonymous_bytes);
+    let Some(limit_bytes) = memory.bytes().filter(is_exceeded) else {
         return Slice::More { held_bytes };
     };
     if let Some(times) = LOGGED.due("too large", 1) {
         tracing::warn!(
             limit_bytes,
             times,
-            "rejected a read whose response exceeds half of the memory limit. Read in pages, or raise the limit"
+            "rejected a read whose response does not fit the memory limit. Read in pages, or raise the limit"
         );
     }
     Slice::Done(Err(EtcdError::TooManyRequests))
@@ -209,14 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn a_response_may_take_half_of_the_memory_limit() {
-        let continues = |bytes| {
-            matches!(
-                more::<()>(bytes, MemoryLimit::of_bytes(100)),
-                Slice::More { .. }
-            )
-        };
-        assert_eq!([continues(50), continues(51)], [true, false]);
+    fn a_response_may_take_half_of_the_memory_limit_if_that_is_free() {
+        let cases = [(640, 700), (641, 700), (11, 1216), (11, 1217), (10, 1280)];
+        let too_large = cases.map(|(held, used)| is_too_large(held, 1280, || Some(used)));
+        assert_eq!(too_large, [false, true, false, true, false]);
     }
 
     #[tokio::test]

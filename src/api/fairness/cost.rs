@@ -1,5 +1,6 @@
 //! What a write costs the cluster, in bytes of payload.
 
+use crate::api::costly::COSTLY_NS;
 use prost::Message;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::request_op::Request;
@@ -14,24 +15,31 @@ const APPLY_NS_PER_BYTE: u64 = 10;
 pub(in crate::api) struct Weight {
     /// Its share of the window.
     pub(super) cost: u64,
-    /// The estimated time to apply its deletes and compares.
-    pub(super) apply_ns: u64,
+    /// Whether its deletes and compares take so long that it must also wait in [`costly`](crate::api::costly).
+    pub(super) is_costly: bool,
     /// Whether it adds data. Other writes are accepted even when memory has run out.
     pub(super) grows: bool,
 }
 
 impl Weight {
     fn new(bytes: usize, keys: u64, apply_ns: u64, grows: bool) -> Self {
+        // Costly writes go one at a time. Their apply time would close the window to everybody else.
+        let is_costly = apply_ns > COSTLY_NS;
+        let apply_cost = if is_costly {
+            0
+        } else {
+            apply_ns / APPLY_NS_PER_BYTE
+        };
         Self {
-            cost: bytes as u64 + keys.max(1) * KEY_COST + apply_ns / APPLY_NS_PER_BYTE,
-            apply_ns,
+            cost: bytes as u64 + keys.max(1) * KEY_COST + apply_cost,
+            is_costly,
             grows,
         }
     }
 
     pub(in crate::api) const LEASE_GRANT: Self = Self {
         cost: KEY_COST,
-        apply_ns: 0,
+        is_costly: false,
         grows: true,
     };
 

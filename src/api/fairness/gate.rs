@@ -70,7 +70,15 @@ impl Gate {
         weight: Weight,
     ) -> Result<Pass<'_>, EtcdError> {
         let arrived_us = self.now_us();
-        self.check_memory(weight)?;
+        self.pressure.refresh(arrived_us);
+        if weight.grows
+            && !self
+                .pressure
+                .admits(key.connection, weight.cost, arrived_us)
+        {
+            METRICS.refused_by_memory.inc();
+            return Err(EtcdError::TooManyRequests);
+        }
         let mut waiter = {
             let mut state = self.lock();
             state.scheduler.tick(arrived_us);
@@ -94,16 +102,6 @@ impl Gate {
         let waited_us = self.now_us().saturating_sub(arrived_us);
         METRICS.waited.observe(waited_us as f64 / 1e6);
         Ok(self.pass(ticket))
-    }
-
-    /// Rejects a write that adds data if memory has run out.
-    pub(super) fn check_memory(&self, weight: Weight) -> Result<(), EtcdError> {
-        self.pressure.refresh(self.now_us());
-        if weight.grows && self.pressure.refuses_writes() {
-            METRICS.refused_by_memory.inc();
-            return Err(EtcdError::TooManyRequests);
-        }
-        Ok(())
     }
 
     fn pass(&self, ticket: Ticket) -> Pass<'_> {
@@ -204,10 +202,10 @@ pub(super) struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    /// The write has its reply. A failure says nothing about commit latency, because it may come at once.
-    pub(super) fn finish(mut self, has_succeeded: bool) {
+    /// The write has its reply. A failure may come at once and a costly write late, so neither shows commit latency.
+    pub(super) fn finish(mut self, shows_latency: bool) {
         let gate = self.gate;
-        let sample = self.proposed_us.filter(|_| has_succeeded).map(|since_us| {
+        let sample = self.proposed_us.filter(|_| shows_latency).map(|since_us| {
             let (now_us, load) = (gate.now_us(), &gate.raft.apply_load);
             gate.pressure.refresh(now_us);
             Sample {
@@ -245,7 +243,7 @@ mod tests {
     /// More than the initial window.
     const LARGE: Weight = Weight {
         cost: 1 << 20,
-        apply_ns: 0,
+        is_costly: false,
         grows: true,
     };
 

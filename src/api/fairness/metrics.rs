@@ -17,7 +17,7 @@ pub(super) struct Metrics {
 pub(super) static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
     let refusals = counters(
         "rusd_write_refusals_total",
-        "Writes rejected because the scheduler's queue was full, or because memory use was near the limit.",
+        "Writes rejected because the scheduler's queue was too long, or because memory use was near the limit.",
         &["reason"],
     );
     Metrics {

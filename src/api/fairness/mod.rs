@@ -27,9 +27,9 @@ pub use window::Sample;
 
 use super::auth::Principal;
 use super::consensus::Consensus;
-use super::costly::COSTLY_NS;
 use super::proposal::Proposal;
 use super::{Api, Caller, ClientKey};
+use metrics::METRICS;
 use rusd_proto::EtcdError;
 
 impl Api {
@@ -41,7 +41,7 @@ impl Api {
         weight: Weight,
         request: P,
     ) -> Result<P::Reply, EtcdError> {
-        if weight.apply_ns <= COSTLY_NS
+        if !weight.is_costly
             && let Some(pass) = self.write_gate.try_enter(weight)
         {
             let consensus = Consensus::of(&self.context);
@@ -62,18 +62,23 @@ impl Api {
     ) -> Result<P::Reply, EtcdError> {
         let key = ClientKey::of(caller, who.user.as_deref());
         let consensus = Consensus::of(&self.context);
-        if weight.apply_ns > COSTLY_NS {
-            self.write_gate.check_memory(weight)?;
-            let limit = consensus.limits().request_timeout;
-            let turn = tokio::time::timeout(limit, self.costly_writes.turn(key)).await;
-            let turn = turn.unwrap_or(Err(EtcdError::TooManyRequests))?;
-            return consensus.propose_for(who, request, Some(turn)).await;
-        }
-        // One request timeout covers the wait and the proposal.
+        let turns = async {
+            let turn = match weight.is_costly {
+                true => Some(self.costly_writes.turn(key).await?),
+                false => None,
+            };
+            Ok::<_, EtcdError>((turn, self.write_gate.enter(key, weight).await?))
+        };
         let answer = consensus.in_time(async {
-            let pass = self.write_gate.enter(key, weight).await?;
-            let answer = consensus.propose_for(who, request, None).await;
-            pass.finish(answer.is_ok());
+            // A write that is proposed just before its timeout would be applied, and still fail.
+            let wait_max = consensus.limits().request_timeout / 2;
+            let Ok(turns) = tokio::time::timeout(wait_max, turns).await else {
+                METRICS.refused_by_queue.inc();
+                return Err(EtcdError::TooManyRequests);
+            };
+            let (turn, pass) = turns?;
+            let answer = consensus.propose_for(who, request, turn).await;
+            pass.finish(answer.is_ok() && !weight.is_costly);
             answer
         });
         answer.await

@@ -125,6 +125,14 @@ impl<T> Queue<T> {
         client.is_some_and(|client| client.line.parties.contains_key(&key.connection))
     }
 
+    /// If writes of this connection wait: how many, and by what the whole is divided for its fair share.
+    pub(super) fn share_of(&self, key: ClientKey) -> Option<(u64, u64)> {
+        let connections = &self.clients.parties.get(&key.client)?.line.parties;
+        let waiting = connections.get(&key.connection)?.line.len();
+        let divisor = self.clients.parties.len() * connections.len();
+        Some((waiting as u64, divisor as u64))
+    }
+
     pub(super) fn push(&mut self, key: ClientKey, cost: u64, item: T) {
         self.len += 1;
         self.clients.join(key.client, |connections| {

@@ -12,7 +12,7 @@ use crate::api::ClientKey;
 use std::collections::VecDeque;
 
 /// A write of 16 KiB to one key.
-const SMALL_COST_MAX: u64 = 18 << 10;
+pub(super) const SMALL_COST_MAX: u64 = 18 << 10;
 /// Writes in the express lane. They do not count against the window.
 const EXPRESS_MAX: usize = 32;
 /// The same for one client, however many connections it has.
@@ -35,7 +35,8 @@ const COST_PER_PLACE: u64 = 4 << 10;
 pub struct Bounds {
     /// The largest window.
     pub window_max: u64,
-    /// Places for waiting writes. A connection that has none may always take one more.
+    /// Places for waiting writes. Connections below their share may exceed this by a quarter. One that has no write
+    /// waiting is never rejected.
     pub places: u64,
 }
 
@@ -139,9 +140,13 @@ impl<T> Scheduler<T> {
         })
     }
 
-    /// Lets a write wait. The caller comes back if the queue is full.
+    /// Lets a write wait. The caller comes back if the queue is full and its connection has used its share.
     pub fn enqueue(&mut self, key: ClientKey, cost: u64, caller: T) -> Result<(), T> {
-        if self.places_taken >= self.places && self.queue.has(key) {
+        if self.places_taken >= self.places
+            && let Some((waiting, divisor)) = self.queue.share_of(key)
+            && (waiting * places(cost) >= self.places / divisor
+                || self.places_taken >= self.places + self.places / 4)
+        {
             return Err(caller);
         }
         self.places_taken += places(cost);
