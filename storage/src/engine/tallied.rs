@@ -275,6 +275,9 @@ impl<E: Engine> Engine for Tallied<E> {
             index.finish();
         }
         loaded?;
+        if let Some(index) = &self.index {
+            index.remove_if_small(&counted.tally);
+        }
         self.index_if_grown(&counted)
     }
 

@@ -67,6 +67,10 @@ fn run(engines: &EngineDir, mut is_due: bool, stopped: &flume::Receiver<Infallib
     while std::mem::take(&mut is_due) || pause(stopped, PASS_PAUSE) {
         match pass(engines, stopped) {
             Ok(()) => {}
+            // It was replaced just as the pass began.
+            Err(StorageError::Engine(EngineError::Closed { .. })) => {
+                is_due = pause(stopped, PAGE_PAUSE);
+            }
             Err(error) if error.is_damage() => fatal("verifying the storage", &error),
             Err(error) => {
                 tracing::error!(%error, "cannot verify the storage; check the disk. The next attempt is in 24 hours");

@@ -54,9 +54,8 @@ impl Changes {
         }
         let bytes = &changes.bytes;
         changes.added.retain(|added| !added.is_removed);
-        // A stable sort: the revisions of a key stay in order.
-        let by_key = |one: &Added, other: &Added| one.key(bytes).cmp(other.key(bytes));
-        changes.added.sort_by(by_key);
+        let order = |added: &Added| (added.key(bytes), added.revision);
+        changes.added.sort_unstable_by_key(order);
         changes.removed.sort_unstable();
         Ok(changes)
     }

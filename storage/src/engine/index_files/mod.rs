@@ -62,7 +62,7 @@ impl Default for IndexPolicy {
     fn default() -> Self {
         Self {
             engine_bytes_min: 32 << 20,
-            journal_bytes: 8 << 20,
+            journal_bytes: 4 << 20,
         }
     }
 }
@@ -103,11 +103,9 @@ impl IndexFiles {
             state: Mutex::new(State::Missing),
             was_loaded: AtomicBool::new(false),
         };
+        index.remove_if_small(tally);
         let mut state = index.state.lock();
-        if tally.bytes < policy.engine_bytes_min {
-            index.remove(&mut state);
-            *state = State::Small;
-        } else if index.dir.exists() {
+        if matches!(*state, State::Missing) && index.dir.exists() {
             match index.resume(tally) {
                 Ok(journal) => *state = index.current(journal),
                 Err(error) => index.give_up(&mut state, &error),
@@ -188,6 +186,10 @@ impl IndexFiles {
     /// Begins to record a bulk load into an engine that holds `before`.
     pub(super) fn append(&self, before: &Tally) -> Appending<'_> {
         let mut state = self.state.lock();
+        if before.records == 0 && matches!(*state, State::Small) {
+            // A restore is one long load. Without an index from the start, all of it would be read again.
+            self.begin(&mut state);
+        }
         self.attempt(&mut state, |current| continues(&current.journal, before));
         Appending {
             index: self,
@@ -203,16 +205,29 @@ impl IndexFiles {
             return None;
         }
         let mut state = self.state.lock();
-        self.remove(&mut state);
-        match self.create() {
-            Ok(journal) => *state = self.current(journal),
-            Err(error) => self.give_up(&mut state, &error),
-        }
+        self.begin(&mut state);
         Some(Appending {
             index: self,
             state,
             sum: 0,
         })
+    }
+
+    fn begin(&self, state: &mut State) {
+        self.remove(state);
+        match self.create() {
+            Ok(journal) => *state = self.current(journal),
+            Err(error) => self.give_up(state, &error),
+        }
+    }
+
+    /// Removes the index of an engine that is too small for one.
+    pub(super) fn remove_if_small(&self, tally: &Tally) {
+        let mut state = self.state.lock();
+        if tally.bytes < self.policy.engine_bytes_min && !matches!(*state, State::Small) {
+            self.remove(&mut state);
+            *state = State::Small;
+        }
     }
 
     /// Creates the index of an empty engine.

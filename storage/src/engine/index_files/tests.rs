@@ -430,6 +430,45 @@ fn p7_damaged_records_are_never_served_and_the_next_start_knows() {
     }
 }
 
+/// A new engine, as after a defragmentation, and one that was checked as a whole at its start.
+#[test]
+fn p7_redb_serves_no_page_that_rots_while_it_is_open() {
+    for is_reopened in [false, true] {
+        let mut member = Member::new(EngineKind::Redb);
+        for n in 0..200 {
+            member.put(format!("key-{n}").as_bytes(), &[b'v'; 1000], 0);
+        }
+        member.flush();
+        member.engine.persist().unwrap();
+        if is_reopened {
+            member
+                .index()
+                .discard(&"the next start is to read everything");
+            member = member.restart();
+        }
+        let path = member.dir.path().join("data.redb");
+        let mut bytes = fs::read(&path).unwrap();
+        for block in bytes.chunks_exact_mut(BLOCK_BYTES) {
+            if block[2000..2010] == [b'v'; 10] {
+                block[2005] ^= 1;
+            }
+        }
+        fs::write(path, bytes).unwrap();
+        // The cache is too small for all of them.
+        let errors = keys(&member.store, At::Newest)
+            .into_iter()
+            .filter_map(|(_, meta)| {
+                let (key, length) = meta.mod_revision.engine_key(false);
+                let found = member.engine.get(&key[..length]);
+                found
+                    .map(|record| assert!(record.unwrap().ends_with(&[b'v'; 1000])))
+                    .err()
+            });
+        assert!(errors.inspect(|error| assert!(error.is_rebuild())).count() > 0);
+        forget(member.engine);
+    }
+}
+
 #[test]
 fn files_of_format_1_are_loaded() {
     let fixture =

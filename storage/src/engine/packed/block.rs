@@ -19,7 +19,7 @@
 //! the block and copies nothing but what it returns. A lookup trusts the
 //! checksum that it does not look at: it would cost more than the search. What
 //! reads a block as a whole looks ([`Block::verify`]), and every rewrite reads all
-//! blocks as a whole. So does a start, unless the engine verifies each page it reads.
+//! blocks as a whole. Below the blocks, each page of redb is verified when it is read.
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -8,7 +8,8 @@
 //!   each page is verified from the root, and a missing, stale or misplaced one is detected.
 //! - A page that this process has written is compared with what was written.
 //!
-//! It reads version 3 of redb's file format. A file that it cannot verify at open gets redb's full check instead.
+//! It reads version 3 of redb's file format. A file that it cannot verify at open gets redb's full check instead. That
+//! is a damaged file, or one that was never persisted.
 
 use std::io;
 
@@ -160,7 +161,8 @@ fn table(definition: &[u8]) -> Option<(Option<Pointer>, Widths)> {
     (definition[0] == NORMAL_TABLE).then_some((Pointer::root(definition, 9, 10)?, widths))
 }
 
-/// What each page of a file must hash to.
+/// What each page of a file must hash to. The default knows only the pages that are written from then on.
+#[derive(Default)]
 pub(super) struct Checksums {
     /// One for each [`PAGE_BYTES`] of the file; 0 where nothing is known.
     expected: Mutex<Vec<u32>>,

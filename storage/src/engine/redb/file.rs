@@ -41,8 +41,7 @@ pub(super) struct Recording<B> {
     /// Of the same file.
     pub page_cache: PageCache,
     pub last_error: LastError,
-    /// Present if the file was not checked as a whole when it was opened.
-    pub checksums: Option<Checksums>,
+    pub checksums: Checksums,
 }
 
 impl<B: StorageBackend> StorageBackend for Recording<B> {
@@ -56,10 +55,8 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
             Cached::No => misses::wait(|| self.file.read(offset, out)),
             Cached::Unknown => self.file.read(offset, out),
         };
-        self.last_error.record(match &self.checksums {
-            Some(checksums) => read.and_then(|()| checksums.verify(offset, out)),
-            None => read,
-        })
+        let verified = read.and_then(|()| self.checksums.verify(offset, out));
+        self.last_error.record(verified)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -71,9 +68,7 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if let Some(checksums) = &self.checksums {
-            checksums.wrote(offset, data);
-        }
+        self.checksums.wrote(offset, data);
         self.last_error.record(self.file.write(offset, data))
     }
 
@@ -160,7 +155,7 @@ mod tests {
             },
             page_cache: PageCache::default(),
             last_error: last_error.clone(),
-            checksums: None,
+            checksums: Checksums::default(),
         };
         let db = redb::Database::builder()
             .create_with_backend(backend)

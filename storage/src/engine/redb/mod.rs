@@ -11,8 +11,8 @@
 //! - Readers share one read transaction per write: it is replaced when a write
 //!   commits. That is cheaper than one per read, and since it does not outlive
 //!   the next write it hardly delays the reuse of pages.
-//! - Opening checks the whole file. With a key index on disk, each page is
-//!   verified when it is read instead (`checksums`).
+//! - Each page is verified when it is read (`checksums`). Without a key index
+//!   on disk, opening also checks the whole file.
 //! - Memory stays within the cache; the file is reused but never shrinks, which
 //!   a rewrite into a new directory ([`EngineDir`](super::EngineDir)) mends.
 
@@ -105,19 +105,18 @@ fn open_error(dir: &Path, failed: DatabaseError) -> EngineError {
     }
 }
 
-/// Also returns whether pages are verified when they are read, which is only tried with `is_indexed`.
+/// Also returns whether the pages that the file has already are verified when they are read.
 fn open_database(
     path: &Path,
     cache_bytes: usize,
     last_error: LastError,
-    is_indexed: bool,
 ) -> Result<(Database, bool), DatabaseError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let file = options.open(path)?;
     let page_cache = PageCache::of(&file);
     let file = FileBackend::new(file)?;
-    let checksums = is_indexed.then(|| Checksums::from_root(&file)).flatten();
+    let checksums = Checksums::from_root(&file);
     let verifies_reads = checksums.is_some();
     let db = Database::builder()
         .set_cache_size(cache_bytes)
@@ -125,7 +124,7 @@ fn open_database(
             file,
             page_cache,
             last_error,
-            checksums,
+            checksums: checksums.unwrap_or_default(),
         })?;
     Ok((db, verifies_reads))
 }
@@ -145,12 +144,11 @@ impl Redb {
         let cache_bytes = usize::try_from(options.cache_bytes).unwrap_or(usize::MAX);
         let last_error = LastError::default();
         let opened = caught(|| {
-            let is_indexed = IndexFiles::exist(dir);
-            let created = open_database(&path, cache_bytes, last_error.clone(), is_indexed);
+            let created = open_database(&path, cache_bytes, last_error.clone());
             let (created, verifies_reads) = created.map_err(|failed| open_error(dir, failed))?;
             // Dropped, a damaged one would write what it may have read wrong, or panic while it unwinds.
             let mut db = ManuallyDrop::new(created);
-            if exists && !verifies_reads {
+            if exists && !(verifies_reads && IndexFiles::exist(dir)) {
                 check(dir, &mut db)?;
             }
             let table = create_table(&db)
