@@ -236,9 +236,9 @@ impl MvccStore {
         Ok(Self::of(engine, options, opened))
     }
 
-    /// As [`open`](Self::open), but loads the key index from the engine's [`IndexFiles`](crate::engine::IndexFiles), and
-    /// reads no records. Damage to a record then shows when it is read, or in a [`Scrub`]. Without a usable index it
-    /// reads all records, and stores the index if the engine is large.
+    /// As [`open`](Self::open), but loads the key index from the engine's [`IndexFiles`](crate::engine::IndexFiles),
+    /// and reads no records. Damage to a record then shows when it is read, or in a [`Scrub`]. Without a usable index
+    /// it reads all records, and stores the index if the engine is large.
     pub fn open_indexed(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
         let (opened, leased_keys) = match indexed::load(engine.as_ref(), &options)? {
             Some((opened, leased_keys)) => (opened, Some(leased_keys)),
