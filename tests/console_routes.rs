@@ -131,14 +131,14 @@ fn the_whitelist_adds_hosts_but_cors_adds_no_origin() {
     let directory = tempfile::tempdir().unwrap();
     let flags = [
         "--host-whitelist=127.0.0.1,db.example",
-        "--cors=http://app.example",
+        "--cors=http://app.example:80",
     ];
     let server = Server::start(directory.path(), &Options::args(&flags));
     let target = "GET /ui/api/config";
     assert_eq!(status(&server, target, &["host: db.example:2379"]), 200);
     assert_eq!(status(&server, target, &["host: other.example"]), 421);
     assert_eq!(
-        status(&server, target, &["origin: http://app.example"]),
+        status(&server, target, &["origin: http://app.example:80"]),
         403
     );
     assert_eq!(config(&server)["exposure"], Value::Null);
