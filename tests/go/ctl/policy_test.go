@@ -27,13 +27,16 @@ type governed struct {
 	t *testing.T
 }
 
-// startGoverned has a long election timeout, so that a slow machine interrupts no request.
+// startGoverned gives several voters a long election timeout, so that a slow machine interrupts no request.
 func startGoverned(t *testing.T, kinds ...h.Options) governed {
 	t.Helper()
 	if h.SelfCheck() {
 		t.Skip("etcd has no quotas or limits")
 	}
-	flags := []string{"--bcrypt-cost=4", "--strict-reconfig-check=false", "--election-timeout=5000"}
+	flags := []string{"--bcrypt-cost=4", "--strict-reconfig-check=false"}
+	if len(kinds) > 1 {
+		flags = append(flags, "--election-timeout=5000")
+	}
 	cluster := h.Need(h.StartCluster(kinds, flags...))(t)
 	t.Cleanup(cluster.Close)
 	return governed{cluster, t}
