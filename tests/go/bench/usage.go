@@ -42,6 +42,12 @@ func usageCost(args []string) error {
 	fmt.Println("| request | CPU without usage, µs | with usage, µs | added | standard error |\n|---|---:|---:|---:|---:|")
 	for _, row := range costRows {
 		l := load{clients: *clients, conns: connsFor(*clients), duration: *duration, headers: clientHeaders, make: row.make}
+		// The first run fills caches and buffers.
+		for _, srv := range servers {
+			if _, err := cpuPerRequest(srv, l); err != nil {
+				return fmt.Errorf("%s: %w", row.name, err)
+			}
+		}
 		var micros [2][]float64
 		var added []float64
 		for round := range *rounds {
