@@ -3,7 +3,7 @@
 /** @import { Replies } from "./types.js" */
 
 /** The gRPC status codes that the pages act on. */
-export const Code = { denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
+export const Code = { deadline: 4, denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
 
 const TIMEOUT_MS = 30_000;
 
@@ -22,7 +22,7 @@ export class ApiError extends Error {
   }
 }
 
-/** @type {(error: unknown, code: number) => error is ApiError} */
+/** @type {(error: unknown, code: number) => boolean} */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
 export const credentials = {

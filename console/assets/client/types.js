@@ -10,7 +10,7 @@
 /** @typedef {{type?: "DELETE", kv: KeyValue}} WatchEvent */
 /**
  * @typedef {{header: Header, created?: boolean, canceled?: boolean, cancel_reason?: string, compact_revision?: string,
- *   events?: WatchEvent[]}} WatchResponse
+ *   fragment?: boolean, events?: WatchEvent[]}} WatchResponse
  */
 /** @typedef {{ID?: string, TTL?: string, grantedTTL?: string, keys?: string[]}} Lease */
 /** @typedef {{permType?: "READ" | "WRITE" | "READWRITE", key?: string, range_end?: string}} Permission */

@@ -34,21 +34,57 @@ async function* messages(response) {
   }
 }
 
+/** Where a watch resumes. A large revision arrives in fragments, so a stream can end inside one. */
+export class Position {
+  revision = 0n;
+  /** The events of that revision that were passed on, and those that the current stream has sent. */
+  #passed = 0;
+  #sent = 0;
+
+  /** @param {bigint} revision */
+  moveTo(revision) {
+    [this.revision, this.#passed, this.#sent] = [revision, 0, 0];
+  }
+
+  /** Call this when a new stream starts at `revision`. */
+  restart() {
+    this.#sent = 0;
+  }
+
+  /**
+   * Returns the events that no earlier stream has sent.
+   * @param {WatchResponse} message
+   */
+  advance({ events = [], fragment }) {
+    const fresh = events.filter(({ kv }) => {
+      if (BigInt(kv.mod_revision) !== this.revision) this.moveTo(BigInt(kv.mod_revision));
+      const isFresh = ++this.#sent > this.#passed;
+      if (isFresh) this.#passed++;
+      return isFresh;
+    });
+    if (events.length && !fragment) this.moveTo(this.revision + 1n);
+    return fresh;
+  }
+}
+
 /**
  * Runs until the signal aborts. Throws if the server refuses the watch.
  * @type {(span: Span, listener: Listener, signal: AbortSignal) => Promise<void>}
  */
 export async function follow(span, listener, signal) {
-  let next = 0n;
+  const position = new Position();
 
   async function connect() {
     const stream = new AbortController();
     document.addEventListener("visibilitychange", () => stream.abort(), { signal: stream.signal });
     try {
-      const request = { create_request: { ...toRequest(span), start_revision: String(next) } };
+      position.restart();
+      const request = {
+        create_request: { ...toRequest(span), start_revision: String(position.revision), fragment: true },
+      };
       for await (const message of messages(await send("watch", request, AbortSignal.any([signal, stream.signal])))) {
         if (message.compact_revision) {
-          next = BigInt(message.compact_revision);
+          position.moveTo(BigInt(message.compact_revision));
           return listener.compacted(message.compact_revision);
         }
         if (message.canceled) {
@@ -56,12 +92,10 @@ export async function follow(span, listener, signal) {
           throw new ApiError({ code: Code.denied, message: reason });
         }
         if (message.created) {
-          next ||= BigInt(message.header.revision ?? 0) + 1n;
+          position.revision ||= BigInt(message.header.revision ?? 0) + 1n;
           listener.connection(true);
         }
-        const last = message.events?.at(-1);
-        if (last) next = BigInt(last.kv.mod_revision) + 1n;
-        listener.events(message.events ?? []);
+        listener.events(position.advance(message));
       }
     } finally {
       stream.abort();

@@ -29,11 +29,18 @@ function kindOf(head) {
   return /^\w+$/.test(kind) ? kind : "Object";
 }
 
+/**
+ * Whether a value that was not decoded should be hidden.
+ * @type {(key: Bytes, value: Bytes) => boolean}
+ */
+export const maybeSecret = (key, value) =>
+  key.includes("/secrets/") || kindOf(value) === "Secret" || /"kind"\s*:\s*"Secret"/.test(value);
+
 /** @type {(key: Bytes, value: Bytes) => string} */
 export function preview(key, value) {
   // Joining the characters copies them. A slice would keep the whole value in memory.
   const head = [...value.slice(0, PREVIEW_BYTES)].join("");
-  if (key.includes("/secrets/") || /"kind"\s*:\s*"Secret"/.test(value)) return "Secret, hidden";
+  if (maybeSecret(key, value)) return "Secret, hidden";
   if (head.startsWith("k8s:enc:")) return "Encrypted";
   if (head.startsWith("k8s\0")) return `${kindOf(head)} in protobuf`;
   if (head.startsWith("\xd9\xd9\xf7")) return "CBOR";

@@ -1,5 +1,6 @@
 // A modal form.
 
+import { Code, hasCode } from "../client/http.js";
 import { fill, h } from "../lib/dom.js";
 import { button } from "./controls.js";
 import { errorNotice } from "./states.js";
@@ -11,10 +12,6 @@ import { errorNotice } from "./states.js";
  * @property {HTMLButtonElement} submit
  */
 
-/** @param {KeyboardEvent} event */
-const ignoreHeldEnter = ({ key, repeat, target }) =>
-  !(key === "Enter" && repeat) || target instanceof HTMLTextAreaElement;
-
 /**
  * Opens a dialog. It closes when `action` returns true, and stays open with the error if `action` throws.
  * @param {{title: string, verb: string, danger?: boolean, wide?: boolean, signal: AbortSignal}} options
@@ -23,9 +20,9 @@ const ignoreHeldEnter = ({ key, repeat, target }) =>
  * @returns {Form}
  */
 export function openDialog({ title, verb, danger, wide, signal }, body, action) {
-  const message = h("div", { class: "stack" });
+  const message = h("div", { class: "stack", tabindex: -1 });
   const submit = h("button", { class: `button ${danger ? "destructive" : "primary"}` }, verb);
-  // After a conflict the same button overwrites, so the second click of a double click must not count.
+  // The second click of a double click must not confirm a conflict that the first one found.
   submit.onclick = ({ detail }) => detail < 2;
   const cancel = button("Cancel", () => dialog.close());
   /** @type {Form} */
@@ -38,8 +35,11 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
     submit.ariaDisabled = "true";
     try {
       if (await action(form)) dialog.close();
+      // After a conflict the same button overwrites, so another press of Enter must not reach it.
+      else if (submit.classList.contains("destructive")) message.focus();
     } catch (error) {
-      form.say(errorNotice(error));
+      const isUncertain = hasCode(error, Code.unavailable) || hasCode(error, Code.deadline);
+      form.say(errorNotice(error), isUncertain && h("p", {}, "The change may have been applied."));
     }
     submit.ariaDisabled = null;
   }
@@ -47,7 +47,7 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
   const content = h("div", { class: "dialog-body" }, body, message);
   const dialog = h(
     "dialog",
-    { class: wide ? "wide" : null, "aria-label": title, onkeydown: ignoreHeldEnter },
+    { class: wide ? "wide" : null, "aria-label": title },
     h("form", { onsubmit }, h("h2", {}, title), content, h("footer", {}, cancel, submit)),
   );
   const close = () => dialog.close();

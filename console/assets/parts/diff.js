@@ -34,6 +34,9 @@ const row = (line) =>
 /** @param {Diff} diff */
 function render({ identical, hunks, added, removed, truncated }) {
   if (identical) return empty("ok", "The values are identical.", "The key was written with the same bytes.");
+  if (!hunks.length && truncated) {
+    return empty("warning", "The values differ.", "The difference is beyond the part that is compared. Download both.");
+  }
   if (!hunks.length) return empty("ok", "The decoded values are equal.", "Only their white space or encoding differs.");
   return h(
     "div",

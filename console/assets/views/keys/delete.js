@@ -4,6 +4,7 @@ import { countPrefix, deleteKey, deletePrefix } from "../../client/kv.js";
 import { shortKey } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { counted } from "../../lib/format.js";
+import { muted } from "../../parts/controls.js";
 import { openDialog } from "../../parts/dialog.js";
 import { errorNotice, notice, toast } from "../../parts/states.js";
 
@@ -30,7 +31,11 @@ export function confirmDeleteKey(key, seen, signal, deleted) {
 /** @type {(prefix: Bytes, signal: AbortSignal, deleted: () => void) => void} */
 export function confirmDeletePrefix(prefix, signal, deleted) {
   const sentence = h("p", { role: "status" }, "Counting the keys that start with:");
-  const body = [sentence, h("p", { class: "mono quoted" }, shortKey(prefix))];
+  const body = [
+    sentence,
+    h("p", { class: "mono quoted" }, shortKey(prefix)),
+    muted("Keys that are modified before you confirm are deleted too."),
+  ];
   let revision = "";
 
   async function count() {

@@ -3,13 +3,14 @@
 import { call } from "../../client/http.js";
 import { mayChange } from "../../client/identity.js";
 import { getKey } from "../../client/kv.js";
-import { fromBase64, label } from "../../lib/bytes.js";
+import { fromBase64, label, toText } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
+import { maybeSecret } from "../../lib/events.js";
 import { integer } from "../../lib/format.js";
 import { positive } from "../../lib/route.js";
 import { keySpan } from "../../lib/spans.js";
 import { badge, button, facts, input, pathLinks } from "../../parts/controls.js";
-import { empty, notice } from "../../parts/states.js";
+import { empty, explain, notice } from "../../parts/states.js";
 import { concealed, valueView } from "../../parts/value.js";
 import { confirmDeleteKey } from "./delete.js";
 import { editKey } from "./editor.js";
@@ -36,6 +37,25 @@ function missing(key, { link, params }) {
     h("form", { class: "actions", onsubmit }, revision, h("button", { class: "button" }, "Read")),
   );
 }
+
+/**
+ * A value that the server cannot decode is still shown, as text or hex.
+ * @type {(key: Bytes, kv: KeyValue, signal: AbortSignal) => Promise<Decoded>}
+ */
+const decode = (key, kv, signal) =>
+  call("api/decode", { key: kv.key, value: kv.value ?? "" }, signal).catch((error) => {
+    const value = fromBase64(kv.value);
+    return {
+      format: toText(value) === null ? "binary" : "text",
+      size: value.length,
+      text: null,
+      truncated: false,
+      secret: maybeSecret(key, value),
+      kubernetes: null,
+      encryption: null,
+      note: `This value was not decoded. ${explain(error).advice}`,
+    };
+  });
 
 /** @param {Decoded} decoded */
 function objectLine({ kubernetes: object }) {
@@ -66,7 +86,7 @@ export async function keyPane(key, pane) {
   const kv = await getKey(key, signal, rev);
   if (!kv) return [h("header", {}, title), missing(key, pane)];
 
-  const decoded = await call("api/decode", { key: kv.key, value: kv.value ?? "" }, signal);
+  const decoded = await decode(key, kv, signal);
   const isHistory = params.tab === "history";
   const value = () => valueView(key, fromBase64(kv.value), decoded);
   const mayEdit = !rev && mayChange(keySpan(key));
