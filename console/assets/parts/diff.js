@@ -14,7 +14,9 @@ const SIGNS = { equal: " ", delete: "−", insert: "+" };
 
 /** @param {string} text */
 const shorten = (text) =>
-  text.length > LINE_CHARACTERS ? `${text.slice(0, LINE_CHARACTERS / 2)} … ${text.slice(-LINE_CHARACTERS / 2)}` : text;
+  text.length > LINE_CHARACTERS
+    ? [text.slice(0, LINE_CHARACTERS / 2), text.slice(-LINE_CHARACTERS / 2)].join(" … ")
+    : text;
 
 /** @param {DiffLine} line */
 const row = (line) =>

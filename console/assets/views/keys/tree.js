@@ -12,7 +12,7 @@ import { Folders, isSame } from "./folders.js";
 /** @import { Bytes } from "../../lib/bytes.js" */
 /** @import { Entry } from "./folders.js" */
 /** @typedef {{path: Bytes, isFolder: boolean}} Target */
-/** @typedef {{parent: Entry, level: number, entry?: Entry}} Row Without an entry, it leads to the parent's next page. */
+/** @typedef {{parent: Entry, level: number, entry?: Entry}} Row Without an entry, it loads the next page. */
 
 /** @type {(parent: Entry, level: number) => Row[]} */
 function rowsOf(parent, level) {

@@ -71,7 +71,10 @@ async function compareData(signal) {
 export function overviewView({ period }, signal) {
   const top = h("div", { class: "stack" }, h("div", { class: "card" }, loading()));
   const bottom = h("div", { class: "stack" });
-  /** @type {{cluster?: Cluster, readAt: number, error?: unknown, keys?: string, data?: Finding[], isComparing?: boolean}} */
+  /**
+   * @type {{cluster?: Cluster, readAt: number, error?: unknown, keys?: string, data?: Finding[],
+   *   isComparing?: boolean}}
+   */
   const state = { readAt: 0 };
 
   async function compare() {
