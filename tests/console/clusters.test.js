@@ -1,0 +1,108 @@
+// Clusters of three: rusd while members fail, and etcd through `rusdctl console`.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { click, launch, row, see, treeItem, visit, withPage } from "./support/browser.js";
+import { pod } from "./support/kubernetes.js";
+import { ETCD, passwordOf, startCluster, startProxy, until } from "./support/servers.js";
+
+const names = ["m1", "m2", "m3"];
+
+let browser;
+before(async () => (browser = await launch()));
+after(() => browser?.close());
+
+const leaderOf = (members) =>
+  until("a leader", async () => {
+    for (const member of members) {
+      const { header, leader } = await member.client.call("maintenance/status");
+      if (header.member_id === leader) return member;
+    }
+  });
+
+test("open pages follow the death of the leader, and then of their own member", async (t) => {
+  const { members, stop } = await startCluster({ names });
+  t.after(stop);
+  const leader = await leaderOf(members);
+  const survivors = members.filter((member) => member !== leader);
+  const [own, other] = survivors;
+  const refused = [/^ERR_/, /^50[34] /];
+
+  await withPage(browser, { url: `${leader.url}/ui/#/watch`, refused }, (watch) =>
+    withPage(browser, { url: `${own.url}/ui/`, refused, colorScheme: "dark" }, async (page) => {
+      await see(page, "3 of 3 members healthy");
+      await see(watch, /^Live$/);
+      await leader.stop();
+      await see(watch, "Reconnecting");
+      await leaderOf(survivors);
+      await until("a write", () => other.client.put("/while-down", "v"));
+      await see(page, "2 of 3 members healthy");
+      await see(page, "The cluster needs attention");
+      await see(row(page, leader.name), "Unreachable");
+      await row(page, /Healthy\s*Leader/)
+        .first()
+        .waitFor();
+
+      leader.start();
+      await row(watch, "/while-down").first().waitFor();
+      await own.stop();
+      await page.getByRole("heading", { name: "This member does not answer" }).waitFor();
+      own.start();
+      await see(page, "3 of 3 members healthy");
+    }),
+  );
+});
+
+test("etcd works through rusdctl console", async (t) => {
+  // An election on a busy machine would fail the writes of this test.
+  const flags = ["--heartbeat-interval=500", "--election-timeout=5000", "--unsafe-no-fsync"];
+  const { members, client: anonymous, stop } = await startCluster({ names, program: ETCD, flags });
+  t.after(stop);
+  const { ID } = await anonymous.call("lease/grant", { TTL: 3600 });
+  for (const phase of ["Pending", "Running"]) await anonymous.put("/pods/cart", pod("shop", "cart", "cart", phase), ID);
+  await anonymous.put("/config", "old");
+  const client = await anonymous.enableAuth();
+  const proxy = startProxy(members, `--user=root:${passwordOf("root")}`);
+  const readOnly = startProxy(members, `--user=root:${passwordOf("root")}`, "--read-only");
+  t.after(() => Promise.all([proxy.stop(), readOnly.stop()]));
+
+  const url = await proxy.nextUrl();
+  const refused = [/^501 \/v3\/rusd\/usage\/sizes/, /^401 \/ui\/api\/session/];
+  await withPage(browser, { url, refused }, async (page) => {
+    await see(page, "3 of 3 members healthy");
+    assert.doesNotMatch(page.url(), /token/);
+    assert.equal(await row(page, /etcd 3\./).count(), 3);
+    await click(page, "Usage", "link");
+    await see(page, "This needs rusd.");
+    await visit(page, "#/keys?key=/pods/cart&tab=history");
+    await see(page.locator(".diff-line.delete"), "Pending");
+    await treeItem(page, "config").click();
+    await click(page.locator(".detail", { hasText: "/config" }), "Edit");
+    await page.getByRole("textbox", { name: "Value" }).fill("new");
+    await click(page, "Save");
+    await see(page, "Saved.");
+    assert.equal((await client.get("/config")).value.toString(), "new");
+    await click(page, "Live watch", "link");
+    await see(page, /^Live$/);
+    await client.put("/watched", "v");
+    await row(page, "/watched").waitFor();
+    await click(page, "Leases", "link");
+    await row(page, "/pods/cart").waitFor();
+    await click(page, "Users and roles", "link");
+    await see(page, "Every key, and all administration");
+
+    await page.reload();
+    await page.getByLabel("Newest URL").fill(url);
+    await click(page, "Continue");
+    await see(page, "Each URL works once.");
+    await page.getByLabel("Newest URL").fill(await proxy.nextUrl());
+    await click(page, "Continue");
+    await see(page, "Every key, and all administration");
+  });
+
+  await withPage(browser, { url: `${await readOnly.nextUrl()}#/keys?key=/config` }, async (page) => {
+    await see(page.getByRole("group", { name: "Value" }), "new");
+    await see(page, "Read-only");
+    assert.equal(await page.getByRole("button", { name: /Edit|Delete|New key/ }).count(), 0);
+  });
+});
