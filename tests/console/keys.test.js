@@ -47,6 +47,7 @@ test("the tree counts, pages, searches, and works by keyboard", async () => {
 
     await page.keyboard.press("/");
     await page.keyboard.type("/tree/s\n");
+    await see(page.locator(".detail > header"), "3 keys");
     await treeItem(page, "002").waitFor();
     assert.equal(await treeItem(page, "big/").count(), 0);
     for (const key of ["Tab", "Tab", "End", "ArrowUp", "Enter"]) await page.keyboard.press(key);

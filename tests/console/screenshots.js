@@ -72,7 +72,8 @@ for (const [look, options] of Object.entries(LOOKS)) {
     await page.getByText("Page not found").waitFor();
     await visit(page, fragment);
     await page.locator(ready).first().waitFor();
-    await page.locator(".loading").first().waitFor({ state: "detached" });
+    await page.locator(".loading, [aria-busy=true]").first().waitFor({ state: "detached" });
+    await page.mouse.move(0, 0);
     await sleep(700);
     await shoot(name);
   }

@@ -53,7 +53,7 @@ export function loginPage(open) {
   const fields = [field("User name", name), field("Password", password)];
   return gate(
     "Sign in to rusd",
-    h("p", {}, "Use a user of this cluster. The console shows only what that user may read."),
+    h("p", {}, "The console shows only what your user may read."),
     gateForm("Sign in", fields, () => logIn(name.value, password.value).then(open)),
   );
 }

@@ -92,8 +92,12 @@ export const visit = (page, fragment) => page.evaluate((hash) => void (location.
 
 export const row = (scope, text) => scope.getByRole("row").filter({ hasText: text });
 
+/** Rows move while the tree loads, so this matches only when it has finished. */
 export const treeItem = (page, name) =>
-  page.getByRole("treeitem").filter({ has: page.getByText(name, { exact: true }) });
+  page
+    .locator("[role=tree][aria-busy=false]")
+    .getByRole("treeitem")
+    .filter({ has: page.getByText(name, { exact: true }) });
 
 export async function signIn(page, user, password = passwordOf(user)) {
   await page.getByLabel("User name").fill(user);

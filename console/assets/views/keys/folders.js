@@ -47,7 +47,7 @@ export class Folders {
         for (const child of children) {
           const { pinned } = contents;
           if (isSame(pinned, child)) contents.pinned = undefined;
-          contents.children.push(isSame(pinned, child) ? { ...pinned, ...child } : child);
+          contents.children.push(pinned && isSame(pinned, child) ? Object.assign(pinned, child) : child);
         }
         contents.next = next;
         this.changed();
@@ -85,26 +85,34 @@ export class Folders {
   }
 
   /**
-   * Opens the folders that lead to a key, or to a folder and its children.
+   * Opens the folders that lead to a key, or to a folder and its children. It does not wait for their other children,
+   * and returns the reads that are still in progress.
    * @param {Pick<Child, "path" | "isFolder">} target
    */
   async reveal(target) {
+    const reads = [];
+    /** @type {Entry | undefined} */
     let folder = this.root;
-    for (let depth = 0; depth < DEPTH_MAX && target.path.startsWith(folder.path); depth++) {
-      await this.#expand(folder);
-      if (isSame(folder, target)) return;
-      const { contents } = folder;
+    while (folder?.isFolder && target.path.startsWith(folder.path) && reads.length < DEPTH_MAX) {
+      reads.push(this.#expand(folder));
       const wanted = childOf(folder.path, target.path);
-      if (!contents || (target.isFolder && !wanted.isFolder)) return;
-      let child = [...contents.children, contents.pinned].find((entry) => isSame(entry, wanted));
-      if (!child && contents.next !== null) {
-        const count = await countKeys(this.source, (wanted.isFolder ? prefixSpan : keySpan)(wanted.path));
-        if (count) child = contents.pinned = { ...wanted, count };
-        this.changed();
-      }
-      if (!child?.isFolder) return;
-      folder = child;
+      if (!folder.contents || (target.isFolder && !wanted.isFolder)) break;
+      folder = await this.#find(folder.contents, wanted);
     }
+    return reads;
+  }
+
+  /**
+   * Finds a child. If its page was not read yet, pins it.
+   * @type {(contents: Contents, wanted: Child) => Promise<Entry | undefined>}
+   */
+  async #find(contents, wanted) {
+    const known = () => [...contents.children, contents.pinned].find((entry) => isSame(entry, wanted));
+    if (known() || contents.next === null) return known();
+    const count = await countKeys(this.source, (wanted.isFolder ? prefixSpan : keySpan)(wanted.path));
+    if (count && !known()) contents.pinned = { ...wanted, count };
+    this.changed();
+    return known();
   }
 
   /**

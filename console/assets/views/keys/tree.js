@@ -55,6 +55,8 @@ export class Tree {
   #active;
   /** @type {Target | undefined} */
   #selected;
+  /** The calls of `show` that have not finished. */
+  #showing = 0;
   #nextSignal;
   #choose;
 
@@ -79,13 +81,17 @@ export class Tree {
       old && !isNew && !isStale ? old : new Folders(keySource(this.#nextSignal()), prefix, () => this.#draw());
     this.#folders = folders;
     this.#selected = selected;
+    this.#showing++;
     this.#draw();
     if (old && isStale && !isNew) await folders.reopen(old.root);
-    else if (isNew) await folders.open(folders.root);
+    const opening = isNew && folders.open(folders.root);
+    const active = this.#active;
     // The pane beside the tree reports why a selection cannot be read.
-    if (selected) await folders.reveal(selected).catch(() => {});
+    await Promise.all([opening, ...(selected ? await folders.reveal(selected).catch(() => []) : [])]);
+    this.#showing--;
+    this.#draw();
     const at = this.#rows.findIndex(({ entry }) => selected && isSame(entry, selected));
-    if (at >= 0 && this.#selected === selected) this.#moveTo(at);
+    if (at >= 0 && this.#selected === selected && this.#active === active) this.#moveTo(at);
   }
 
   #activeIndex() {
@@ -107,6 +113,7 @@ export class Tree {
       this.#rows.map((row, i) => this.#rowElement(row, i, i === active)),
     );
     this.#list.hidden = !children.length;
+    this.#list.ariaBusy = String(this.#showing > 0 || this.#rows.some(({ parent }) => parent.contents?.reading));
     this.#list.setAttribute("aria-activedescendant", `row-${active}`);
     if (children.length) patch(this.#state);
     else if (error)

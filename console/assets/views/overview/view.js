@@ -22,12 +22,31 @@ const COMPARE_TIMEOUT_MS = 600_000;
 /** @param {Finding} finding */
 const isProblem = ({ level }) => level === "blocker" || level === "warning";
 
-/** @param {Finding[]} findings */
+/** @type {(findings: Finding[], name: (finding: Finding) => string) => Finding[][]} */
+const groupBy = (findings, name) =>
+  [...new Set(findings.map(name))].map((group) => findings.filter((finding) => name(finding) === group));
+
+/**
+ * A sentence of `doctor`, which puts commands between backticks.
+ * @param {string} text
+ */
+const sentence = (text) =>
+  label(text)
+    .split("`")
+    .map((part, i) => (i % 2 ? h("code", {}, part) : part));
+
+/**
+ * Findings that differ only in their message, such as one for each member, share an entry.
+ * @param {Finding[]} findings
+ */
 function findingList(findings) {
-  const items = findings.map(({ level, check, message, remedy }) => {
+  const groups = groupBy(findings, ({ level, check, remedy }) => `${level} ${check} ${remedy}`);
+  const items = groups.map((group) => {
+    const { level, check, remedy } = group[0];
+    const messages = group.map(({ message }) => h("p", {}, sentence(message)));
     const tone = level === "ok" || level === "warning" || level === "blocker" ? level : "info";
     const name = h("strong", {}, icon(tone), check, h("span", { class: "hidden" }, `: ${level}`));
-    return h("li", { class: tone }, name, h("div", {}, h("p", {}, label(message)), remedy && muted(label(remedy))));
+    return h("li", { class: tone }, name, h("div", {}, messages, remedy && muted(sentence(remedy))));
   });
   return items.length > 0 && h("ul", { class: "findings" }, items);
 }

@@ -16,8 +16,9 @@ const rate = (perSecond) => (!perSecond ? muted("0") : perSecond < 0.1 ? "<0.1" 
 const idle = () => empty("overview", "No recent requests.", "Each member counts only its own clients.");
 
 /** @type {(name: string, column: string, rows: Rates[] | undefined) => HTMLElement} */
-export function ratesTable(name, column, rows) {
-  if (!rows?.length) return idle();
+export function ratesTable(name, column, all = []) {
+  const rows = all.filter((row) => row.reads || row.writes || row.watch_events);
+  if (!rows.length) return idle();
 
   return table(
     name,
