@@ -224,7 +224,7 @@ mod tests {
             expect("3.6.5", false)
         );
         for (refused, reason) in [
-            (adopted(&[], "3.5.0", Some("3.5.20")), "version 3.5.20"),
+            (adopted(&[], "3.5.0", Some("3.5.20")), "version is 3.5.20"),
             (
                 adopted(&[etcd("3.6.5"), etcd("3.6.9")], "3.6.0", None),
                 "3.6.5 at",

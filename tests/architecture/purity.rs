@@ -12,7 +12,7 @@ const CORES: &[&str] = &[
     "archive/src/catalog.rs",
     "archive/src/names.rs",
     "archive/src/plan.rs",
-    "ctl/src/doctor/checks/",
+    "doctor/src/checks/",
     "proto/src/",
     "state/src/",
     "src/api/fairness/queue.rs",
