@@ -34,6 +34,32 @@ type roll struct {
 	peakAtOpen []float64
 	// For each roll: the longest time without an acknowledged put, and the slowest put.
 	gap, slowest []float64
+	// For each roll: its longest gap, and the step in which that began.
+	causes []string
+}
+
+// step is a part of a roll.
+type step struct {
+	began time.Time
+	name  string
+}
+
+// longestGap names the step in which the longest time without an acknowledged put began.
+func longestGap(puts []entry, steps []step) string {
+	_, gap := delays(puts)
+	name := "before the first stop"
+	for i := 1; i < len(puts); i++ {
+		if puts[i].done.Sub(puts[i-1].done) != gap {
+			continue
+		}
+		for _, s := range steps {
+			// The last acknowledgement may precede the step that interrupts the puts.
+			if s.began.Before(puts[i-1].done.Add(gap / 2)) {
+				name = s.name
+			}
+		}
+	}
+	return fmt.Sprintf("%.0f ms %s", 1000*gap.Seconds(), name)
 }
 
 // BenchmarkInPlace compares the adoption of three members under load with a rolling restart of etcd.
@@ -74,7 +100,7 @@ func BenchmarkInPlace(b *testing.B) {
 	fmt.Printf("memory, against a restart of rusd: %.2fx to convert and open, %.2fx with catching up\n",
 		median(adopt.peakAtOpen)/median(restartRusd.peak), median(adopt.peak)/median(restartRusd.peak))
 	for _, r := range rolls {
-		fmt.Printf("%s: seconds to serve %.1f, peak MB %.0f, gaps in seconds %.3f\n", r.title, r.toServe, r.peak, r.gap)
+		fmt.Printf("%s: seconds to serve %.1f, peak MB %.0f, gaps %q\n", r.title, r.toServe, r.peak, r.causes)
 	}
 }
 
@@ -83,9 +109,16 @@ func (r *roll) measure(b *testing.B, c *h.Cluster, images []image, l *ledger, re
 	h.Check(b, c.Lead(c.Members[0]))
 	before := len(l.acknowledged)
 	l.write(*benchRate)
+	var steps []step
 	for i, m := range c.Members {
+		role := "follower"
+		if h.Need(c.Leader())(b) == m {
+			role = "leader"
+		}
+		steps = append(steps, step{time.Now(), "while a " + role + " stops"})
 		h.Check(b, m.Terminate(h.Patience))
 		stopped := time.Now()
+		steps = append(steps, step{stopped, "while a member starts"})
 		if reverts {
 			revert(b, m, r.to)
 		}
@@ -105,11 +138,13 @@ func (r *roll) measure(b *testing.B, c *h.Cluster, images []image, l *ledger, re
 		h.Check(b, m.WaitReady(h.StartTimeout))
 		r.offline, r.toServe = append(r.offline, started.Sub(stopped).Seconds()), append(r.toServe, time.Since(started).Seconds())
 		r.peak = append(r.peak, peakMB(b, m))
+		steps = append(steps, step{time.Now(), "after a start"})
 		// An operator lets the clients reconnect before the next member stops.
 		time.Sleep(2 * time.Second)
 	}
 	l.writers.stop()
 	took, gap := delays(l.acknowledged[before:])
+	r.causes = append(r.causes, longestGap(l.acknowledged[before:], steps))
 	r.gap, r.slowest = append(r.gap, gap.Seconds()), append(r.slowest, slices.Max(took).Seconds())
 }
 
