@@ -71,4 +71,8 @@ func TestTicksAndTheConnectionAreNotPartOfARequest(t *testing.T) {
 	if err != nil || got != (counts{1000, 4}) {
 		t.Errorf("got %v, %v", got, err)
 	}
+	// An idle run that includes other work would make requests look free.
+	if got, err := perRequest(costRow{name: "put", threads: []string{"raft"}}, run(20, 64, 0), run(10, 32, 1), run(138, 800, 1), 128); err == nil {
+		t.Errorf("got %v, want an error", got)
+	}
 }

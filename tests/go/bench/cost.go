@@ -133,10 +133,6 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 			return first(err, errNames)
 		}
 	}
-	idle, err := p.during("idle", names, func() error { time.Sleep(time.Second); return nil })
-	if err != nil {
-		return nil, err
-	}
 	measured, short := map[string]counts{}, 5*l.clients
 	for _, row := range costRows {
 		// The first run initializes metrics and buffers.
@@ -145,7 +141,8 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 		}
 		few, errFew := p.during(row.name+"-short", names, send(row, short))
 		many, errMany := p.during(row.name+"-long", names, send(row, short+requests))
-		if err := first(errFew, errMany); err != nil {
+		idle, errIdle := quietestIdle(p, row.name, names)
+		if err := first(errFew, errMany, errIdle); err != nil {
 			return nil, err
 		}
 		if measured[row.name], err = perRequest(row, idle, few, many, requests); err != nil {
@@ -153,6 +150,31 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 		}
 	}
 	return measured, nil
+}
+
+// quietestIdle measures the idle server twice, and returns each thread's lower cost per instruction of the tick thread.
+// Work that is left from a request or from the start must not count as ticks: it would be subtracted many times.
+func quietestIdle(p *profiled, name string, names map[int]string) (map[string]counts, error) {
+	quietest := map[string]counts{}
+	for run := range 2 {
+		idle, err := p.during(fmt.Sprint(name, "-idle-", run), names, func() error { time.Sleep(time.Second); return nil })
+		if err != nil {
+			return nil, err
+		}
+		if idle[tickThread].instructions == 0 {
+			continue
+		}
+		for _, thread := range slices.Concat(writeThreads, []string{tickThread}) {
+			one := counts{}.plus(1/idle[tickThread].instructions, idle[thread])
+			if least, ok := quietest[thread]; !ok || one.instructions < least.instructions {
+				quietest[thread] = one
+			}
+		}
+	}
+	if len(quietest) == 0 {
+		return nil, fmt.Errorf("the thread %s did not run while the server was idle: repeat on a less loaded machine", tickThread)
+	}
+	return quietest, nil
 }
 
 // perRequest prints the cost of one request on each thread, and returns the sum.
@@ -166,6 +188,9 @@ func perRequest(row costRow, idle, few, many map[string]counts, requests int) (s
 	for _, thread := range row.threads {
 		one := counts{}.plus(1/float64(requests), many[thread].plus(-1, few[thread]).plus(-idleRuns, idle[thread]))
 		fmt.Printf("%s, thread %-4s %9.0f instructions %6.1f allocations\n", row.name, thread, one.instructions, one.allocations)
+		if one.instructions <= 0 {
+			return sum, fmt.Errorf("ticks outweigh the work of a %s on thread %s: repeat on a less loaded machine", row.name, thread)
+		}
 		sum = sum.plus(1, one)
 	}
 	return sum, nil
