@@ -117,7 +117,16 @@ func TestTerminateUnderLoad_O11_PR06(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(500 * time.Millisecond)
+		if err := harness.Until(harness.Patience, func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			if len(acknowledged) <= 100 {
+				return fmt.Errorf("only %d writes are acknowledged", len(acknowledged))
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
 		begin := time.Now()
 		if err := side.Server.Terminate(10 * time.Second); err != nil {
 			return err
