@@ -181,6 +181,6 @@ func TestWhoJoinsByAnImageLearnsOfTheRusdBeforeIt(t *testing.T) {
 	s.logs(second, fmt.Sprintf(`"stream-reader-type":"stream Message","remote-peer-id":"%x"}`, first.ID))
 	s.logs(second, fmt.Sprintf(`reports that it runs rusd","member":"%x"`, first.ID))
 	first.Kill()
-	s.logs(second, "the connection broke")
+	s.logs(second, "the connection failed")
 	s.agrees(second)
 }
