@@ -116,7 +116,8 @@ func (l *ledger) put(due time.Time) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.acknowledged = append(l.acknowledged, entry{key, put.Header.Revision, due, time.Now()})
-		case isTransient(err):
+		// An overloaded member refuses a write that has waited too long. That write was not proposed.
+		case isTransient(err), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
 			return err
 		case l.t.Context().Err() == nil:
 			l.t.Errorf("a put is refused: %v", err)
