@@ -229,7 +229,7 @@ mod tests {
                 adopted(&[etcd("3.6.5"), etcd("3.6.9")], "3.6.0", None),
                 "3.6.5 at",
             ),
-            (adopted(&[], "3.4.0", None), "version 3.4.0"),
+            (adopted(&[], "3.4.0", None), "version is 3.4.0"),
             (
                 adopted(&[], "3.7.0", Some("3.6.14")),
                 "--report-version is 3.6.14",
