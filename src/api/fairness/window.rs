@@ -44,7 +44,7 @@ pub struct Sample {
     pub now_us: u64,
     /// The time from its proposal to its reply.
     pub latency_us: u64,
-    /// The cost of all entries that this member has applied so far, whoever proposed them.
+    /// The cost of all entries that this member has applied so far, including those of other members.
     pub applied_cost: u64,
 }
 

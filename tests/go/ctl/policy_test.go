@@ -114,10 +114,10 @@ func startRestored(t *testing.T, server, tool string, args ...string) governed {
 	c := &h.Cluster{Flags: []string{"--strict-reconfig-check=false"}}
 	t.Cleanup(c.Close)
 	m := h.Need(c.Reserve(h.Options{Bin: server}))(t)
-	founder := m.Name + "=" + m.PeerURL
-	h.Need(execute(tool, append(args, "--data-dir="+m.DataDir(), "--name="+m.Name, "--initial-cluster="+founder,
+	initial := m.Name + "=" + m.PeerURL
+	h.Need(execute(tool, append(args, "--data-dir="+m.DataDir(), "--name="+m.Name, "--initial-cluster="+initial,
 		"--initial-advertise-peer-urls="+m.PeerURL)...))(t)
-	h.Check(t, c.Found([]string{founder}))
+	h.Check(t, c.Found([]string{initial}))
 	return governed{c, t}
 }
 

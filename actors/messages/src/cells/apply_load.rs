@@ -11,7 +11,7 @@ pub struct ApplyLoad {
 }
 
 impl ApplyLoad {
-    /// The entries applied since the start, whoever proposed them.
+    /// The entries applied since the start, from all members.
     pub fn entries(&self) -> u64 {
         self.entries.load(Ordering::Relaxed)
     }
