@@ -7,7 +7,7 @@ use super::caller::{ApiVersion, Caller};
 use super::metrics::RpcCounters;
 use super::observed::Observed;
 use super::rpcs::Rpc;
-use super::slow::{Asked, Call};
+use super::slow::{Asked, Call, Path};
 use super::timeouts::until;
 use super::usage::StreamMeter;
 use futures_core::Stream;
@@ -17,18 +17,58 @@ use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::{Duration, Instant};
 
+/// A call of etcd's services or of rusd's own.
+pub(super) trait Method: Path {
+    fn counters(self) -> &'static RpcCounters;
+
+    /// Begins its audit record and its span. After an error the call must not be carried out.
+    fn observe(self, observed: &mut Observed<'_>, asked: &impl Asked) -> Result<(), EtcdError>;
+
+    fn is_served_by_learners(self) -> bool;
+
+    /// Checks the permissions that do not depend on the request.
+    fn authorize(
+        self,
+        auth: Authorizer<'_>,
+        caller: &Caller,
+    ) -> impl Future<Output = Result<(), EtcdError>> + Send;
+}
+
+impl Method for Rpc {
+    fn counters(self) -> &'static RpcCounters {
+        RpcCounters::of(self)
+    }
+
+    fn observe(self, observed: &mut Observed<'_>, asked: &impl Asked) -> Result<(), EtcdError> {
+        observed.begin(self, asked)
+    }
+
+    /// The handler of Range rejects the ranges that are not serializable.
+    fn is_served_by_learners(self) -> bool {
+        matches!(self, Self::Status | Self::Range | Self::Snapshot)
+    }
+
+    fn authorize(
+        self,
+        auth: Authorizer<'_>,
+        caller: &Caller,
+    ) -> impl Future<Output = Result<(), EtcdError>> + Send {
+        auth.authorize_call(self, caller)
+    }
+}
+
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
     ///
     /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
     pub(super) async fn unary<T: Message + 'static>(
         &self,
-        rpc: Rpc,
+        rpc: impl Method,
         caller: &Caller,
         asked: impl Asked,
         answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
-        let counters = RpcCounters::of(rpc);
+        let counters = rpc.counters();
         counters.start(&caller.api_version);
         let mut call = Call {
             api: self,
@@ -41,7 +81,7 @@ impl Api {
             ended: false,
         };
         let mut observed = Observed::new(self.context(), caller);
-        let admitted = match observed.begin(rpc, &call.asked) {
+        let admitted = match rpc.observe(&mut observed, &call.asked) {
             Ok(()) => self.lets_in(rpc, caller).await,
             refused => refused,
         };
@@ -109,17 +149,15 @@ impl Api {
         }
     }
 
-    async fn lets_in(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+    async fn lets_in(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
         self.meets_needs(rpc, caller)?;
-        let auth = Authorizer::of(&self.context);
-        auth.authorize_call(rpc, caller).await
+        rpc.authorize(Authorizer::of(&self.context), caller).await
     }
 
     /// Whether this member is one that the caller wants an answer from.
-    fn meets_needs(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+    fn meets_needs(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
         let raft = &self.context.raft;
-        // Of ranges it answers those that say that they take what is here.
-        if raft.is_learner() && !matches!(rpc, Rpc::Status | Rpc::Range | Rpc::Snapshot) {
+        if raft.is_learner() && !rpc.is_served_by_learners() {
             return Err(EtcdError::LearnerUnsupported);
         }
         if caller.api_version == ApiVersion::NotText {

@@ -2,17 +2,15 @@
 //! permissions. They are not variants of [`Rpc`](super::Rpc), because programs match on that type exhaustively.
 
 use super::auth::Authorizer;
+use super::call::Method;
 use super::metrics::RpcCounters;
 use super::observed::Observed;
-use super::slow::{Asked, Call, Path};
-use super::timeouts::until;
-use super::{Api, ApiVersion, Caller};
+use super::slow::{Asked, Path};
+use super::{Api, Caller};
 use crate::audit::KeyUse;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
 use std::fmt::Debug;
-use std::pin::pin;
-use std::time::Instant;
 
 /// Passes the table of services to the macro `$with`. Every call is unary. A row names the call, its gRPC method, its
 /// gateway path below `/v3/rusd/`, who may call it, and its function in [`Api`].
@@ -142,8 +140,28 @@ pub(super) fn invalid(text: String) -> EtcdError {
     EtcdError::Unreadable { code, text }
 }
 
+impl Method for OwnRpc {
+    fn counters(self) -> &'static RpcCounters {
+        RpcCounters::of_own(self)
+    }
+
+    fn observe(self, observed: &mut Observed<'_>, asked: &impl Asked) -> Result<(), EtcdError> {
+        observed.audit(self.path(), asked)
+    }
+
+    fn is_served_by_learners(self) -> bool {
+        true
+    }
+
+    async fn authorize(self, auth: Authorizer<'_>, caller: &Caller) -> Result<(), EtcdError> {
+        match self.access() {
+            Access::Root => auth.authorize(caller, |may| may.root()).await.map(drop),
+        }
+    }
+}
+
 impl Api {
-    /// As `unary` for etcd's calls: checks permissions and the deadline, counts and logs. A learner answers too.
+    /// Answers a call of rusd's own services. The logs show the request.
     pub(super) async fn own_unary<T: Message + 'static>(
         &self,
         rpc: OwnRpc,
@@ -151,42 +169,6 @@ impl Api {
         request: impl Message + Debug,
         answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
-        let counters = RpcCounters::of_own(rpc);
-        counters.start(&caller.api_version);
-        let mut call = Call {
-            api: self,
-            rpc,
-            counters,
-            caller,
-            asked: Shown(request),
-            started: Instant::now(),
-            slow_after: self.context.limits.tunable.load().warning_unary_request,
-            ended: false,
-        };
-        let mut observed = Observed::new(self.context(), caller);
-        let audited = observed.audit(rpc.path(), &call.asked);
-        let answer = pin!(async {
-            audited?;
-            self.admit_own(rpc, caller).await?;
-            answer.await
-        });
-        let answer = until(|| caller.deadline, answer).await;
-        let answer = answer.unwrap_or(Err(EtcdError::DeadlineExceeded));
-        call.end(&answer);
-        observed.end(answer.as_ref());
-        answer
-    }
-
-    async fn admit_own(&self, rpc: OwnRpc, caller: &Caller) -> Result<(), EtcdError> {
-        if caller.api_version == ApiVersion::NotText {
-            return Err(EtcdError::InvalidClientApiVersion);
-        }
-        if caller.requires_leader && self.context.raft.leader().is_none() {
-            return Err(EtcdError::NoLeader);
-        }
-        let auth = Authorizer::of(&self.context);
-        match rpc.access() {
-            Access::Root => auth.authorize(caller, |may| may.root()).await.map(drop),
-        }
+        self.unary(rpc, caller, Shown(request), answer).await
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 const NO_POLICIES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas or rate limits, which etcd and earlier builds of rusd lack: run this build of rusd on \
+    "this cluster has quotas or rate limits, which etcd and rusd release d290ad7 lack: run a newer rusd on \
      that member, or remove them with `rusdctl quota delete` and `rusdctl limit delete`",
 );
 

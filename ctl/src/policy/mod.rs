@@ -122,7 +122,7 @@ impl Session {
         let mut service = PolicyClient::new(to.channel.clone());
         let explain = |status: Status| match status.code() {
             Code::Unimplemented => Status::unimplemented(format!(
-                "{} runs etcd or an earlier build of rusd, which have no quotas and limits",
+                "{} runs etcd or rusd release d290ad7, which have no quotas and limits",
                 to.url
             )),
             _ => status,

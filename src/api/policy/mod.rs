@@ -191,7 +191,7 @@ impl Cluster<'_> {
             }
             let reason = match self.connections().is_etcd(id) {
                 Some(true) => "runs etcd: replace it with rusd",
-                Some(false) => "runs an earlier build of rusd: upgrade it",
+                Some(false) => "runs rusd release d290ad7 or older: upgrade it",
                 None => "is not connected: start it or remove it",
             };
             let name = member.name.escape_default();

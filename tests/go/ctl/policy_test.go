@@ -284,8 +284,8 @@ func TestPoliciesSurviveSnapshotsAndBackups(t *testing.T) {
 func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 	t.Parallel()
 	for reason, binary := range map[string]string{
-		"runs etcd":             h.EtcdBin(),
-		"runs an earlier build": os.Getenv("RUSD_TEST_LAST_RELEASE"),
+		"runs etcd":                 h.EtcdBin(),
+		"runs rusd release d290ad7": os.Getenv("RUSD_TEST_LAST_RELEASE"),
 	} {
 		t.Run(reason, func(t *testing.T) {
 			if binary == "" {
