@@ -3,8 +3,29 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::crash;
+
+/// A large file is synced whenever so much has been written to it. A sync of the Raft log waits behind the disk's other
+/// work, and a sync of 60 MB delays it by 100 ms.
+const UNSYNCED_BYTES_MAX: usize = 2 << 20;
+
+/// Counts the bytes that were written to a file since its last sync.
+#[derive(Debug, Default)]
+pub struct Unsynced(AtomicUsize);
+
+impl Unsynced {
+    /// Counts a write. True if the file is due for a sync.
+    pub fn add(&self, bytes: usize) -> bool {
+        self.0.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNSYNCED_BYTES_MAX
+    }
+
+    /// The file is being synced.
+    pub fn clear(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
 
 /// Syncs a directory: the names in it survive power loss.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {

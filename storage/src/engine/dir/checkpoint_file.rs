@@ -37,6 +37,7 @@ pub struct CheckpointFile {
     name: Name,
     path: PathBuf,
     file: File,
+    unsynced: files::Unsynced,
     /// Parts of it with changes.
     frames: u64,
     /// Changes that are not in the file yet.
@@ -64,6 +65,7 @@ impl CheckpointFile {
             name,
             path,
             file,
+            unsynced: files::Unsynced::default(),
             frames: 0,
             changes: Vec::with_capacity(FRAME_BYTES),
         })
@@ -90,6 +92,7 @@ impl CheckpointFile {
 
     /// Makes durable what is in the file.
     pub fn persist(&mut self) -> Result<(), EngineError> {
+        self.unsynced.clear();
         let synced = self.file.sync_data();
         synced.map_err(|error| io_error(&self.path, "sync", &error))
     }
@@ -170,7 +173,11 @@ impl CheckpointFile {
             .map_err(|error| io_error(&self.path, "compress data for", &error))?;
         self.changes.clear();
         self.frames += 1;
-        self.write(deflated.len() as u32, &deflated)
+        self.write(deflated.len() as u32, &deflated)?;
+        match self.unsynced.add(deflated.len()) {
+            true => self.persist(),
+            false => Ok(()),
+        }
     }
 
     fn write(&mut self, length: u32, content: &[u8]) -> Result<(), EngineError> {

@@ -12,6 +12,7 @@ use redb::{BackendError, StorageBackend};
 
 use super::checksums::Checksums;
 use super::page_cache::{Cached, PageCache};
+use crate::engine::files::Unsynced;
 use crate::engine::misses;
 
 /// The last I/O error of a [`Recording`] file. redb does no more I/O after an error that it does not recover from.
@@ -34,7 +35,7 @@ impl LastError {
     }
 }
 
-/// Passes every call to `file`.
+/// Passes every call to `file`, and syncs it in small steps. redb allows a write to become durable at any time.
 #[derive(Debug)]
 pub(super) struct Recording<B> {
     pub file: B,
@@ -42,6 +43,7 @@ pub(super) struct Recording<B> {
     pub page_cache: PageCache,
     pub last_error: LastError,
     pub checksums: Checksums,
+    pub unsynced: Unsynced,
 }
 
 impl<B: StorageBackend> StorageBackend for Recording<B> {
@@ -64,12 +66,17 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.unsynced.clear();
         self.last_error.record(self.file.sync_data())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.checksums.wrote(offset, data);
-        self.last_error.record(self.file.write(offset, data))
+        self.last_error.record(self.file.write(offset, data))?;
+        match self.unsynced.add(data.len()) {
+            true => self.sync_data(),
+            false => Ok(()),
+        }
     }
 
     fn close(&self) -> io::Result<()> {
@@ -108,16 +115,17 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use redb::backends::InMemoryBackend;
 
     use super::*;
 
-    #[derive(Debug)]
+    #[derive(Debug, Default)]
     struct Disk {
         data: InMemoryBackend,
         is_full: Arc<AtomicBool>,
+        syncs: AtomicUsize,
     }
 
     impl StorageBackend for Disk {
@@ -134,6 +142,7 @@ mod tests {
         }
 
         fn sync_data(&self) -> io::Result<()> {
+            self.syncs.fetch_add(1, Ordering::Relaxed);
             Ok(())
         }
 
@@ -145,18 +154,31 @@ mod tests {
         }
     }
 
+    fn backend() -> Recording<Disk> {
+        Recording {
+            file: Disk::default(),
+            page_cache: PageCache::default(),
+            last_error: LastError::default(),
+            checksums: Checksums::default(),
+            unsynced: Unsynced::default(),
+        }
+    }
+
+    #[test]
+    fn the_file_is_synced_after_every_two_mebibytes() {
+        let (backend, data) = (backend(), vec![0; 1 << 20]);
+        backend.set_len(2 << 20).unwrap();
+        let syncs = [(); 5].map(|()| {
+            backend.write(1 << 20, &data).unwrap();
+            backend.file.syncs.load(Ordering::Relaxed)
+        });
+        assert_eq!(syncs, [0, 1, 1, 2, 2]);
+    }
+
     #[test]
     fn a_write_after_a_failed_commit_names_the_full_disk() {
-        let (is_full, last_error) = (Arc::<AtomicBool>::default(), LastError::default());
-        let backend = Recording {
-            file: Disk {
-                data: InMemoryBackend::new(),
-                is_full: is_full.clone(),
-            },
-            page_cache: PageCache::default(),
-            last_error: last_error.clone(),
-            checksums: Checksums::default(),
-        };
+        let backend = backend();
+        let (is_full, last_error) = (backend.file.is_full.clone(), backend.last_error.clone());
         let db = redb::Database::builder()
             .create_with_backend(backend)
             .unwrap();

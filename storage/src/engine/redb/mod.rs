@@ -125,6 +125,7 @@ fn open_database(
             page_cache,
             last_error,
             checksums: checksums.unwrap_or_default(),
+            unsynced: files::Unsynced::default(),
         })?;
     Ok((db, verifies_reads))
 }
