@@ -30,6 +30,7 @@ mod sealing;
 pub mod segment;
 mod store;
 pub mod time;
+mod write_behind;
 
 pub use archive::{Archive, KeyChange, Restored, Temporary, Verified};
 pub use catalog::{Catalog, Target, Timeline, Window};

@@ -2,6 +2,7 @@
 
 use crate::base::Info;
 use crate::segment::{Compaction, Mark, Segment};
+use crate::write_behind::WriteBehind;
 use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target, time};
 use rusd_backup::{BackupError, Image};
 use rusd_proto::ids::{Index, Term};
@@ -52,6 +53,7 @@ pub(crate) struct Replay {
     compactions: VecDeque<Compaction>,
     unwritten_bytes: usize,
     unpersisted_bytes: usize,
+    writer: WriteBehind,
 }
 
 impl Replay {
@@ -85,6 +87,7 @@ impl Replay {
             compactions: VecDeque::new(),
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
+            writer: WriteBehind::default(),
         };
         replay.compare_base(base, info)?;
         Ok(replay)
@@ -283,7 +286,7 @@ impl Replay {
         {
             self.compact()?;
         } else if self.unwritten_bytes >= WRITE_BYTES {
-            self.write()?;
+            self.start_write()?;
         }
         Ok(())
     }
@@ -315,21 +318,33 @@ impl Replay {
 
     /// Gives the engine everything that was applied, and publishes it.
     pub fn write(&mut self) -> Result<()> {
-        let machine = &mut self.machine;
-        machine.seal();
-        machine.publish();
+        self.start_write()?;
+        self.finish_write()?;
+        self.machine.publish();
+        Ok(())
+    }
+
+    /// Starts to write what was applied, once the previous write has finished.
+    fn start_write(&mut self) -> Result<()> {
+        self.finish_write()?;
+        self.machine.seal();
         self.unwritten_bytes = 0;
-        if let Some(sealed) = machine.take_sealed() {
-            machine
-                .engine()
-                .write(&sealed.batch)
-                .map_err(ArchiveError::local)?;
-            machine.wrote(sealed.seq);
-            self.unpersisted_bytes += sealed.bytes;
-        }
-        if self.unpersisted_bytes >= PERSIST_BYTES {
+        let Some(sealed) = self.machine.take_sealed() else {
+            return Ok(());
+        };
+        self.unpersisted_bytes += sealed.bytes;
+        let persists = self.unpersisted_bytes >= PERSIST_BYTES;
+        if persists {
             self.unpersisted_bytes = 0;
-            machine.engine().persist().map_err(ArchiveError::local)?;
+            // This frees the old view's index nodes. It is done rarely, because writes copy the new view's nodes.
+            self.machine.publish();
+        }
+        self.writer.start(self.machine.engine(), sealed, persists)
+    }
+
+    fn finish_write(&mut self) -> Result<()> {
+        if let Some(seq) = self.writer.finish()? {
+            self.machine.wrote(seq);
         }
         Ok(())
     }
