@@ -10,6 +10,7 @@ use rusd_proto::etcdserverpb as pb;
 use rusd_proto::loggable::Loggable;
 use rusd_proto::{Code, EtcdError};
 use std::any::Any;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
@@ -88,6 +89,39 @@ impl Asked for Described {
     }
 }
 
+/// Slow calls that are logged in one second. In a flood all calls are slow, and logging each would slow them further.
+const WARNINGS_PER_SECOND_MAX: u32 = 100;
+
+static WARNINGS: Mutex<Warnings> = Mutex::new(Warnings::NONE);
+
+/// The count of the warnings about slow calls.
+struct Warnings {
+    second_ends: Option<Instant>,
+    logged: u32,
+    omitted: u64,
+}
+
+impl Warnings {
+    const NONE: Self = Self {
+        second_ends: None,
+        logged: 0,
+        omitted: 0,
+    };
+
+    /// None if this warning is to be omitted. Otherwise, how many were omitted since the last one.
+    fn take(&mut self, now: Instant) -> Option<u64> {
+        if self.second_ends.is_none_or(|ends| now >= ends) {
+            (self.second_ends, self.logged) = (Some(now + Duration::from_secs(1)), 0);
+        }
+        if self.logged == WARNINGS_PER_SECOND_MAX {
+            self.omitted += 1;
+            return None;
+        }
+        self.logged += 1;
+        Some(std::mem::take(&mut self.omitted))
+    }
+}
+
 /// A call of etcd's services or of rusd's own.
 pub(super) trait Path: Copy {
     /// `/service/method`.
@@ -148,7 +182,7 @@ impl<A: Asked, R: Path> Call<'_, A, R> {
 
     fn tell(&self, took: Duration, count: i64, size_bytes: usize, error: Option<&str>) {
         macro_rules! tell {
-            ($level:ident) => {
+            ($level:ident, $omitted:expr) => {
                 tracing::$level!(
                     "time spent" = ?took,
                     "expected duration" = ?self.slow_after,
@@ -160,14 +194,18 @@ impl<A: Asked, R: Path> Call<'_, A, R> {
                     "response size" = size_bytes,
                     "request content" = self.asked.content(),
                     error,
+                    omitted = $omitted,
                     "request stats"
                 )
             };
         }
-        if took > self.slow_after {
-            tell!(warn);
-        } else {
-            tell!(debug);
+        let warning = (took > self.slow_after).then(|| {
+            let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+            warnings.take(self.started + took)
+        });
+        match warning.flatten() {
+            Some(omitted) => tell!(warn, Some(omitted).filter(|it| *it > 0)),
+            None => tell!(debug, None::<u64>),
         }
     }
 }
@@ -250,4 +288,17 @@ fn warn_read(
 /// How long it took, if that was too long.
 fn over(slow_after: Duration, started: Instant) -> Option<Duration> {
     Some(started.elapsed()).filter(|took| *took > slow_after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_above_the_rate_are_counted_in_the_next_one() {
+        let (mut warnings, now) = (Warnings::NONE, Instant::now());
+        assert_eq!((0..130).filter_map(|_| warnings.take(now)).count(), 100);
+        let later = now + Duration::from_secs(1);
+        assert_eq!([(); 2].map(|()| warnings.take(later)), [Some(30), Some(0)]);
+    }
 }
