@@ -48,9 +48,13 @@ async function firstView(browser, url, selector) {
   return milliseconds;
 }
 
-/** The CPU seconds that the threads of a process have used. */
+/** These threads scrub and checkpoint the new keys, whether or not a console is open. */
+const STORAGE_THREADS = /^(engine|checkpoint|index)-/;
+
+/** The CPU seconds that the other threads of the server have used. */
 const cpuSeconds = (pid) =>
   readdirSync(`/proc/${pid}/task`)
+    .filter((task) => !STORAGE_THREADS.test(readFileSync(`/proc/${pid}/task/${task}/comm`, "utf8")))
     .map((task) => Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, "utf8").split(" ")[0]) / 1e9)
     .reduce((sum, used) => sum + used);
 

@@ -223,6 +223,7 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 	if _, err := fillKeys(leader.Addr, listedKeys, 256); err != nil {
 		return err
 	}
+	settleDisk()
 	var flooded *result
 	callers := max(int(float64(f.callers)*r.scale), floodConns)
 	flooding := async(func() (err error) {

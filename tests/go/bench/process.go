@@ -43,6 +43,7 @@ func fsyncFloor(dir string, size int) (float64, time.Duration, error) {
 // startTime is how long a program takes from its start until it answers a
 // linearizable read.
 func startTime(s subject, dir string) (time.Duration, *harness.Server, error) {
+	settleDisk()
 	begin := time.Now()
 	srv, err := harness.Start(harness.Options{Bin: s.bin, Flags: s.flags, Dir: dir})
 	return time.Since(begin), srv, err

@@ -8,6 +8,9 @@ import (
 
 func fdatasync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
 
+// settleDisk waits for earlier writes and deletions, which would otherwise delay the syncs of the next run.
+func settleDisk() { syscall.Sync() }
+
 // sleep blocks the thread. The timers of the runtime may be a millisecond late
 // when nothing else runs.
 func sleep(d time.Duration) {
