@@ -3,9 +3,11 @@
 //! After an I/O error, redb fails every operation with `PreviousIo`, which does not name the cause. The thread that
 //! gets that error may report before the thread that got the cause. The cause is recorded here, before redb sees it.
 
+use std::cell::Cell;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
@@ -14,6 +16,18 @@ use super::checksums::Checksums;
 use super::page_cache::{Cached, PageCache};
 use crate::engine::files::Unsynced;
 use crate::engine::misses;
+
+thread_local! {
+    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a write transaction. Readers write too, when they evict pages, but only this thread waits for extra syncs.
+pub(super) fn as_writer<T>(work: impl FnOnce() -> T) -> T {
+    IS_WRITER.set(true);
+    let result = work();
+    IS_WRITER.set(false);
+    result
+}
 
 /// The last I/O error of a [`Recording`] file. redb does no more I/O after an error that it does not recover from.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +58,8 @@ pub(super) struct Recording<B> {
     pub last_error: LastError,
     pub checksums: Checksums,
     pub unsynced: Unsynced,
+    /// redb ignores the errors of evictions, and Linux reports a lost write only once. So all later syncs fail too.
+    pub has_failed_sync: AtomicBool,
 }
 
 impl<B: StorageBackend> StorageBackend for Recording<B> {
@@ -66,14 +82,18 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if self.has_failed_sync.load(Ordering::Acquire) {
+            return Err(io::Error::other("an earlier sync of this file has failed"));
+        }
         self.unsynced.clear();
-        self.last_error.record(self.file.sync_data())
+        let synced = self.last_error.record(self.file.sync_data());
+        synced.inspect_err(|_| self.has_failed_sync.store(true, Ordering::Release))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.checksums.wrote(offset, data);
         self.last_error.record(self.file.write(offset, data))?;
-        match self.unsynced.add(data.len()) {
+        match self.unsynced.add(data.len()) && IS_WRITER.get() {
             true => self.sync_data(),
             false => Ok(()),
         }
@@ -115,7 +135,7 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use redb::backends::InMemoryBackend;
 
@@ -143,7 +163,10 @@ mod tests {
 
         fn sync_data(&self) -> io::Result<()> {
             self.syncs.fetch_add(1, Ordering::Relaxed);
-            Ok(())
+            match self.is_full.load(Ordering::Relaxed) {
+                true => Err(io::ErrorKind::StorageFull.into()),
+                false => Ok(()),
+            }
         }
 
         fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -161,18 +184,29 @@ mod tests {
             last_error: LastError::default(),
             checksums: Checksums::default(),
             unsynced: Unsynced::default(),
+            has_failed_sync: AtomicBool::default(),
         }
     }
 
     #[test]
-    fn the_file_is_synced_after_every_two_mebibytes() {
+    fn the_writer_syncs_after_every_two_mebibytes_and_a_reader_never() {
         let (backend, data) = (backend(), vec![0; 1 << 20]);
         backend.set_len(2 << 20).unwrap();
-        let syncs = [(); 5].map(|()| {
+        let write = || {
             backend.write(1 << 20, &data).unwrap();
             backend.file.syncs.load(Ordering::Relaxed)
-        });
-        assert_eq!(syncs, [0, 1, 1, 2, 2]);
+        };
+        assert_eq!([(); 4].map(|()| as_writer(write)), [0, 1, 1, 2]);
+        assert_eq!([write(), write(), as_writer(write)], [2, 2, 3]);
+    }
+
+    #[test]
+    fn no_sync_succeeds_after_one_has_failed() {
+        let backend = backend();
+        for is_full in [true, false] {
+            backend.file.is_full.store(is_full, Ordering::Relaxed);
+            assert!(backend.sync_data().is_err());
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ use redb::{
 };
 
 use self::checksums::Checksums;
-use self::file::{LastError, Recording};
+use self::file::{LastError, Recording, as_writer};
 use self::page_cache::PageCache;
 use super::opening::caught;
 use super::{
@@ -126,6 +126,7 @@ fn open_database(
             last_error,
             checksums: checksums.unwrap_or_default(),
             unsynced: files::Unsynced::default(),
+            has_failed_sync: false.into(),
         })?;
     Ok((db, verifies_reads))
 }
@@ -198,7 +199,7 @@ impl Redb {
             read_table(db)
         };
         writer.unpersisted = true;
-        let table = written().map_err(|failed| self.error("write", failed))?;
+        let table = as_writer(written).map_err(|failed| self.error("write", failed))?;
         self.view.store(Some(Arc::new(table)));
         Ok(())
     }
@@ -232,7 +233,7 @@ fn commit_durably(db: &Database) -> Result<(), redb::Error> {
     let mut transaction: WriteTransaction = db.begin_write()?;
     transaction.set_durability(Durability::Immediate)?;
     transaction.set_quick_repair(true);
-    Ok(transaction.commit()?)
+    Ok(as_writer(|| transaction.commit())?)
 }
 
 impl Engine for Redb {
