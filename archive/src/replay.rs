@@ -16,8 +16,10 @@ use std::sync::Arc;
 
 /// The bytes of entries after which their results are written to the engine.
 const WRITE_BYTES: usize = 4 << 20;
-/// The bytes after which the engine is flushed, so that it does not keep them in memory.
-const PERSIST_BYTES: usize = 64 << 20;
+/// The bytes after which the engine is flushed. A longer flush would outlast the apply of the next batch.
+const PERSIST_BYTES: usize = WRITE_BYTES / 2;
+/// The bytes after which a view is published. That frees the old view's index nodes, but writes copy the new one's.
+const PUBLISH_BYTES: usize = 64 << 20;
 /// The records that one step of a compaction removes.
 const COMPACT_RECORDS: usize = 10_000;
 /// The live member records the hash of a compaction within a few segments.
@@ -53,6 +55,7 @@ pub(crate) struct Replay {
     compactions: VecDeque<Compaction>,
     unwritten_bytes: usize,
     unpersisted_bytes: usize,
+    unpublished_bytes: usize,
     writer: WriteBehind,
 }
 
@@ -87,6 +90,7 @@ impl Replay {
             compactions: VecDeque::new(),
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
+            unpublished_bytes: 0,
             writer: WriteBehind::default(),
         };
         replay.compare_base(base, info)?;
@@ -336,7 +340,10 @@ impl Replay {
         let persists = self.unpersisted_bytes >= PERSIST_BYTES;
         if persists {
             self.unpersisted_bytes = 0;
-            // This frees the old view's index nodes. It is done rarely, because writes copy the new view's nodes.
+        }
+        self.unpublished_bytes += sealed.bytes;
+        if self.unpublished_bytes >= PUBLISH_BYTES {
+            self.unpublished_bytes = 0;
             self.machine.publish();
         }
         self.writer.start(self.machine.engine(), sealed, persists)
