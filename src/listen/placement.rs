@@ -76,6 +76,11 @@ impl Place {
     }
 }
 
+/// Whether the current task is a connection on a gRPC thread.
+pub(super) fn is_pinned() -> bool {
+    OVERFLOW.try_with(|_| ()).is_ok()
+}
+
 /// The runtime for long calls, and for those that the current connection's thread has no room for. With it, one
 /// connection can use all CPUs.
 pub(super) fn overflow() -> Handle {

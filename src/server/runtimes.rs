@@ -6,10 +6,6 @@ use std::num::NonZero;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
-/// A busy thread checks for readable sockets after so many polls of tasks. One poll of a flooded connection takes
-/// milliseconds, so with tokio's default of 61 a request on another connection would wait for up to 100 ms.
-const POLLS_PER_SOCKET_CHECK: u32 = 1;
-
 /// One runtime for each CPU, and one that has a worker for each CPU.
 pub(super) struct Runtimes {
     /// Listeners, TLS handshakes, the peer port and background tasks.
@@ -57,7 +53,6 @@ pub(super) fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError>
     Builder::new_multi_thread()
         .thread_name(name)
         .worker_threads(threads)
-        .event_interval(POLLS_PER_SOCKET_CHECK)
         .on_thread_start(disk_waits::hand_over_before_waiting)
         .enable_all()
         .build()

@@ -25,6 +25,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
 /// Calls that are started, and calls that are finished, before the connection is polled again.
@@ -33,8 +34,11 @@ const BATCH_CALLS_MAX: usize = 32;
 const BATCHES_MAX: usize = 2;
 /// Calls that wait for their first poll. Further ones get tasks of their own, so that a burst can use other CPUs.
 const ACCEPTED_MAX: usize = 128;
+/// After a longer poll, the task pauses until its thread has checked the sockets. Otherwise tokio checks them only after
+/// 61 polls, and a few flooded connections would leave a request on another one unread for up to 100 ms.
+const LONG_POLL: Duration = Duration::from_micros(250);
 
-/// The task is being polled, so a wake-up only sets its bit.
+/// The task is being polled or pauses after a long poll, so a wake-up only sets its bit.
 const POLLING: u8 = 1;
 /// The connection has been woken.
 const CONNECTION: u8 = 2;
@@ -222,6 +226,7 @@ impl Calls {
         mut connection: Pin<&mut (dyn Future<Output = T> + Send + '_)>,
         context: &mut Context<'_>,
     ) -> Poll<T> {
+        let started = Instant::now();
         self.shared.task.register(context.waker());
         self.shared.bits.fetch_or(POLLING, Ordering::AcqRel);
         for _ in 0..BATCHES_MAX {
@@ -239,7 +244,10 @@ impl Calls {
                 break;
             }
         }
-        if self.shared.bits.fetch_and(!POLLING, Ordering::AcqRel) != POLLING {
+        if started.elapsed() > LONG_POLL && placement::is_pinned() {
+            // tokio wakes a task that yields once the ready tasks have run and it has checked the sockets.
+            let _pending = std::pin::pin!(tokio::task::yield_now()).poll(context);
+        } else if self.shared.bits.fetch_and(!POLLING, Ordering::AcqRel) != POLLING {
             context.waker().wake_by_ref();
         }
         Poll::Pending

@@ -115,3 +115,31 @@ fn calls_end_with_their_connection() {
     drop(calls);
     assert_eq!(Arc::strong_count(&held), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn after_a_long_poll_the_thread_checks_its_other_sockets() {
+    let (mut client, socket) = std::os::unix::net::UnixStream::pair().unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let socket = tokio::net::UnixStream::from_std(socket).unwrap();
+    let quiet = tokio::spawn(async move { socket.readable().await });
+    let mut polls = 0;
+    let flooded = std::future::poll_fn(move |context| {
+        let started = Instant::now();
+        if quiet.is_finished() {
+            return Poll::Ready(polls);
+        }
+        polls += 1;
+        std::io::Write::write_all(&mut client, b"x").unwrap();
+        while started.elapsed() <= LONG_POLL {}
+        context.waker().wake_by_ref();
+        Poll::Pending
+    });
+    let (sender, polls) = tokio::sync::oneshot::channel();
+    let connection = async move {
+        let polls = Calls::new().drive(std::pin::pin!(flooded)).await;
+        sender.send(polls).unwrap();
+    };
+    let place = placement::Place::Pinned(Arc::new(Handle::current()));
+    place.run(Box::pin(connection)).await;
+    assert!(polls.await.unwrap() <= 3);
+}
