@@ -10,6 +10,7 @@ use rusd_proto::etcdserverpb as pb;
 use rusd_proto::loggable::Loggable;
 use rusd_proto::{Code, EtcdError};
 use std::any::Any;
+use std::num::NonZero;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -109,7 +110,12 @@ impl Warnings {
     };
 
     /// None if this warning is to be omitted. Otherwise, how many were omitted since the last one.
-    fn take(&mut self, now: Instant) -> Option<u64> {
+    fn take() -> Option<u64> {
+        let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+        warnings.take_at(Instant::now())
+    }
+
+    fn take_at(&mut self, now: Instant) -> Option<u64> {
         if self.second_ends.is_none_or(|ends| now >= ends) {
             (self.second_ends, self.logged) = (Some(now + Duration::from_secs(1)), 0);
         }
@@ -199,12 +205,8 @@ impl<A: Asked, R: Path> Call<'_, A, R> {
                 )
             };
         }
-        let warning = (took > self.slow_after).then(|| {
-            let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
-            warnings.take(self.started + took)
-        });
-        match warning.flatten() {
-            Some(omitted) => tell!(warn, Some(omitted).filter(|it| *it > 0)),
+        match (took > self.slow_after).then(Warnings::take).flatten() {
+            Some(omitted) => tell!(warn, NonZero::new(omitted)),
             None => tell!(debug, None::<u64>),
         }
     }
@@ -274,6 +276,9 @@ fn warn_read(
     response: Result<String, &EtcdError>,
 ) {
     operations::count_slow_apply();
+    let Some(omitted) = Warnings::take() else {
+        return;
+    };
     warn!(
         took = ?took,
         "expected-duration" = ?expected,
@@ -281,6 +286,7 @@ fn warn_read(
         request = request.loggable(),
         response = response.as_deref().unwrap_or_default(),
         error = response.as_ref().err().map(ToString::to_string),
+        omitted = NonZero::new(omitted),
         "apply request took too long"
     );
 }
@@ -297,8 +303,11 @@ mod tests {
     #[test]
     fn warnings_above_the_rate_are_counted_in_the_next_one() {
         let (mut warnings, now) = (Warnings::NONE, Instant::now());
-        assert_eq!((0..130).filter_map(|_| warnings.take(now)).count(), 100);
+        assert_eq!((0..130).filter_map(|_| warnings.take_at(now)).count(), 100);
         let later = now + Duration::from_secs(1);
-        assert_eq!([(); 2].map(|()| warnings.take(later)), [Some(30), Some(0)]);
+        assert_eq!(
+            [(); 2].map(|()| warnings.take_at(later)),
+            [Some(30), Some(0)]
+        );
     }
 }

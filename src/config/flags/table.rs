@@ -210,7 +210,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Log rotation settings: maxsize in MB, maxage in days, and maxbackups as a number of files (0: no limit). \
              Times are UTC.";
         "warning-unary-request-duration", Duration, "300ms", Works,
-            "Log a warning for each unary request that takes longer than this.";
+            "Log a warning for unary requests that take longer than this, up to 100 a second.";
         "warning-apply-duration", Duration, "100ms", Works,
             "Log a warning for each entry that takes longer than this to apply.";
         "enable-distributed-tracing", Bool, "false", TRACING,
