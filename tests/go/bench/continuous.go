@@ -15,16 +15,16 @@ import (
 	"rusd/tests/harness"
 )
 
-var continuousRows = [...]struct{ name, aim string }{
-	{"puts a second without backup", ""},
-	{"puts a second with backup", ""},
-	{"with / without", "at least 0.95"},
-	{"p99 without backup, ms", ""},
-	{"p99 with backup, ms", ""},
-	{"with / without", "at most 1.10"},
-	{"acknowledged writes lost by kill -9, s", "at most 2"},
-	{"replay, changes a second", "at least 200,000"},
-	{"replay: peak memory of the tool, MB", ""},
+var continuousRows = [...]string{
+	"puts a second without backup",
+	"puts a second with backup",
+	"with / without",
+	"p99 without backup, ms",
+	"p99 with backup, ms",
+	"with / without",
+	"acknowledged writes lost by kill -9, s",
+	"replay, changes a second",
+	"replay: peak memory of the tool, MB",
 }
 
 // continuous measures the continuous backup of one member to a directory.
@@ -39,9 +39,9 @@ func continuous(dir string, rounds, keys, valueSize int, duration time.Duration)
 			values[row] = append(values[row], value)
 		}
 	}
-	fmt.Printf("| continuous backup, 256 clients, %v | rusd | aim |\n|---|---|---|\n", duration)
+	fmt.Printf("| continuous backup, 256 clients, %v | rusd |\n|---|---:|\n", duration)
 	for i, row := range continuousRows {
-		fmt.Printf("| %s | %.2f | %s |\n", row.name, median(values[i]), row.aim)
+		fmt.Printf("| %s | %s |\n", row, short(median(values[i])))
 	}
 	return nil
 }

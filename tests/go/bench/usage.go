@@ -11,13 +11,13 @@ import (
 )
 
 // usageCost compares the CPU time per request of two members, one of which
-// counts no usage. They take turns in short rounds, so that a change in the
+// counts no usage. They run at the same time, so that a change in the
 // machine's speed affects both alike.
 func usageCost(args []string) error {
 	fs := flag.NewFlagSet("usage", flag.ExitOnError)
 	parent := fs.String("dir", "", "where the members keep their data")
 	rounds := fs.Int("rounds", 20, "rounds for each request")
-	duration := fs.Duration("duration", 500*time.Millisecond, "of one round on one member")
+	duration := fs.Duration("duration", 500*time.Millisecond, "of one round")
 	clients := fs.Int("clients", 256, "concurrent clients")
 	fs.Parse(args)
 	if *rounds < 2 {
@@ -51,13 +51,18 @@ func usageCost(args []string) error {
 		var micros [2][]float64
 		var added []float64
 		for round := range *rounds {
+			var spent [2]float64
+			var runs [2]<-chan error
 			for _, i := range []int{round % 2, 1 - round%2} {
-				spent, err := cpuPerRequest(servers[i], l)
-				if err != nil {
-					return fmt.Errorf("%s: %w", row.name, err)
-				}
-				micros[i] = append(micros[i], spent)
+				runs[i] = async(func() (err error) {
+					spent[i], err = cpuPerRequest(servers[i], l)
+					return err
+				})
 			}
+			if err := first(<-runs[0], <-runs[1]); err != nil {
+				return fmt.Errorf("%s: %w", row.name, err)
+			}
+			micros[0], micros[1] = append(micros[0], spent[0]), append(micros[1], spent[1])
 			added = append(added, 100*(micros[1][round]/micros[0][round]-1))
 		}
 		without, _ := meanAndError(micros[0])
