@@ -19,6 +19,9 @@ const EXPRESS_MAX: usize = 32;
 const EXPRESS_PER_CLIENT_MAX: usize = 16;
 /// The same for one connection.
 const EXPRESS_PER_CONNECTION_MAX: usize = 4;
+/// A full window drains to this share before it is filled again. Turns then come in groups, and each group shares one
+/// sync and one message to each peer. One turn for each reply would make many small batches.
+const REFILL_PERCENT: u64 = 50;
 /// While little is in flight, one write in so many is timed.
 const TIMED_EVERY: u32 = 16;
 /// If writes wait and none gets a turn for this long, those in flight are presumed lost, as after a leader change.
@@ -75,6 +78,8 @@ pub struct Status {
 pub struct Scheduler<T> {
     window: Window,
     in_flight: u64,
+    /// The window was full, and is not down to [`REFILL_PERCENT`] yet.
+    is_draining: bool,
     queue: Queue<T>,
     places_taken: u64,
     places: u64,
@@ -100,6 +105,7 @@ impl<T> Scheduler<T> {
         Self {
             window: Window::new(bounds.window_max),
             in_flight: 0,
+            is_draining: false,
             queue: Queue::new(),
             places_taken: 0,
             places: bounds.places,
@@ -158,7 +164,10 @@ impl<T> Scheduler<T> {
     /// whose callers have gone are dropped. `is_held` is as for [`admit`](Self::admit).
     pub fn next(&mut self, is_held: bool, is_wanted: impl Fn(&T) -> bool) -> Option<(T, Ticket)> {
         while self.queue.len() > 0 {
-            if self.in_flight >= self.window.size() {
+            let size = self.window.size();
+            self.is_draining = self.in_flight >= size
+                || self.is_draining && self.in_flight > size * REFILL_PERCENT / 100;
+            if self.is_draining {
                 self.window.is_limiting();
                 self.ignores_hold = false;
                 return None;
@@ -174,6 +183,7 @@ impl<T> Scheduler<T> {
             }
         }
         (self.stalled_since_us, self.ignores_hold) = (None, false);
+        self.is_draining = false;
         None
     }
 

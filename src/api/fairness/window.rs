@@ -30,6 +30,8 @@ const OTHERS_LOAD_DIVISOR: u64 = 10;
 const SAMPLE_TARGETS_MAX: u64 = 4;
 /// In one round, the base latency rises by at most half, plus this.
 const BASE_RISE_US: u64 = 500;
+/// A higher base latency must last this long to count. A short stall of the disk or the CPU does not raise the target.
+const RISE_US: u64 = 500_000;
 /// The time between two probes, at least. Periods are powers of two, so those of members with different targets meet.
 const PROBE_PERIOD_US_MIN: u64 = 1 << 23;
 /// The same in targets.
@@ -63,6 +65,14 @@ struct Round {
     was_full: bool,
 }
 
+/// An unloaded latency above the known one, until it has lasted for [`RISE_US`].
+#[derive(Clone, Copy, Debug)]
+struct Rise {
+    started_us: u64,
+    /// The lowest latency of the rounds since.
+    latency_us: u64,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Window {
@@ -71,6 +81,7 @@ pub(super) struct Window {
     base_us: u64,
     /// The latency that the base moves towards.
     unloaded_us: u64,
+    rise: Option<Rise>,
     probe_ends_us: u64,
     round: Round,
 }
@@ -83,6 +94,7 @@ impl Window {
             size_max,
             base_us: 0,
             unloaded_us: 0,
+            rise: None,
             probe_ends_us: 0,
             round: Round::default(),
         }
@@ -121,11 +133,27 @@ impl Window {
         }
     }
 
-    /// Moves the base towards the last unloaded latency, or towards any lower one since. One outlier moves it little.
-    fn follow_base(&mut self, latency_us: u64, is_unloaded: bool) {
-        if is_unloaded || latency_us < self.unloaded_us {
+    /// Takes a lower latency at once. A round that is twice as fast as a rise disproves it.
+    fn follow_unloaded(&mut self, now_us: u64, latency_us: u64, is_unloaded: bool) {
+        let rise = (self.rise.take()).filter(|rise| latency_us > rise.latency_us / 2);
+        if latency_us < self.unloaded_us {
             self.unloaded_us = latency_us;
+        } else if let Some(mut rise) = rise {
+            rise.latency_us = rise.latency_us.min(latency_us);
+            match is_unloaded && now_us >= rise.started_us + RISE_US {
+                true => self.unloaded_us = rise.latency_us,
+                false => self.rise = Some(rise),
+            }
+        } else if is_unloaded {
+            self.rise = Some(Rise {
+                started_us: now_us,
+                latency_us,
+            });
         }
+    }
+
+    /// Moves the base towards the unloaded latency. One outlier moves it little.
+    fn follow_base(&mut self) {
         self.base_us = match self.unloaded_us < self.base_us {
             true => self.base_us.midpoint(self.unloaded_us),
             false => (self.unloaded_us).min(self.base_us + self.base_us / 2 + BASE_RISE_US),
@@ -149,7 +177,8 @@ impl Window {
         // Under load the latency includes the queue. A base that followed it would raise the target without end.
         let cannot_shrink = self.size == WINDOW_MIN && latency_us > self.target_us();
         let is_light = load(applied).max(round.peak) <= LIGHT_LOAD;
-        self.follow_base(latency_us, is_light || cannot_shrink);
+        self.follow_unloaded(last.now_us, latency_us, is_light || cannot_shrink);
+        self.follow_base();
 
         let target_us = self.target_us();
         // A round shows the effect of the window before it. Half of the correction avoids oscillation.
