@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The long forms of the tests, the release build with LTO, other platforms and Kubernetes. Run it after .ci/run, which
-# has the linters, before a release.
+# has the other linters, before a release.
 #
 #   scripts/ci-full.sh            all steps
 #   scripts/ci-full.sh STEP...    only these, in this order; --help lists them
@@ -43,6 +43,13 @@ step_soak() {
     scripts/soak.sh --short -engine redb
 }
 
+step_analysis() {
+    # Without the feature otlp. Naming a test keeps the dependencies' features.
+    cargo clippy --workspace --test docs --locked --no-default-features -- -D warnings
+    # Naming an example does the same here.
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bin rusdutl --example basic --no-deps --locked
+}
+
 step_packaging() { scripts/check-packaging.sh; }
 
 step_macos() { scripts/platforms.sh macos; }
@@ -57,6 +64,6 @@ step_kubernetes_build() { scripts/k8s.sh build; }
 step_kubernetes() { scripts/k8s.sh short; }
 
 run_steps "
-    tools! kubernetes-build& go-tools! release! request-cost test faults upgrade simulation go soak packaging macos
-    musl kubernetes-build! kubernetes
+    tools! kubernetes-build& go-tools! release! request-cost test faults upgrade simulation go soak packaging analysis
+    macos musl kubernetes-build! kubernetes
 " "$@"
