@@ -34,8 +34,8 @@ const BATCH_CALLS_MAX: usize = 32;
 const BATCHES_MAX: usize = 2;
 /// Calls that wait for their first poll. Further ones get tasks of their own, so that a burst can use other CPUs.
 const ACCEPTED_MAX: usize = 128;
-/// After a longer poll, the task pauses until its thread has checked the sockets. Otherwise tokio checks them only after
-/// 61 polls, and a few flooded connections would leave a request on another one unread for up to 100 ms.
+/// After a longer poll, the task pauses until its thread has checked the sockets. Otherwise tokio checks them only
+/// after 61 polls, and a few flooded connections would leave a request on another one unread for up to 100 ms.
 const LONG_POLL: Duration = Duration::from_micros(250);
 
 /// The task is being polled or pauses after a long poll, so a wake-up only sets its bit.
