@@ -7,7 +7,7 @@ use super::caller::{ApiVersion, Caller};
 use super::metrics::RpcCounters;
 use super::observed::Observed;
 use super::rpcs::Rpc;
-use super::slow::{Asked, Call, Path};
+use super::slow::{Asked, Call};
 use super::timeouts::until;
 use super::usage::StreamMeter;
 use futures_core::Stream;
@@ -18,7 +18,10 @@ use std::task::{Context as TaskContext, Poll, ready};
 use std::time::{Duration, Instant};
 
 /// A call of etcd's services or of rusd's own.
-pub(super) trait Method: Path {
+pub(super) trait Method: Copy {
+    /// `/service/method`.
+    fn path(self) -> &'static str;
+
     fn counters(self) -> &'static RpcCounters;
 
     /// Begins its audit record and its span. After an error the call must not be carried out.
@@ -35,6 +38,10 @@ pub(super) trait Method: Path {
 }
 
 impl Method for Rpc {
+    fn path(self) -> &'static str {
+        Self::path(self)
+    }
+
     fn counters(self) -> &'static RpcCounters {
         RpcCounters::of(self)
     }

@@ -5,7 +5,7 @@ use super::auth::Authorizer;
 use super::call::Method;
 use super::metrics::RpcCounters;
 use super::observed::Observed;
-use super::slow::{Asked, Path};
+use super::slow::Asked;
 use super::{Api, Caller};
 use crate::audit::KeyUse;
 use prost::Message;
@@ -107,12 +107,6 @@ impl OwnRpc {
     }
 }
 
-impl Path for OwnRpc {
-    fn path(self) -> &'static str {
-        Self::path(self)
-    }
-}
-
 /// A request as the logs show it. It must hold no value and no password.
 struct Shown<M>(M);
 
@@ -141,6 +135,10 @@ pub(super) fn invalid(text: String) -> EtcdError {
 }
 
 impl Method for OwnRpc {
+    fn path(self) -> &'static str {
+        Self::path(self)
+    }
+
     fn counters(self) -> &'static RpcCounters {
         RpcCounters::of_own(self)
     }

@@ -1,8 +1,9 @@
 //! A unary call under way, and the log lines of what took too long (G-12): what was asked, by whom, and how much it
 //! came to; never the values.
 
+use super::call::Method;
 use super::metrics::{self, RpcCounters};
-use super::{Api, Caller, Rpc};
+use super::{Api, Caller};
 use crate::audit::{self, KeyUse};
 use prost::Message;
 use rusd_messages::operations;
@@ -128,21 +129,9 @@ impl Warnings {
     }
 }
 
-/// A call of etcd's services or of rusd's own.
-pub(super) trait Path: Copy {
-    /// `/service/method`.
-    fn path(self) -> &'static str;
-}
-
-impl Path for Rpc {
-    fn path(self) -> &'static str {
-        Self::path(self)
-    }
-}
-
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
-pub(super) struct Call<'a, A: Asked, R: Path = Rpc> {
+pub(super) struct Call<'a, A: Asked, R: Method> {
     pub(super) api: &'a Api,
     pub(super) rpc: R,
     pub(super) counters: &'static RpcCounters,
@@ -154,7 +143,7 @@ pub(super) struct Call<'a, A: Asked, R: Path = Rpc> {
     pub(super) ended: bool,
 }
 
-impl<A: Asked, R: Path> Call<'_, A, R> {
+impl<A: Asked, R: Method> Call<'_, A, R> {
     /// The call was answered.
     pub(super) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
         self.ended = true;
@@ -212,7 +201,7 @@ impl<A: Asked, R: Path> Call<'_, A, R> {
     }
 }
 
-impl<A: Asked, R: Path> Drop for Call<'_, A, R> {
+impl<A: Asked, R: Method> Drop for Call<'_, A, R> {
     fn drop(&mut self) {
         if self.ended {
             return;
