@@ -176,26 +176,35 @@ func TestQuotaRecovery_PR10_O06_M01(t *testing.T) {
 // answer of /version.
 func TestVersion_P10_PR12(t *testing.T) {
 	both(t, func(ctx context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
-		for {
-			resp, err := http.Get(side.Server.ClientURL + "/version")
-			if err != nil {
-				return err
-			}
-			body, err := io.ReadAll(resp.Body)
-			resp.Body.Close()
-			if err != nil {
-				return err
-			}
-			if !strings.Contains(string(body), "not_decided") && strings.Contains(string(body), `"storage":"3.7`) {
-				l.add("%s %s", resp.Header.Get("Content-Type"), etcdVersion.ReplaceAllString(string(body), "3.7.N"))
-				return nil
-			}
-			if ctx.Err() != nil {
-				return fmt.Errorf("never decided: %s", body)
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
+		contentType, body, err := decidedVersion(ctx, side)
+		l.add("%s %s", contentType, etcdVersion.ReplaceAllString(body, "3.7.N"))
+		return err
 	})
+}
+
+// decidedVersion waits until /version has the cluster and storage versions.
+// etcd sets them some time after it starts to serve.
+func decidedVersion(ctx context.Context, side *harness.Side) (contentType, text string, err error) {
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: side.Server.TLS()}}
+	defer client.CloseIdleConnections()
+	for {
+		resp, err := client.Get(side.Server.ClientURL + "/version")
+		if err != nil {
+			return "", "", err
+		}
+		body, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil {
+			return "", "", err
+		}
+		if !strings.Contains(string(body), "not_decided") && strings.Contains(string(body), `"storage":"3.7`) {
+			return resp.Header.Get("Content-Type"), string(body), nil
+		}
+		if ctx.Err() != nil {
+			return "", "", fmt.Errorf("never decided: %s", body)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
 }
 
 // TestUnknownMethods_G08 calls methods and services that do not exist.
