@@ -9,18 +9,24 @@
 //! ```
 //!
 //! A check starts one interval after its previous run has ended, so runs never overlap.
+//!
+//! If members differ, none has a majority, and one has not answered, the check is repeated soon instead. That member may
+//! still be hashing, and its answer decides who is blamed.
 
-use crate::blame::{Said, Tie, Verdict, judge};
+use crate::blame::{ALL, Said, Tie, Verdict, judge};
 use rusd_messages::consistency::{Collected, Subject};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// The interval of [`Check::Restore`] doubles after each failure, up to this.
 const RESTORE_INTERVAL_MAX_MS: u64 = 60_000;
+/// How often an undecided check is repeated before the whole cluster is blamed, and the longest pause before each.
+const REPEATS_MAX: u32 = 3;
+const REPEAT_PAUSE_MS: u64 = 1000;
 
 /// A periodic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +93,8 @@ pub struct Checker {
     verified: i64,
     /// Compactions compared in the current run.
     compactions: usize,
+    /// How many runs in a row a check has ended undecided.
+    repeats: BTreeMap<Check, u32>,
     effects: Vec<Effect>,
 }
 
@@ -103,6 +111,7 @@ impl Checker {
             now_ms,
             verified: 0,
             compactions: 0,
+            repeats: BTreeMap::new(),
             effects: Vec::new(),
         }
     }
@@ -155,6 +164,9 @@ impl Checker {
             Subject::Keys => Tie::AgainstLeader(self.config.member),
             _ => Tie::All,
         };
+        if collected.parts.values().any(|said| is_undecided(said, tie)) && self.repeat(check) {
+            return;
+        }
         let mut last = None;
         for (what, said) in &collected.parts {
             let peers = said.values().flatten().count().saturating_sub(1);
@@ -239,8 +251,26 @@ impl Checker {
         Subject::Digest
     }
 
+    /// Ends the run and schedules the next one soon. False if that was done too often.
+    fn repeat(&mut self, check: Check) -> bool {
+        let repeats = self.repeats.entry(check).or_default();
+        if *repeats >= REPEATS_MAX {
+            return false;
+        }
+        *repeats += 1;
+        warn!("members have different hashes, and a member that has not answered may decide; checking again");
+        let interval_ms = self.config.intervals_ms.get(&check).copied();
+        let pause_ms = interval_ms.map_or(REPEAT_PAUSE_MS, |ms| ms.min(REPEAT_PAUSE_MS));
+        let due = Run::DueAt(self.now_ms.saturating_add(pause_ms));
+        self.runs.insert(check, due);
+        true
+    }
+
     /// Collects the next subject, or ends the run.
     fn continue_with(&mut self, check: Check, next: Option<Subject>) {
+        if next.is_none() {
+            self.repeats.remove(&check);
+        }
         let interval_ms = self.config.intervals_ms.get(&check).copied();
         let due = Run::DueAt(self.now_ms.saturating_add(interval_ms.unwrap_or(u64::MAX)));
         self.runs.insert(check, next.map_or(due, Run::Collecting));
@@ -272,4 +302,9 @@ impl Checker {
         }
         verdict
     }
+}
+
+/// Whether no member can be blamed yet, and a missing answer could change that.
+fn is_undecided(said: &Said<String>, tie: Tie) -> bool {
+    said.values().any(Option::is_none) && judge(said, tie) == Verdict::Blamed([ALL].into())
 }
