@@ -119,6 +119,7 @@ const SHELLS: &[&str] = &[
     "actors/mvcc/src/engine/copy.rs",
     "actors/mvcc/src/engine/copying.rs",
     "actors/mvcc/src/engine/mod.rs",
+    "actors/mvcc/src/engine/increment.rs",
     "actors/mvcc/src/engine/install.rs",
     "actors/mvcc/src/engine/persist.rs",
     "actors/mvcc/src/engine/scrub.rs",

@@ -9,7 +9,7 @@
 //! verifies only in its own file and at its own place.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(super) fn invalid(reason: &str) -> io::Error {
 }
 
 /// A place between two frames.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub bytes: u64,
     pub crc: u32,
@@ -122,6 +122,12 @@ impl FrameReader {
             position: Position::after_line(line),
             file_bytes,
         })
+    }
+
+    /// Continues at a place that a writer of this file has reported.
+    pub(super) fn seek(&mut self, position: Position) -> io::Result<()> {
+        self.position = position;
+        self.file.seek(SeekFrom::Start(position.bytes)).map(drop)
     }
 
     /// Replaces `content` by that of the next frame. False at the end of the file.

@@ -75,7 +75,8 @@ pub use batch::{Op, WriteBatch};
 use damage::Marking;
 pub use damage::forget as forget_damage;
 pub use dir::{
-    Checkpoint, CheckpointFile, EngineDir, Proven, Replacement, Retired, Rewrite, check_room,
+    Checkpoint, CheckpointFile, EngineDir, Parts, Proven, Replacement, Retired, Rewrite,
+    SealedParts, check_room,
 };
 pub use error::EngineError;
 pub use files::replace as replace_file;

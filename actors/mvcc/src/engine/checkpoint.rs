@@ -13,8 +13,8 @@
 //! # When
 //!
 //! * After `checkpoint-interval`, if anything was applied.
-//! * When the kept log has grown beyond the larger of [`KEPT_BYTES_MIN`] and half of the store's logical bytes, or
-//!   beyond the larger of [`KEPT_ENTRIES_MIN`] and half of its records: raft-engine has an index of all entries in
+//! * When the kept log has grown beyond the larger of [`KEPT_BYTES_MIN`] and 1/32 of the store's logical bytes, or
+//!   beyond the larger of [`KEPT_ENTRIES_MIN`] and 1/32 of its records: raft-engine has an index of all entries in
 //!   memory.
 //! * When it has grown beyond a quarter of that, and the last checkpoint is not only [`CALM_MS`] old but also
 //!   [`CALM_SHARE`] times as old as it took to make: so a burst does not leave its log on the disk, and under a small
@@ -25,27 +25,16 @@
 //! voter has started, and by the last rule one is made at once when it is alone again.
 //!
 //! One that fails (a full disk) is tried again after [`RETRY_PAUSE_MS`], and the old one stays. But a disk that is too
-//! full for a checkpoint must not be filled by the log that is kept for the old one: beyond twice the bounds above, if
-//! the last attempt has failed, the old one is given up, with a warning, and the log is truncated as if none were kept.
+//! full for a checkpoint must not be filled by the log that is kept for the old one: if the last attempt has failed,
+//! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and the
+//! log is truncated as if none were kept.
 //!
 //! # What it costs
 //!
-//! Disk: a compressed copy of the data, two while the next one is made, and the kept log. Memory: the index of the kept
-//! entries, 48 to 96 bytes each, and a page of the copy, 1 MiB. Processor and disk: the whole data is read, compressed
-//! and written once per checkpoint, by the engine writer between its batches and at most half of the time; then the
-//! file is read back, by a thread of lower priority, before the log is cut for it.
-//!
-//! Measured on two busy cores while 256 writers put 31,000 values of 256 bytes a second, of which a quarter was their
-//! own, as in objects of Kubernetes:
-//!
-//! | engine, keys | takes | file |
-//! |---|---|---|
-//! | redb, 742,000 | 4.1 s | 53 MB |
-//! | sled, 740,000 | 4.7 s | 53 MB |
-//! | redb, 384,000, values of random bytes | 4.4 s | 110 MB |
-//!
-//! A second engine in place of the file took 6.1 s and 267 MB for 837,000 keys of redb. For the million keys that this
-//! was part of the server wrote 1077 MB then, and 789 now.
+//! Disk: a compressed copy of the data, and the kept log. Memory: the index of the kept entries, 48 to 96 bytes each,
+//! and a page of the copy, 1 MiB. The engine writer copies between its batches and at most half of the time: all of a
+//! small engine, and of a large one only what has changed (`increment`). A thread of lower priority reads that back
+//! before the log is truncated for it.
 //!
 //! This file is the rule; [`core`](super::core) follows it.
 
@@ -57,6 +46,8 @@ use std::time::Duration;
 pub const KEPT_BYTES_MIN: u64 = 128 << 20;
 /// Entries of log that may be kept whatever the number of records in the store.
 pub const KEPT_ENTRIES_MIN: u64 = 1 << 18;
+/// The kept log may also be the store's size divided by this.
+const KEPT_DIVISOR: u64 = 32;
 /// How old the last one is at least when a quarter of the log above is reason enough for another.
 pub const CALM_MS: u64 = 60 * 1000;
 /// How many times as old as it took to make it.
@@ -173,11 +164,11 @@ impl Schedule {
         if !self.is_kept() || kept_beyond < self.reset_after {
             return Due::Needless;
         }
-        if self.not_before_ms.is_some() && self.has_grown(entries, sizes, 2, 1) {
+        if self.not_before_ms.is_some() && self.has_overgrown(entries, sizes) {
             return Due::GiveUp;
         }
-        let grown = self.has_grown(entries, sizes, 1, 1)
-            || now_ms >= self.calm_at_ms && self.has_grown(entries, sizes, 1, 4);
+        let grown = self.has_grown(entries, sizes, 1)
+            || now_ms >= self.calm_at_ms && self.has_grown(entries, sizes, 4);
         if entries > 0 && may && (grown || old) {
             Due::Make
         } else {
@@ -185,11 +176,17 @@ impl Schedule {
         }
     }
 
-    /// Whether the kept log is beyond so many times its bounds.
-    fn has_grown(&self, entries: u64, sizes: &Sizes, times: u64, of: u64) -> bool {
-        let bytes_max = (sizes.logical_bytes / 2).max(KEPT_BYTES_MIN);
-        let entries_max = (sizes.records / 2).max(KEPT_ENTRIES_MIN);
-        self.kept_bytes > times * bytes_max / of || entries > times * entries_max / of
+    /// Whether the kept log is beyond its bounds, divided by `divisor`.
+    fn has_grown(&self, entries: u64, sizes: &Sizes, divisor: u64) -> bool {
+        let bytes_max = (sizes.logical_bytes / KEPT_DIVISOR).max(KEPT_BYTES_MIN);
+        let entries_max = (sizes.records / KEPT_DIVISOR).max(KEPT_ENTRIES_MIN);
+        self.kept_bytes > bytes_max / divisor || entries > entries_max / divisor
+    }
+
+    /// Whether the kept log costs more than the checkpoint is worth.
+    fn has_overgrown(&self, entries: u64, sizes: &Sizes) -> bool {
+        self.kept_bytes > sizes.logical_bytes.max(2 * KEPT_BYTES_MIN)
+            || entries > sizes.records.max(2 * KEPT_ENTRIES_MIN)
     }
 
     /// When time alone makes one due.
@@ -199,7 +196,7 @@ impl Schedule {
         }
         let by_age = match self.kept_beyond {
             Some(index) if index >= applied => return None,
-            Some(index) if self.has_grown(applied.0 - index.0, sizes, 1, 4) => {
+            Some(index) if self.has_grown(applied.0 - index.0, sizes, 4) => {
                 Some(self.old_at_ms.min(self.calm_at_ms))
             }
             Some(_) => Some(self.old_at_ms),
@@ -309,16 +306,20 @@ mod tests {
     #[test]
     fn the_kept_log_is_bounded_by_the_size_of_the_store() {
         let now = START;
-        for (logical_bytes, bytes_max) in [(0, KEPT_BYTES_MIN), (1 << 30, 1 << 29)] {
+        let cases = [
+            (0, KEPT_BYTES_MIN, 2 * KEPT_BYTES_MIN),
+            (1 << 35, 1 << 30, 1 << 35),
+        ];
+        for (logical_bytes, bytes_max, given_up_bytes) in cases {
             let mut schedule = Schedule::new(policy(true), None, now);
             let due = |schedule: &Schedule| schedule.due(now, Index(5), &sizes(logical_bytes, 0));
             schedule.applied(bytes_max);
             assert_eq!(due(&schedule), Due::Nothing);
             schedule.applied(1);
             assert_eq!(due(&schedule), Due::Make);
-            // The disk is full: the old one stays until the log that it needs is twice as long.
+            // The disk is full: the old one stays until the log that it needs is much longer.
             schedule.failed(now);
-            schedule.applied(bytes_max - 1);
+            schedule.applied(given_up_bytes - bytes_max - 1);
             assert_eq!(due(&schedule), Due::Nothing);
             schedule.applied(1);
             assert_eq!(due(&schedule), Due::GiveUp);
@@ -349,18 +350,22 @@ mod tests {
     #[test]
     fn the_number_of_kept_entries_is_bounded_too() {
         let now = START;
-        for (records, entries_max) in [(0, KEPT_ENTRIES_MIN), (1 << 20, 1 << 19)] {
+        let cases = [
+            (0, KEPT_ENTRIES_MIN, 2 * KEPT_ENTRIES_MIN),
+            (1 << 25, 1 << 20, 1 << 25),
+        ];
+        for (records, entries_max, given_up) in cases {
             let schedule = Schedule::new(policy(false), Some((Index(100), AN_HOUR)), now);
             let due = |entries| schedule.due(now, Index(100 + entries), &sizes(0, records));
             assert_eq!(due(entries_max), Due::Nothing);
             assert_eq!(due(entries_max + 1), Due::Make);
             // Not before one has failed: the log may grow that fast, or the store shrink.
-            assert_eq!(due(2 * entries_max + 1), Due::Make);
+            assert_eq!(due(given_up + 1), Due::Make);
             let mut failed = schedule;
             failed.failed(now);
             let due = |entries| failed.due(now, Index(100 + entries), &sizes(0, records));
-            assert_eq!(due(2 * entries_max), Due::Nothing);
-            assert_eq!(due(2 * entries_max + 1), Due::GiveUp);
+            assert_eq!(due(given_up), Due::Nothing);
+            assert_eq!(due(given_up + 1), Due::GiveUp);
         }
     }
 

@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 use rusd_storage::engine::{
-    CheckpointFile, Direction, Engine, EngineError, Op, Rewrite, Tally, WriteBatch,
+    CheckpointFile, Direction, Engine, EngineError, Op, Rewrite, Tally, Tree, WriteBatch,
 };
 use rusd_storage::{StorageError, check_entry};
 use std::ops::ControlFlow;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// Bytes copied before waiting batches get their turn: a few milliseconds' work.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// Pages after which the copy is made durable, so that little is left to wait for at its end.
 const PERSIST_PAGES: u64 = 32;
 /// Beyond every key: their first byte is the prefix of a tree, an ASCII letter.
@@ -128,6 +128,8 @@ pub struct Copy<T> {
     page_bytes: usize,
     /// Everything below is copied.
     cursor: Vec<u8>,
+    /// Nothing is copied from here on.
+    end: Vec<u8>,
     /// Of what is copied.
     tally: Tally,
     pages: u64,
@@ -142,6 +144,7 @@ impl<T: Target> Copy<T> {
             damage,
             page_bytes: PAGE_BYTES,
             cursor: Vec::new(),
+            end: END.to_vec(),
             tally: Tally::default(),
             pages: 0,
         }
@@ -151,6 +154,17 @@ impl<T: Target> Copy<T> {
     pub fn in_pages_of(mut self, page_bytes: usize) -> Self {
         self.page_bytes = page_bytes;
         self
+    }
+
+    /// Copies all trees but the records.
+    pub(super) fn of_small_trees(mut self) -> Self {
+        (self.end, _) = Tree::KvRev.range();
+        self
+    }
+
+    /// Of what is copied so far.
+    pub(super) fn tally(&self) -> Tally {
+        self.tally
     }
 
     /// What it was copied to, and what that holds.
@@ -166,7 +180,7 @@ impl<T: Target> Copy<T> {
         self.target.load(page.records).map_err(CopyError::Copy)?;
         self.pages += 1;
         if finished {
-            self.cursor = END.to_vec();
+            self.cursor = self.end.clone();
             self.compare()?;
         }
         if finished || self.pages.is_multiple_of(PERSIST_PAGES) {
@@ -178,26 +192,11 @@ impl<T: Target> Copy<T> {
     }
 
     fn read_page(&mut self) -> Result<Page, CopyError> {
-        let mut page = Page::default();
-        let mut checked = Ok(());
-        self.live
-            .scan(&self.cursor, END, Direction::Forward, &mut |key, value| {
-                if self.damage == Damage::Refused {
-                    checked = check_entry(key, value);
-                    if checked.is_err() {
-                        return ControlFlow::Break(());
-                    }
-                }
-                self.tally.add(key, value);
-                page.add(key, value);
-                if page.bytes < self.page_bytes {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            })
-            .map_err(CopyError::Live)?;
-        checked.map_err(CopyError::Damaged)?;
+        let live = &*self.live;
+        let page = Page::read(live, &self.cursor, &self.end, self.page_bytes, self.damage)?;
+        for (key, value) in &page.records {
+            self.tally.add(key, value);
+        }
         if let Some((last, _)) = page.records.last() {
             self.cursor = last.to_vec();
             self.cursor.push(0);
@@ -207,7 +206,7 @@ impl<T: Target> Copy<T> {
 
     fn compare(&self) -> Result<(), CopyError> {
         match self.live.tally() {
-            Some(live) if live != self.tally => Err(CopyError::Damaged(StorageError::Damaged(
+            Some(live) if self.end == END && live != self.tally => Err(CopyError::Damaged(StorageError::Damaged(
                 format!("records are missing: expected {live}, found {}", self.tally),
             ))),
             _ => Ok(()),
@@ -238,12 +237,36 @@ impl<T: Target> Copy<T> {
 
 /// Records to be copied at once.
 #[derive(Default)]
-struct Page {
-    records: Vec<(Bytes, Bytes)>,
-    bytes: usize,
+pub(super) struct Page {
+    pub(super) records: Vec<(Bytes, Bytes)>,
+    pub(super) bytes: usize,
 }
 
 impl Page {
+    /// The first records of `start..end`. It has fewer than `bytes_max` only if there are no more.
+    pub(super) fn read(
+        live: &dyn Engine,
+        start: &[u8],
+        end: &[u8],
+        bytes_max: usize,
+        damage: Damage,
+    ) -> Result<Self, CopyError> {
+        let (mut page, mut checked) = (Self::default(), Ok(()));
+        live.scan(start, end, Direction::Forward, &mut |key, value| {
+            if damage == Damage::Refused {
+                checked = check_entry(key, value);
+            }
+            page.add(key, value);
+            match checked.is_ok() && page.bytes < bytes_max {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })
+        .map_err(CopyError::Live)?;
+        checked.map_err(CopyError::Damaged)?;
+        Ok(page)
+    }
+
     fn add(&mut self, key: &[u8], value: &[u8]) {
         self.bytes += key.len() + value.len();
         let record = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));

@@ -2,6 +2,7 @@
 
 use super::copy::{Copy, CopyError, Damage};
 use super::core::{Defragmented, Purpose};
+use super::increment::Increment;
 use super::thread::Writer;
 use super::{EngineReplaced, Work};
 use crate::metrics::{DEFRAG_INFLIGHT, DEFRAG_SECONDS};
@@ -9,11 +10,20 @@ use crate::readers::priority::lower_priority;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{CheckpointFile, EngineError, Proven, Rewrite, WriteBatch, check_room};
+use rusd_storage::engine::{
+    CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch, check_room,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// From this size of the engine on, a checkpoint is incremental.
+const INCREMENTAL_BYTES_MIN: u64 = 32 << 20;
+/// The records in one part of it: what is read at once to compare the part with the engine.
+pub(super) const PART_BYTES: u64 = 16 << 20;
+/// How often a checkpoint reads back all parts, and not only what is new.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The copy under way.
 pub(super) enum Copying {
@@ -21,13 +31,16 @@ pub(super) enum Copying {
     Defragmentation(Copy<Rewrite>),
     /// To be kept beside it.
     Checkpoint(Copy<CheckpointFile>),
+    /// The same, of a large engine.
+    Increment(Increment),
 }
 
 impl Copying {
-    fn step(&mut self) -> Result<bool, CopyError> {
+    fn step(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
         match self {
             Self::Defragmentation(copy) => copy.step(),
             Self::Checkpoint(copy) => copy.step(),
+            Self::Increment(increment) => increment.step(parts),
         }
     }
 
@@ -35,20 +48,25 @@ impl Copying {
         match self {
             Self::Defragmentation(copy) => copy.tee(batch),
             Self::Checkpoint(copy) => copy.tee(batch),
+            Self::Increment(increment) => increment.tee(batch),
         }
     }
 
-    fn abandon(self) -> Result<(), EngineError> {
+    fn abandon(self, parts: &mut Parts) -> Result<(), EngineError> {
         match self {
             Self::Defragmentation(copy) => copy.end().0.abandon(),
             Self::Checkpoint(copy) => copy.end().0.abandon(),
+            Self::Increment(increment) => {
+                parts.abandon();
+                increment.end(parts).0.abandon()
+            }
         }
     }
 }
 
 /// A checkpoint that is being read back.
 pub(super) struct Proof {
-    thread: JoinHandle<Result<Proven, EngineError>>,
+    thread: JoinHandle<(Option<SealedParts>, Result<Proven, EngineError>)>,
     stopping: Arc<AtomicBool>,
     /// The last entry of the log in it.
     applied: LogPosition,
@@ -77,10 +95,7 @@ impl Writer {
                 DEFRAG_INFLIGHT.set(1);
                 Copying::Defragmentation(Copy::begin(live, target, Damage::Copied))
             }),
-            Purpose::Checkpoint => self.engines.begin_checkpoint().map(|target| {
-                tracing::info!("starting a checkpoint");
-                Copying::Checkpoint(Copy::begin(live, target, Damage::Refused))
-            }),
+            Purpose::Checkpoint => self.begin_checkpoint(),
         };
         match begun {
             Ok(copying) => self.copying = Some(copying),
@@ -98,6 +113,28 @@ impl Writer {
         }
     }
 
+    fn begin_checkpoint(&mut self) -> Result<Copying, EngineError> {
+        let live = self.engine.clone();
+        let is_incremental = live.tally().unwrap_or_default().bytes >= INCREMENTAL_BYTES_MIN;
+        tracing::info!(is_incremental, "starting a checkpoint");
+        if !is_incremental {
+            self.parts.clear();
+            let file = self.engines.begin_checkpoint()?;
+            return Ok(Copying::Checkpoint(Copy::begin(
+                live,
+                file,
+                Damage::Refused,
+            )));
+        }
+        if self.parts_verified.elapsed() >= VERIFY_INTERVAL {
+            self.parts_verified = Instant::now();
+            self.parts.distrust();
+        }
+        let file = self.engines.begin_incremental_checkpoint()?;
+        let increment = Increment::begin(live, file, &mut self.parts);
+        Ok(Copying::Increment(increment))
+    }
+
     pub(super) fn copy_page(&mut self) {
         if let Err(error) = self.check_room() {
             return self.copy_failed(CopyError::Copy(error));
@@ -105,7 +142,7 @@ impl Writer {
         let Some(copying) = &mut self.copying else {
             return;
         };
-        match copying.step() {
+        match copying.step(&mut self.parts) {
             Ok(finished) => self.core.page_copied(finished),
             Err(error) => self.copy_failed(error),
         }
@@ -131,7 +168,7 @@ impl Writer {
 
     pub(super) fn abandon_copy(&mut self, purpose: Purpose, why: &str) {
         if let Some(copying) = self.copying.take()
-            && let Err(error) = copying.abandon()
+            && let Err(error) = copying.abandon(&mut self.parts)
         {
             tracing::warn!(%error, "cannot remove the unfinished copy; the next start removes it");
         }
@@ -169,22 +206,48 @@ impl Writer {
         }
     }
 
+    /// The finished checkpoint, its tally, and its parts if it has any.
+    fn end_checkpoint(&mut self) -> Option<(CheckpointFile, Tally, Option<SealedParts>)> {
+        match self.copying.take()? {
+            Copying::Checkpoint(copy) => {
+                let (file, tally) = copy.end();
+                Some((file, tally, None))
+            }
+            Copying::Increment(increment) => {
+                let (file, tally) = increment.end(&self.parts);
+                // The core lets no batch pass between the last page and this.
+                let is_current = self.engine.tally() == Some(tally);
+                let sealed = is_current.then(|| self.parts.seal(&file)).flatten()?;
+                Some((file, tally, Some(sealed)))
+            }
+            Copying::Defragmentation(_) => None,
+        }
+    }
+
     /// Completes the copy and reads it back, on a thread of its own.
     pub(super) fn complete_checkpoint(&mut self, applied: LogPosition, took_ms: u64) {
-        let Some(Copying::Checkpoint(copy)) = self.copying.take() else {
-            return;
+        let Some((file, tally, mut parts)) = self.end_checkpoint() else {
+            checkpoint_failed("the storage has changed since it was copied");
+            return self.core.checkpoint_completed(false);
         };
-        let (file, tally) = copy.end();
         let (work, stopping) = (self.work.clone(), Arc::new(AtomicBool::new(false)));
         let stops = stopping.clone();
         let thread = std::thread::Builder::new().name("checkpoint-check".to_owned());
         let thread = thread.spawn(move || {
             lower_priority();
-            let proven = file.prove(&tally, &|| !stops.load(Ordering::Relaxed));
+            let goes_on = || !stops.load(Ordering::Relaxed);
+            let proven = match parts.as_mut().map_or(Ok(()), |parts| parts.prove(&goes_on)) {
+                Ok(()) => file.prove(&tally, &goes_on),
+                Err(error) => {
+                    // If it stays, the next checkpoint or start removes it.
+                    let _left = file.abandon();
+                    Err(error)
+                }
+            };
             if let Some(work) = work.upgrade() {
                 let _stopped = work.send(Work::CheckpointRead);
             }
-            proven
+            (parts, proven)
         });
         match thread {
             Ok(thread) => {
@@ -212,7 +275,10 @@ impl Writer {
             .thread
             .join()
             .map_err(|_panic| "verification panicked".to_owned());
-        let completed = proven.and_then(|proven| {
+        let completed = proven.and_then(|(parts, proven)| {
+            if let Some(parts) = parts {
+                self.parts.proven(parts);
+            }
             proven
                 .and_then(|proven| self.engines.complete_checkpoint(proven, index, term))
                 .map_err(|error| error.to_string())
@@ -251,6 +317,7 @@ impl Writer {
                  backup. Check whether the disk is full"
             );
         }
+        self.parts.clear();
         if let Err(error) = self.engines.remove_checkpoint() {
             tracing::warn!(%error, "cannot remove the checkpoint");
         }

@@ -16,6 +16,7 @@ pub mod checkpoint;
 pub mod copy;
 mod copying;
 pub mod core;
+mod increment;
 mod install;
 mod persist;
 mod scrub;
@@ -171,6 +172,8 @@ impl EngineWriter {
             core,
             epoch: Instant::now(),
             engine: engines.engine(),
+            parts: engines.checkpoint_parts(copying::PART_BYTES),
+            parts_verified: Instant::now(),
             scrubber: Scrubber::spawn(engines.clone())?,
             engines,
             work: work.downgrade(),

@@ -11,7 +11,7 @@ use crate::metrics::COMMIT_SECONDS;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Port, fatal};
-use rusd_storage::engine::{Engine, EngineDir, EngineError, WriteBatch};
+use rusd_storage::engine::{Engine, EngineDir, EngineError, Parts, WriteBatch};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,9 @@ pub(super) struct Writer {
     /// For the thread that reads a checkpoint back.
     pub(super) work: flume::WeakSender<Work>,
     pub(super) copying: Option<Copying>,
+    /// The records of a large checkpoint, and when all of them were last read back.
+    pub(super) parts: Parts,
+    pub(super) parts_verified: Instant,
     /// The checkpoint that is being read back.
     pub(super) proof: Option<Proof>,
     pub(super) persister: Persister,
@@ -146,6 +149,7 @@ impl Writer {
         {
             self.copy_failed(error);
         }
+        self.parts.note(&*self.engine, part)?;
         self.engine.write(part)
     }
 

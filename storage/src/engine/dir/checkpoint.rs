@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use super::name::{Name, Role, list};
-use super::{CheckpointFile, EngineDir, Proven, io_error};
+use super::{CheckpointFile, EngineDir, Proven, io_error, parts};
 use crate::engine::{EngineError, files};
 
 pub(super) const CHECKPOINT: &str = "CHECKPOINT";
@@ -110,6 +110,11 @@ impl EngineDir {
         CheckpointFile::create(&self.base, self.next_name(Role::Checkpoint)?)
     }
 
+    /// A file to become the next checkpoint, whose records are in [`Parts`](super::Parts).
+    pub fn begin_incremental_checkpoint(&self) -> Result<CheckpointFile, EngineError> {
+        CheckpointFile::create_with_parts(&self.base, self.next_name(Role::Checkpoint)?)
+    }
+
     /// Makes a file that was read back, the state with every entry of the log
     /// through `index` and none beyond, the checkpoint in place of the one before.
     pub fn complete_checkpoint(
@@ -139,6 +144,7 @@ impl EngineDir {
                 self.remove_unnamed(&other.text);
             }
         }
+        parts::remove_unlisted(&self.base, Some(&checkpoint.name()));
         Ok(checkpoint)
     }
 
@@ -150,6 +156,7 @@ impl EngineDir {
         if let Some(before) = &before {
             self.remove_unnamed(&before.name());
         }
+        parts::remove_unlisted(&self.base, None);
         Ok(before)
     }
 

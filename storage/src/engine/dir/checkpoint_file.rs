@@ -11,6 +11,8 @@
 //! is made while the engine is written, so a record may come more than once, or be removed again; what the changes come
 //! to in the end is the state.
 //!
+//! Format 2 is the same with another first line. It holds no records of `kv_rev`: those are in [`Parts`](super::Parts).
+//!
 //! Making it and using it takes the memory of one frame. The [`Tally`] at its end says what the engine that is made of
 //! it has to hold, whatever was damaged.
 
@@ -24,10 +26,11 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
 use super::name::Name;
-use super::{check_room, io_error};
+use super::{check_room, io_error, parts};
 use crate::engine::{Engine, EngineError, Op, Tally, WriteBatch, codec, files};
 
 const MAGIC: &[u8] = b"rusd checkpoint format 1\n";
+const MAGIC_WITH_PARTS: &[u8] = b"rusd checkpoint format 2\n";
 
 /// Changes that make a frame. Far more than what the compression looks back at, 32 KiB.
 const FRAME_BYTES: usize = 256 << 10;
@@ -51,10 +54,22 @@ pub struct Proven {
 
 impl CheckpointFile {
     pub(super) fn create(base: &Path, name: Name) -> Result<Self, EngineError> {
+        Self::create_as(base, name, MAGIC)
+    }
+
+    pub(super) fn create_with_parts(base: &Path, name: Name) -> Result<Self, EngineError> {
+        Self::create_as(base, name, MAGIC_WITH_PARTS)
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.name.to_string()
+    }
+
+    fn create_as(base: &Path, name: Name, magic: &[u8]) -> Result<Self, EngineError> {
         let path = base.join(name.to_string());
         let create = || {
             let mut file = files::create(&path)?;
-            match file.write_all(MAGIC) {
+            match file.write_all(magic) {
                 Ok(()) => Ok(file),
                 // A full disk should not get fuller with each try. If it stays, the next open removes it.
                 Err(error) => files::remove_if_there(&path).and(Err(error)),
@@ -199,11 +214,15 @@ pub(super) fn restore(
     done: &mut dyn FnMut(u64),
 ) -> Result<(), EngineError> {
     let file = File::open(path).map_err(|error| io_error(path, "open", &error))?;
-    let expected = read(path, file, &mut |changes| {
+    let apply = &mut |changes: WriteBatch| {
         engine.write(&changes)?;
         done(changes.bytes() as u64);
         Ok(())
-    })?;
+    };
+    let (expected, has_parts) = read(path, file, apply)?;
+    if has_parts {
+        parts::restore(path, apply)?;
+    }
     match engine.tally().filter(|found| *found != expected) {
         None => Ok(()),
         Some(found) => {
@@ -213,16 +232,17 @@ pub(super) fn restore(
     }
 }
 
-/// Reads a checkpoint from its beginning to its end. Returns what its changes have to come to.
+/// Reads a checkpoint from its beginning to its end. Returns what its changes have to come to, and whether it has parts.
 fn read(
     path: &Path,
     file: File,
     visit: &mut dyn FnMut(WriteBatch) -> Result<(), EngineError>,
-) -> Result<Tally, EngineError> {
+) -> Result<(Tally, bool), EngineError> {
     let damaged = |reason: &str| EngineError::rebuild("checkpoint", path, reason);
     let mut file = BufReader::new(file);
     let magic = take(&mut file, MAGIC.len() as u64);
-    if magic.map_err(|error| io_error(path, "read", &error))? != MAGIC {
+    let magic = magic.map_err(|error| io_error(path, "read", &error))?;
+    if magic != MAGIC && magic != MAGIC_WITH_PARTS {
         return Err(damaged("it has no checkpoint header"));
     }
     loop {
@@ -233,8 +253,8 @@ fn read(
                 visit(changes.ok_or_else(|| damaged("a frame cannot be decoded"))?)?;
             }
             Frame::End(tally) => {
-                return Tally::decode(&tally)
-                    .ok_or_else(|| damaged("its last frame cannot be decoded"));
+                let tally = Tally::decode(&tally).ok_or_else(|| damaged("its last frame cannot be decoded"))?;
+                return Ok((tally, magic == MAGIC_WITH_PARTS));
             }
         }
     }

@@ -5,7 +5,8 @@
 //!   <base>/engine-000002-sled/      the live engine
 //!   <base>/engine-000003-redb/      being rewritten, not switched to yet
 //!   <base>/CHECKPOINT               "checkpoint-000005-sled index 81234 term 7\n"
-//!   <base>/checkpoint-000005-sled   a complete state, in one file; see [`Checkpoint`]
+//!   <base>/checkpoint-000005-sled   a complete state; see [`Checkpoint`]
+//!   <base>/checkpoint-parts/        the records of a large checkpoint; see [`Parts`]
 //!   <base>/damaged-000001-sled/     moved aside, for a human to look at
 //! ```
 //!
@@ -24,6 +25,7 @@
 mod checkpoint;
 mod checkpoint_file;
 mod name;
+mod parts;
 mod replacement;
 #[cfg(test)]
 mod tests;
@@ -41,6 +43,7 @@ use super::{Direction, Engine, EngineError, EngineKind, EngineOptions, Tree, fil
 
 pub use self::checkpoint::Checkpoint;
 pub use self::checkpoint_file::{CheckpointFile, Proven};
+pub use self::parts::{Parts, SealedParts};
 pub use self::replacement::Replacement;
 
 const CURRENT: &str = "CURRENT";

@@ -1,0 +1,116 @@
+//! One part of a checkpoint: the records of a range of revisions, and the removals since.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::engine::frames::{FrameReader, FrameWriter, Position, invalid};
+use crate::engine::{Tally, WriteBatch, codec, files};
+
+const FIRST_LINE: &[u8] = b"rusd checkpoint part format 1\n";
+pub(super) const NAME_PREFIX: &str = "part-";
+/// zstd's fastest regular level.
+const LEVEL: i32 = 1;
+
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub number: u64,
+    /// It holds the records from `start` on and below `end`.
+    pub start: Vec<u8>,
+    pub end: Vec<u8>,
+    /// Of the records that remain after all of its changes, `removals` included.
+    pub tally: Tally,
+    /// The bytes of all records that it was ever given.
+    pub loaded_bytes: u64,
+    /// The end of its changes. What follows in the file belongs to no checkpoint.
+    pub position: Position,
+    /// Encoded changes that are not in the file yet.
+    pub removals: Vec<u8>,
+    /// How far the file was synced and read back.
+    pub verified: Option<Position>,
+    /// A list may name it, so its file stays until another checkpoint is complete.
+    pub is_listed: bool,
+}
+
+impl Part {
+    pub(super) fn create(dir: &Path, number: u64, start: &[u8]) -> io::Result<Self> {
+        let file = FrameWriter::create(&dir.join(name(number)), FIRST_LINE)?;
+        Ok(Self {
+            number,
+            start: start.to_vec(),
+            end: start.to_vec(),
+            tally: Tally::default(),
+            loaded_bytes: 0,
+            position: file.position(),
+            removals: Vec::new(),
+            verified: None,
+            is_listed: false,
+        })
+    }
+
+    pub(super) fn path(&self, dir: &Path) -> PathBuf {
+        dir.join(name(self.number))
+    }
+
+    /// Appends encoded changes as one frame.
+    pub(super) fn append(&mut self, dir: &Path, changes: &[u8]) -> io::Result<()> {
+        let mut file = FrameWriter::resume(&self.path(dir), self.position)?;
+        file.write(&zstd::bulk::compress(changes, LEVEL)?)?;
+        self.position = file.position();
+        Ok(())
+    }
+
+    pub(super) fn write_removals(&mut self, dir: &Path) -> io::Result<()> {
+        match std::mem::take(&mut self.removals) {
+            removals if removals.is_empty() => Ok(()),
+            removals => self.append(dir, &removals),
+        }
+    }
+
+    /// Syncs the file, so that the next read asks the disk.
+    pub(super) fn sync(&self, dir: &Path) -> io::Result<()> {
+        let file = File::open(self.path(dir))?;
+        files::sync(&file)?;
+        files::forget_cached(&file)
+    }
+
+    /// Reads its changes after `from`, or all of them.
+    pub(super) fn read(&self, dir: &Path, from: Option<Position>) -> io::Result<PartReader> {
+        let mut frames = FrameReader::open(&self.path(dir), FIRST_LINE)?;
+        if let Some(from) = from {
+            frames.seek(from)?;
+        }
+        Ok(PartReader {
+            frames,
+            frame: Vec::new(),
+            end: self.position,
+        })
+    }
+}
+
+pub(super) fn name(number: u64) -> String {
+    format!("{NAME_PREFIX}{number:06}")
+}
+
+pub(super) struct PartReader {
+    frames: FrameReader,
+    frame: Vec<u8>,
+    end: Position,
+}
+
+impl PartReader {
+    /// The changes of the next frame.
+    pub(super) fn next(&mut self) -> io::Result<Option<WriteBatch>> {
+        let position = self.frames.position();
+        if position == self.end {
+            return Ok(None);
+        }
+        if position.bytes >= self.end.bytes || !self.frames.next(&mut self.frame)? {
+            return Err(invalid("it is not the part that the checkpoint lists"));
+        }
+        let changes = zstd::decode_all(&self.frame[..]).ok();
+        let changes = changes.and_then(|changes| codec::decode(changes.into()));
+        let malformed = || invalid("a frame is malformed");
+        changes.map(Some).ok_or_else(malformed)
+    }
+}
