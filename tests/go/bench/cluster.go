@@ -144,6 +144,11 @@ func (c *cluster) sizes() error {
 // join adds an empty member, says how long it takes from its start until it
 // answers a linearizable read, and removes it again.
 func (c *cluster) join() (time.Duration, error) {
+	return c.joinThen(func(*harness.Member) error { return nil })
+}
+
+// joinThen is join with a look at the member while it serves.
+func (c *cluster) joinThen(look func(*harness.Member) error) (time.Duration, error) {
 	leader, err := c.Leader()
 	if err != nil {
 		return 0, err
@@ -176,6 +181,9 @@ func (c *cluster) join() (time.Duration, error) {
 		return 0, fmt.Errorf("%w\n%s", err, m.LogTail(20))
 	}
 	took := time.Since(began)
+	if err := look(m); err != nil {
+		return 0, err
+	}
 	return took, harness.Until(harness.Patience, func() error {
 		_, err := calls.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: added.Member.ID})
 		return err

@@ -19,21 +19,20 @@ import (
 // scaleSettings are the sizes of `bench scale`.
 type scaleSettings struct {
 	largeKeys, largeValue, joinKeys int
+	churnKeys                       int
+	diskPerData                     float64
 	sizes                           []int
 	value, leaseKeys                int
 	duration                        time.Duration
 	dir                             string
 }
 
-// diskPerData is how many times its data a server may need on disk: engine, log, two checkpoints and a saved snapshot.
-const diskPerData = 5
-
 // diskNeeded is the most disk space in use at one time. One server runs at a time, except for a join.
 func (s *scaleSettings) diskNeeded() int64 {
 	const recordOverhead, logSegments = 100, 256 << 20
 	data := func(keys, value int) int64 { return int64(keys) * int64(value+recordOverhead) }
 	smallKeys := slices.Max(append([]int{s.leaseKeys}, s.sizes...))
-	return logSegments + diskPerData*max(data(s.largeKeys, s.largeValue), 2*data(s.joinKeys, s.largeValue), data(smallKeys, s.value))
+	return logSegments + int64(s.diskPerData*float64(max(data(max(s.largeKeys, s.joinKeys), s.largeValue), data(smallKeys, s.value))))
 }
 
 func checkFreeDisk(dir string, needed int64) error {
@@ -55,6 +54,8 @@ func scale(args []string) error {
 	fs.IntVar(&s.largeKeys, "large-keys", 2_500_000, "keys of the table of large values; 0 leaves them out")
 	fs.IntVar(&s.largeValue, "large-value", 4000, "bytes of a large value")
 	fs.IntVar(&s.joinKeys, "join-keys", 500_000, "keys with large values when a member joins; 0 leaves that out")
+	fs.IntVar(&s.churnKeys, "churn-keys", 0, "before a member joins: overwrite so many keys, compact, kill and restart")
+	fs.Float64Var(&s.diskPerData, "disk-per-data", 4, "refuse to start with less free disk space than so many times the data")
 	sizes := fs.String("sizes", "1000000,10000000", "numbers of keys of the table of small values, and of the chart")
 	fs.IntVar(&s.value, "value", 256, "bytes of a small value")
 	fs.IntVar(&s.leaseKeys, "lease-keys", 1_000_000, "keys of the lease that is revoked; 0 leaves that out")

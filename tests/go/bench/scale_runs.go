@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,6 +22,7 @@ const scalePatience = 30 * time.Minute
 // scaleRun is one server with one data set.
 type scaleRun struct {
 	*scaleSettings
+	sub  subject
 	srv  *harness.Server
 	keys int
 	// note records a figure of this server and size.
@@ -32,8 +35,8 @@ func (r *scaleResults) measure(sub subject) error {
 	var errs []error
 	run := func(table string, keys, value int, lease int64, steps ...func(*scaleRun) error) {
 		if keys > 0 {
-			run := &scaleRun{scaleSettings: s, keys: keys, note: r.noting(table, sub.name, keys)}
-			if err := run.on(sub, value, lease, steps); err != nil {
+			run := &scaleRun{scaleSettings: s, sub: sub, keys: keys, note: r.noting(table, sub.name, keys)}
+			if err := run.on(value, lease, steps); err != nil {
 				errs = append(errs, fmt.Errorf("%d keys of %d bytes: %w", keys, value, err))
 			}
 		}
@@ -52,8 +55,8 @@ func (r *scaleResults) measure(sub subject) error {
 // scaleLease is the ID of the lease that is revoked.
 const scaleLease = 1
 
-func (r *scaleRun) on(sub subject, value int, lease int64, steps []func(*scaleRun) error) (err error) {
-	if _, r.srv, err = startTime(sub, ""); err != nil {
+func (r *scaleRun) on(value int, lease int64, steps []func(*scaleRun) error) (err error) {
+	if _, r.srv, err = startTime(r.sub, ""); err != nil {
 		return err
 	}
 	defer r.srv.Close()
@@ -65,7 +68,7 @@ func (r *scaleRun) on(sub subject, value int, lease int64, steps []func(*scaleRu
 			return err
 		}
 	}
-	if err := fillHalfRandom(r.srv.Addr, r.keys, value, lease); err != nil {
+	if err := r.fill(r.keys, value, lease, "fill"); err != nil {
 		return err
 	}
 	for _, step := range steps {
@@ -87,23 +90,46 @@ func (r *scaleRun) call(do func(context.Context, pb.KVClient, pb.LeaseClient) er
 	return do(ctx, pb.NewKVClient(conn), pb.NewLeaseClient(conn))
 }
 
-// fillHalfRandom puts keys [0, n) with values of which half is their own.
-func fillHalfRandom(addr string, n, size int, lease int64) error {
-	var counter atomic.Int64
-	l := load{addr: addr, clients: 256, duration: 24 * time.Hour, count: int64(n), make: func(int) operation {
-		t := newTemplate(&pb.PutRequest{Key: key(marker), Value: value(size), Lease: lease})
-		end := len(t.body)
-		if lease != 0 {
-			// The tag and the one byte of scaleLease follow the value.
-			end -= 2
+// fill puts keys [0, n), and records the most disk space that the server used meanwhile.
+func (r *scaleRun) fill(n, size int, lease int64, row string) error {
+	var stop atomic.Bool
+	var peak int64
+	sampled := async(func() error {
+		for ; !stop.Load(); time.Sleep(time.Second) {
+			// A walk fails if the server removes a file meanwhile. The next sample counts then.
+			bytes, _ := harness.DiskUse(r.srv.DataDir())
+			peak = max(peak, bytes)
 		}
-		return &fill{t, t.body[end-size/2 : end], &counter}
-	}}
-	res, err := l.run()
-	if err == nil && res.errors > 0 {
-		err = fmt.Errorf("%d puts failed, the first with %s", res.errors, res.first)
+		return nil
+	})
+	began := time.Now()
+	err := fillHalfRandom(r.srv.Addr, n, size, lease)
+	took := time.Since(began)
+	stop.Store(true)
+	if err = errors.Join(err, <-sampled); err == nil {
+		r.note(row+": keys a second", float64(n)/took.Seconds())
+		r.note(row+": peak disk, GB", float64(peak)/1e9)
 	}
 	return err
+}
+
+// churn overwrites the first keys four times, and compacts after each time.
+func (r *scaleRun) churn() error {
+	for range 4 {
+		if err := r.fill(min(r.churnKeys/4, r.keys), r.largeValue, 0, "overwrite"); err != nil {
+			return err
+		}
+		if err := r.call(func(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+			res, err := kv.Range(ctx, &pb.RangeRequest{Key: key(0)})
+			if err == nil {
+				_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: res.Header.Revision})
+			}
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *scaleRun) disk() error {
@@ -155,9 +181,22 @@ func (r *scaleRun) gets() error {
 
 func (r *scaleRun) snapshot() error {
 	file := filepath.Join(r.srv.Dir, "snapshot.db")
-	took, _, err := runTool(harness.EtcdctlBin(), "--endpoints", r.srv.Addr, "snapshot", "save", file)
-	if err == nil {
-		r.note("snapshot save, s", took.Seconds())
+	took, err := save(r.srv, file)
+	if err != nil {
+		return err
+	}
+	r.note("snapshot save, s", took.Seconds())
+	r.srv.Kill()
+	if err := os.RemoveAll(r.srv.DataDir()); err != nil {
+		return err
+	}
+	tool, args := harness.EtcdutlBin(), []string{"snapshot", "restore", file, "--data-dir", r.srv.DataDir()}
+	if engine, isRusd := strings.CutPrefix(r.sub.name, "rusd "); isRusd {
+		tool, args = harness.RusdutlBin(), append(args, "--storage-engine", engine)
+	}
+	syscall.Sync()
+	if took, _, err = runTool(tool, args...); err == nil {
+		r.note("snapshot restore, s", took.Seconds())
 	}
 	return err
 }
@@ -169,12 +208,27 @@ func (s *scaleSettings) join(sub subject, note func(string, float64)) error {
 		return err
 	}
 	defer members.Close()
-	if err := fillHalfRandom(members.Members[0].Addr, s.joinKeys, s.largeValue, 0); err != nil {
+	r := &scaleRun{scaleSettings: s, sub: sub, srv: members.Members[0].Server, keys: s.joinKeys, note: note}
+	if err := r.fill(r.keys, s.largeValue, 0, "fill"); err != nil {
 		return err
 	}
-	took, err := (&cluster{Cluster: members, kind: kind}).join()
+	if s.churnKeys > 0 {
+		for _, step := range []func() error{r.churn, r.disk, r.restart, r.gets, r.memory} {
+			if err := step(); err != nil {
+				return err
+			}
+		}
+	}
+	var disk int64
+	took, err := (&cluster{Cluster: members, kind: kind}).joinThen(func(m *harness.Member) error {
+		return harness.Until(harness.Patience, func() (err error) {
+			disk, err = harness.DiskUse(m.DataDir())
+			return err
+		})
+	})
 	if took > 0 {
 		note("a new member serves, s", took.Seconds())
+		note("disk of the new member, GB", float64(disk)/1e9)
 	}
 	return err
 }
