@@ -33,7 +33,8 @@ function fakeSource(keys, readable) {
 async function listAll(source, prefix) {
   const all = [];
   for (let from = ""; from !== null;) {
-    const { children, next } = await listChildren(source, prefix, from);
+    const { children, next, counted } = await listChildren(source, prefix, from);
+    await counted;
     all.push(...children);
     from = next;
   }

@@ -8,6 +8,12 @@ import { clip, keySpan, prefixSpan, toRequest } from "../lib/spans.js";
 /** @import { Range } from "./types.js" */
 /** @typedef {{path: Bytes, isFolder: boolean, count: number}} Child */
 /** @typedef {{readable: Span[], range: (request: object) => Promise<Range>}} Source */
+/**
+ * @typedef {object} Batch
+ * @property {Child[]} children
+ * @property {Bytes | null} next Where the next batch starts, or null after the last.
+ * @property {Promise<unknown>} [counted] The last child's count is right once this has resolved.
+ */
 
 const BATCH = 128;
 
@@ -33,8 +39,8 @@ export async function countKeys({ readable, range }, span) {
 }
 
 /**
- * Reads one batch of children, starting at `from`. `next` is null after the last batch.
- * @type {(source: Source, prefix: Bytes, from: Bytes) => Promise<{children: Child[], next: Bytes | null}>}
+ * Reads one batch of children, starting at `from`.
+ * @type {(source: Source, prefix: Bytes, from: Bytes) => Promise<Batch>}
  */
 export async function listChildren(source, prefix, from) {
   const whole = prefixSpan(prefix);
@@ -56,6 +62,8 @@ export async function listChildren(source, prefix, from) {
 
   // The last folder may continue after this batch, or in another readable span.
   const tail = last.isFolder ? prefixSpan(last.path) : keySpan(last.path);
-  if (last.isFolder) last.count = await countKeys(source, tail);
-  return { children, next: rest(more || tail.end > span.end ? tail.end : span.end)[0]?.start ?? null };
+  const counted = last.isFolder ? countKeys(source, tail).then((count) => (last.count = count)) : undefined;
+  // A caller that has given up the batch does not look at this.
+  counted?.catch(() => {});
+  return { children, counted, next: rest(more || tail.end > span.end ? tail.end : span.end)[0]?.start ?? null };
 }

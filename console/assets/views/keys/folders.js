@@ -3,7 +3,7 @@
 import { childOf, countKeys, listChildren } from "../../client/listing.js";
 import { keySpan, prefixSpan } from "../../lib/spans.js";
 
-/** @import { Child, Source } from "../../client/listing.js" */
+/** @import { Batch, Child, Source } from "../../client/listing.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
 /**
  * @typedef {object} Contents
@@ -42,8 +42,15 @@ export class Folders {
     const contents = (folder.contents ??= { children: [], next: "" });
     const goal = contents.children.length + PAGE;
     const read = async () => {
-      while (contents.next !== null && contents.children.length < goal) {
-        const { children, next } = await listChildren(this.source, folder.path, contents.next);
+      /** @type {(from: Bytes | null, had: number) => Promise<Batch> | null} */
+      const ask = (from, had) => (from !== null && had < goal ? listChildren(this.source, folder.path, from) : null);
+      for (let batch = ask(contents.next, contents.children.length); batch;) {
+        /** @type {Batch} */
+        const { children, next, counted } = await batch;
+        // The next batch is read while the last folder is counted. If the count fails, that is the error to show.
+        batch = ask(next, contents.children.length + children.length);
+        batch?.catch(() => {});
+        await counted;
         for (const child of children) {
           const { pinned } = contents;
           if (isSame(pinned, child)) contents.pinned = undefined;
