@@ -1,7 +1,8 @@
 //! An image of a pinned state, as a stream.
 //!
-//! The state is read twice, so that it takes neither memory nor a file: the first pass throws its pages away and learns
-//! what the beginning of the image has to say of them.
+//! It takes neither memory nor a file, but the beginning of the image has to say where the last page is. By default the
+//! state is read twice, and the first pass only learns that. [In one pass](Export::in_one_pass), pages are reserved by
+//! the state's size instead.
 
 use bytes::Bytes;
 use rusd_bbolt::{Head, Writer};
@@ -18,12 +19,25 @@ pub struct Export {
     snapshot: Snapshot,
     roster: Roster,
     has_policies: bool,
-    /// Known after the first pass.
+    /// Known before the first byte.
     head: Option<Head>,
     hash_kv: Option<u32>,
     /// None after the last piece, and after an error.
-    pass: Option<Pass>,
+    stage: Option<Stage>,
+    is_one_pass: bool,
 }
+
+enum Stage {
+    /// Only in one pass: the small buckets come first.
+    Reserving,
+    Records(Pass),
+    /// Only in one pass: the reserved pages that are left over.
+    Padding(Writer),
+}
+
+/// The key of a record in an image is this much longer than in an engine, and at most this long.
+const KEY_GROWTH_BYTES: u64 = 4;
+const KEY_BYTES_MAX: u8 = 18;
 
 struct Pass {
     writer: Writer,
@@ -31,10 +45,10 @@ struct Pass {
 }
 
 impl Pass {
-    fn new() -> Self {
+    fn new(writer: Writer) -> Self {
         let (key, _) = Tree::KvRev.range();
         Self {
-            writer: Writer::default(),
+            writer,
             cursor: Cursor { key, hash: None },
         }
     }
@@ -49,8 +63,17 @@ impl Export {
             has_policies: true,
             head: None,
             hash_kv: None,
-            pass: Some(Pass::new()),
+            stage: Some(Stage::Records(Pass::new(Writer::default()))),
+            is_one_pass: false,
         })
+    }
+
+    /// Reads the state once. The image then has free pages: up to 3%, and the space of the records that a compaction
+    /// under way has yet to remove. Call it before the first piece.
+    #[must_use]
+    pub fn in_one_pass(mut self) -> Self {
+        (self.stage, self.is_one_pass) = (Some(Stage::Reserving), true);
+        self
     }
 
     /// For etcd of this version instead, as `3.5.0`. Quotas and limits are left out.
@@ -86,7 +109,7 @@ impl Export {
         self.head.map(Head::file_bytes)
     }
 
-    /// The HashKV of the state. It is known when [`total_bytes`](Self::total_bytes) is.
+    /// The HashKV of the state. It is known after the first pass.
     pub fn hash_kv(&self) -> Option<u32> {
         self.hash_kv
     }
@@ -105,12 +128,20 @@ impl Export {
             return self.end_pass(writer);
         }
         let (pages, cursor) = (writer.take(), page.next);
-        self.pass = Some(Pass { writer, cursor });
+        self.stage = Some(Stage::Records(Pass { writer, cursor }));
         Ok(self.head.map_or_else(Bytes::new, |_| pages.into()))
     }
 
-    fn end_pass(&mut self, mut writer: Writer) -> Result<Bytes, BackupError> {
-        writer.end_bucket(schema::KEY.as_bytes())?;
+    fn reserve(&mut self) -> Result<Bytes, BackupError> {
+        let (mut writer, sizes) = (Writer::default(), self.snapshot.sizes());
+        self.write_small_buckets(&mut writer)?;
+        let bytes = sizes.logical_bytes + sizes.records * KEY_GROWTH_BYTES;
+        let head = writer.reserve(sizes.records, bytes, KEY_BYTES_MAX);
+        (self.head, self.stage) = (Some(head), Some(Stage::Records(Pass::new(writer))));
+        Ok(head.encode().into())
+    }
+
+    fn write_small_buckets(&self, writer: &mut Writer) -> Result<(), BackupError> {
         let mut buckets = schema::small_buckets(&self.snapshot, &self.roster);
         buckets.retain(|name, _| self.has_policies || *name != schema::RUSD);
         for (name, records) in buckets {
@@ -119,10 +150,27 @@ impl Export {
             }
             writer.end_bucket(name.as_bytes())?;
         }
+        Ok(())
+    }
+
+    fn end_pass(&mut self, mut writer: Writer) -> Result<Bytes, BackupError> {
+        writer.end_bucket(schema::KEY.as_bytes())?;
+        if !self.is_one_pass {
+            self.write_small_buckets(&mut writer)?;
+        }
+        self.finish(writer)
+    }
+
+    fn finish(&mut self, mut writer: Writer) -> Result<Bytes, BackupError> {
+        if writer.pad(STEP_BYTES) {
+            let pages = writer.take();
+            self.stage = Some(Stage::Padding(writer));
+            return Ok(pages.into());
+        }
         let (head, pages) = writer.finish()?;
         match self.head.replace(head) {
             None => {
-                self.pass = Some(Pass::new());
+                self.stage = Some(Stage::Records(Pass::new(Writer::default())));
                 Ok(head.encode().into())
             }
             Some(sent) if sent == head => Ok(pages.into()),
@@ -135,7 +183,10 @@ impl Iterator for Export {
     type Item = Result<Bytes, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let pass = self.pass.take()?;
-        Some(self.step(pass))
+        Some(match self.stage.take()? {
+            Stage::Reserving => self.reserve(),
+            Stage::Records(pass) => self.step(pass),
+            Stage::Padding(writer) => self.finish(writer),
+        })
     }
 }

@@ -15,6 +15,8 @@ pub const FREE_LIST: u16 = 0x10;
 pub const IS_BUCKET: u32 = 1;
 /// The first page behind the metas, and where the writer puts the free list.
 pub const FIRST_PAGE: u64 = 2;
+/// In place of the free list's page: every page that no bucket reaches is free. etcd's own files are so.
+pub const NO_FREE_LIST: u64 = u64::MAX;
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
@@ -61,6 +63,7 @@ impl Header {
 pub struct Meta {
     pub page_bytes: u32,
     pub root: u64,
+    pub free_list: u64,
     pub pages: u64,
     pub transaction: u64,
 }
@@ -72,6 +75,7 @@ impl Meta {
         let meta = Self {
             page_bytes: u32_at(body, 8)?,
             root: u64_at(body, 16)?,
+            free_list: u64_at(body, 32)?,
             pages: u64_at(body, 40)?,
             transaction: u64_at(body, 48)?,
         };
@@ -88,7 +92,7 @@ impl Meta {
         for word in [MAGIC, VERSION, self.page_bytes, 0] {
             out.extend(word.to_le_bytes());
         }
-        for word in [self.root, 0, FIRST_PAGE, self.pages, self.transaction] {
+        for word in [self.root, 0, self.free_list, self.pages, self.transaction] {
             out.extend(word.to_le_bytes());
         }
         out.extend(fnv_1a(&out[start..]).to_le_bytes());

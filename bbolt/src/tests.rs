@@ -65,6 +65,26 @@ fn values_of_half_a_page_waste_little() {
 }
 
 #[test]
+fn reserved_pages_suffice_and_few_stay_free() {
+    let sizes = (0..4200).step_by(97).chain([4046, 4047, 70_000]);
+    let cases =
+        sizes.flat_map(|size| [0, 1, 2, 2_000_000 / (size + 33)].map(|count| (count, size)));
+    for (count, size) in cases {
+        let (mut writer, records) = (Writer::default(), records(count, 17, size));
+        writer.end_bucket(b"empty").unwrap();
+        let head = writer.reserve(count as u64, (count * (17 + size)) as u64, 18);
+        for (key, value) in &records {
+            writer.put(key, value).unwrap();
+        }
+        writer.end_bucket(b"full").unwrap();
+        let (found, pages) = writer.finish().unwrap();
+        assert_eq!(found, head, "{count} of {size}");
+        assert!(pages.len() <= count * (33 + size) * 103 / 100 + 6 * 4096);
+        assert!(read([head.encode(), pages].concat()).unwrap() == records);
+    }
+}
+
+#[test]
 fn what_bbolt_cannot_hold_is_refused() {
     let mut writer = Writer::default();
     assert_eq!(writer.put(b"", b""), Err(WriteError::Order));

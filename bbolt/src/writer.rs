@@ -1,7 +1,8 @@
 //! Writing a file from sorted keys: bottom up, each page once, in the order of the file.
 //!
 //! Only the beginning of the file is known last, as it names the root. Who cannot seek writes the same keys twice: once
-//! to learn the [`Head`], and once for the pages behind it.
+//! to learn the [`Head`], and once for the pages behind it. Or it [reserves](Writer::reserve) pages for the last bucket,
+//! which fixes the root's place. The pages that the bucket leaves over are free.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,10 @@ const KEY_BYTES_MAX: usize = 32 << 10;
 const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 /// bbolt panics when it deletes below a branch with fewer.
 const CHILDREN_MIN: usize = 2;
+/// A leaf overflows rather than leave more than one in so many bytes empty: values of 2 KiB would double the file.
+const SLACK_DIVISOR: usize = 8;
+/// The same within reserved pages, of which this bounds the number.
+const RESERVED_SLACK_DIVISOR: usize = 64;
 
 /// What no file can hold.
 #[derive(Debug, Error, PartialEq, Eq)]
@@ -33,6 +38,7 @@ pub enum WriteError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     root: u64,
+    free_list: u64,
     pages: u64,
 }
 
@@ -44,7 +50,11 @@ impl Head {
 
     /// What comes before all that was [taken](Writer::take).
     pub fn encode(self) -> Vec<u8> {
-        let Self { root, pages } = self;
+        let Self {
+            root,
+            free_list,
+            pages,
+        } = self;
         let mut out = Vec::new();
         for (kind, number) in [page::META, page::META, page::FREE_LIST]
             .into_iter()
@@ -60,6 +70,7 @@ impl Head {
                 Meta {
                     page_bytes: PAGE_BYTES as u32,
                     root,
+                    free_list,
                     pages,
                     transaction: number,
                 }
@@ -102,6 +113,7 @@ pub struct Writer {
     /// The open branch of each level, from the lowest up.
     branches: Vec<Vec<Child>>,
     roots: BTreeMap<Vec<u8>, u64>,
+    reserved: Option<Head>,
 }
 
 impl Writer {
@@ -113,10 +125,13 @@ impl Writer {
         if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err(WriteError::TooLarge(key.len(), value.len()));
         }
-        // A leaf overflows rather than stay more than an eighth empty: values of 2 KiB would double the file.
         let used = self.leaf_bytes();
         let room = used.next_multiple_of(PAGE_BYTES);
-        if used + ELEMENT_BYTES + key.len() + value.len() > room && room - used <= room / 8 {
+        let slack_max = room
+            / self
+                .reserved
+                .map_or(SLACK_DIVISOR, |_| RESERVED_SLACK_DIVISOR);
+        if used + ELEMENT_BYTES + key.len() + value.len() > room && room - used <= slack_max {
             self.write_leaf();
         }
         key.clone_into(&mut self.last_key);
@@ -135,6 +150,37 @@ impl Writer {
         }
     }
 
+    /// Reserves pages for one more bucket, and returns the head that [`finish`](Self::finish) will return if the bucket
+    /// stays within these bounds. `bytes` counts its keys and values. With short keys, up to 3% of the pages stay free.
+    /// The names of all buckets must fit one page.
+    pub fn reserve(&mut self, records: u64, bytes: u64, key_bytes_max: u8) -> Head {
+        let leaf_bytes_min = PAGE_BYTES - PAGE_BYTES / RESERVED_SLACK_DIVISOR - HEADER_BYTES;
+        let children = (PAGE_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + usize::from(key_bytes_max));
+        // The last page of each level may be nearly empty.
+        let mut level = (bytes + records * ELEMENT_BYTES as u64) / leaf_bytes_min as u64 + 2;
+        let mut root = HEAD_PAGES + self.pages + level;
+        while level > 1 {
+            level = level / (children - CHILDREN_MIN) as u64 + 1;
+            root += level;
+        }
+        *self.reserved.insert(Head {
+            root,
+            free_list: page::NO_FREE_LIST,
+            pages: root + 1,
+        })
+    }
+
+    /// Adds up to `bytes_max` of the reserved pages that the last bucket has left over. False if there are no more.
+    pub fn pad(&mut self, bytes_max: usize) -> bool {
+        let root = self.reserved.map_or(0, |head| head.root);
+        let left = root.saturating_sub(HEAD_PAGES + self.pages);
+        let pages = left.min(bytes_max.div_ceil(PAGE_BYTES) as u64);
+        self.pages += pages;
+        self.out
+            .resize(self.out.len() + pages as usize * PAGE_BYTES, 0);
+        pages < left
+    }
+
     /// The pages that were completed since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         let next = Vec::with_capacity(self.out.len());
@@ -144,13 +190,24 @@ impl Writer {
     /// The beginning of the file, and its last pages. End the last bucket first.
     pub fn finish(mut self) -> Result<(Head, Vec<u8>), WriteError> {
         debug_assert!(self.lengths.is_empty(), "keys without a bucket");
+        self.pad(usize::MAX);
         self.flags = page::IS_BUCKET;
         for (name, root) in std::mem::take(&mut self.roots) {
             self.put(&name, [root.to_le_bytes(), [0; 8]].as_flattened())?;
         }
         let root = self.end_tree();
         let pages = HEAD_PAGES + self.pages;
-        Ok((Head { root, pages }, self.out))
+        let free_list = self
+            .reserved
+            .map_or(page::FIRST_PAGE, |head| head.free_list);
+        Ok((
+            Head {
+                root,
+                free_list,
+                pages,
+            },
+            self.out,
+        ))
     }
 
     fn leaf_bytes(&self) -> usize {

@@ -86,7 +86,8 @@ impl Maintenance<'_> {
         let (reply, pin) = Reply::channel();
         self.pin().tell(PinState { reply }).map_err(refused)?;
         let pin = self.consensus().at_length(unfailing(pin), || true).await?;
-        Export::new(pin.into_snapshot()).map_err(failed)
+        let export = Export::new(pin.into_snapshot()).map_err(failed)?;
+        Ok(export.in_one_pass())
     }
 
     /// Returns the message that is to follow it.
