@@ -69,6 +69,7 @@ const ROOMS: &[Room] = &[
             "thiserror",
             "tracing",
             "twox-hash",
+            "zstd",
         ],
         ours_for_tests: &["rusd-kit"],
     },

@@ -252,7 +252,8 @@ impl Parts {
     }
 
     /// Makes gaps of the parts of which a quarter is removed, the emptiest first, until `bytes_max` of records are in
-    /// those gaps. It stops earlier if the disk has no room to copy them and `other_bytes` more.
+    /// those gaps. Parts of which half is removed become gaps beyond that too. It stops earlier if the disk has no room
+    /// to copy them and `other_bytes` more.
     pub fn discard_sparse(&mut self, bytes_max: u64, other_bytes: u64) {
         let percent =
             |part: &Part| u128::from(part.tally.bytes) * 100 / u128::from(part.loaded_bytes.max(1));
@@ -260,12 +261,13 @@ impl Parts {
         let mut sparse: Vec<_> = sparse.map(|part| (percent(part), part.number)).collect();
         sparse.sort_unstable();
         let mut bytes = 0;
-        for (_, number) in sparse {
+        for (percent, number) in sparse {
             let Some(at) = self.parts.iter().position(|part| part.number == number) else {
                 continue;
             };
             let more = bytes + self.parts[at].tally.bytes;
-            if bytes >= bytes_max || check_room(&self.dir, more + other_bytes).is_err() {
+            let is_enough = bytes >= bytes_max && percent > 50;
+            if is_enough || check_room(&self.dir, more + other_bytes).is_err() {
                 return;
             }
             self.discard(at);
