@@ -50,10 +50,8 @@ for directory in /etc /usr /var; do
 done
 dpkg --no-triggers --path-include='*' --install "$deb"
 says_nothing systemd-analyze verify --man=no --recursive-errors=no rusd.service
-# The unit's filter lets io_uring through. One that does not must answer, so that the engine store does without.
+# A call that the unit's filter forbids must fail, and not kill the process.
 grep -qx 'SystemCallErrorNumber=EPERM' /lib/systemd/system/rusd.service
-allowed="$(systemd-analyze syscall-filter "$(grep -oP '^SystemCallFilter=\K.*' /lib/systemd/system/rusd.service)")"
-[[ $allowed == *@aio* && $(systemd-analyze syscall-filter @aio) == *io_uring_enter*io_uring_register*io_uring_setup* ]]
 for program in rusd rusdutl rusdctl; do
     zcat /usr/share/man/man1/$program.1.gz | says_nothing groff -man -ww -z
     bash -n /usr/share/bash-completion/completions/$program

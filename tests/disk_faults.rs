@@ -34,11 +34,7 @@ struct Trial {
 
 impl Trial {
     fn new(library: &Path, engine: &'static str) -> Self {
-        let directory = match engine {
-            // The library does not see into an io_uring. On tmpfs the same writes and syncs are calls.
-            "store" => tempfile::tempdir_in("/dev/shm").unwrap(),
-            _ => tempfile::tempdir().unwrap(),
-        };
+        let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("calls"), [0; 8]).unwrap();
         Self {
             directory,

@@ -6,8 +6,11 @@
 use std::fs;
 use std::path::Path;
 
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
 use rusd_storage::engine::{
-    EngineDir, EngineError, EngineKind, EngineOptions, Replacement, Tally, Tree, WriteBatch,
+    Direction, EngineDir, EngineError, EngineKind, EngineOptions, Replacement, Tally, Tree,
+    WriteBatch,
 };
 
 fn options(kind: EngineKind) -> EngineOptions {
@@ -366,4 +369,68 @@ fn an_engine_of_the_format_before_is_counted_once_and_becomes_one_of_this() {
             assert_eq!(mark, format!("rusd engine {kind} format 3\n"));
         }
     }
+}
+
+/// The file of a `store` engine with 10 MB, as it was before more was written, and the engine's tally then.
+fn pinned_file() -> (Vec<u8>, Tally) {
+    let base = tempfile::tempdir().unwrap();
+    let dir = EngineDir::open(base.path(), &EngineOptions::new(EngineKind::Store)).unwrap();
+    let (engine, mut random) = (dir.engine(), StdRng::seed_from_u64(1));
+    let mut write = |count: u32| {
+        for n in 0..count {
+            let (mut value, mut batch) = (vec![0; 5000], WriteBatch::new());
+            random.fill_bytes(&mut value);
+            batch.put(Tree::Lease.key(&n.to_be_bytes()), value);
+            engine.write(&batch).unwrap();
+        }
+    };
+    write(10);
+    assert!(engine.file_image().unwrap().is_none());
+    write(2000);
+    let (image, tally) = (engine.file_image().unwrap().unwrap(), engine.tally());
+    write(2000);
+    engine.persist().unwrap();
+    let mut file = Vec::new();
+    while (file.len() as u64) < image.bytes() {
+        file.extend(image.read(file.len() as u64, 1 << 20).unwrap());
+    }
+    (file, tally.unwrap())
+}
+
+#[test]
+fn an_imported_file_is_the_pinned_state_or_is_refused_and_removed() {
+    let ((file, tally), base) = (pinned_file(), tempfile::tempdir().unwrap());
+    let dir = EngineDir::open(base.path(), &EngineOptions::new(EngineKind::Store)).unwrap();
+    let entries = || std::fs::read_dir(base.path()).unwrap().count();
+    let (format, before) = (EngineKind::Store.file_format().unwrap(), entries());
+    let import = |file: &[u8]| {
+        let mut import = dir.begin_import(format, file.len() as u64)?;
+        import.write(file)?;
+        import.finish()
+    };
+    let mut flipped = file.clone();
+    flipped[5 << 20..6 << 20]
+        .chunks_mut(4096)
+        .for_each(|page| page[50] ^= 1);
+    for damaged in [&flipped[..], &file[..file.len() - 4096], &file[8192..]] {
+        assert!(import(damaged).err().unwrap().is_rebuild());
+    }
+    assert!(dir.begin_import("store 9.9", 0).is_err());
+    let full = dir.begin_import(format, 1 << 60).err().unwrap();
+    assert!(matches!(full, EngineError::Full { .. }), "{full}");
+    assert_eq!(entries(), before);
+
+    dir.switch(import(&file).unwrap())
+        .unwrap()
+        .destroy()
+        .unwrap();
+    let mut found = Tally::default();
+    let visit = &mut |key: &[u8], value: &[u8]| {
+        found.add(key, value);
+        std::ops::ControlFlow::Continue(())
+    };
+    dir.engine()
+        .scan(b"", &[0xff], Direction::Forward, visit)
+        .unwrap();
+    assert_eq!((found, dir.engine().tally()), (tally, Some(tally)));
 }

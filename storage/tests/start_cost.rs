@@ -68,8 +68,7 @@ fn start(dir: &Path, kind: EngineKind, keys: u64, open: Open) -> u64 {
 fn a_start_reads_the_index_and_not_the_values() {
     for kind in [EngineKind::Redb, EngineKind::Store] {
         let [small, large] = [SMALL, LARGE].map(|keys| {
-            // On tmpfs `store` uses no io_uring, whose reads the kernel does not count.
-            let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+            let dir = tempfile::tempdir().unwrap();
             fill(dir.path(), kind, keys);
             let indexed = start(dir.path(), kind, keys, MvccStore::open_indexed);
             if keys == SMALL {

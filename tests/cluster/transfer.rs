@@ -162,31 +162,65 @@ async fn o_09_w_20_v_17_clients_of_a_member_stay_while_its_state_is_replaced() {
     assert!(!store.join("CHECKPOINT").exists());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn pp_84_a_transfer_goes_on_where_the_network_broke() {
-    let (mut cluster, member, mut client) = start().await;
+/// A follower misses so many MiB, and its transfer is interrupted once. Returns the follower.
+async fn transfer_with_a_cut(cluster: &mut Cluster, mebibytes: usize, form: &str) -> usize {
+    let leader = cluster.leader().await;
+    let (member, mut client) = ((leader + 1) % 3, cluster.patient_client(leader).await);
     cluster.relay.isolate(member, Flow::Cut);
     let mut value = vec![0; 1 << 20];
     rand::rng().fill_bytes(&mut value);
-    for n in 0..24 {
+    for n in 0..mebibytes {
         client
             .put(format!("large{n}"), value.clone(), None)
             .await
             .unwrap();
     }
-    leave_behind(&mut cluster, member).await;
+    leave_behind(cluster, member).await;
     cluster.relay.heal();
-    cluster.server(member).wait_for_log("receiving a snapshot");
+    let line = cluster.server(member).wait_for_log("receiving a snapshot");
     cluster.relay.isolate(member, Flow::Cut);
+    assert!(line.contains(&format!(r#""form":"{form}""#)), "{line}");
     cluster
         .server(member)
         .wait_for_log("retrying a snapshot page request");
     cluster.relay.heal();
     cluster.server(member).wait_for_log(INSTALLED);
     assert_eq!(
-        said(&mut cluster, member, "receiving a snapshot"),
+        said(cluster, member, "receiving a snapshot"),
         1,
         "it began anew"
+    );
+    has_the_same(cluster, member).await;
+    member
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pp_84_a_transfer_goes_on_where_the_network_broke() {
+    transfer_with_a_cut(&mut Cluster::with_flags(3, &SHORT_LOG), 24, "records").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pp_84_equal_engines_transfer_the_file_and_a_peer_repairs_what_the_scrub_finds() {
+    let flags = [SHORT_LOG[0], SHORT_LOG[1], "--storage-engine=store"];
+    let mut cluster = Cluster::with_flags(3, &flags);
+    let member = transfer_with_a_cut(&mut cluster, 36, "file").await;
+
+    cluster.stop(member);
+    let file = data_file(&live(&cluster.data_dir_of(member)));
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[8 << 20..10 << 20]
+        .chunks_mut(4096)
+        .skip(1)
+        .step_by(100)
+        .for_each(|page| page[100] ^= 1);
+    fs::write(&file, bytes).unwrap();
+    cluster.launch(member);
+    cluster.server(member).wait_for_log("loaded the key index");
+    assert_eq!(cluster.server(member).wait().code(), Some(1));
+    cluster.restart(member);
+    assert_eq!(
+        said(&mut cluster, member, "moved the damaged storage aside"),
+        1
     );
     has_the_same(&cluster, member).await;
 }

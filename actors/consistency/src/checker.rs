@@ -258,7 +258,9 @@ impl Checker {
             return false;
         }
         *repeats += 1;
-        warn!("members have different hashes, and a member that has not answered may decide; checking again");
+        warn!(
+            "members have different hashes, and a member that has not answered may decide; checking again"
+        );
         let interval_ms = self.config.intervals_ms.get(&check).copied();
         let pause_ms = interval_ms.map_or(REPEAT_PAUSE_MS, |ms| ms.min(REPEAT_PAUSE_MS));
         let due = Run::DueAt(self.now_ms.saturating_add(pause_ms));

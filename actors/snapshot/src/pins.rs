@@ -53,7 +53,9 @@ impl<P: Pinned> Pins<P> {
             // A member that keeps restarting its transfer must not hold an old pin forever.
             self.held.remove(&request.member);
         }
-        let held = self.held.values().map(|(pin, _)| pin);
+        // Its own comes first: two pins of one index have the same records, but not the same file.
+        let own = self.held.get(&request.member).into_iter();
+        let held = own.chain(self.held.values()).map(|(pin, _)| pin);
         let found = match request.fresh.iter().chain(held).find(fits) {
             Some(pin) => FoundPin::Use(pin.clone()),
             None if request.is_first && request.fresh.is_none() => FoundPin::PinNow,

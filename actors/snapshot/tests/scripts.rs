@@ -237,3 +237,42 @@ rusd_kit::run_dir!("tests/scripts", Runner::new(), [
     rescue
     sender
 ]);
+
+/// One of several pins of the same index.
+#[derive(Clone)]
+struct Twin(MemberId);
+
+impl Pinned for Twin {
+    fn index(&self) -> Index {
+        Index(5)
+    }
+
+    fn has_member(&self, _: MemberId) -> bool {
+        true
+    }
+}
+
+#[test]
+fn a_member_continues_on_its_own_pin() {
+    let (mut pins, members) = (Pins::new(Timeouts::default()), [MemberId(2), MemberId(3)]);
+    for member in members {
+        let (pin, is_last) = (Twin(member), false);
+        pins.page_read(PageRead {
+            member,
+            pin,
+            is_last,
+        });
+    }
+    for member in members {
+        let (reply, found) = Reply::channel();
+        pins.find(FindPin {
+            member,
+            index: Index(5),
+            is_first: false,
+            fresh: None,
+            reply,
+        });
+        let found = found.wait().unwrap();
+        assert!(matches!(found, rusd_messages::snapshot::FoundPin::Use(Twin(of)) if of == member));
+    }
+}

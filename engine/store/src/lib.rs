@@ -26,7 +26,7 @@ mod writebuf;
 
 pub use error::{Error, Result};
 pub use partition::{
-    Accounting, Handle, Partition, PartitionConfig, Recovery, Snapshot, Stats, wait,
+    Accounting, Handle, Image, Partition, PartitionConfig, Recovery, Snapshot, Stats, wait,
 };
 pub use range::Scan;
 pub use value::Value;

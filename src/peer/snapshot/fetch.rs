@@ -12,7 +12,7 @@ use rusd_backup::BackupError;
 use rusd_messages::snapshot::{Failure, FailureKind, Outcome};
 use rusd_messages::{Index, MemberId};
 use rusd_state::StateMachine;
-use rusd_state::snapshot::{Page, Staging, StagingError};
+use rusd_state::snapshot::{FilePage, Page, Staging, StagingError};
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{Engine, EngineError, check_room};
 use std::path::{Path, PathBuf};
@@ -94,11 +94,35 @@ pub(super) async fn blocking<T: Send + 'static, E: Into<FetchError> + Send + 'st
     done.map_err(|_| FetchError::Stopping)?.map_err(Into::into)
 }
 
-/// A page as it is sent; None if it is none.
-fn read_page(body: Bytes) -> Option<Page> {
-    let (crc, page) = body.split_first_chunk()?;
+/// Decodes a page as it is sent.
+fn read_page<P: Message + Default>(body: &Bytes) -> Result<P, FetchError> {
+    let (crc, page) = body.split_first_chunk().ok_or(FetchError::Damaged)?;
     let is_whole = crc32c::crc32c(page) == u32::from_be_bytes(*crc);
-    is_whole.then(|| Page::decode(body.slice_ref(page)).ok())?
+    let page = is_whole.then(|| P::decode(body.slice_ref(page)).ok());
+    page.flatten().ok_or(FetchError::Damaged)
+}
+
+/// The first page of a snapshot, in the form that its sender has chosen.
+pub(super) enum First {
+    Records(Page),
+    File(FilePage),
+}
+
+/// Logs now and then how far a transfer is.
+pub(super) struct Reporter(Instant);
+
+impl Reporter {
+    pub(super) fn begin(source: &Source, index: u64, total_bytes: u64, form: &str) -> Self {
+        info!(from = %source.url, index, total_bytes, form, "receiving a snapshot");
+        Self(Instant::now())
+    }
+
+    pub(super) fn received(&mut self, index: u64, bytes: u64) {
+        if self.0.elapsed() >= REPORT_INTERVAL {
+            self.0 = Instant::now();
+            info!(index, bytes, "still receiving the snapshot");
+        }
+    }
 }
 
 /// A member that is asked for its state.
@@ -107,6 +131,8 @@ pub(super) struct Source {
     headers: HeaderMap,
     connector: Connector,
     connection: Option<Connection>,
+    /// Why the last request failed.
+    error: String,
 }
 
 impl Source {
@@ -117,19 +143,58 @@ impl Source {
             headers: identity.of_request(from),
             connector: identity.connector.clone(),
             connection: None,
+            error: String::new(),
         }
     }
 
     /// The first page of a state that has applied the log through `least`, or further.
     pub(super) async fn begin(&mut self, least: Index) -> Result<Page, FetchError> {
-        let (index, cursor) = (least.0, None);
-        self.ask(&Wanted { index, cursor }).await
+        let wanted = Wanted {
+            index: least.0,
+            ..Wanted::default()
+        };
+        self.ask(&wanted).await
     }
 
-    async fn ask(&mut self, wanted: &Wanted) -> Result<Page, FetchError> {
+    /// As [`begin`](Self::begin), but the source may answer with its engine's file, if that has this format.
+    pub(super) async fn begin_any(
+        &mut self,
+        least: Index,
+        format: &str,
+    ) -> Result<First, FetchError> {
+        let wanted = Wanted {
+            index: least.0,
+            file_format: format.to_owned(),
+            ..Wanted::default()
+        };
+        let body = self.body(&wanted).await?;
+        match read_page::<FilePage>(&body)? {
+            page if page.data.is_empty() => read_page(&body).map(First::Records),
+            page => Ok(First::File(page)),
+        }
+    }
+
+    pub(super) async fn ask<P: Message + Default>(
+        &mut self,
+        wanted: &Wanted,
+    ) -> Result<P, FetchError> {
+        let page = self.body(wanted).await.and_then(|body| read_page(&body));
+        page.inspect_err(|error| self.error = error.to_string())
+    }
+
+    /// Repeats a request that has failed.
+    pub(super) async fn ask_again<P: Message + Default>(
+        &mut self,
+        wanted: &Wanted,
+    ) -> Result<P, FetchError> {
+        info!(from = %self.url, error = %self.error, "retrying a snapshot page request");
+        self.ask(wanted).await
+    }
+
+    async fn body(&mut self, wanted: &Wanted) -> Result<Bytes, FetchError> {
         let answer = tokio::time::timeout(PAGE_TIMEOUT, self.exchange(wanted)).await;
         match answer.map_err(|_| DialError::Timeout(PAGE_TIMEOUT))?? {
-            (StatusCode::OK, body) => read_page(body).ok_or(FetchError::Damaged),
+            (StatusCode::OK, body) => Ok(body),
             (status, body) => Err(FetchError::Refused {
                 status,
                 body: dial::reason(&body),
@@ -164,10 +229,8 @@ pub(super) struct Pages {
     page: Option<Page>,
     /// The request for the page after it.
     wanted: Wanted,
-    /// Why that request last failed.
-    error: String,
-    records: usize,
-    reported: Instant,
+    bytes: u64,
+    reporter: Reporter,
 }
 
 impl Pages {
@@ -178,8 +241,8 @@ impl Pages {
         engine: Arc<dyn Engine>,
         dir: &Path,
     ) -> Result<Self, FetchError> {
-        let (index, total_bytes, cursor) = (first.index, first.total_bytes, None);
-        info!(from = %source.url, index, total_bytes, "receiving a snapshot");
+        let (index, total_bytes) = (first.index, first.total_bytes);
+        let reporter = Reporter::begin(&source, index, total_bytes, "records");
         // A full disk would end this member, which serves what it has until then.
         check_room(dir, total_bytes)?;
         Ok(Self {
@@ -187,10 +250,12 @@ impl Pages {
             staging: Some(Staging::new(engine)),
             dir: dir.to_owned(),
             page: None,
-            wanted: Wanted { index, cursor },
-            error: String::new(),
-            records: 0,
-            reported: Instant::now(),
+            wanted: Wanted {
+                index,
+                ..Wanted::default()
+            },
+            bytes: 0,
+            reporter,
         })
     }
 
@@ -198,23 +263,17 @@ impl Pages {
     pub(super) fn keep(&mut self, page: Page) -> Outcome {
         let is_last = page.next.is_none();
         self.wanted.cursor = page.next.clone();
-        self.records += page.keys.len();
+        let parts = page.keys.iter().chain(&page.values);
+        self.bytes += parts.map(|part| part.len() as u64).sum::<u64>();
+        self.reporter.received(self.wanted.index, self.bytes);
         self.page = Some(page);
-        if self.reported.elapsed() >= REPORT_INTERVAL {
-            self.reported = Instant::now();
-            let (index, records) = (self.wanted.index, self.records);
-            info!(index, records, "still receiving the snapshot");
-        }
         Outcome::Fetched { is_last }
     }
 
     fn fetched(&mut self, response: Result<Page, FetchError>) -> Outcome {
         match response {
             Ok(page) => self.keep(page),
-            Err(error) => {
-                self.error = error.to_string();
-                Outcome::FetchFailed(error.into())
-            }
+            Err(error) => Outcome::FetchFailed(error.into()),
         }
     }
 
@@ -235,8 +294,7 @@ impl Pages {
     }
 
     pub(super) async fn refetch(&mut self) -> Outcome {
-        info!(from = %self.source.url, error = %self.error, "retrying a snapshot page request");
-        let response = self.source.ask(&self.wanted).await;
+        let response = self.source.ask_again(&self.wanted).await;
         self.fetched(response)
     }
 

@@ -5,6 +5,7 @@
 //!                                                     200 it has come as far as INDEX
 //!                                                     500, 507 why not
 //!   member -> any      POST /rusd/snapshot   Wanted   200 CRC-32C, then a Page          `fetch`, `pins`
+//!                                                         or a FilePage               `file`
 //!                                                     409 there is no such state
 //! ```
 //!
@@ -21,6 +22,7 @@
 //! This module is transport and staging I/O. The snapshot actor decides each step, retry and pause (`handle`).
 
 mod fetch;
+mod file;
 mod handle;
 mod image;
 mod pins;
@@ -58,4 +60,16 @@ struct Wanted {
     /// What the page before has said; None for the first.
     #[prost(message, optional, tag = "2")]
     cursor: Option<Cursor>,
+    /// The format of an engine's file that the receiver takes instead of records. Release d290ad7 ignores it.
+    #[prost(string, tag = "3")]
+    file_format: String,
+    /// Where the page begins in that file.
+    #[prost(uint64, tag = "4")]
+    file_offset: u64,
+}
+
+impl Wanted {
+    fn is_first(&self) -> bool {
+        self.cursor.is_none() && self.file_offset == 0
+    }
 }

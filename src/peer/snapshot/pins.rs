@@ -14,9 +14,9 @@ use rusd_messages::reader::{Read, ReaderId, Slice};
 use rusd_messages::snapshot::{FindPin, FoundPin, PageRead};
 use rusd_messages::{Index, MemberId, Port, Reply, fatal};
 use rusd_proto::EtcdError;
-use rusd_state::snapshot::{Cursor, Pin};
-use rusd_storage::StorageError;
+use rusd_state::snapshot::Pin;
 use rusd_storage::engine::EngineError;
+use rusd_storage::{StorageError, StorageResult};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -69,11 +69,12 @@ impl Pins {
         self.take_turn().await;
         let pin = self.find(member, &wanted).await?;
         let (reply, page) = Reply::channel();
-        let (pinned, cursor) = (pin.clone(), wanted.cursor.unwrap_or_default());
-        let slice = move |_budget_ns| Slice::Done(write_page(&pinned, &cursor));
+        let pinned = pin.clone();
+        let slice = move |_budget_ns| Slice::Done(write_page(&pinned, &wanted));
         let read = Read::new(ReaderId(member.0), reply, slice);
         self.read.tell(read).map_err(|_| BUSY)?;
-        let (page, is_last) = page.await.map_err(|_| BUSY)?.map_err(|_| BUSY)?;
+        let page = page.await.map_err(|_| BUSY)?.map_err(|_| BUSY)?;
+        let (page, is_last) = page.ok_or(NO_SUCH_STATE)?;
         let read = PageRead {
             member,
             pin,
@@ -88,7 +89,7 @@ impl Pins {
             try_ask(&self.actor.ports.find_pin, move |reply| FindPin {
                 member,
                 index: Index(wanted.index),
-                is_first: wanted.cursor.is_none(),
+                is_first: wanted.is_first(),
                 fresh,
                 reply,
             })
@@ -142,14 +143,29 @@ impl Pins {
     }
 }
 
-/// The body of the answer, and whether the page is the last.
-fn write_page(pin: &Pin, cursor: &Cursor) -> Result<(Vec<u8>, bool), EtcdError> {
-    let page = match pin.page(cursor, PAGE_BYTES) {
-        Ok(page) => page,
-        Err(StorageError::Engine(EngineError::Closed { .. })) => return Err(EtcdError::Stopped),
+/// The body of the answer, and whether the page is the last. None if the pin has no such page.
+fn write_page(pin: &Pin, wanted: &Wanted) -> Result<Option<(Vec<u8>, bool)>, EtcdError> {
+    match read_page(pin, wanted) {
+        Ok(page) => Ok(page),
+        Err(StorageError::Engine(EngineError::Closed { .. })) => Err(EtcdError::Stopped),
         Err(error) => fatal("reading a snapshot for another member", &error),
+    }
+}
+
+fn read_page(pin: &Pin, wanted: &Wanted) -> StorageResult<Option<(Vec<u8>, bool)>> {
+    let of_file = match pin.file_page(&wanted.file_format, wanted.file_offset, PAGE_BYTES) {
+        // A defragmentation has replaced the file. The records are still there.
+        Err(StorageError::Engine(EngineError::Closed { .. })) => None,
+        page => page?,
     };
+    if of_file.is_some() || wanted.file_offset > 0 {
+        return Ok(of_file.map(|page| (with_checksum(&page), page.next().is_none())));
+    }
+    let page = pin.page(&wanted.cursor.clone().unwrap_or_default(), PAGE_BYTES)?;
+    Ok(Some((with_checksum(&page), page.next.is_none())))
+}
+
+fn with_checksum(page: &impl Message) -> Vec<u8> {
     let encoded = page.encode_to_vec();
-    let crc = crc32c::crc32c(&encoded).to_be_bytes();
-    Ok(([&crc[..], &encoded].concat(), page.next.is_none()))
+    [&crc32c::crc32c(&encoded).to_be_bytes()[..], &encoded].concat()
 }

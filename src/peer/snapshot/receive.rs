@@ -1,6 +1,7 @@
 //! Receives the leader's snapshot and installs it, step by step as the actor decides. The member serves meanwhile.
 
-use super::fetch::{FetchError, Pages, Source, blocking, present};
+use super::fetch::{FetchError, First, Pages, Source, blocking, present};
+use super::file::FilePages;
 use super::handle::{Handle, Worker, ask, try_ask};
 use super::image::{self, Arriving, Origin};
 use crate::peer::dial::DialError;
@@ -21,9 +22,12 @@ use rusd_messages::{Index, MemberId, Port, RaftStatus, Term};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
 use rusd_state::members::write_incarnations;
+use rusd_state::snapshot::open_imported;
+use rusd_storage::MvccOptions;
 use rusd_storage::engine::{EngineDir, Rewrite, WriteBatch};
 use std::fs::File;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tracing::{info, warn};
 
@@ -55,12 +59,17 @@ pub struct Receiver {
 
 /// See [`Receiver::running`].
 #[derive(Default)]
-pub struct Running(OnceLock<Handle>);
+pub struct Running {
+    actor: OnceLock<Handle>,
+    /// A transfer of a file has begun and has not verified. The next one takes records: they need less room, outlast a
+    /// defragmentation of their sender, and make it find its own damage.
+    distrusts_files: AtomicBool,
+}
 
 impl Receiver {
     /// Performs the incoming transfers of `actor`, in a task of the current runtime.
     pub(crate) fn serve(self: &Arc<Self>, actor: impl FnOnce() -> Handle) -> &Handle {
-        self.running.0.get_or_init(|| {
+        self.running.actor.get_or_init(|| {
             let actor = actor();
             let (receiver, fetches) = (Arc::downgrade(self), actor.fetches.clone());
             tokio::spawn(async move {
@@ -136,6 +145,8 @@ struct Incoming {
     receiver: Arc<Receiver>,
     from: MemberId,
     pages: Option<Pages>,
+    /// In place of `pages`.
+    file: Option<FilePages>,
     image: Option<(File, SnapshotMetadata, Origin)>,
     staged: Option<Rewrite>,
     machine: Option<StateMachine>,
@@ -149,6 +160,7 @@ impl Incoming {
             receiver,
             from,
             pages: None,
+            file: None,
             image: None,
             staged: None,
             machine: None,
@@ -161,7 +173,21 @@ impl Incoming {
         let url = peers.remote(self.from).and_then(|remote| remote.url());
         let url = url.ok_or(DialError::NoAddress)?;
         let mut source = Source::new(url, &peers.shared().identity, self.from);
-        let first = source.begin(least).await?;
+        let Receiver {
+            engines, running, ..
+        } = &*self.receiver;
+        let takes_file = !running.distrusts_files.load(Ordering::Relaxed);
+        let first = match engines.options().kind.file_format().filter(|_| takes_file) {
+            None => source.begin(least).await?,
+            Some(format) => match source.begin_any(least, format).await? {
+                First::Records(first) => first,
+                First::File(first) => {
+                    running.distrusts_files.store(true, Ordering::Relaxed);
+                    let file = FilePages::new(source, &first, format, engines.clone()).await?;
+                    return Ok(self.file.insert(file).fetched(Ok(first)));
+                }
+            },
+        };
         let staged = self.begin_staging().await?;
         let pages = Pages::new(source, &first, staged.engine().clone(), staged.dir())?;
         Ok(self.pages.insert(pages).keep(first))
@@ -204,6 +230,22 @@ impl Incoming {
         Ok(self.staged.insert(staged))
     }
 
+    /// Stages the last page, and verifies the whole state.
+    async fn stage_last(&mut self) -> Result<StateMachine, FetchError> {
+        let machine = match self.file.take() {
+            Some(file) => self.open_file(file).await,
+            None => present(self.pages.take())?.finish().await,
+        };
+        let distrusts_files = &self.receiver.running.distrusts_files;
+        machine.inspect(|_| distrusts_files.store(false, Ordering::Relaxed))
+    }
+
+    async fn open_file(&mut self, file: FilePages) -> Result<StateMachine, FetchError> {
+        let (staged, last) = file.finish().await?;
+        let engine = self.staged.insert(staged).engine().clone();
+        blocking(move || open_imported(engine, &last, MvccOptions::default())).await
+    }
+
     async fn stage_image(&mut self) -> Result<StateMachine, FetchError> {
         let (file, told, origin) = present(self.image.take())?;
         let mut known = WriteBatch::new();
@@ -235,9 +277,19 @@ impl Incoming {
 impl Worker for Incoming {
     async fn perform(&mut self, step: Step) -> Result<Outcome, FetchError> {
         match step {
-            Step::StageAndFetch => return present(self.pages.as_mut())?.stage_and_fetch().await,
-            Step::Refetch => return Ok(present(self.pages.as_mut())?.refetch().await),
-            Step::StageLast => self.machine = Some(present(self.pages.take())?.finish().await?),
+            Step::StageAndFetch => {
+                return match &mut self.file {
+                    Some(file) => file.stage_and_fetch().await,
+                    None => present(self.pages.as_mut())?.stage_and_fetch().await,
+                };
+            }
+            Step::Refetch => {
+                return Ok(match &mut self.file {
+                    Some(file) => file.refetch().await,
+                    None => present(self.pages.as_mut())?.refetch().await,
+                });
+            }
+            Step::StageLast => self.machine = Some(self.stage_last().await?),
             Step::StageImage => self.machine = Some(self.stage_image().await?),
             Step::Offer => {
                 if !self.offer().await? {
@@ -267,9 +319,12 @@ impl Worker for Incoming {
                     info!(from = %self.from, index, "ignored a snapshot that is not ahead of this member's log");
                 }
                 (self.pages, self.machine) = (None, None);
-                if let Some(staged) = self.staged.take() {
-                    blocking(move || staged.abandon()).await?;
-                }
+                let (file, staged) = (self.file.take(), self.staged.take());
+                blocking(move || {
+                    drop(file);
+                    staged.map_or(Ok(()), Rewrite::abandon)
+                })
+                .await?;
             }
             Step::Replace | Step::End(_) => return Err(FetchError::OutOfOrder),
         }

@@ -6,7 +6,9 @@
 //! ```
 //!
 //! The receiver opens what it got as a start would, and then has to come to the sender's HashKV, number of keys and
-//! [digest](crate::Digest).
+//! [digest](crate::Digest). Between equal engines the sender may offer its file instead ([`FilePage`]).
+
+mod file;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use rusd_storage::mvcc::Snapshot;
 use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, StorageResult};
 use thiserror::Error;
 
+use self::file::PinnedFile;
+pub use self::file::{FilePage, open_imported};
 use crate::{Digest, StateError, StateMachine};
 
 /// Bytes after which what is staged is made durable, so that an engine need not keep them in memory.
@@ -53,9 +57,10 @@ pub struct Page {
 /// The one sum that every sender tells. Of the others, those are compared that both sides know.
 const HASH_KV: &str = "HashKV";
 
-fn sums(hash: u32, keys: u64, digest: &Digest) -> BTreeMap<String, String> {
+/// `content` is the name and the value of a sum over all records.
+fn sums(content: (&str, String), keys: u64, digest: &Digest) -> BTreeMap<String, String> {
     let mut sums = digest.by_name();
-    sums.insert(HASH_KV.to_owned(), hash.to_string());
+    sums.insert(content.0.to_owned(), content.1);
     sums.insert("keys".to_owned(), keys.to_string());
     sums
 }
@@ -74,6 +79,7 @@ impl Pinning {
             snapshot: Snapshot::new(self.view, engine)?,
             digest: self.digest,
             members: self.members,
+            file: None,
         })
     }
 }
@@ -83,6 +89,7 @@ pub struct Pin {
     snapshot: Snapshot,
     digest: Digest,
     members: Vec<MemberId>,
+    file: Option<PinnedFile>,
 }
 
 impl Pin {
@@ -107,7 +114,7 @@ impl Pin {
         let sizes = self.snapshot.sizes();
         let (keys, values) = read.records.into_iter().unzip();
         let hash = read.next.hash.filter(|_| read.is_last);
-        let sums = hash.map(|hash| sums(hash, sizes.keys, &self.digest));
+        let sums = hash.map(|hash| sums((HASH_KV, hash.to_string()), sizes.keys, &self.digest));
         Ok(Page {
             index: self.index().0,
             total_bytes: sizes.used_bytes(),
@@ -208,25 +215,38 @@ impl Staging {
 
     /// All pages are there: opens and verifies the state, marks it as installed, and makes it durable.
     pub fn finish(self, options: MvccOptions) -> Result<StateMachine, StagingError> {
-        let store = MvccStore::open(self.engine.clone(), options)?;
-        let applied = store.applied();
-        if self.index != Some(applied.index)
-            || applied.index.max(applied.term) > COUNT_MAX
-            || !self.sums.contains_key(HASH_KV)
-        {
-            return Err(StagingError::Pages);
-        }
-        store.mark_installed()?;
-        let machine = StateMachine::open(store)?;
-        let hash = machine.views().hash_kv(At::Newest)?.hash;
-        let digest = machine.digest_at(machine.applied().0).unwrap_or_default();
-        for (part, found) in sums(hash, machine.sizes().keys, &digest) {
-            if let Some(told) = self.sums.get(&part).filter(|told| **told != found) {
-                let told = told.clone();
-                return Err(StagingError::Differs { part, told, found });
-            }
-        }
-        self.engine.persist()?;
-        Ok(machine)
+        let store = MvccStore::open(self.engine, options)?;
+        let hash =
+            |machine: &StateMachine| Ok(machine.views().hash_kv(At::Newest)?.hash.to_string());
+        install(store, self.index, &self.sums, HASH_KV, hash)
     }
+}
+
+/// Compares a store with what its sender has `told`, marks it as installed, and makes it durable. `content` computes the
+/// sum over all records, which has this `name`.
+fn install(
+    store: MvccStore,
+    index: Option<u64>,
+    told: &BTreeMap<String, String>,
+    name: &str,
+    content: impl FnOnce(&StateMachine) -> StorageResult<String>,
+) -> Result<StateMachine, StagingError> {
+    let applied = store.applied();
+    if index != Some(applied.index)
+        || applied.index.max(applied.term) > COUNT_MAX
+        || !told.contains_key(name)
+    {
+        return Err(StagingError::Pages);
+    }
+    store.mark_installed()?;
+    let machine = StateMachine::open(store)?;
+    let digest = machine.digest_at(machine.applied().0).unwrap_or_default();
+    for (part, found) in sums((name, content(&machine)?), machine.sizes().keys, &digest) {
+        if let Some(told) = told.get(&part).filter(|told| **told != found) {
+            let told = told.clone();
+            return Err(StagingError::Differs { part, told, found });
+        }
+    }
+    machine.engine().persist()?;
+    Ok(machine)
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineStats, IndexFiles, Tally, Visit,
+    Capabilities, Direction, Engine, EngineError, EngineStats, FileImage, IndexFiles, Tally, Visit,
     WriteBatch, files,
 };
 
@@ -78,6 +78,10 @@ impl<E: Engine> Engine for Marking<E> {
 
     fn index_files(&self) -> Option<&IndexFiles> {
         self.inner.index_files()
+    }
+
+    fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
+        self.noted(self.inner.file_image())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -21,23 +21,12 @@
 //!
 //! | engine | files | for |
 //! |---|---|---|
-//! | `redb` | `redb.rs` | the default: bounded memory; data larger than it |
+//! | `store` | `store/` | the server's default: bounded memory, compressed records, snapshots sent as pages |
+//! | `redb` | `redb/` | bounded memory, on a widely used library |
 //! | `sled` | `sled/` | data that fits in memory, with plenty of that |
-//! | `store` | `store/` | our own: bounded memory, the least disk; reads past the kernel's cache |
 //! | `memory` | `memory.rs` | tests and the simulator, with injected faults |
 //!
-//! Why redb is the default. One server each on the same two busy cores and disk:
-//!
-//! | | etcd 3.7.3 | redb | sled |
-//! |---|---|---|---|
-//! | a million keys, values of 256 bytes like objects of Kubernetes: disk, MB | 761 | 479 | 685 |
-//! | the same: memory, MB | 534 | 255 | 515 |
-//! | the same: written to the disk, MB | 810 | 789 | 2382 |
-//! | 9000 renewals of 1000 leases, 100 a second: memory, MB | 74 | 69 | 98, growing |
-//! | the same: written to the disk, MB | 78 | 49 | 96 |
-//!
-//! Gets are as fast with either; puts are a tenth slower with redb, and a sixth for a single client. And in 250 trials
-//! no damage to redb's file led to an earlier or a mixed state, which sled opens with where it finds a segment damaged;
+//! `docs/performance.md` compares them. Where sled finds a segment damaged, it opens with an earlier or a mixed state;
 //! the [`Tally`] is what notices that.
 
 mod batch;
@@ -49,6 +38,7 @@ mod error;
 mod files;
 mod format;
 mod frames;
+mod image;
 mod index_files;
 mod memory;
 mod misses;
@@ -75,12 +65,13 @@ pub use batch::{Op, WriteBatch};
 use damage::Marking;
 pub use damage::forget as forget_damage;
 pub use dir::{
-    Checkpoint, CheckpointFile, EngineDir, Parts, Proven, Replacement, Retired, Rewrite,
+    Checkpoint, CheckpointFile, EngineDir, Import, Parts, Proven, Replacement, Retired, Rewrite,
     SealedParts, check_room,
 };
 pub use error::EngineError;
 pub use files::replace as replace_file;
 use format::Layout;
+pub use image::FileImage;
 pub(crate) use index_files::IndexEntry;
 pub use index_files::{IndexFiles, IndexPolicy};
 pub use memory::{Faults, Memory};
@@ -150,6 +141,15 @@ pub enum EngineKind {
 impl EngineKind {
     const ALL: [Self; 4] = [Self::Sled, Self::Redb, Self::Store, Self::Memory];
 
+    /// The engine of a new data directory. [`default`](Self::default) stays redb, because a program that embeds the
+    /// storage opens its existing directory with that.
+    pub const FOR_NEW_DATA: Self = Self::Store;
+
+    /// The [`FileImage`] that it can [import](EngineDir::begin_import), if any.
+    pub fn file_format(self) -> Option<&'static str> {
+        (self == Self::Store).then_some(store::FILE_FORMAT)
+    }
+
     /// The name used on the command line, in directory names and in messages.
     pub fn name(self) -> &'static str {
         match self {
@@ -194,8 +194,7 @@ impl EngineOptions {
     /// since it does not keep to a smaller one; redb does well with little, as
     /// what it reads again comes from the cache of the file system. It fills its
     /// cache under small writes too, however little data there is, so this is
-    /// part of what a quiet member takes. store's holds compressed records, and has
-    /// only the disk behind it.
+    /// part of what a quiet member takes. The same holds for `store`.
     pub fn new(kind: EngineKind) -> Self {
         let cache_bytes = match kind {
             EngineKind::Sled => 1 << 30,
@@ -206,12 +205,10 @@ impl EngineOptions {
     }
 
     /// An engine whose cache is sized for a process that may use `memory_bytes`. The kernel's page cache is behind
-    /// redb's, which therefore needs room only for the upper levels of its tree. `store` has no other cache, and has
-    /// two of its own during a defragmentation.
+    /// those of redb and `store`, which therefore need room only for the upper levels of their trees.
     pub fn within(kind: EngineKind, memory_bytes: u64) -> Self {
         let (share, bytes_max) = match kind {
-            EngineKind::Redb => (256, 1 << 30),
-            EngineKind::Store => (8, 16 << 30),
+            EngineKind::Redb | EngineKind::Store => (256, 1 << 30),
             EngineKind::Sled => (4, 1 << 30),
             EngineKind::Memory => return Self::new(kind),
         };
@@ -242,6 +239,12 @@ pub trait Engine: Send + Sync + 'static {
     /// The key index that it keeps on disk once it is large; `None` if it cannot verify what it reads.
     fn index_files(&self) -> Option<&IndexFiles> {
         None
+    }
+
+    /// Its file with all writes so far; `None` if its records are better copied one by one. To be called between two
+    /// writes. It may wait for the disk.
+    fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
+        Ok(None)
     }
 
     /// The value of `key`.

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 
 use super::tally::Tally;
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineStats, IndexFiles, IndexPolicy, Op, Tree,
-    Visit, WriteBatch,
+    Capabilities, Direction, Engine, EngineError, EngineStats, FileImage, IndexFiles, IndexPolicy,
+    Op, Tree, Visit, WriteBatch,
 };
 
 /// Where the tally is. Nothing else may write there, and no scan shows it.
@@ -196,6 +196,11 @@ impl<E: Engine> Engine for Tallied<E> {
 
     fn index_files(&self) -> Option<&IndexFiles> {
         self.index.as_ref()
+    }
+
+    fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
+        self.store_loaded(&mut self.counted.lock())?;
+        self.inner.file_image()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

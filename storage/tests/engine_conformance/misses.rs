@@ -80,20 +80,23 @@ fn check_misses(engine: &dyn Engine) {
     assert_eq!((WAITS.get(), engine::missed_recently()), (0, false));
 }
 
-#[test]
-fn redb_waits_for_its_misses_together() {
+fn waits_for_its_misses_together(kind: EngineKind) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let engine = filled(dir.path(), EngineKind::Redb);
-    if !evict(&dir.path().join("data.redb")) {
+    let engine = filled(dir.path(), kind);
+    if !evict(&dir.path().join(format!("data.{kind}"))) {
         return println!("skipped: this file system has no cache misses to report");
     }
     check_misses(&*engine);
 }
 
 #[test]
+fn redb_waits_for_its_misses_together() {
+    waits_for_its_misses_together(EngineKind::Redb);
+}
+
+#[test]
 fn store_waits_for_its_misses_together() {
-    let dir = tempfile::tempdir().unwrap();
-    check_misses(&*filled(dir.path(), EngineKind::Store));
+    waits_for_its_misses_together(EngineKind::Store);
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn the_default_cache_follows_the_memory_limit() {
     );
     assert_eq!(
         limits.map(|limit| mib(EngineKind::Store, limit)),
-        [32, 2048, 16384]
+        [32, 64, 1024]
     );
     assert_eq!(
         limits.map(|limit| mib(EngineKind::Sled, limit)),

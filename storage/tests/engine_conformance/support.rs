@@ -66,10 +66,7 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn new(under: Under) -> Self {
-        Self::within(under, tempfile::tempdir().unwrap())
-    }
-
-    pub fn within(under: Under, dir: TempDir) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let engine = under.open(dir.path());
         Self { under, dir, engine }
     }

@@ -31,11 +31,7 @@ fn survives(under: Under) {
         .lock()
         .unwrap_or_else(|turn| turn.into_inner());
     let mut random = Random::new(5);
-    let fixture = match under {
-        // The recorder does not see into an io_uring. On tmpfs the same writes and syncs are calls.
-        Under::Store => Fixture::within(under, tempfile::tempdir_in("/dev/shm").unwrap()),
-        _ => Fixture::new(under),
-    };
+    let fixture = Fixture::new(under);
     let recording = record_dir(fixture.dir.path(), || {
         for number in 1..=2500 {
             mark(Mark::Begun(number));

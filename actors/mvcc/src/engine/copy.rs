@@ -206,9 +206,12 @@ impl<T: Target> Copy<T> {
 
     fn compare(&self) -> Result<(), CopyError> {
         match self.live.tally() {
-            Some(live) if self.end == END && live != self.tally => Err(CopyError::Damaged(StorageError::Damaged(
-                format!("records are missing: expected {live}, found {}", self.tally),
-            ))),
+            Some(live) if self.end == END && live != self.tally => {
+                Err(CopyError::Damaged(StorageError::Damaged(format!(
+                    "records are missing: expected {live}, found {}",
+                    self.tally
+                ))))
+            }
             _ => Ok(()),
         }
     }

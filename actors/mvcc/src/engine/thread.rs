@@ -82,10 +82,13 @@ impl Writer {
         match work {
             Work::Write(write) => self.core.write(write),
             Work::Defragment { reply } => self.core.defragment(reply),
-            Work::Pin { pinning, reply } => match pinning.complete(&self.engine) {
-                Ok(pin) => reply.send(pin),
-                Err(error) => fatal("reading the engine to send a snapshot", &error),
-            },
+            Work::Pin { pinning, reply } => {
+                let pin = pinning.complete(&self.engine);
+                match pin.and_then(|pin| pin.with_file(&*self.engine)) {
+                    Ok(pin) => reply.send(pin),
+                    Err(error) => fatal("reading the engine to send a snapshot", &error),
+                }
+            }
             Work::Install(install, switched) => self.install(install, &switched),
             Work::Retire { retired } => super::install::destroy(retired),
             Work::CheckpointRead => self.name_checkpoint(),

@@ -5,7 +5,7 @@
 //! | `Nvme` | `nvme::NvmeBlockDevice`, or [`open`] | the path is a namespace's character device, `/dev/ngXnY` |
 //! | `DirectFixed` | [`file::FileBlockDevice`] | io_uring (Linux 5.19) and `O_DIRECT` work, and memory may be locked |
 //! | `Direct` | the same | `RLIMIT_MEMLOCK` is too low to register a slab |
-//! | `Buffered` | the same | io_uring is absent or forbidden, or the file system has no direct I/O |
+//! | `Buffered` | the same | asked for; or io_uring is absent or forbidden; or there is no direct I/O |
 //! | `Memory` | [`memory::MemoryBlockDevice`], [`simulated::SimulatedBlockDevice`] | tests |
 
 mod buffer;
@@ -21,6 +21,7 @@ pub(crate) use buffer::Slab;
 pub use buffer::{Buffer, FramePool};
 pub(crate) use request::Request;
 
+use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,6 +55,15 @@ pub trait BlockDevice: Send + Sync + 'static {
     /// As [`read`](Self::read), for threads without an executor.
     fn read_blocking(&self, page: u64, buffer: &mut Buffer) -> io::Result<()>;
 
+    /// As [`read_blocking`](Self::read_blocking), if that need not wait for the disk. Otherwise it returns false, and
+    /// the buffer holds anything. A device that cannot tell reads.
+    fn read_cached(&self, page: u64, buffer: &mut Buffer) -> io::Result<bool> {
+        self.read_blocking(page, buffer).map(|()| true)
+    }
+
+    /// A hint that these pages will be read soon. It does not wait for them.
+    fn prefetch(&self, _pages: Range<u64>) {}
+
     /// Writes up to [`GATHER_MAX`] buffers one behind the other, from `page` on.
     fn write(&self, page: u64, buffers: Vec<Arc<Buffer>>) -> Io<()>;
 
@@ -80,6 +90,12 @@ impl<D: BlockDevice + ?Sized> BlockDevice for Arc<D> {
     }
     fn read_blocking(&self, page: u64, buffer: &mut Buffer) -> io::Result<()> {
         (**self).read_blocking(page, buffer)
+    }
+    fn read_cached(&self, page: u64, buffer: &mut Buffer) -> io::Result<bool> {
+        (**self).read_cached(page, buffer)
+    }
+    fn prefetch(&self, pages: Range<u64>) {
+        (**self).prefetch(pages);
     }
     fn write(&self, page: u64, buffers: Vec<Arc<Buffer>>) -> Io<()> {
         (**self).write(page, buffers)

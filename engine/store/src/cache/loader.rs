@@ -168,35 +168,11 @@ async fn read_run(
     Ok(frames.collect())
 }
 
-fn admit(cache: &Cache, page: Wanted, filled: Vacant, access: Access) -> Result<Frame> {
+pub(super) fn admit(cache: &Cache, page: Wanted, filled: Vacant, access: Access) -> Result<Frame> {
     if let Content::Node { crc, level } = page.content {
         Node::verify(&filled.buffer, PageRef { id: page.id, crc }, level)?;
     }
     Ok(cache.insert(page, filled, access))
-}
-
-/// A miss without the task, on the thread of a reader who holds a lease on the page.
-pub(super) fn read_blocking(
-    cache: &Cache,
-    device: &dyn BlockDevice,
-    page: Wanted,
-    access: Access,
-) -> Result<Frame> {
-    let pages = match page.content {
-        Content::Extent { pages } => pages,
-        Content::Node { .. } | Content::Values => 1,
-    };
-    within(device, page.id + u64::from(pages))?;
-    cache.reads.fetch_add(1, Relaxed);
-    cache.pages_read.fetch_add(pages.into(), Relaxed);
-    if let Content::Extent { .. } = page.content {
-        let mut buffer = Buffer::zeroed(pages as usize);
-        device.read_blocking(page.id, &mut buffer)?;
-        return Ok(Arc::new(buffer));
-    }
-    let mut vacant = cache.vacate();
-    device.read_blocking(page.id, &mut vacant.buffer)?;
-    admit(cache, page, vacant, access)
 }
 
 /// Reads past the cache.

@@ -4,6 +4,7 @@
 //! There are no latches and no dirty pages. The frames come from a pool of fixed size. If all of them are pinned, a
 //! page is read into memory that lasts only as long as its reader holds it: pins slow a partition, but never stop it.
 
+mod buffered;
 mod clock;
 pub(crate) mod loader;
 mod map;
@@ -75,8 +76,7 @@ pub(crate) struct Cache {
     pool: FramePool,
     capacity_pages: usize,
     misses: Mailbox<loader::Miss>,
-    /// The device, if it is read through the kernel's cache and still open. Such a read is mostly quicker than a change
-    /// of thread, and otherwise blocks whoever makes it: better one reader than the partition's thread and so all.
+    /// The device, if it is read through the kernel's cache and still open.
     buffered: RwLock<Option<Arc<dyn BlockDevice>>>,
     pub reads: AtomicU64,
     pub pages_read: AtomicU64,
@@ -117,13 +117,8 @@ impl Cache {
         access: Access,
         lease: &Lease,
     ) -> Result<Vec<Frame>> {
-        if let Some(device) = &*self.buffered.read() {
-            // The kernel reads ahead by itself.
-            let read = |page: &Wanted| match self.get(*page, access) {
-                Some(frame) => Ok(frame),
-                None => loader::read_blocking(self, device, *page, access),
-            };
-            return pages[..needed].iter().map(read).collect();
+        if self.buffered.read().is_some() {
+            return buffered::load(self, &pages, needed, access).await;
         }
         let lease = lease.clone();
         // Boxed, so that the future of a read that hits is small.

@@ -3,6 +3,7 @@
 mod committer;
 mod config;
 mod handle;
+mod image;
 mod open;
 mod record;
 mod shared;
@@ -19,6 +20,7 @@ use crate::block::BlockDevice;
 use crate::error::Result;
 pub use config::PartitionConfig;
 pub use handle::Handle;
+pub use image::Image;
 use shared::Shared;
 pub use snapshot::Snapshot;
 pub use stats::{Accounting, Recovery, Stats};

@@ -253,7 +253,8 @@ fn read(
                 visit(changes.ok_or_else(|| damaged("a frame cannot be decoded"))?)?;
             }
             Frame::End(tally) => {
-                let tally = Tally::decode(&tally).ok_or_else(|| damaged("its last frame cannot be decoded"))?;
+                let tally = Tally::decode(&tally)
+                    .ok_or_else(|| damaged("its last frame cannot be decoded"))?;
                 return Ok((tally, magic == MAGIC_WITH_PARTS));
             }
         }

@@ -24,6 +24,7 @@
 
 mod checkpoint;
 mod checkpoint_file;
+mod import;
 mod name;
 mod parts;
 mod replacement;
@@ -43,6 +44,7 @@ use super::{Direction, Engine, EngineError, EngineKind, EngineOptions, Tree, fil
 
 pub use self::checkpoint::Checkpoint;
 pub use self::checkpoint_file::{CheckpointFile, Proven};
+pub use self::import::Import;
 pub use self::parts::{Parts, SealedParts};
 pub use self::replacement::Replacement;
 

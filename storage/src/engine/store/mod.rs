@@ -8,12 +8,13 @@
 //!
 //! - `write` goes into the partition's write buffer, on the caller's thread. The partition's thread commits the buffer
 //!   when it is full, and for `persist`, while writes go on into a second one.
-//! - Reads run on the caller's thread too. Only for a page that is not cached do they wait for the partition's.
+//! - Reads run on the caller's thread too.
 //! - Records are not [`Packed`](super::Packed): appends fill the pages anyway, and each page has a checksum.
-//! - The kernel's cache is bypassed, so a miss costs a read of the disk. That is the other reason to compress: the
-//!   cache holds more.
+//! - The file is read through the kernel's page cache, not by io_uring. That cache survives a restart, grows into free
+//!   memory and shrinks under a limit, and containers that forbid io_uring behave as all other hosts do.
 
 mod compression;
+mod image;
 mod long_keys;
 mod lz4;
 mod read;
@@ -26,14 +27,15 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::block::PAGE_BYTES;
 use store::block::file::FileBlockDevice;
+use store::block::{DeviceKind, PAGE_BYTES};
 use store::{Batch, Handle, Partition, PartitionConfig, WalMode};
 
 use self::compression::{Compressor, Dictionaries};
+pub use self::image::FILE_FORMAT;
 use super::{
-    Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, Op, Tree, Visit,
-    WriteBatch, files, misses,
+    Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, FileImage, Op, Tree,
+    Visit, WriteBatch, files, misses,
 };
 
 const NAME: &str = "store";
@@ -103,7 +105,11 @@ impl Store {
             .write_buffer_bytes(WRITE_BUFFER_BYTES)
             .wal_mode(WalMode::None);
         let partition = Handle::spawn(NAME, async move || {
-            let device = Arc::new(FileBlockDevice::open(path, 0)?);
+            let device = Arc::new(FileBlockDevice::open_at_most(
+                path,
+                0,
+                DeviceKind::Buffered,
+            )?);
             match Partition::open_with(device.clone(), config).await {
                 Err(store::Error::NotAStore) if !exists => {
                     Partition::create_with(device, config).await
@@ -122,8 +128,8 @@ impl Store {
         {
             engine.dictionaries.push(&found);
         }
-        let (path, io) = (dir.display(), engine.partition.stats().backend);
-        tracing::info!(%path, %io, "opened the storage engine");
+        let path = dir.display();
+        tracing::info!(%path, "opened the storage engine");
         if engine.partition.recovery().fell_back {
             tracing::warn!(%path, "one of the two storage roots is torn or damaged; recovering from the other");
         }
@@ -142,6 +148,10 @@ impl Store {
 impl Engine for Store {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
+        self.image()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

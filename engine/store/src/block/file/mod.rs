@@ -123,6 +123,21 @@ impl BlockDevice for FileBlockDevice {
         self.file.read_exact_at(buffer, offset(page))
     }
 
+    #[cfg(target_os = "linux")]
+    fn read_cached(&self, page: u64, buffer: &mut Buffer) -> io::Result<bool> {
+        check_range(page, buffer.pages(), self.pages())?;
+        blocking::read_cached(&self.file, page, buffer)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, pages: std::ops::Range<u64>) {
+        let bytes = std::num::NonZero::new(offset(pages.end.saturating_sub(pages.start)));
+        if bytes.is_some() {
+            let advice = rustix::fs::Advice::WillNeed;
+            _ = rustix::fs::fadvise(&*self.file, offset(pages.start), bytes, advice);
+        }
+    }
+
     fn resize(&self, pages: u64) -> Io<()> {
         let (file, size) = (self.file.clone(), self.pages.clone());
         self.sync_thread.run(move || {
