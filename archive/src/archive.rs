@@ -11,7 +11,7 @@ use rusd_backup::Progress;
 use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb::KeyValue;
 use rusd_state::StateMachine;
-use rusd_storage::engine::{self, Engine, EngineOptions};
+use rusd_storage::engine::{self, Engine, EngineKind, EngineOptions};
 use rusd_storage::{At, Change, ChangeKind, KeyRange, ReadAt, ReadView, StorageResult};
 use std::fs::Permissions;
 use std::ops::ControlFlow;
@@ -191,7 +191,10 @@ impl<'a> Archive<'a> {
         let directory = builder
             .tempdir_in(self.scratch)
             .map_err(ArchiveError::local)?;
-        let engine = engine::open(directory.path(), &EngineOptions::default());
+        let engine = engine::open(
+            directory.path(),
+            &EngineOptions::new(EngineKind::FOR_NEW_DATA),
+        );
         Ok((directory, engine.map_err(ArchiveError::local)?))
     }
 

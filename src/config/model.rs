@@ -165,7 +165,7 @@ pub struct RaftLog {
 choice! {
     /// `--storage-engine`.
     StorageEngine {
-        /// The one that wrote the data directory; redb for a new one.
+        /// The one that wrote the data directory; `store` for a new one.
         Auto = "auto",
         /// Also serves data larger than memory.
         Redb = "redb",

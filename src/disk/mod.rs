@@ -71,7 +71,7 @@ pub(crate) struct Settings {
 /// The engine that is asked for, or that of the data in `store`.
 fn engine_kind(engine: StorageEngine, store: &Path) -> Result<EngineKind, EngineError> {
     match engine {
-        StorageEngine::Auto => Ok(EngineDir::kind_of(store)?.unwrap_or_default()),
+        StorageEngine::Auto => Ok(EngineDir::kind_of(store)?.unwrap_or(EngineKind::FOR_NEW_DATA)),
         StorageEngine::Redb => Ok(EngineKind::Redb),
         StorageEngine::Sled => Ok(EngineKind::Sled),
         StorageEngine::Store => Ok(EngineKind::Store),
@@ -133,6 +133,7 @@ impl Disk {
             opened = open(&mut log)?;
         }
         let Opened { engines, machine } = opened;
+        restore::note_started(&data_dir.store);
         let (applied, _) = machine.applied();
         cluster.check_learners(machine.members().learners())?;
         let incarnation = log.begin_incarnation(rand::random())?;
@@ -339,6 +340,6 @@ mod tests {
             assert_eq!(engine.as_str(), kind.name());
         }
         let kind = engine_kind(StorageEngine::Auto, new.path()).unwrap();
-        assert_eq!(kind, EngineKind::Redb);
+        assert_eq!(kind, EngineKind::Store);
     }
 }

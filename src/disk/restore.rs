@@ -6,14 +6,14 @@
 use super::DataDir;
 use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, UNFINISHED};
-use super::offline::OfflineError;
+use super::offline::{Offline, OfflineError};
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{self, Engine, EngineDir, EngineOptions, replace_file};
+use rusd_storage::engine::{self, Engine, EngineDir, EngineKind, EngineOptions, replace_file};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,8 @@ use std::sync::Arc;
 
 /// A file in the storage directory with the ID of the cluster whose archive the member was restored from.
 const ORIGIN: &str = "RESTORED_FROM";
+/// An empty file in the storage directory, from a restore until the member's first start.
+const UNSTARTED: &str = "UNSTARTED";
 /// What the mark of an unfinished restore starts with if the server itself has begun it.
 const UNATTENDED: &[u8] = b"--restore-if-empty\n";
 
@@ -47,6 +49,12 @@ fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
 pub(crate) fn restored_from(dir: &DataDir) -> Option<u64> {
     let text = fs::read_to_string(dir.store.join(ORIGIN)).ok()?;
     u64::from_str_radix(text.trim(), 16).ok()
+}
+
+/// From now on the member keeps its engine.
+pub(super) fn note_started(store: &Path) {
+    // Usually it is not there. If it stays, another `--storage-engine` converts the data instead of being refused.
+    let _absent = fs::remove_file(store.join(UNSTARTED));
 }
 
 /// The mark of a restore that the server has begun. It names the `--wal-dir`, which was empty then.
@@ -119,6 +127,24 @@ impl Restoring {
         Self::begin_marked(path, log_dir, options, &unattended_mark(log_dir))
     }
 
+    /// Converts restored data on which no member has started, if it is in another engine. The default engine of a restore
+    /// has changed, and a script may name the earlier one to the server alone.
+    pub(crate) fn convert(
+        path: &Path,
+        log_dir: Option<&Path>,
+        kind: EngineKind,
+    ) -> Result<(), OfflineError> {
+        let store = path.join("member/snap/db");
+        if store.join(UNSTARTED).exists() && EngineDir::kind_of(&store)? != Some(kind) {
+            tracing::info!(
+                to = kind.name(),
+                "converting the restored data to another storage engine"
+            );
+            Offline::open(path, log_dir)?.rewrite(kind)?;
+        }
+        Ok(())
+    }
+
     /// Records that the data comes from the archive of this cluster.
     pub fn note_origin(&self, cluster: u64) -> Result<(), OfflineError> {
         let (store, text) = (&self.dir.store, format!("{cluster:x}\n"));
@@ -172,6 +198,7 @@ impl Restoring {
         applied: LogPosition,
     ) -> Result<(), OfflineError> {
         self.engine().close()?;
+        replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
         let (identity, LogPosition { index, term }) = (Identity { cluster, member }, applied);
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
         log.bootstrap(&Bootstrap { identity, members })?;

@@ -52,6 +52,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     api::usage::init(config.usage());
     let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
     let claim_id = restore::if_empty(&config)?;
+    restore::convert_if_asked(&config)?;
     let mut parts = Parts::of(config);
     parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);

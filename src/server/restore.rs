@@ -1,4 +1,4 @@
-//! `--restore-if-empty`: a single member without data restores itself from its archive before it starts.
+//! Restores before a start: `--restore-if-empty`, and the conversion of restored data to another engine.
 
 use super::ServeError;
 use crate::config::{Backup, Config, InitialClusterState};
@@ -8,7 +8,7 @@ use rusd_backup::refound;
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::MemberId;
-use rusd_storage::engine::EngineOptions;
+use rusd_storage::engine::{EngineKind, EngineOptions};
 use std::collections::BTreeSet;
 use std::io;
 use std::num::NonZeroU64;
@@ -30,6 +30,22 @@ pub(super) fn if_empty(config: &Config) -> std::result::Result<Option<u64>, Serv
     })
 }
 
+/// Converts a restored member that has never started to the engine that `--storage-engine` names.
+pub(super) fn convert_if_asked(config: &Config) -> std::result::Result<(), ServeError> {
+    let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+    let converted =
+        named_engine(config).map_or(Ok(()), |kind| Restoring::convert(path, wal_dir, kind));
+    converted.map_err(|error| ServeError::System {
+        doing: "convert the restored data to the engine of --storage-engine",
+        source: io::Error::other(error),
+    })
+}
+
+/// None for `auto`.
+fn named_engine(config: &Config) -> Option<EngineKind> {
+    config.storage.engine.as_str().parse().ok()
+}
+
 fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
     if !Restoring::clear_if_unused(path, wal_dir)? {
@@ -45,8 +61,7 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
         return Ok(None);
     }
     info!(url = %backup.location, "restoring the newest point of the archive");
-    // `auto` is not the name of an engine.
-    let engine = config.storage.engine.as_str().parse().unwrap_or_default();
+    let engine = named_engine(config).unwrap_or(EngineKind::FOR_NEW_DATA);
     let dir = Restoring::begin_unattended(path, wal_dir, &EngineOptions::new(engine))?;
     let member = MemberId(own.id);
     let cluster = derived_ids::cluster_id(&[member]);

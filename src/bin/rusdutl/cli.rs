@@ -150,7 +150,7 @@ pub fn restore_flags() -> [Arg; 10] {
             "The data directory to create [default: NAME.etcd]",
         ),
         wal_dir(),
-        engine().default_value("redb"),
+        engine().default_value(EngineKind::FOR_NEW_DATA.name()),
         flag("name", "The name of this member").default_value("default"),
         flag(
             "initial-cluster",

@@ -8,7 +8,7 @@ use rusd_backup::wal::Tail;
 use rusd_backup::{BackupError, Image, Progress, Status, digests};
 use rusd_state::StateMachine;
 use rusd_storage::MvccOptions;
-use rusd_storage::engine::{self, Engine, EngineOptions};
+use rusd_storage::engine::{self, Engine, EngineKind, EngineOptions};
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -98,9 +98,10 @@ impl<'a> Source<'a> {
         let dir = scratch_dir(scratch)?;
         let machine = match self {
             Self::Rusd(stopped) => with_progress("reading", None, |_| stopped.read(dir.path()))?,
-            Self::Etcd(backend) => {
-                backend.load(engine::open(dir.path(), &EngineOptions::default())?)?
-            }
+            Self::Etcd(backend) => backend.load(engine::open(
+                dir.path(),
+                &EngineOptions::new(EngineKind::FOR_NEW_DATA),
+            )?)?,
         };
         work(&machine)
     }

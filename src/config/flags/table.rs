@@ -245,26 +245,25 @@ pub(super) const TABLE: &[Flag] = sections! {
             "If the data directory is that of a stopped etcd member, convert it and continue as the same member. No \
              effect on any other directory.";
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
-            "Storage engine. redb has bounded memory use. store is also bounded, compresses data and bypasses the \
-             page cache. sled keeps the working set in memory. auto: the engine that created the data directory, or \
-             redb for a new one.";
+            "Storage engine. store has bounded memory use and compresses data. redb is also bounded. sled keeps the \
+             working set in memory. auto: the engine that created the data directory, or store for a new one.";
         "memory-limit", Text, "", Works,
             "Memory that the member may use, such as 512MiB or 2GB; at least 128MiB. Pools, queues and caches are \
              sized from it, and writes that add data are rejected near it. The cgroup's limit or the host's memory \
              applies if it is lower, or if this is empty.";
         "engine-cache-bytes", Uint(64), "0", Works,
             "Size of the storage engine's cache. 0: a share of the memory limit (see --memory-limit): 1/256 for \
-             redb, 1/8 for store and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB (store: 16 GiB). \
-             sled uses more if the working set is larger.";
+             store and redb, and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB. sled uses more if the \
+             working set is larger.";
         "engine-persist-bytes", Uint(64), "67108864", Works,
             "Flush the storage engine after this many bytes are written, so that the Raft log can be truncated.";
         "engine-persist-interval", Duration, "5s", Works,
             "Flush the storage engine after it has been idle for this long.";
         "checkpoint-interval", Duration, "24h", Works,
             "Maximum time between checkpoints. A checkpoint is a compressed copy of the data, used with the Raft log \
-             to rebuild damaged storage at startup. Only single-member clusters keep one. Allow disk space for two \
-             copies, plus a log of 128 MiB or half the data size (at most twice that). 0: no checkpoints, so damaged \
-             storage must be restored from a backup.";
+             to rebuild damaged storage at startup. Only single-member clusters keep one. Allow disk space for that \
+             copy, plus a log of 128 MiB or 1/32 of the data size. 0: no checkpoints, so damaged storage must be \
+             restored from a backup.";
         "raft-inline-append", Bool, "true", Works,
             "Write small Raft log batches on the Raft thread, which saves a thread wakeup per write. Does not apply \
              to a leader with followers.";

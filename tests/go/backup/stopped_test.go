@@ -53,7 +53,7 @@ func TestAMemberWithAWalDirAndDamagedStorageIsRead(t *testing.T) {
 	equal(t, "hash of the storage alone", strings.Contains(want, "hash "+hash+" "), true)
 	equal(t, "state without the log", rusd.start(t, rusd.restore(t, m.DataDir(), "--without-log")).State(t), want)
 
-	file := h.Need(filepath.Glob(m.DataDir() + "/member/snap/db/engine-*/data.redb"))(t)[0]
+	file := h.Need(filepath.Glob(m.DataDir() + "/member/snap/db/engine-*/data.store"))(t)[0]
 	h.Check(t, os.WriteFile(file, []byte(strings.Repeat("damage", 100)), 0o600))
 	before := tree(t, m.DataDir()) + tree(t, wal)
 	equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir(), "--source-wal-dir", wal)).State(t), want)

@@ -118,7 +118,7 @@ func TestDefragAndMigrateKeepTheData(t *testing.T) {
 	h.Check(t, m.Terminate(h.Patience))
 	m = rusd.start(t, m.Dir)
 	for _, step := range [][2]string{
-		{"defrag", "redb"}, {"migrate --storage-engine=sled", "sled"}, {"migrate --target-version=3.6", "sled"},
+		{"defrag", "store"}, {"migrate --storage-engine=sled", "sled"}, {"migrate --target-version=3.6", "sled"},
 		{"migrate --storage-engine=store", "store"}, {"migrate --storage-engine=sled", "sled"}, {"migrate --storage-engine=redb", "redb"},
 		{"migrate --storage-engine=store", "store"}, {"migrate --storage-engine=redb", "redb"},
 	} {
@@ -157,7 +157,7 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 		h.Need(file.WriteAt([]byte(strings.Repeat("damage", 100)), 40))(t)
 	}
 
-	damage("/member/snap/db/engine-*/data.redb")
+	damage("/member/snap/db/engine-*/data.store")
 	refused(t, "it rebuilds its storage", args...)
 	m = rusd.start(t, m.Dir)
 	equal(t, "state", m.State(t), want)
@@ -165,8 +165,19 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 
 	damage("/member/snap/db/checkpoint-*")
 	refused(t, "checkpoint damaged", args...)
-	damage("/member/snap/db/engine-*/data.redb")
+	damage("/member/snap/db/engine-*/data.store")
 	refused(t, "backup", args...)
 	damage("/member/wal/*.raftlog")
 	refused(t, "log damaged", args...)
+}
+
+// A script of release d290ad7 may name that release's default engine to the server alone.
+func TestTheFirstStartConvertsRestoredDataToTheNamedEngine(t *testing.T) {
+	m := rusd.start(t, "")
+	m.WriteHistory(t)
+	want := m.State(t)
+	h.Check(t, m.Terminate(h.Patience))
+	m = rusd.start(t, rusd.restore(t, m.DataDir()), "--storage-engine=redb")
+	equal(t, "state", m.State(t), want)
+	equal(t, "engines", len(h.Need(filepath.Glob(m.DataDir()+"/member/snap/db/engine-*-redb"))(t)), 1)
 }

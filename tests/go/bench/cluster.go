@@ -45,7 +45,7 @@ func clusters(args []string) error {
 	valueSize := fs.Int("value", 256, "bytes of a value")
 	kills := fs.Int("kills", 3, "times that the leader is killed in a round")
 	away := fs.Duration("away", 10*time.Second, "how long a follower is away at full load")
-	engines := fs.String("engines", "redb,sled,store", "storage engines of rusd")
+	engines := fs.String("engines", "store,redb,sled", "storage engines of rusd")
 	readMode := fs.String("read-mode", "index", "--read-mode of rusd: index or lease")
 	rows := fs.String("rows", "", "regular expression of the rows to measure in the part loads")
 	before := fs.String("before", "", "another build of rusd, measured beside this one with the same engines")

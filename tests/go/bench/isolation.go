@@ -110,7 +110,7 @@ func isolation(args []string) error {
 	limit := fs.Int64("memory-limit", 0, "MiB for each member of rusd. The run fails if one exits or its peak RSS is higher")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
 	only := fs.String("only", "", "regular expression of the floods to run")
-	engine := fs.String("engine", "redb", "storage engine of rusd")
+	engine := fs.String("engine", "store", "storage engine of rusd")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
 	fs.Parse(args)

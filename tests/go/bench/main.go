@@ -95,7 +95,7 @@ func compare(args []string) error {
 	valueSize := fs.Int("value", 256, "bytes of a value")
 	clients := fs.String("clients", "1,64,256,1000", "numbers of clients")
 	watchers := fs.String("watchers", "100,10000", "numbers of watchers")
-	engines := fs.String("engines", "sled,redb,store", "storage engines of rusd; empty for none")
+	engines := fs.String("engines", "store,redb,sled", "storage engines of rusd; empty for none")
 	dir := fs.String("dir", "", "where the servers keep their data (default: the temporary directory)")
 	shares := fs.String("shares", "0.25,0.5,0.75", "open loops: shares of the first subject's rate when saturated; empty for none")
 	only := fs.String("only", "", "regular expression of the rows to measure")

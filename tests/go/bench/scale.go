@@ -60,7 +60,7 @@ func scale(args []string) error {
 	fs.IntVar(&s.value, "value", 256, "bytes of a small value")
 	fs.IntVar(&s.leaseKeys, "lease-keys", 1_000_000, "keys of the lease that is revoked; 0 leaves that out")
 	fs.DurationVar(&s.duration, "duration", 10*time.Second, "of each load, and of the observation after a delete")
-	engines := fs.String("engines", "redb,store", "storage engines of rusd; empty for none")
+	engines := fs.String("engines", "store,redb", "storage engines of rusd; empty for none")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
 	parent := fs.String("dir", os.TempDir(), "where the servers keep their data")
 	table := fs.String("table", "", "file for the tables")

@@ -168,7 +168,7 @@ func TestALearnerAppliesAsThePatchOfItsCluster(t *testing.T) {
 
 			// The storage is rebuilt from the log.
 			m.Kill()
-			s.damage(m, "*/*.redb")
+			s.damage(m, "*/*.store")
 			s.damage(m, "checkpoint*")
 			h.Check(t, m.Restart())
 			s.logs(m, `"replaying_from":1,`)

@@ -96,7 +96,7 @@ func TestSnapshotsThatAreOldCutOrForeignChangeNothing_O09(t *testing.T) {
 	post(io.MultiReader(body(ahead, image), iotest.ErrReader(io.ErrClosedPipe)))
 	s.logs(m, "the snapshot is truncated")
 
-	if engines := h.Need(filepath.Glob(filepath.Join(m.DataDir(), "member", "snap", "db", "*", "*.redb")))(t); len(engines) != 1 {
+	if engines := h.Need(filepath.Glob(filepath.Join(m.DataDir(), "member", "snap", "db", "*", "*.store")))(t); len(engines) != 1 {
 		t.Errorf("engines are left: %v", engines)
 	}
 	s.agrees(m)
@@ -160,7 +160,7 @@ func TestLostStorageIsFetchedFromEtcd_O09(t *testing.T) {
 	s.enableAuth()
 	s.agrees(m)
 	m.Kill()
-	for _, pattern := range []string{"*/*.redb", "checkpoint*"} {
+	for _, pattern := range []string{"*/*.store", "checkpoint*"} {
 		for _, path := range h.Need(filepath.Glob(filepath.Join(m.DataDir(), "member", "snap", "db", pattern)))(t) {
 			h.Check(t, os.RemoveAll(path))
 		}

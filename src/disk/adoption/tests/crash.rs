@@ -155,7 +155,7 @@ fn a_partial_copy_is_discarded_if_the_backend_or_the_engine_changed() {
     etcd.append(&puts(301..=301, 1));
     etcd.backend("db", &history("3.7.0", 301));
     assert_eq!(copy_one_part(&etcd, &[]), 0);
-    assert_eq!(copy_one_part(&etcd, &["--storage-engine=store"]), 0);
+    assert_eq!(copy_one_part(&etcd, &["--storage-engine=redb"]), 0);
     assert!(has_state(&etcd.adopt(&[]).unwrap(), &history("3.7.0", 301)));
 }
 

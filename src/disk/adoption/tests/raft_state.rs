@@ -222,7 +222,10 @@ fn a_learner_that_etcd_lists_as_a_voter_stays_a_learner() {
         .adopt(&[])
         .unwrap();
     assert_eq!(log_of(&dir).into_tail().conf().state.learners, [0xb2]);
-    let opened = open_live(&dir.store, &EngineOptions::default());
+    let opened = open_live(
+        &dir.store,
+        &EngineOptions::new(rusd_storage::engine::EngineKind::FOR_NEW_DATA),
+    );
     let machine = opened.unwrap().unwrap().machine;
     assert!(!machine.members().list()[1].is_learner);
     assert!(machine.members().configuration()[1].is_learner);
