@@ -1,8 +1,8 @@
 //! Writing a file from sorted keys: bottom up, each page once, in the order of the file.
 //!
 //! Only the beginning of the file is known last, as it names the root. Who cannot seek writes the same keys twice: once
-//! to learn the [`Head`], and once for the pages behind it. Or it [reserves](Writer::reserve) pages for the last bucket,
-//! which fixes the root's place. The pages that the bucket leaves over are free.
+//! to learn the [`Head`], and once for the pages behind it. Or it [reserves](Writer::reserve) pages for the last
+//! bucket, which fixes the root's place. The pages that the bucket leaves over are free.
 
 use std::collections::BTreeMap;
 

@@ -127,8 +127,8 @@ impl Restoring {
         Self::begin_marked(path, log_dir, options, &unattended_mark(log_dir))
     }
 
-    /// Converts restored data on which no member has started, if it is in another engine. The default engine of a restore
-    /// has changed, and a script may name the earlier one to the server alone.
+    /// Converts restored data on which no member has started, if it is in another engine. A script may name
+    /// release d290ad7's default engine to the server, and no engine to the restore.
     pub(crate) fn convert(
         path: &Path,
         log_dir: Option<&Path>,

@@ -122,6 +122,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
     ("storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
     ("storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
+    ("storage/src/engine/mod.rs", "store::FILE_FORMAT", "the adapter, not the crate"),
 ];
 
 /// `actor.rs` and `start.rs` of a room are where its actor is made; a port is made of its address.

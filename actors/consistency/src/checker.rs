@@ -10,7 +10,7 @@
 //!
 //! A check starts one interval after its previous run has ended, so runs never overlap.
 //!
-//! If members differ, none has a majority, and one has not answered, the check is repeated soon instead. That member may
+//! If members differ, none has a majority, and one has not answered, the check is repeated soon. That member may
 //! still be hashing, and its answer decides who is blamed.
 
 use crate::blame::{ALL, Said, Tie, Verdict, judge};

@@ -49,7 +49,7 @@ pub(super) struct PinnedFile {
 }
 
 impl Pin {
-    /// Also pins the engine's file, if the engine offers one. It must not have been written since the pin was completed.
+    /// Also pins the engine's file, if it offers one. Nothing may have been written since the pin was completed.
     pub fn with_file(mut self, engine: &dyn Engine) -> StorageResult<Self> {
         let pinned = engine.file_image()?.zip(engine.tally());
         self.file = pinned.map(|(image, tally)| PinnedFile { image, tally });

@@ -222,8 +222,8 @@ impl Staging {
     }
 }
 
-/// Compares a store with what its sender has `told`, marks it as installed, and makes it durable. `content` computes the
-/// sum over all records, which has this `name`.
+/// Compares a store with what its sender has `told`, marks it as installed, and makes it durable. `content` computes
+/// the sum over all records, which has this `name`.
 fn install(
     store: MvccStore,
     index: Option<u64>,

@@ -26,8 +26,8 @@
 //!
 //! One that fails (a full disk) is tried again after [`RETRY_PAUSE_MS`], and the old one stays. But a disk that is too
 //! full for a checkpoint must not be filled by the log that is kept for the old one: if the last attempt has failed,
-//! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and the
-//! log is truncated as if none were kept.
+//! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and
+//! the log is truncated as if none were kept.
 //!
 //! # What it costs
 //!

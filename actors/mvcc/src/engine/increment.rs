@@ -1,8 +1,8 @@
 //! An incremental checkpoint under way: it copies the small trees, and the records that the [`Parts`] lack.
 //!
 //! It runs between the batches of the engine writer, as a [`Copy`] does. It is finished when the small trees and the
-//! parts add up to the live engine's tally. If they do not, the parts are compared with the engine once. If they still do
-//! not, the engine is damaged.
+//! parts add up to the live engine's tally. If they do not, the parts are compared with the engine once. If they still
+//! do not, the engine is damaged.
 
 use super::copy::{Copy, CopyError, Damage, PAGE_BYTES, Page};
 use rusd_storage::StorageError;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 const CATCH_UP_BYTES_MAX: usize = 64 << 20;
 /// What looking into a gap counts for.
 const SEEK_BYTES: usize = 8 << 10;
-/// One checkpoint rewrites so many bytes of sparse parts, or so many times its new records. That bounds the peak on disk,
+/// One checkpoint rewrites so many bytes of sparse parts, or so many times its new records. That bounds disk use,
 /// and keeps up with overwrites: rewriting a part of which a quarter is removed copies three times what it frees.
 const REWRITTEN_BYTES_MIN: u64 = 256 << 20;
 const REWRITTEN_PER_NEW: u64 = 4;

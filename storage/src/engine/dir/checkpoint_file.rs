@@ -232,7 +232,7 @@ pub(super) fn restore(
     }
 }
 
-/// Reads a checkpoint from its beginning to its end. Returns what its changes have to come to, and whether it has parts.
+/// Reads a whole checkpoint. Returns what its changes have to come to, and whether it has parts.
 fn read(
     path: &Path,
     file: File,

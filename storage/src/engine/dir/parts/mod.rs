@@ -11,7 +11,7 @@
 //!   part    := "rusd checkpoint part format 1\n" | frame(zstd(changes))*
 //! ```
 //!
-//! Records never change: they are appended, and compaction removes them. So a checkpoint appends new records to the last
+//! Records never change: they are appended, and compaction removes them. A checkpoint appends new records to the last
 //! part, and removals to the parts that have those records. A list names the length of each part, so appending does not
 //! change an earlier checkpoint.
 //!
@@ -212,7 +212,7 @@ impl Parts {
         tracing::warn!(%path, %error, "a part of the checkpoint is unusable; its records will be copied again");
     }
 
-    /// Notes the records that a batch removes. To be called before `live` is given the batch. An error is one of `live`.
+    /// Notes the records that a batch removes. Call it before `live` is given the batch. An error is one of `live`.
     pub fn note(&mut self, live: &dyn Engine, batch: &WriteBatch) -> Result<(), EngineError> {
         let covered = |op: &Op| {
             let Op::Delete { key } = op else { return None };
@@ -322,7 +322,7 @@ impl Parts {
                 engine: "checkpoint",
                 path: base.to_owned(),
                 reason: format!(
-                    "{bytes} bytes of records remain to be copied, which needs about {needed} bytes free, and {free} are"
+                    "{bytes} bytes of records remain to be copied, which needs about {needed} bytes; {free} are free"
                 ),
             }),
         }

@@ -192,18 +192,6 @@ fn parts_go_with_their_checkpoint() {
 fn a_checkpoint_of_format_2_is_restored() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compatibility/releases");
     let (fixture, base) = (releases.join("checkpoint-2"), tempfile::tempdir().unwrap());
-    if !fixture.exists() {
-        let d = directory().0;
-        fs::create_dir_all(fixture.join(DIR)).unwrap();
-        for s in ["", DIR] {
-            for e in fs::read_dir(d.path().join(s)).unwrap() {
-                let e = e.unwrap();
-                if e.path().is_file() && e.file_name() != "CURRENT" {
-                    fs::copy(e.path(), fixture.join(s).join(e.file_name())).unwrap();
-                }
-            }
-        }
-    } // TEMP
     for below in ["", DIR] {
         fs::create_dir_all(base.path().join(below)).unwrap();
         for entry in fs::read_dir(fixture.join(below))
