@@ -155,6 +155,10 @@ func TestCheckSaysWhatIsWrongAndWhatToDo(t *testing.T) {
 		file := h.Need(os.OpenFile(h.Need(filepath.Glob(m.DataDir() + pattern))(t)[0], os.O_WRONLY, 0))(t)
 		defer file.Close()
 		h.Need(file.WriteAt([]byte(strings.Repeat("damage", 100)), 40))(t)
+		if strings.HasSuffix(pattern, ".store") {
+			// It has a second meta page.
+			h.Need(file.WriteAt([]byte("damage"), 4096+40))(t)
+		}
 	}
 
 	damage("/member/snap/db/engine-*/data.store")
