@@ -79,6 +79,10 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 		if w.hasEtcd3521 && !at.isRusd.Load() && isProgress && response.Header.Revision < create.StartRevision-1 {
 			continue
 		}
+		// etcd starts a watch before it notes prev_kv, so its first events can lack them. The next watch reads them again.
+		if len(seen.responses) == 0 && !at.isRusd.Load() && lacksAllPrevKvs(response) {
+			return
+		}
 		seen.responses, seen.receivedUs = append(seen.responses, response), append(seen.receivedUs, w.nowUs())
 		if w == w.chronicler {
 			w.record.history = append(w.record.history, response.Events...)
@@ -93,6 +97,18 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 			w.reached.Store(response.Header.Revision)
 		}
 	}
+}
+
+// lacksAllPrevKvs says whether no event has a previous value, though one after the first revision replaces a key.
+// Compaction can explain that for the first revision alone.
+func lacksAllPrevKvs(response *pb.WatchResponse) (lacks bool) {
+	for _, event := range response.Events {
+		if event.PrevKv != nil {
+			return false
+		}
+		lacks = lacks || event.Kv.Version != 1 && event.Kv.ModRevision > response.Events[0].Kv.ModRevision
+	}
+	return lacks
 }
 
 func (w *watcher) await(revision int64) error {
