@@ -4,6 +4,7 @@
 //! gets that error may report before the thread that got the cause. The cause is recorded here, before redb sees it.
 
 use std::cell::Cell;
+use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
+use store::block::file::{Cached, PageCache};
 
 use super::checksums::Checksums;
-use super::page_cache::{Cached, PageCache};
 use crate::engine::files::Unsynced;
 use crate::engine::misses;
 
@@ -53,8 +54,8 @@ impl LastError {
 #[derive(Debug)]
 pub(super) struct Recording<B> {
     pub file: B,
-    /// Of the same file.
-    pub page_cache: PageCache,
+    /// The same file, for reads that do not wait.
+    pub cached: Option<(File, PageCache)>,
     pub last_error: LastError,
     pub checksums: Checksums,
     pub unsynced: Unsynced,
@@ -68,7 +69,10 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let read = match self.page_cache.read(offset, out) {
+        let cached = self.cached.as_ref();
+        let read = match cached.map_or(Cached::Unknown, |(file, pages)| {
+            pages.read(file, offset, out)
+        }) {
             Cached::Yes => Ok(()),
             Cached::No => misses::wait(|| self.file.read(offset, out)),
             Cached::Unknown => self.file.read(offset, out),
@@ -180,7 +184,7 @@ mod tests {
     fn backend() -> Recording<Disk> {
         Recording {
             file: Disk::default(),
-            page_cache: PageCache::default(),
+            cached: None,
             last_error: LastError::default(),
             checksums: Checksums::default(),
             unsynced: Unsynced::default(),

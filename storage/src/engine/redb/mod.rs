@@ -18,7 +18,6 @@
 
 mod checksums;
 mod file;
-mod page_cache;
 
 use std::fs::OpenOptions;
 use std::mem::ManuallyDrop;
@@ -33,10 +32,10 @@ use redb::{
     Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, Table, TableDefinition,
     WriteTransaction,
 };
+use store::block::file::PageCache;
 
 use self::checksums::Checksums;
 use self::file::{LastError, Recording, as_writer};
-use self::page_cache::PageCache;
 use super::opening::caught;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, IndexFiles, Op,
@@ -114,7 +113,7 @@ fn open_database(
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let file = options.open(path)?;
-    let page_cache = PageCache::of(&file);
+    let cached = file.try_clone().ok().zip(Some(PageCache::default()));
     let file = FileBackend::new(file)?;
     let checksums = Checksums::from_root(&file);
     let verifies_reads = checksums.is_some();
@@ -122,7 +121,7 @@ fn open_database(
         .set_cache_size(cache_bytes)
         .create_with_backend(Recording {
             file,
-            page_cache,
+            cached,
             last_error,
             checksums: checksums.unwrap_or_default(),
             unsynced: files::Unsynced::default(),

@@ -27,21 +27,6 @@ pub(super) fn perform(file: &File, request: &mut Request) -> io::Result<()> {
     }
 }
 
-/// Fills `buffer` from the kernel's page cache. False if a part of it is not there.
-#[cfg(target_os = "linux")]
-pub(super) fn read_cached(file: &File, page: u64, buffer: &mut [u8]) -> io::Result<bool> {
-    use rustix::io::{Errno, ReadWriteFlags, preadv2};
-    let spans = &mut [io::IoSliceMut::new(buffer)];
-    match preadv2(file, spans, offset(page), ReadWriteFlags::NOWAIT) {
-        // The file system cannot tell, or a system call filter forbids the question.
-        Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS | Errno::PERM) => {
-            file.read_exact_at(buffer, offset(page)).map(|()| true)
-        }
-        // Any other error shows again in the read that follows.
-        read => Ok(read == Ok(buffer.len())),
-    }
-}
-
 fn sync(file: &File) -> io::Result<()> {
     let outcome = file.sync_data();
     // Linux marks the pages that it could not write as clean. Whoever opens the file next must not take them for

@@ -3,6 +3,9 @@
 mod blocking;
 #[cfg(target_os = "linux")]
 mod direct;
+mod page_cache;
+
+pub use page_cache::{Cached, PageCache};
 
 use super::request::{self, check_range};
 use super::{BlockDevice, Buffer, DeviceKind, Io, PAGE_BYTES, Request, ready};
@@ -24,6 +27,7 @@ pub struct FileBlockDevice {
     kind: DeviceKind,
     pages: Arc<AtomicU64>,
     sync_thread: SyncThread,
+    page_cache: PageCache,
 }
 
 impl FileBlockDevice {
@@ -76,6 +80,7 @@ impl FileBlockDevice {
             kind,
             pages,
             sync_thread: SyncThread::start()?,
+            page_cache: PageCache::default(),
         })
     }
 
@@ -123,10 +128,12 @@ impl BlockDevice for FileBlockDevice {
         self.file.read_exact_at(buffer, offset(page))
     }
 
-    #[cfg(target_os = "linux")]
     fn read_cached(&self, page: u64, buffer: &mut Buffer) -> io::Result<bool> {
         check_range(page, buffer.pages(), self.pages())?;
-        blocking::read_cached(&self.file, page, buffer)
+        match self.page_cache.read(&self.file, offset(page), buffer) {
+            Cached::Unknown => self.read_blocking(page, buffer).map(|()| true),
+            cached => Ok(cached == Cached::Yes),
+        }
     }
 
     #[cfg(target_os = "linux")]

@@ -5,38 +5,29 @@ use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether a read was served from the page cache.
-pub(super) enum Cached {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cached {
+    /// The buffer is filled.
     Yes,
+    /// A read would wait for the disk. The buffer holds anything.
     No,
     /// The system cannot tell. Nothing was read.
     Unknown,
 }
 
-/// The cached pages of a file. The default has no file.
+/// The page cache of one file.
 #[derive(Debug, Default)]
-pub(super) struct PageCache {
-    file: Option<File>,
+pub struct PageCache {
     /// The kernel or the file system has refused such a read.
     is_unsupported: AtomicBool,
 }
 
 impl PageCache {
-    pub(super) fn of(file: &File) -> Self {
-        Self {
-            file: file.try_clone().ok(),
-            is_unsupported: AtomicBool::new(false),
-        }
-    }
-
     /// Fills `out` if all of it is cached. Errors are left to the ordinary read that follows otherwise.
-    pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> Cached {
-        let Some(file) = self
-            .file
-            .as_ref()
-            .filter(|_| !self.is_unsupported.load(Ordering::Relaxed))
-        else {
+    pub fn read(&self, file: &File, offset: u64, out: &mut [u8]) -> Cached {
+        if self.is_unsupported.load(Ordering::Relaxed) {
             return Cached::Unknown;
-        };
+        }
         match read_without_waiting(file, offset, out) {
             Ok(bytes) if bytes == out.len() => Cached::Yes,
             Err(error) if error.kind() == ErrorKind::Unsupported => {
