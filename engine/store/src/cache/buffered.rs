@@ -55,7 +55,12 @@ fn prefetch(cache: &Cache, pages: &[Wanted]) {
 }
 
 /// None if it would have to wait for the disk, and may not.
-fn read(cache: &Cache, page: Wanted, access: Access, may_wait: bool) -> Result<Option<Frame>> {
+pub(super) fn read(
+    cache: &Cache,
+    page: Wanted,
+    access: Access,
+    may_wait: bool,
+) -> Result<Option<Frame>> {
     let device = cache.buffered.read();
     let device = device.as_ref().ok_or(Error::Closed)?;
     let (span, pages) = (span(page), span(page).count());

@@ -109,6 +109,14 @@ impl Cache {
         self.table().get(wanted, access).cloned()
     }
 
+    /// As [`get`](Self::get), but also takes a page from the kernel's cache. None if it needs the disk.
+    pub fn get_at_once(&self, wanted: Wanted, access: Access) -> Result<Option<Frame>> {
+        match self.get(wanted, access) {
+            None if self.buffered.read().is_some() => buffered::read(self, wanted, access, false),
+            cached => Ok(cached),
+        }
+    }
+
     /// Has `pages` read, and returns the first `needed`. The others are read ahead.
     pub async fn load(
         &self,

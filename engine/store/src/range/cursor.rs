@@ -121,7 +121,7 @@ impl Cursor {
     pub async fn next_leaf(&mut self, tree: &Tree, cache: &Cache, bounds: &Bounds) -> Result<bool> {
         self.leaf = None;
         while let Some(root) = self.choose() {
-            let frame = match cache.get(root.wanted(), self.access) {
+            let frame = match cache.get_at_once(root.wanted(), self.access)? {
                 Some(frame) => frame,
                 None => {
                     let count = if root.level == 0 {

@@ -96,7 +96,7 @@ impl Tree {
                 },
             };
             cache.load(vec![extent], 1, access, &self.lease).await?
-        } else if let Some(frames) = wanted.clone().map(|page| cache.get(page, access)).collect() {
+        } else if let Some(frames) = all_at_once(cache, wanted.clone(), access)? {
             frames
         } else {
             cache
@@ -122,6 +122,15 @@ fn descend(cache: &Cache, root: &mut Root, key: &[u8]) -> Option<Frame> {
         }
         *root = root.towards(frame, key);
     }
+}
+
+/// None if one of the pages needs the disk.
+fn all_at_once(
+    cache: &Cache,
+    pages: impl Iterator<Item = Wanted>,
+    access: Access,
+) -> Result<Option<Vec<Frame>>> {
+    pages.map(|page| cache.get_at_once(page, access)).collect()
 }
 
 fn join(frames: &[Frame], overflow: Overflow) -> Value {
