@@ -1,20 +1,28 @@
 //! Small reads while the data is not cached.
 //!
 //! A small read runs on its request's task, which the other calls of its connection may share. That is the fastest way
-//! for a cache hit, but it would make the misses of a connection wait for each other. So after a miss, small reads run
-//! on tokio's blocking pool, concurrently. They return to their tasks after a run of hits. A read never queues for
-//! the pool, because it may be a hit: while all turns are taken, it runs on its task.
+//! for a cache hit, but it would make the misses of a connection wait for each other.
+//!
+//! * `store` gives a read up at a miss, and has the disk fetch the pages. The read is repeated after other calls have
+//!   had their turn. Under load the pages have arrived by then, and no thread is woken. After a few attempts the read
+//!   waits on tokio's blocking pool.
+//! * redb cannot give up. So after a miss, small reads run on that pool, concurrently. They return to their tasks after
+//!   a run of hits.
+//!
+//! A read never queues for the pool, because it may be a hit: while all turns are taken, it runs on its task.
 
 use super::context::reply_or_fatal;
 use rusd_proto::EtcdError;
 use rusd_state::KvError;
 use rusd_storage::Views;
-use rusd_storage::engine::missed_recently;
+use rusd_storage::engine::{missed_recently, without_waiting};
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The hits in a row that end the detour. Together their detours cost about as much as one read of a fast disk.
 const HITS_TO_RETURN: u32 = 16;
+/// How often a read that was given up is repeated on its task. An attempt costs a fraction of a change of thread.
+const RETRIES: u32 = 8;
 /// Reads on the pool at one time.
 const READS_MAX: usize = 64;
 
@@ -34,7 +42,12 @@ pub(super) async fn read<R: Clone + Send + Sync + 'static, T: Send + 'static>(
             .await?
             .map_err(reply_or_fatal);
     }
-    let answer = read(views, request);
+    let Some(answer) = without_waiting(|| read(views, request)) else {
+        let (views, request) = (views.clone(), request.clone());
+        return Box::pin(READS.repeat(move || read(&views, &request)))
+            .await?
+            .map_err(reply_or_fatal);
+    };
     if missed_recently() {
         READS.note(true);
     }
@@ -78,6 +91,28 @@ impl ColdReads {
         let _was_zero = self
             .hits_left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    }
+
+    /// Repeats a read that was given up. Its misses start no detour.
+    async fn repeat<T: Send + 'static>(
+        &'static self,
+        read: impl Fn() -> T + Send + Sync + 'static,
+    ) -> Result<T, EtcdError> {
+        for _ in 0..RETRIES {
+            tokio::task::yield_now().await;
+            if let Some(answer) = without_waiting(&read) {
+                return Ok(answer);
+            }
+        }
+        let waiting = move || {
+            let answer = read();
+            missed_recently();
+            (answer, false)
+        };
+        match self.turns.try_acquire() {
+            Ok(turn) => self.on_the_pool(turn, waiting).await,
+            Err(_) => Ok(waiting().0),
+        }
     }
 
     /// `work` returns its answer, and whether it has waited for the disk.

@@ -2,7 +2,7 @@
 //!
 //! An engine tries each read without waiting first, so a hit costs nothing extra. Only a miss passes through here. That
 //! lets a thread with other work hand the work over before it waits, and lets a batch of reads continue concurrently.
-//! redb and `store` report their misses. sled does not.
+//! redb and `store` report their misses. sled does not. `store` can also give a read up ([`without_waiting`]).
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,6 +28,22 @@ thread_local! {
     static MISSES: Cell<u64> = const { Cell::new(0) };
     /// `MISSES` when `missed_recently` was last called.
     static REPORTED: Cell<u64> = const { Cell::new(0) };
+    /// Inside `without_waiting`: whether a read has been given up.
+    static GAVE_UP: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// Runs reads that have no effects. Returns None if one of them needed the disk and was given up. The disk then fetches
+/// the missing pages in the background, so a later attempt may succeed. An engine that cannot give up waits as usual.
+pub fn without_waiting<T>(read: impl FnOnce() -> T) -> Option<T> {
+    let outer = GAVE_UP.replace(Some(false));
+    let answer = read();
+    (GAVE_UP.replace(outer) == Some(false)).then_some(answer)
+}
+
+/// Whether a read that needs the disk is to be given up. It may then fail with any error: its caller discards that.
+pub(super) fn gives_up() -> bool {
+    GAVE_UP.set(GAVE_UP.get().map(|_| true));
+    GAVE_UP.get().is_some()
 }
 
 /// From now on, this thread waits for the disk inside `hook`.

@@ -75,7 +75,7 @@ pub use image::FileImage;
 pub(crate) use index_files::IndexEntry;
 pub use index_files::{IndexFiles, IndexPolicy};
 pub use memory::{Faults, Memory};
-pub use misses::{WaitHook, missed_recently, set_wait_hook};
+pub use misses::{WaitHook, missed_recently, set_wait_hook, without_waiting};
 pub use opening::{caught, opening};
 pub use packed::Packed;
 use tallied::{Counted, Tallied};

@@ -100,6 +100,25 @@ fn store_waits_for_its_misses_together() {
 }
 
 #[test]
+fn store_gives_up_a_read_that_needs_the_disk() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let engine = filled(dir.path(), EngineKind::Store);
+    if !evict(&dir.path().join("data.store")) {
+        return println!("skipped: this file system has no cache misses to report");
+    }
+    WAITS.set(0);
+    let attempt = |n| engine::without_waiting(|| engine.get(&key(n))).map(Result::unwrap);
+    let answers: Vec<_> = (0..RECORDS).step_by(100).map(|n| (n, attempt(n))).collect();
+    assert_eq!(WAITS.get(), 0);
+    assert!(answers.iter().any(|(_, answer)| answer.is_none()));
+    for (n, answer) in answers {
+        assert!(answer.is_none_or(|answer| answer == Some(value(n))));
+        assert_eq!(engine.get(&key(n)).unwrap(), Some(value(n)));
+        assert_eq!(attempt(n), Some(Some(value(n))));
+    }
+}
+
+#[test]
 fn the_default_cache_follows_the_memory_limit() {
     let mib = |kind, limit_mib: u64| EngineOptions::within(kind, limit_mib << 20).cache_bytes >> 20;
     let limits = [128, 16 << 10, 1 << 20];

@@ -21,7 +21,7 @@ mod read;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -80,12 +80,27 @@ fn error(dir: &Path, action: &str, failed: store::Error) -> EngineError {
     }
 }
 
-/// Waits for a call of the partition. Only a call that needs the disk is not ready at once.
+/// Only a call of the partition that needs the disk is not ready at once.
+fn poll_once<T>(call: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+    call.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Waits for a call of the partition.
 fn wait<T>(call: impl Future<Output = T>) -> T {
     let mut call = pin!(call);
-    match call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+    match poll_once(call.as_mut()) {
         Poll::Ready(output) => output,
         Poll::Pending => misses::wait(|| store::wait(call.as_mut())),
+    }
+}
+
+/// As [`wait`], for a read that its caller may [give up](misses::without_waiting).
+fn wait_to_read<T>(read: impl Future<Output = T>) -> Result<T, EngineError> {
+    let mut read = pin!(read);
+    match poll_once(read.as_mut()) {
+        Poll::Ready(output) => Ok(output),
+        Poll::Pending if misses::gives_up() => Err(EngineError::Closed { engine: NAME }),
+        Poll::Pending => Ok(misses::wait(|| store::wait(read.as_mut()))),
     }
 }
 
@@ -155,7 +170,7 @@ impl Engine for Store {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        wait(self.read(key))
+        wait_to_read(self.read(key))?
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::long_keys::{self, head, is_long};
-use super::{NAME, Store, error, wait};
+use super::{NAME, Store, error, wait_to_read};
 use crate::engine::{Direction, EngineError, Tree, Visit};
 
 /// So many gets of one call wait for the disk together.
@@ -62,7 +62,7 @@ impl Store {
         }
         for places in single.chunks(GETS_IN_FLIGHT) {
             let reads = join_all(places.iter().map(|place| self.read(keys[*place])));
-            for (place, value) in places.iter().zip(wait(reads)) {
+            for (place, value) in places.iter().zip(wait_to_read(reads)?) {
                 values[*place] = value?;
             }
         }
@@ -75,10 +75,13 @@ impl Store {
         let mut scan = self
             .run("read", self.partition.scan(run[0], Some(&end)))?
             .keep_cached();
+        let failed = |failed| error(&self.dir, "read", failed);
         for key in run {
             let mut skipped_bytes = 0;
             loop {
-                if skipped_bytes > RUN_SKIPPED_BYTES_MAX || !self.run("read", scan.advance())? {
+                if skipped_bytes > RUN_SKIPPED_BYTES_MAX
+                    || !wait_to_read(scan.advance())?.map_err(failed)?
+                {
                     return Ok(());
                 }
                 if scan.key() == *key {
