@@ -30,6 +30,7 @@ impl Unsynced {
 /// Syncs a directory: the names in it survive power loss.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     crash::point()?;
+    crash::syncing_dir(dir);
     File::open(dir)?.sync_all()
 }
 
@@ -57,7 +58,14 @@ pub fn create(path: &Path) -> io::Result<File> {
 /// Syncs a file.
 pub fn sync(file: &File) -> io::Result<()> {
     crash::point()?;
+    crash::syncing(file);
     file.sync_all()
+}
+
+/// Syncs the content and the length of a file.
+pub fn sync_data(file: &File) -> io::Result<()> {
+    crash::syncing(file);
+    file.sync_data()
 }
 
 /// Lets go of what the system has in memory of a synced file, so that reading it asks the disk.

@@ -57,6 +57,8 @@ impl FrameWriter {
     pub(super) fn create(path: &Path, line: &[u8]) -> io::Result<Self> {
         crash::point()?;
         let mut file = File::create(path)?;
+        // Its inode may have been that of a longer file.
+        crash::syncing(&file);
         file.write_all(line)?;
         Ok(Self {
             file: Arc::new(file),
@@ -174,6 +176,11 @@ pub(super) fn take_array<const N: usize>(from: &mut &[u8]) -> io::Result<[u8; N]
 /// Takes a varint from the front of a frame's content.
 #[inline]
 pub(super) fn take_number(from: &mut &[u8]) -> io::Result<u64> {
+    // Most are below 128, and a start reads eight for each key.
+    if let [first @ ..0x80, rest @ ..] = *from {
+        *from = rest;
+        return Ok(u64::from(*first));
+    }
     prost::encoding::decode_varint(from).map_err(|_| ends_early())
 }
 

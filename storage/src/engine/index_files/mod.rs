@@ -275,7 +275,7 @@ impl IndexFiles {
             Ok(current.journal.take_unsynced())
         });
         // Without the lock: writes continue.
-        if let Some(Err(error)) = unsynced.flatten().map(|file| file.sync_data()) {
+        if let Some(Err(error)) = unsynced.flatten().map(|file| files::sync_data(&file)) {
             self.discard(&error);
         }
     }

@@ -209,6 +209,32 @@ fn a_stop_or_a_kill_leaves_an_index_that_equals_a_scan() {
     }
 }
 
+/// The engine is at its last `persist`, and the index has lost any part of what followed.
+#[test]
+fn a_power_loss_leaves_an_index_that_loads() {
+    for seed in 0..rusd_kit::test_size(4, 40) as u64 {
+        let (mut member, mut random) = (
+            Member::worked(EngineKind::Store, seed),
+            StdRng::seed_from_u64(seed),
+        );
+        member.put(b"durable", b"value", 0);
+        member.flush();
+        member.engine.persist().unwrap();
+        let durable = member.killed();
+        // Many writes fill the journal, which syncs it.
+        for n in 0..random.random_range(0..[3, 200][seed as usize % 2]) {
+            member.put(format!("later-{n}").as_bytes(), b"value", 0);
+            member.flush();
+        }
+        let (index, left) = (member.dir.path().join(DIR), durable.path().join(DIR));
+        crate::engine::crash::power::lose(&index, &mut random);
+        fs::remove_dir_all(&left).unwrap();
+        copy(&index, &left);
+        let member = Member::start(durable, EngineKind::Store);
+        assert!(member.index().was_loaded(), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_deep_tree_with_long_keys_is_loaded() {
     let mut member = Member::new(EngineKind::Redb);

@@ -1,10 +1,13 @@
 //! A kill or damage leaves a checkpoint that restores exactly, or one that is refused.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use tempfile::TempDir;
 
 use super::*;
 use crate::engine::crash::counted::survives;
+use crate::engine::crash::power;
 use crate::engine::{EngineKind, EngineOptions, Replacement};
 
 const PART_BYTES: u64 = 2000;
@@ -99,11 +102,14 @@ fn next_checkpoint(base: &Path, index: u64) -> Result<(), EngineError> {
 }
 
 #[test]
-fn a_kill_at_any_step_leaves_the_checkpoint_before_or_the_new_one() {
+fn a_kill_or_power_loss_at_any_step_leaves_the_checkpoint_before_or_the_new_one() {
     for point in 0..200 {
         let (base, before, after) = directory();
         let is_complete = survives(point, || next_checkpoint(base.path(), 9));
+        let after_kill = restored(base.path()).unwrap();
+        power::lose(&base.path().join(DIR), &mut StdRng::seed_from_u64(point));
         let found = restored(base.path()).unwrap();
+        assert_eq!(found, after_kill, "{point}");
         assert!(found == (9, after) || found == (5, before) && !is_complete);
         next_checkpoint(base.path(), 10).unwrap();
         assert_eq!(restored(base.path()).unwrap(), (10, after), "{point}");
