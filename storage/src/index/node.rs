@@ -190,6 +190,19 @@ impl Leaf {
         }
     }
 
+    /// A leaf with a slot for each key.
+    pub(super) fn new(
+        keys: PackedKeys<LEAF_ROOM>,
+        slots: &[Slot],
+        garbage_since: Revision,
+    ) -> Self {
+        Self {
+            garbage_since,
+            keys,
+            slots: std::array::from_fn(|at| slots.get(at).copied().unwrap_or(Slot::NONE)),
+        }
+    }
+
     pub(super) fn slots(&self) -> &[Slot] {
         &self.slots[..self.keys.len()]
     }

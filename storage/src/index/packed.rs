@@ -224,6 +224,19 @@ impl<const N: usize> PackedKeys<N> {
         *self = joined;
     }
 
+    /// Packs ascending keys, at most `N`. They lie one after the other in `bytes`, and end at `ends`.
+    pub(super) fn of_sorted(bytes: &[u8], ends: &[usize]) -> Self {
+        let key = |at: usize| &bytes[at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]];
+        let Some(last) = ends.len().checked_sub(1) else {
+            return Self::default();
+        };
+        let shared = common_length(key(0), key(last));
+        let packed_bytes = bytes.len() - last * shared;
+        let mut keys = Self::with_prefix(&bytes[..shared], packed_bytes + SPARE_BYTES);
+        (0..=last).for_each(|at| keys.push(&[&key(at)[shared..]]));
+        keys
+    }
+
     fn with_prefix(prefix: &[u8], bytes: usize) -> Self {
         let mut keys = Self {
             prefix: prefix.len() as u32,
@@ -279,7 +292,7 @@ impl<const N: usize> PackedKeys<N> {
 }
 
 /// How many leading bytes two strings share.
-fn common_length(a: &[u8], b: &[u8]) -> usize {
+pub(super) fn common_length(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 

@@ -2,49 +2,75 @@
 
 use std::sync::Arc;
 
+use rusd_proto::ids::Revision;
+
 use super::{Edit, Tree};
-use crate::index::node::{Child, Inner, Leaf, NEVER, Node};
-use crate::index::packed::separator;
+use crate::index::node::{
+    Child, Inner, LEAF_KEYS_MAX, Leaf, NEVER, NODE_KEY_BYTES_MAX, Node, Slot,
+};
+use crate::index::packed::{PackedKeys, common_length, separator};
 
 /// The nodes of one level, each after the separator that precedes it. The first separator is not used.
 type Level = Vec<(Vec<u8>, Child)>;
 
 pub(in crate::index) struct TreeBuilder {
     leaves: Level,
-    /// The leaf that is being filled, and the separator before it.
-    leaf: Leaf,
+    /// The separator before the leaf that is being filled.
     between: Vec<u8>,
+    /// Its keys, one after the other. They are packed once, when their common prefix is known.
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    slots: Vec<Slot>,
+    garbage_since: Revision,
 }
 
 impl TreeBuilder {
     pub(in crate::index) fn new() -> Self {
         Self {
             leaves: Vec::new(),
-            leaf: Leaf::empty(),
             between: Vec::new(),
+            bytes: Vec::new(),
+            ends: Vec::new(),
+            slots: Vec::new(),
+            garbage_since: NEVER,
         }
     }
 
     /// Adds a key above all earlier ones.
     pub(in crate::index) fn push(&mut self, key: &[u8], edit: Edit) {
-        let at = self.leaf.keys.len();
-        self.leaf.insert(at, key, edit.slot);
-        if self.leaf.is_overfull() {
-            let mut next = self.leaf.split_off(at);
-            next.garbage_since = NEVER;
-            let mut last = Vec::new();
-            self.leaf.keys.read(at - 1, &mut last);
-            let full = std::mem::replace(&mut self.leaf, next);
-            let between = std::mem::replace(&mut self.between, separator(&last, key));
-            self.leaves
-                .push((between, child(Node::Leaf(Arc::new(full)))));
+        if let [.., _, start, end] = self.ends[..]
+            && !self.has_room_for(key)
+        {
+            self.end_leaf(separator(&self.bytes[start..end], key));
         }
-        self.leaf.garbage_since = self.leaf.garbage_since.min(edit.garbage_since);
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len());
+        self.slots.push(edit.slot);
+        self.garbage_since = self.garbage_since.min(edit.garbage_since);
     }
 
-    pub(in crate::index) fn finish(self) -> Tree {
+    fn has_room_for(&self, key: &[u8]) -> bool {
+        let (keys, bytes) = (self.ends.len(), self.bytes.len() + key.len());
+        let shared = || common_length(&self.bytes[..self.ends[0]], key);
+        keys < LEAF_KEYS_MAX
+            && (bytes <= NODE_KEY_BYTES_MAX || bytes - keys * shared() <= NODE_KEY_BYTES_MAX)
+    }
+
+    /// `between` precedes the next leaf.
+    fn end_leaf(&mut self, between: Vec<u8>) {
+        let keys = PackedKeys::of_sorted(&self.bytes, &self.ends);
+        let garbage_since = std::mem::replace(&mut self.garbage_since, NEVER);
+        let leaf = Node::Leaf(Arc::new(Leaf::new(keys, &self.slots, garbage_since)));
+        let before = std::mem::replace(&mut self.between, between);
+        self.leaves.push((before, child(leaf)));
+        self.bytes.clear();
+        self.ends.clear();
+        self.slots.clear();
+    }
+
+    pub(in crate::index) fn finish(mut self) -> Tree {
+        self.end_leaf(Vec::new());
         let mut level = self.leaves;
-        level.push((self.between, child(Node::Leaf(Arc::new(self.leaf)))));
         while level.len() > 1 {
             level = parents(level);
         }
