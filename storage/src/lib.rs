@@ -41,6 +41,7 @@ pub mod error;
 pub mod index;
 pub mod key_range;
 pub mod mvcc;
+pub mod reclaim;
 pub mod record;
 pub mod revision;
 

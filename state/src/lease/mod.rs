@@ -24,6 +24,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use rusd_storage::mvcc::{LeasedKeys, Snapshot};
+use rusd_storage::reclaim::free_in_background;
 use rusd_storage::{BulkDelete, Change, ChangeKind, MvccStore, TxnEnd};
 
 use crate::error::StateError;
@@ -236,22 +237,37 @@ impl Leases {
         if !self.contains(id) {
             return None;
         }
-        let end = match id.0.checked_add(1) {
-            Some(next) => Bound::Excluded((LeaseId(next), Bytes::new())),
-            None => Bound::Unbounded,
-        };
-        let attached = (Bound::Included((id, Bytes::new())), end);
-        let attached = self.keys.extract_if(attached, |_| true);
-        let keys: Vec<Bytes> = attached.map(|(_, key)| key).collect();
-        if !keys.is_empty() && self.is_cheaper_to_scan(keys.len()) {
-            self.of_key.retain(|_, lease| *lease != id);
-            self.release_memory();
-        } else {
+        let start = (id, Bytes::new());
+        let end =
+            id.0.checked_add(1)
+                .map(|next| (LeaseId(next), Bytes::new()));
+        let few = self.of_key.capacity() / PASSED_PER_LOOKUP;
+        if self.attached(id, Bytes::new()).nth(few).is_none() {
+            let attached = (
+                Bound::Included(start),
+                end.map_or(Bound::Unbounded, Bound::Excluded),
+            );
+            let attached = self.keys.extract_if(attached, |_| true);
+            let keys: Vec<Bytes> = attached.map(|(_, key)| key).collect();
             for key in &keys {
                 self.of_key.remove(key);
             }
+            return Some(keys);
         }
-        Some(keys)
+        // Nothing below looks at the bytes of these keys or at their reference counts: each look is a cache miss.
+        let mut attached = self.keys.split_off(&start);
+        if let Some(end) = end {
+            self.keys.append(&mut attached.split_off(&end));
+        }
+        let count = attached.len();
+        if self.is_cheaper_to_scan(self.keys.len()) {
+            let detached: Vec<_> = self.of_key.extract_if(|_, lease| *lease == id).collect();
+            free_in_background(count, detached);
+        } else {
+            let others = self.keys.iter().map(|(lease, key)| (key.clone(), *lease));
+            free_in_background(count, std::mem::replace(&mut self.of_key, others.collect()));
+        }
+        Some(attached.into_iter().map(|(_, key)| key).collect())
     }
 
     /// Whether one pass over all attachments costs less than so many lookups.
@@ -406,6 +422,35 @@ mod tests {
             .attached(LeaseId(id), Bytes::new())
             .map(|key| key.as_ref())
             .collect()
+    }
+
+    /// The sizes select each of the three ways to detach.
+    #[test]
+    fn l_03_detaching_a_lease_leaves_the_others_whatever_their_sizes() {
+        for sizes in [
+            [300, 2, 300],
+            [300, 300, 300],
+            [2, 300, 2],
+            [0, 300, 0],
+            [9, 0, 9],
+        ] {
+            let (mut leases, ids) = (Leases::default(), [-1, 2, i64::MAX]);
+            let key = |id: i64, n: usize| Bytes::from(format!("{n:03}/{id}"));
+            for (id, size) in ids.into_iter().zip(sizes) {
+                assert!(
+                    leases
+                        .grant(LeaseId(id), 10, &mut WriteBatch::new())
+                        .is_ok()
+                );
+                (0..size).for_each(|n| leases.attach(&key(id, n), LeaseId(id)));
+            }
+            for at in [1, 2, 0] {
+                let expected = (0..sizes[at]).map(|n| key(ids[at], n)).collect();
+                assert_eq!(leases.detach_all(LeaseId(ids[at])), Some(expected));
+                leases.check();
+            }
+            assert_eq!(leases.attachments(), 0);
+        }
     }
 
     #[test]

@@ -207,12 +207,14 @@ impl KeyIndex {
         Some(replaced)
     }
 
-    /// Deletes the selected keys in order, the first at the revision `first`. Returns the revision after the last.
+    /// Deletes the selected keys in order, the first at the revision `first`. Returns the revision after the last,
+    /// and the bytes of the tombstones.
     pub(crate) fn tombstone_all(
         &mut self,
         selection: Selection<'_>,
         first: RecordRevision,
-    ) -> RecordRevision {
+    ) -> (RecordRevision, u64) {
+        let bytes_before = self.view.tree.summary().tombstone_bytes;
         let mut deletion = Deletion {
             next: first,
             shared: Arc::clone(&self.view.shared),
@@ -227,7 +229,10 @@ impl KeyIndex {
         };
         let log = &self.view.shared.liveness_log;
         log.push_gap(first.main, start.unwrap_or_default(), last);
-        deletion.next
+        (
+            deletion.next,
+            bytes_before - self.view.tree.summary().tombstone_bytes,
+        )
     }
 
     /// Adds a revision read back from storage, in ascending order; `alive` has its create revision and version, or

@@ -24,6 +24,7 @@ use super::{MvccStore, SealedBatch, meta};
 use crate::engine::{Deferred, Op, Tree, WriteBatch};
 use crate::index::IndexView;
 use crate::key_range::KeyRange;
+use crate::reclaim::free_in_background;
 use crate::record::put_tombstone;
 use crate::revision::{At, MainRevision, RecordRevision};
 
@@ -36,6 +37,8 @@ const PART_BYTES: usize = 128 << 10;
 pub struct BulkDelete {
     pub(super) first: RecordRevision,
     pub(super) count: u64,
+    /// The size of all tombstones, without their engine keys.
+    pub(super) bytes: u64,
     pub(super) keys: DeletedKeys,
 }
 
@@ -44,6 +47,14 @@ pub(super) enum DeletedKeys {
     Between(IndexView, Bytes, Bytes),
     /// In ascending order.
     Listed(Vec<Bytes>),
+}
+
+impl Drop for BulkDelete {
+    fn drop(&mut self) {
+        if let DeletedKeys::Listed(keys) = &mut self.keys {
+            free_in_background(keys.len(), std::mem::take(keys));
+        }
+    }
 }
 
 impl std::fmt::Debug for BulkDelete {

@@ -187,11 +187,15 @@ impl<'a> WriteTxn<'a> {
             DeletedKeys::Between(_, start, end) => Selection::Between(Some(start), Some(end)),
             DeletedKeys::Listed(keys) => Selection::Listed(keys),
         };
-        let end = self.store.index.tombstone_all(selection, first);
+        let (end, bytes) = self.store.index.tombstone_all(selection, first);
         let count = (end.sub - first.sub).cast_unsigned();
         self.bulk_keys += count;
-        self.bulk_deletes
-            .push(Arc::new(BulkDelete { first, count, keys }));
+        self.bulk_deletes.push(Arc::new(BulkDelete {
+            first,
+            count,
+            bytes,
+            keys,
+        }));
     }
 
     /// What this transaction sees now, to be read at `at` once it has ended: in a reply that says what was there
@@ -310,9 +314,7 @@ impl Drop for WriteTxn<'_> {
 impl MvccStore {
     /// Adds the tombstones of a bulk delete to the pending batch.
     fn write_tombstones(&mut self, bulk: &Arc<BulkDelete>) {
-        let mut bytes = 0;
-        bulk.for_each_key(&mut |key| bytes += REVISION_KEY_BYTES + 1 + tombstone_bytes(key));
-        self.logical_bytes += bytes as u64;
+        self.logical_bytes += bulk.bytes + bulk.count * (REVISION_KEY_BYTES as u64 + 1);
         self.records += bulk.count;
         self.pending.defer(bulk.clone());
     }
