@@ -99,59 +99,63 @@ impl Maintenance<'_> {
             blob,
             version: version.clone(),
         };
-        let checksum = Checksum::default();
-        let (mut image, mut sent_bytes) = (Making { export, checksum }, 0);
-        loop {
-            let piece;
-            (piece, image) = self.next_piece(caller, image).await?;
-            let Some((mut piece, total_bytes)) = piece.zip(image.export.total_bytes()) else {
-                break;
+        let (mut checksum, mut sent_bytes) = (Checksum::default(), 0);
+        let (mut next, mut export) = self.next_piece(caller, export).await?;
+        while let Some((piece, total_bytes)) = next.zip(export.total_bytes()) {
+            let send = async {
+                for blob in piece.chunks(BLOB_BYTES) {
+                    sent_bytes += blob.len() as u64;
+                    let blob = message(
+                        piece.slice_ref(blob),
+                        total_bytes.saturating_sub(sent_bytes),
+                    );
+                    let sent = blobs.send_timeout(Ok(blob), PATIENCE).await;
+                    sent.map_err(|_| {
+                        EtcdError::Snapshot("the client has stopped reading".to_owned())
+                    })?;
+                }
+                Ok(())
             };
-            while !piece.is_empty() {
-                let blob = piece.split_to(piece.len().min(BLOB_BYTES));
-                sent_bytes += blob.len() as u64;
-                let blob = message(blob, total_bytes.saturating_sub(sent_bytes));
-                let sent = blobs.send_timeout(Ok(blob), PATIENCE).await;
-                sent.map_err(|_| EtcdError::Snapshot("the client has stopped reading".to_owned()))?;
-            }
+            // Without SHA instructions, the checksum takes longer than all the rest.
+            let add = self.add(caller, checksum, piece.clone());
+            (checksum, (next, export), ()) =
+                tokio::try_join!(add, self.next_piece(caller, export), send)?;
         }
         durations::sent_snapshot(started);
         // etcd's words.
         info!(total_bytes = sent_bytes, took = ?started.elapsed(), "successfully sent database snapshot to client");
-        Ok(message(image.checksum.finish(), 0))
+        Ok(message(checksum.finish(), 0))
     }
 
     /// Lends the image to the readers until they have a piece that is not empty, or its end.
     async fn next_piece(
         self,
         caller: &Caller,
-        image: Making,
-    ) -> Result<(Option<Bytes>, Making), EtcdError> {
-        let mut lent = Some(image);
+        export: Export,
+    ) -> Result<(Option<Bytes>, Export), EtcdError> {
+        let mut lent = Some(export);
         let piece = self.readers().in_turns(caller, move |_| {
-            match lent.as_mut().and_then(Making::step).transpose() {
+            match lent.as_mut().and_then(Export::next).transpose() {
                 Ok(Some(piece)) if piece.is_empty() => Ok(Step::More(0)),
-                Ok(piece) => Ok(Step::of(lent.take().map(|image| (piece, image)), || 0)),
+                Ok(piece) => Ok(Step::of(lent.take().map(|export| (piece, export)), || 0)),
                 Err(BackupError::Storage(error)) => Err(error.into()),
                 Err(error) => Err(failed(error).into()),
             }
         });
         piece.await
     }
-}
 
-/// An image, and the checksum of its pieces so far.
-struct Making {
-    export: Export,
-    checksum: Checksum,
-}
-
-impl Making {
-    fn step(&mut self) -> Option<Result<Bytes, BackupError>> {
-        Some(
-            self.export
-                .next()?
-                .inspect(|piece| self.checksum.add(piece)),
-        )
+    /// Has the readers add a piece to the checksum.
+    async fn add(
+        self,
+        caller: &Caller,
+        mut checksum: Checksum,
+        piece: Bytes,
+    ) -> Result<Checksum, EtcdError> {
+        let step = move |_: &_| {
+            checksum.add(&piece);
+            Ok(Step::Done(std::mem::take(&mut checksum)))
+        };
+        self.readers().in_turns(caller, step).await
     }
 }

@@ -24,7 +24,9 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 /// What is sent at a time: little enough to let others pass, and enough for a network on which answers take long.
 const PAGE_BYTES: usize = 1 << 20;
-/// Between two pages, whoever gets them: 200 MB a second at most.
+/// The same for an engine's file, which costs both members far less CPU than records do.
+const FILE_PAGE_BYTES: usize = 2 << 20;
+/// Between two pages, whoever gets them: at most 200 MB of records a second, or 400 MB of a file.
 const PAGE_INTERVAL: Duration = Duration::from_millis(5);
 
 const UNREADABLE: Refusal = refusal(
@@ -153,7 +155,7 @@ fn write_page(pin: &Pin, wanted: &Wanted) -> Result<Option<(Vec<u8>, bool)>, Etc
 }
 
 fn read_page(pin: &Pin, wanted: &Wanted) -> StorageResult<Option<(Vec<u8>, bool)>> {
-    let of_file = match pin.file_page(&wanted.file_format, wanted.file_offset, PAGE_BYTES) {
+    let of_file = match pin.file_page(&wanted.file_format, wanted.file_offset, FILE_PAGE_BYTES) {
         // A defragmentation has replaced the file. The records are still there.
         Err(StorageError::Engine(EngineError::Closed { .. })) => None,
         page => page?,
@@ -166,6 +168,11 @@ fn read_page(pin: &Pin, wanted: &Wanted) -> StorageResult<Option<(Vec<u8>, bool)
 }
 
 fn with_checksum(page: &impl Message) -> Vec<u8> {
-    let encoded = page.encode_to_vec();
-    [&crc32c::crc32c(&encoded).to_be_bytes()[..], &encoded].concat()
+    const CRC_BYTES: usize = size_of::<u32>();
+    let mut body = Vec::with_capacity(CRC_BYTES + page.encoded_len());
+    body.resize(CRC_BYTES, 0);
+    let _a_vector_grows = page.encode(&mut body);
+    let crc = crc32c::crc32c(&body[CRC_BYTES..]);
+    body[..CRC_BYTES].copy_from_slice(&crc.to_be_bytes());
+    body
 }
