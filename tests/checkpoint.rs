@@ -6,6 +6,7 @@ mod support;
 
 use etcd_client::{Client, EventType, GetOptions, WatchOptions};
 use rusd_raft::{Log, LogConfig};
+use rusd_storage::engine::EngineDir;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -535,4 +536,25 @@ async fn a_large_member_starts_from_its_index_and_is_rebuilt_after_a_scrub_finds
     assert!(server.log.join("\n").contains("rebuilt the storage"));
     let found = server.client().await.get("3", None).await.unwrap();
     assert!(found.kvs()[0].value() == value(3).as_bytes());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checkpoint_whose_list_is_lost_is_replaced_at_the_next_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = directory.path();
+    let mut server = Server::start(data_dir, &options("store", "24h"));
+    let mut client = server.client().await;
+    for n in 0..34 {
+        let value = "x".repeat(1 << 20);
+        client.put(n.to_string(), value, None).await.unwrap();
+    }
+    server.stop();
+    for interval in ["1s", "24h"] {
+        let mut server = Server::start(data_dir, &options("store", interval));
+        server.wait_for_log("finished a checkpoint");
+        server.stop();
+        let checkpoint = EngineDir::checkpoint_of(&store(data_dir)).unwrap().unwrap();
+        let list = format!("checkpoint-parts/{}.list", checkpoint.name());
+        fs::remove_file(store(data_dir).join(list)).unwrap();
+    }
 }

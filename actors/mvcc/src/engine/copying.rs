@@ -1,7 +1,7 @@
 //! What the thread does for a copy: from its directory to its end.
 
 use super::copy::{Copy, CopyError, Damage};
-use super::core::{Defragmented, Purpose};
+use super::core::{Defragmented, HAS_COMPANY, Purpose};
 use super::increment::Increment;
 use super::thread::Writer;
 use super::{EngineReplaced, Work};
@@ -19,7 +19,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// From this size of the engine on, a checkpoint is incremental.
-const INCREMENTAL_BYTES_MIN: u64 = 32 << 20;
+pub(super) const INCREMENTAL_BYTES_MIN: u64 = 32 << 20;
 /// The records in one part of it: what is read at once to compare the part with the engine.
 pub(super) const PART_BYTES: u64 = 16 << 20;
 /// How often a checkpoint reads back all parts, and not only what is new.
@@ -176,6 +176,9 @@ impl Writer {
             Purpose::Defragmentation => {
                 tracing::warn!(error = why, "aborted defragmentation");
                 DEFRAG_INFLIGHT.set(0);
+            }
+            Purpose::Checkpoint if why == HAS_COMPANY => {
+                tracing::info!(reason = why, "stopped a checkpoint")
             }
             Purpose::Checkpoint => checkpoint_failed(why),
         }

@@ -28,6 +28,9 @@ use std::collections::VecDeque;
 /// How long a copy lets waiting batches go first: under constant load it would never end otherwise.
 pub const COPY_PATIENCE_MS: u64 = 50;
 
+/// Why a checkpoint is abandoned without having failed.
+pub(super) const HAS_COMPANY: &str = "another member has the data now";
+
 /// Who waits for a defragmentation.
 pub type Defragmented = Reply<Result<(), EtcdError>>;
 
@@ -276,6 +279,14 @@ impl Core {
         self.shrinking
             .wrote(self.now_ms, write.progress.sizes.used_bytes());
         self.checkpoints.company(write.progress.has_company);
+        let purpose = Purpose::Checkpoint;
+        let is_needless =
+            |copying: &mut Copying| write.progress.has_company && copying.purpose == purpose;
+        if self.copying.take_if(is_needless).is_some() {
+            let why = HAS_COMPANY.to_owned();
+            self.actions
+                .push_front(Action::AbandonCopy { purpose, why });
+        }
         self.checkpoints.applied(write.log_bytes);
         self.unpersisted_bytes += write.batch.bytes;
         let is_much = self.unpersisted_bytes >= self.policy.bytes;

@@ -158,10 +158,17 @@ impl EngineWriter {
             persist,
             checkpoints,
         } = setup;
+        let parts = engines.checkpoint_parts(copying::PART_BYTES);
+        let bytes = engines.engine().tally().unwrap_or_default().bytes;
+        // The list of its parts may be lost or damaged. So it counts as old, and the next one is due at once.
+        let lacks_parts = parts.is_empty() && bytes >= copying::INCREMENTAL_BYTES_MIN;
         let found = engines.checkpoint().map(|checkpoint| {
             // A clock that was set back makes it look as if it were of the future: then it is new.
             let age = checkpoint.made.elapsed().unwrap_or(Duration::ZERO);
-            (Index(checkpoint.index), age)
+            (
+                Index(checkpoint.index),
+                if lacks_parts { Duration::MAX } else { age },
+            )
         });
         let schedule = Schedule::new(checkpoints, found, 0);
         let mut core = Core::new(persist, schedule, progress);
@@ -172,7 +179,7 @@ impl EngineWriter {
             core,
             epoch: Instant::now(),
             engine: engines.engine(),
-            parts: engines.checkpoint_parts(copying::PART_BYTES),
+            parts,
             parts_verified: Instant::now(),
             scrubber: Scrubber::spawn(engines.clone())?,
             engines,

@@ -121,6 +121,11 @@ pub(super) fn restore(
 }
 
 impl Parts {
+    /// Whether there are no parts.
+    pub fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
     /// The tally of their records and of `others`.
     pub fn tally_with(&self, others: Tally) -> Tally {
         self.parts.iter().fold(others, |sum, part| Tally {
