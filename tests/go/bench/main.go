@@ -194,7 +194,7 @@ func openConditions(s *settings, subjects []subject) string {
 func single(args []string) error {
 	fs := flag.NewFlagSet("load", flag.ExitOnError)
 	addr := fs.String("addr", "127.0.0.1:2379", "host:port of the server")
-	op := fs.String("op", "put", "put, get, sget, txn, mixed, range, page, grant, fill")
+	op := fs.String("op", "put", "put, get, sget, txn, mixed, range, page, grant, fill, or fill-scale for the data of `bench scale`")
 	clients := fs.Int("clients", 64, "clients")
 	conns := fs.Int("conns", 0, "connections; 0 chooses")
 	duration := fs.Duration("duration", 5*time.Second, "of the load")
@@ -204,6 +204,9 @@ func single(args []string) error {
 	count := fs.Int("count", 100, "keys of a range, or limit of a page")
 	pid := fs.Int("pid", 0, "of the server, for its processor time")
 	fs.Parse(args)
+	if *op == "fill-scale" {
+		return fillHalfRandom(*addr, *keys, *valueSize, 0)
+	}
 	if *op == "fill" {
 		res, err := fillKeys(*addr, *keys, *valueSize)
 		if err == nil {

@@ -67,7 +67,7 @@ func (r *scaleResults) markdown(machine string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s. One member, default flags but the quota, one run. Half of each value is random. "+
 		"Keys are written in transactions of up to 16 kB. "+
-		"Memory is resident memory, which for etcd includes its mapped file. Other puts come at 200 a second, until %v after the keys are gone.\n", machine, s.duration)
+		"Memory is resident memory, which for etcd includes its mapped file. Other puts come at 200 a second, until %v after a delete or compaction.\n", machine, s.duration)
 	sizes := strings.ReplaceAll(strings.Trim(fmt.Sprint(s.sizes), "[]"), " ", ", then ")
 	r.table(&b, largeTable, fmt.Sprintf("%d keys of %d bytes", s.largeKeys, s.largeValue), s.largeKeys)
 	r.table(&b, joinTable, fmt.Sprintf("%d keys of %d bytes", s.joinKeys, s.largeValue), s.joinKeys)

@@ -48,7 +48,7 @@ func (r *scaleResults) measure(sub subject) error {
 	for _, keys := range s.sizes {
 		run(smallTable, keys, s.value, 0, (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).memory, (*scaleRun).deleteAll)
 	}
-	run(leaseTable, s.leaseKeys, s.value, scaleLease, (*scaleRun).memory, (*scaleRun).revoke)
+	run(leaseTable, s.leaseKeys, s.value, scaleLease, (*scaleRun).memory, (*scaleRun).revoke, (*scaleRun).compactAll)
 	return errors.Join(errs...)
 }
 
@@ -119,17 +119,20 @@ func (r *scaleRun) churn() error {
 		if err := r.fill(min(r.churnKeys/4, r.keys), r.largeValue, 0, "overwrite"); err != nil {
 			return err
 		}
-		if err := r.call(func(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
-			res, err := kv.Range(ctx, &pb.RangeRequest{Key: key(0)})
-			if err == nil {
-				_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: res.Header.Revision})
-			}
-			return err
-		}); err != nil {
+		if err := r.call(compactNewest); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// compactNewest returns when the records are removed.
+func compactNewest(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+	res, err := kv.Range(ctx, &pb.RangeRequest{Key: key(0)})
+	if err == nil {
+		_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: res.Header.Revision, Physical: true})
+	}
+	return err
 }
 
 func (r *scaleRun) disk() error {
@@ -250,7 +253,9 @@ func (r *scaleRun) revoke() error {
 	})
 }
 
-// bulk observes a request that deletes all keys, and the time after it, while another client puts 200 keys a second.
+func (r *scaleRun) compactAll() error { return r.bulk("compact", compactNewest) }
+
+// bulk observes a request that leaves no key, and the time after it, while another client puts 200 keys a second.
 func (r *scaleRun) bulk(name string, request func(context.Context, pb.KVClient, pb.LeaseClient) error) error {
 	// The peak is counted anew from here.
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", r.srv.Pid()), []byte("5"), 0); err != nil {
@@ -280,7 +285,7 @@ func (r *scaleRun) bulk(name string, request func(context.Context, pb.KVClient, 
 		fmt.Printf("  %s: %v\n", name, refused)
 		failed++
 	}
-	r.note(name+": until no key is left, s", took.Seconds())
+	r.note(name+": time, s", took.Seconds())
 	r.note(name+peakSuffix, float64(peak)/1e9)
 	r.note(name+": p99 of other puts, ms", ms(puts.hist.quantile(0.99)))
 	r.note(name+": slowest other put, ms", ms(puts.hist.max))
