@@ -5,8 +5,9 @@
 
 use super::DataDir;
 use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, UNFINISHED};
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED};
 use super::offline::{Offline, OfflineError};
+use super::plan::Part;
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
@@ -134,7 +135,7 @@ impl Restoring {
         log_dir: Option<&Path>,
         kind: EngineKind,
     ) -> Result<(), OfflineError> {
-        let store = path.join("member/snap/db");
+        let store = Layout::new(path, log_dir).place(Part::Store);
         if store.join(UNSTARTED).exists() && EngineDir::kind_of(&store)? != Some(kind) {
             tracing::info!(
                 to = kind.name(),

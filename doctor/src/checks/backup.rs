@@ -76,7 +76,7 @@ pub fn continuous(cluster: &Cluster, found: &mut Findings) {
     let interval = values("rusd_backup_interval_seconds").fold(0.0, f64::max);
     let Some(age) = age(cluster) else {
         let remedy = "Wait for the first base snapshot, and check the members' logs.";
-        let message = "The backup has no restorable point.";
+        let message = "The backup has no restorable point of the current timeline.";
         return found.add(Level::Warning, message, remedy);
     };
     let message = format!("The newest restorable point is {age:.0} s old.");
