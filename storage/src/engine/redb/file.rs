@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
-use store::block::file::{Cached, PageCache};
 
 use super::checksums::Checksums;
 use crate::engine::files::Unsynced;
 use crate::engine::misses;
+use crate::engine::store::{Cached, PageCache};
 
 thread_local! {
     static IS_WRITER: Cell<bool> = const { Cell::new(false) };

@@ -32,11 +32,11 @@ use redb::{
     Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, Table, TableDefinition,
     WriteTransaction,
 };
-use store::block::file::PageCache;
 
 use self::checksums::Checksums;
 use self::file::{LastError, Recording, as_writer};
 use super::opening::caught;
+use super::store::PageCache;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, IndexFiles, Op,
     Visit, WriteBatch, files,

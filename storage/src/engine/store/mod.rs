@@ -28,6 +28,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::block::file::FileBlockDevice;
+// redb reads the kernel's page cache in the same way.
+pub(super) use store::block::file::{Cached, PageCache};
 use store::block::{DeviceKind, PAGE_BYTES};
 use store::{Batch, Handle, Partition, PartitionConfig, WalMode};
 
