@@ -71,6 +71,8 @@ pub fn markdown() -> String {
          - the environment variable `RUSD_NAME`, or `ETCD_NAME` if etcd has the setting too;\n\
          - a key in `rusd.toml` (`--config`), in the section shown in each heading;\n\
          - a key in etcd's YAML file (`--config-file`).\n\n\
+         As in etcd, `--config-file` replaces all other flags and environment variables. \
+         Put rusd's own settings into that file too.\n\n\
          The status column means:\n\n\
          - **supported**: works as described.\n\
          - **reloadable**: also [reloaded on SIGHUP](operating.md#reloading-the-configuration).\n\

@@ -4,7 +4,7 @@
 //! stopped. Format 1 has `FORMAT`, `LOCK`, `log/` and `store/` at the top of the directory, and is migrated like this:
 //!
 //! ```text
-//!   Prepare      create member/snap/db/         etcd and earlier versions of rusd refuse the directory from here on
+//!   Prepare      create member/snap/db/         etcd and readers of format 1 refuse the directory from here on
 //!   Mark         overwrite the old FORMAT       records that member/ has begun to receive the data
 //!   Move         log/   to member/wal/          one rename each; a link if the directory cannot be renamed
 //!   Move         store/ to member/snap/db/
