@@ -115,8 +115,8 @@ func (r *scaleRun) fill(n, size int, lease int64, row string) error {
 
 // churn overwrites the first keys four times, and compacts after each time.
 func (r *scaleRun) churn() error {
-	for range 4 {
-		if err := r.fill(min(r.churnKeys/4, r.keys), r.largeValue, 0, "overwrite"); err != nil {
+	for round := range 4 {
+		if err := r.fill(min(r.churnKeys/4, r.keys), r.largeValue, 0, fmt.Sprint("overwrite ", round+1)); err != nil {
 			return err
 		}
 		if err := r.call(compactNewest); err != nil {
