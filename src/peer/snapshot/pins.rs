@@ -26,7 +26,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 const PAGE_BYTES: usize = 1 << 20;
 /// The same for an engine's file, which costs both members far less CPU than records do.
 const FILE_PAGE_BYTES: usize = 2 << 20;
-/// Between two pages, whoever gets them: at most 200 MB of records a second, or 400 MB of a file.
+/// The interval between pages, shared by all receivers. It limits records to 200 MB/s, and a file to 400 MB/s.
 const PAGE_INTERVAL: Duration = Duration::from_millis(5);
 
 const UNREADABLE: Refusal = refusal(
