@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -71,13 +70,6 @@ func TestStatus_M02_M08_K09_K13(t *testing.T) {
 				s.Leader == s.Header.MemberId, s.IsLearner, alarms, s.DbSizeQuota, s.DowngradeInfo.GetEnabled(), s.DowngradeInfo.GetTargetVersion(), side.Renderer.Render((*pb.StatusResponse)(s).Header))
 			l.add("%s: in use within the size %v, applied up to committed %v, term %v", when, s.DbSizeInUse <= s.DbSize, s.RaftAppliedIndex <= s.RaftIndex && s.RaftAppliedIndex > 0, s.RaftTerm == s.Header.RaftTerm)
 			return s, nil
-		}
-		// The storage version is written a moment after the start.
-		for range 100 {
-			if s, err := c.Status(ctx, side.Server.ClientURL); err != nil || s.StorageVersion == "3.7.0" {
-				break
-			}
-			time.Sleep(20 * time.Millisecond)
 		}
 		first, err := show("at first")
 		if err != nil {
@@ -172,39 +164,18 @@ func TestQuotaRecovery_PR10_O06_M01(t *testing.T) {
 	}, "--quota-backend-bytes=53248")
 }
 
-// TestVersion_P10 waits until the versions are decided and compares the
-// answer of /version.
+// TestVersion_P10 compares the answer of /version.
 func TestVersion_P10_PR12(t *testing.T) {
-	both(t, func(ctx context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
-		contentType, body, err := decidedVersion(ctx, side)
-		l.add("%s %s", contentType, etcdVersion.ReplaceAllString(body, "3.7.N"))
+	both(t, func(_ context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
+		resp, err := http.Get(side.Server.ClientURL + "/version")
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		l.add("%s %s", resp.Header.Get("Content-Type"), etcdVersion.ReplaceAllString(string(body), "3.7.N"))
 		return err
 	})
-}
-
-// decidedVersion waits until /version has the cluster and storage versions.
-// etcd sets them some time after it starts to serve.
-func decidedVersion(ctx context.Context, side *harness.Side) (contentType, text string, err error) {
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: side.Server.TLS()}}
-	defer client.CloseIdleConnections()
-	for {
-		resp, err := client.Get(side.Server.ClientURL + "/version")
-		if err != nil {
-			return "", "", err
-		}
-		body, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			return "", "", err
-		}
-		if !strings.Contains(string(body), "not_decided") && strings.Contains(string(body), `"storage":"3.7`) {
-			return resp.Header.Get("Content-Type"), string(body), nil
-		}
-		if ctx.Err() != nil {
-			return "", "", fmt.Errorf("never decided: %s", body)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
 }
 
 // TestUnknownMethods_G08 calls methods and services that do not exist.

@@ -1,7 +1,6 @@
 package differential
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -88,15 +87,6 @@ func runCase(t *testing.T, pair *harness.Pair, c *Case) error {
 	trace := func(string) {}
 	if os.Getenv("DIFF_TRANSCRIPT") != "" {
 		trace = func(s string) { t.Log(s) }
-	}
-	if c.Title == "P-10 version" {
-		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
-		defer cancel()
-		for _, side := range pair.Sides() {
-			if _, _, err := decidedVersion(ctx, side); err != nil {
-				return err
-			}
-		}
 	}
 	return Run(pair, c, trace)
 }

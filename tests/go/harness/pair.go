@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -91,11 +90,24 @@ func startSide(label, bin string, c *Certificate, flags []string) (*Side, error)
 	return side, nil
 }
 
+// settledStatus waits until the server has set its storage version, which it does after the cluster version. etcd
+// serves before that, and reports 3.5.0 for up to four seconds.
+func (s *Side) settledStatus() (status *pb.StatusResponse, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	err = Until(Patience, func() (err error) {
+		status, err = pb.NewMaintenanceClient(s.Conn).Status(ctx, &pb.StatusRequest{})
+		if err == nil && status.StorageVersion != "3.7.0" {
+			return fmt.Errorf("the storage version is %q", status.StorageVersion)
+		}
+		return err
+	})
+	return status, err
+}
+
 // learn finds out the names that the renderer uses.
 func (s *Side) learn() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	status, err := pb.NewMaintenanceClient(s.Conn).Status(ctx, &pb.StatusRequest{})
+	status, err := s.settledStatus()
 	if err != nil {
 		return err
 	}
