@@ -2,6 +2,7 @@
 //! counted is the same for every transport, and not here.
 
 mod go_compat;
+mod handler;
 mod health;
 mod large_reply;
 mod metadata;

@@ -1,13 +1,14 @@
 //! rusd's own services over gRPC, generated from the table in [`crate::api::own`].
 
+use super::handler::handlers;
 use super::services::Services;
 use super::status::status;
 use super::{Answer, Received};
 use crate::api::own::{OwnRpc, own_rpcs};
 use rusd_proto::rusdpb;
 use std::sync::Arc;
+use tonic::Response;
 use tonic::codec::CompressionEncoding::Gzip;
-use tonic::{Request, Response, Status};
 use tower_service::Service as _;
 
 macro_rules! services {
@@ -15,15 +16,13 @@ macro_rules! services {
         $($rpc:ident = $name:literal, $route:literal, $access:ident,
             $method:ident as $function:ident: $request:ident -> $response:ident;)*
     })*) => {
-        $(#[tonic::async_trait]
-        impl rusdpb::$module::$service for Services {
-            $(async fn $method(
-                &self,
-                request: Request<rusdpb::$request>,
-            ) -> Result<Response<rusdpb::$response>, Status> {
-                let (caller, request) = self.received(request);
-                self.api.$function(&caller, request).await.map(Response::new).map_err(status)
-            })*
+        $(impl rusdpb::$module::$service for Services {
+            handlers! {$(
+                fn $method(services, request: rusdpb::$request) -> rusdpb::$response {
+                    let (caller, request) = services.received(request);
+                    services.api.$function(&caller, request).await.map(Response::new).map_err(status)
+                }
+            )*}
         })*
 
         /// Hands a call to its service. A response is compressed only if the request was.

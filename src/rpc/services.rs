@@ -1,6 +1,7 @@
 //! etcd's services: each call is decoded, handed to [`Api`] and its answer or error put into gRPC's words.
 
 use super::Answer;
+use super::handler::handlers;
 use super::large_reply::{self, Records};
 use super::status::{error, status};
 use crate::api::timeouts::until;
@@ -144,16 +145,22 @@ pub(super) fn call_of<M>(request: &Request<M>) -> Option<Arc<Call>> {
     request.extensions().get().cloned()
 }
 
-/// A service of unary calls; what else it has comes as it is.
+/// A service: its unary calls that only pass a request on, the types of its streams, and its other handlers.
 macro_rules! service {
-    ($service:path { $($method:ident: $request:ident -> $response:ident;)* } $($rest:tt)*) => {
-        #[tonic::async_trait]
+    (
+        $service:path { $($method:ident: $request:ident -> $response:ident;)* }
+        $(type $stream:ident = $messages:ty;)*
+        $(handlers! $handlers:tt)?
+    ) => {
         impl $service for Services {
-            $(async fn $method(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
-                let (caller, request) = self.received(request);
-                self.api.$method(&caller, request).await.map(Response::new).map_err(status)
-            })*
-            $($rest)*
+            $(type $stream = $messages;)*
+            handlers! {$(
+                fn $method(services, request: $request) -> $response {
+                    let (caller, request) = services.received(request);
+                    services.api.$method(&caller, request).await.map(Response::new).map_err(status)
+                }
+            )*}
+            $(handlers! $handlers)?
         }
     };
 }
@@ -163,48 +170,47 @@ service! {
         compact: CompactionRequest -> CompactionResponse;
     }
 
-    // These four start on the task of their connection. Their futures are pinned here because an async function that
-    // takes one by value holds it twice, and every call would copy both.
-
-    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let answer = self.api.put(self.caller_with_deadline(), request.into_inner());
-        answer.await.map(Response::new).map_err(status)
-    }
-
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
-        if !request.range_end.is_empty() {
-            own_task().await;
-        }
-        self.large(self.api.range_bytes(&request), pin!(self.api.range(caller, request))).await
-    }
-
-    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
-        if !is_short(&request) {
-            own_task().await;
-        }
-        self.large(self.api.txn_bytes(&request), pin!(self.api.txn(caller, request))).await
-    }
-
-    async fn delete_range(
-        &self,
-        request: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let (caller, request) = (self.caller_with_deadline(), request.into_inner());
-        if !request.range_end.is_empty() {
-            own_task().await;
-        }
-        self.large(0, pin!(self.api.delete_range(caller, request))).await
-    }
-
     type RangeStreamStream = Messages<range_stream::Chunks>;
 
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let (caller, request) = self.received(request);
-        let reserved = self.reserve(self.api.chunk_bytes(&request)).await?;
-        let response = sent(None, self.api.range_stream(&caller, request).await)?;
-        Ok(holding(response, reserved))
+    handlers! {
+        // These four start on the task of their connection. Their futures are pinned here because an async function
+        // that takes one by value holds it twice, and every call would copy both.
+
+        fn put(services, request: PutRequest) -> PutResponse {
+            let answer = services.api.put(services.caller_with_deadline(), request.into_inner());
+            answer.await.map(Response::new).map_err(status)
+        }
+
+        fn range(services, request: RangeRequest) -> RangeResponse {
+            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
+            if !request.range_end.is_empty() {
+                own_task().await;
+            }
+            services.large(services.api.range_bytes(&request), pin!(services.api.range(caller, request))).await
+        }
+
+        fn txn(services, request: TxnRequest) -> TxnResponse {
+            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
+            if !is_short(&request) {
+                own_task().await;
+            }
+            services.large(services.api.txn_bytes(&request), pin!(services.api.txn(caller, request))).await
+        }
+
+        fn delete_range(services, request: DeleteRangeRequest) -> DeleteRangeResponse {
+            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
+            if !request.range_end.is_empty() {
+                own_task().await;
+            }
+            services.large(0, pin!(services.api.delete_range(caller, request))).await
+        }
+
+        fn range_stream(services, request: RangeRequest) -> Messages<range_stream::Chunks> {
+            let (caller, request) = services.received(request);
+            let reserved = services.reserve(services.api.chunk_bytes(&request)).await?;
+            let response = sent(None, services.api.range_stream(&caller, request).await)?;
+            Ok(holding(response, reserved))
+        }
     }
 }
 
@@ -213,10 +219,12 @@ service! {
 
     type WatchStream = Messages<watch::Responses>;
 
-    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let call = call_of(&request);
-        let (caller, requests) = self.received(request);
-        sent(call, self.api.watch(&caller, requests.map(|request| request.map_err(error))).await)
+    handlers! {
+        fn watch(services, request: Streaming<WatchRequest>) -> Messages<watch::Responses> {
+            let call = call_of(&request);
+            let (caller, requests) = services.received(request);
+            sent(call, services.api.watch(&caller, requests.map(|request| request.map_err(error))).await)
+        }
     }
 }
 
@@ -230,13 +238,12 @@ service! {
 
     type LeaseKeepAliveStream = Messages<lease::Renewed>;
 
-    async fn lease_keep_alive(
-        &self,
-        request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let call = call_of(&request);
-        let (caller, requests) = self.received(request);
-        sent(call, self.api.lease_keep_alive(&caller, requests.map(|request| request.map_err(error))).await)
+    handlers! {
+        fn lease_keep_alive(services, request: Streaming<LeaseKeepAliveRequest>) -> Messages<lease::Renewed> {
+            let call = call_of(&request);
+            let (caller, requests) = services.received(request);
+            sent(call, services.api.lease_keep_alive(&caller, requests.map(|request| request.map_err(error))).await)
+        }
     }
 }
 
@@ -263,10 +270,12 @@ service! {
 
     type SnapshotStream = Messages<snapshot::Blobs>;
 
-    async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        let call = call_of(&request);
-        let (caller, request) = self.received(request);
-        sent(call, self.api.snapshot(&caller, request).await)
+    handlers! {
+        fn snapshot(services, request: SnapshotRequest) -> Messages<snapshot::Blobs> {
+            let call = call_of(&request);
+            let (caller, request) = services.received(request);
+            sent(call, services.api.snapshot(&caller, request).await)
+        }
     }
 }
 
@@ -309,10 +318,12 @@ service! {
 
     type ObserveStream = Messages<recipes::Leaders>;
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
-        let call = call_of(&request);
-        let (caller, request) = self.received(request);
-        sent(call, self.api.observe(&caller, request).await)
+    handlers! {
+        fn observe(services, request: LeaderRequest) -> Messages<recipes::Leaders> {
+            let call = call_of(&request);
+            let (caller, request) = services.received(request);
+            sent(call, services.api.observe(&caller, request).await)
+        }
     }
 }
 
