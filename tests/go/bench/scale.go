@@ -23,7 +23,8 @@ type scaleSettings struct {
 	diskPerData                     float64
 	sizes                           []int
 	value, leaseKeys                int
-	duration                        time.Duration
+	expiringLeases                  int
+	duration, expireAfter           time.Duration
 	dir                             string
 }
 
@@ -31,7 +32,7 @@ type scaleSettings struct {
 func (s *scaleSettings) diskNeeded() int64 {
 	const recordOverhead, logSegments = 100, 256 << 20
 	data := func(keys, value int) int64 { return int64(keys) * int64(value+recordOverhead) }
-	smallKeys := slices.Max(append([]int{s.leaseKeys}, s.sizes...))
+	smallKeys := slices.Max(append([]int{s.leaseKeys, s.expiringLeases}, s.sizes...))
 	return logSegments + int64(s.diskPerData*float64(max(data(max(s.largeKeys, s.joinKeys), s.largeValue), data(smallKeys, s.value))))
 }
 
@@ -59,6 +60,8 @@ func scale(args []string) error {
 	sizes := fs.String("sizes", "1000000,10000000", "numbers of keys of the table of small values, and of the chart")
 	fs.IntVar(&s.value, "value", 256, "bytes of a small value")
 	fs.IntVar(&s.leaseKeys, "lease-keys", 1_000_000, "keys of the lease that is revoked; 0 leaves that out")
+	fs.IntVar(&s.expiringLeases, "expiring-leases", 1_000_000, "leases that expire together, each with one key; 0 leaves that out")
+	fs.DurationVar(&s.expireAfter, "expire-after", 3*time.Minute, "time to grant those leases and to put their keys")
 	fs.DurationVar(&s.duration, "duration", 10*time.Second, "of each load, and of the observation after a delete")
 	engines := fs.String("engines", "store,redb", "storage engines of rusd; empty for none")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")

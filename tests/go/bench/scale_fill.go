@@ -53,9 +53,14 @@ func fillHalfRandom(addr string, n, size int, lease int64) error {
 		}
 		return &batchFill{op: op, own: op.body[end-size/2 : end], n: n, puts: puts, counter: &counter}
 	}}
+	return succeeded(&l)
+}
+
+// succeeded runs a load, and fails if one of its requests does.
+func succeeded(l *load) error {
 	res, err := l.run()
 	if err == nil && res.errors > 0 {
-		err = fmt.Errorf("%d transactions failed, the first with %s", res.errors, res.first)
+		err = fmt.Errorf("%d requests failed, the first with %s", res.errors, res.first)
 	}
 	return err
 }

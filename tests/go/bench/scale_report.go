@@ -14,11 +14,12 @@ const (
 	smallTable = "small"
 	leaseTable = "lease"
 
-	rowDisk    = "disk, GB"
-	rowMemory  = "memory, GB"
-	rowStart   = "CPU to start, s"
-	rowGet     = "CPU per random get, µs"
-	peakSuffix = ": peak memory, GB"
+	expiryTable = "expiry"
+	rowDisk     = "disk, GB"
+	rowMemory   = "memory, GB"
+	rowStart    = "CPU to start, s"
+	rowGet      = "CPU per random get, µs"
+	peakSuffix  = ": peak memory, GB"
 )
 
 // chartRows are the rows of the table of small values that get a panel in the chart.
@@ -73,6 +74,7 @@ func (r *scaleResults) markdown(machine string) string {
 	r.table(&b, joinTable, fmt.Sprintf("%d keys of %d bytes", s.joinKeys, s.largeValue), s.joinKeys)
 	r.table(&b, smallTable, fmt.Sprintf("%d-byte values: %s keys", s.value, sizes), s.sizes...)
 	r.table(&b, leaseTable, fmt.Sprintf("a lease with %d keys", s.leaseKeys), s.leaseKeys)
+	r.table(&b, expiryTable, fmt.Sprintf("%d leases that expire together", s.expiringLeases), s.expiringLeases)
 	return b.String()
 }
 

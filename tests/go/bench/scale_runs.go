@@ -33,50 +33,52 @@ type scaleRun struct {
 func (r *scaleResults) measure(sub subject) error {
 	s := r.settings
 	var errs []error
-	run := func(table string, keys, value int, lease int64, steps ...func(*scaleRun) error) {
+	run := func(table string, keys int, steps ...func(*scaleRun) error) {
 		if keys > 0 {
 			run := &scaleRun{scaleSettings: s, sub: sub, keys: keys, note: r.noting(table, sub.name, keys)}
-			if err := run.on(value, lease, steps); err != nil {
-				errs = append(errs, fmt.Errorf("%d keys of %d bytes: %w", keys, value, err))
+			if err := run.on(steps); err != nil {
+				errs = append(errs, fmt.Errorf("%s table, %d keys: %w", table, keys, err))
 			}
 		}
 	}
-	run(largeTable, s.largeKeys, s.largeValue, 0, (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).snapshot)
+	run(largeTable, s.largeKeys, filled(s.largeValue, 0), (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).snapshot)
 	if s.joinKeys > 0 {
 		errs = append(errs, s.join(sub, r.noting(joinTable, sub.name, s.joinKeys)))
 	}
 	for _, keys := range s.sizes {
-		run(smallTable, keys, s.value, 0, (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).memory, (*scaleRun).deleteAll)
+		run(smallTable, keys, filled(s.value, 0), (*scaleRun).disk, (*scaleRun).restart, (*scaleRun).gets, (*scaleRun).memory, (*scaleRun).deleteAll)
 	}
-	run(leaseTable, s.leaseKeys, s.value, scaleLease, (*scaleRun).memory, (*scaleRun).revoke, (*scaleRun).compactAll)
+	run(leaseTable, s.leaseKeys, (*scaleRun).grant, filled(s.value, scaleLease), (*scaleRun).memory, (*scaleRun).revoke, (*scaleRun).compactAll)
+	run(expiryTable, s.expiringLeases, (*scaleRun).expire)
 	return errors.Join(errs...)
 }
 
 // scaleLease is the ID of the lease that is revoked.
 const scaleLease = 1
 
-func (r *scaleRun) on(value int, lease int64, steps []func(*scaleRun) error) (err error) {
+func (r *scaleRun) on(steps []func(*scaleRun) error) (err error) {
 	if _, r.srv, err = startTime(r.sub, ""); err != nil {
 		return err
 	}
 	defer r.srv.Close()
-	if lease != 0 {
-		if err := r.call(func(ctx context.Context, _ pb.KVClient, leases pb.LeaseClient) error {
-			_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 24 * 3600})
-			return err
-		}); err != nil {
-			return err
-		}
-	}
-	if err := r.fill(r.keys, value, lease, "fill"); err != nil {
-		return err
-	}
 	for _, step := range steps {
 		if err := step(r); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (r *scaleRun) grant() error {
+	return r.call(func(ctx context.Context, _ pb.KVClient, leases pb.LeaseClient) error {
+		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: scaleLease, TTL: 24 * 3600})
+		return err
+	})
+}
+
+// filled is the step that puts all keys.
+func filled(size int, lease int64) func(*scaleRun) error {
+	return func(r *scaleRun) error { return r.fill(r.keys, size, lease, "fill") }
 }
 
 func (r *scaleRun) call(do func(context.Context, pb.KVClient, pb.LeaseClient) error) error {
@@ -255,8 +257,24 @@ func (r *scaleRun) revoke() error {
 
 func (r *scaleRun) compactAll() error { return r.bulk("compact", compactNewest) }
 
-// bulk observes a request that leaves no key, and the time after it, while another client puts 200 keys a second.
+// bulk observes a request that leaves no key.
 func (r *scaleRun) bulk(name string, request func(context.Context, pb.KVClient, pb.LeaseClient) error) error {
+	return r.beside(name, func() (failed int, err error) {
+		began := time.Now()
+		// A request that times out is applied all the same. That is a result, not a failure of the benchmark.
+		if refused := r.call(request); refused != nil {
+			fmt.Printf("  %s: %v\n", name, refused)
+			failed++
+		}
+		if err = harness.Until(scalePatience, func() error { return r.call(noKeysLeft) }); err == nil {
+			r.note(name+": time, s", time.Since(began).Seconds())
+		}
+		return failed, err
+	})
+}
+
+// beside observes work, and the time after it, while another client puts 200 keys a second.
+func (r *scaleRun) beside(name string, work func() (failed int, err error)) error {
 	// The peak is counted anew from here.
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", r.srv.Pid()), []byte("5"), 0); err != nil {
 		return err
@@ -269,35 +287,30 @@ func (r *scaleRun) bulk(name string, request func(context.Context, pb.KVClient, 
 		puts, err = others.run(&stop)
 		return err
 	})
-	began := time.Now()
-	// A request that times out is applied all the same. That is a result, not a failure of the benchmark.
-	refused := r.call(request)
-	err := harness.Until(scalePatience, func() error { return r.call(noKeysLeft) })
-	took := time.Since(began)
+	failed, err := work()
 	time.Sleep(r.duration)
 	stop.Store(true)
 	_, peak, errPeak := harness.RSS(r.srv.Pid())
 	if err := errors.Join(err, <-ended, errPeak); err != nil {
-		return errors.Join(refused, err)
+		return err
 	}
-	failed := float64(puts.errors)
-	if refused != nil {
-		fmt.Printf("  %s: %v\n", name, refused)
-		failed++
-	}
-	r.note(name+": time, s", took.Seconds())
 	r.note(name+peakSuffix, float64(peak)/1e9)
 	r.note(name+": p99 of other puts, ms", ms(puts.hist.quantile(0.99)))
 	r.note(name+": slowest other put, ms", ms(puts.hist.max))
-	r.note(name+": failed requests", failed)
+	r.note(name+": failed requests", float64(failed)+float64(puts.errors))
 	return nil
 }
 
-func noKeysLeft(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+func keysLeft(ctx context.Context, kv pb.KVClient) (int64, error) {
 	start, end := benchKeys()
 	res, err := kv.Range(ctx, &pb.RangeRequest{Key: start, RangeEnd: end, CountOnly: true})
-	if err == nil && res.Count > 0 {
-		err = fmt.Errorf("%d keys are left", res.Count)
+	return res.GetCount(), err
+}
+
+func noKeysLeft(ctx context.Context, kv pb.KVClient, _ pb.LeaseClient) error {
+	left, err := keysLeft(ctx, kv)
+	if err == nil && left > 0 {
+		err = fmt.Errorf("%d keys are left", left)
 	}
 	return err
 }
