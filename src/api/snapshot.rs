@@ -19,8 +19,9 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 
-/// As etcd's.
-const BLOB_BYTES: usize = 32 << 10;
+/// A little less than etcd's, so that the whole message fits into 32 KiB. For each larger message, Go's gRPC library
+/// zeroes a buffer of 1 MiB.
+const BLOB_BYTES: usize = (32 << 10) - 64;
 /// Enough for the next piece to be made while one is sent.
 const BLOBS_AHEAD: usize = 32;
 /// For a client to take the next blob.
