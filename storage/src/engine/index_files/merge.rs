@@ -51,6 +51,9 @@ impl Changes {
                 }
             }
             changes.sum = journal.sum;
+            if number == base.next_journal {
+                changes.reserve((end - number - 1) as usize);
+            }
         }
         let bytes = &changes.bytes;
         changes.added.retain(|added| !added.is_removed);
@@ -58,6 +61,15 @@ impl Changes {
         changes.added.sort_unstable_by_key(order);
         changes.removed.sort_unstable();
         Ok(changes)
+    }
+
+    /// Makes room for so many more journals like the first. Vectors that double leave as much again to the allocator.
+    fn reserve(&mut self, journals: usize) {
+        let more = |len: usize| (len + len / 4).saturating_mul(journals);
+        // Without the room, they grow as needed.
+        let _refused = self.bytes.try_reserve(more(self.bytes.len()));
+        let _refused = self.added.try_reserve(more(self.added.len()));
+        let _refused = self.removed.try_reserve(more(self.removed.len()));
     }
 
     fn apply(&mut self, change: Change<'_>) -> io::Result<()> {
