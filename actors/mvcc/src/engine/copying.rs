@@ -1,7 +1,7 @@
 //! What the thread does for a copy: from its directory to its end.
 
 use super::copy::{Copy, CopyError, Damage};
-use super::core::{Defragmented, HAS_COMPANY, Purpose};
+use super::core::{Defragmented, NOT_NEEDED, Purpose};
 use super::increment::Increment;
 use super::thread::Writer;
 use super::{EngineReplaced, Work};
@@ -177,7 +177,7 @@ impl Writer {
                 tracing::warn!(error = why, "aborted defragmentation");
                 DEFRAG_INFLIGHT.set(0);
             }
-            Purpose::Checkpoint if why == HAS_COMPANY => {
+            Purpose::Checkpoint if why == NOT_NEEDED => {
                 tracing::info!(reason = why, "stopped a checkpoint")
             }
             Purpose::Checkpoint => checkpoint_failed(why),

@@ -29,7 +29,7 @@ use std::collections::VecDeque;
 pub const COPY_PATIENCE_MS: u64 = 50;
 
 /// Why a checkpoint is abandoned without having failed.
-pub(super) const HAS_COMPANY: &str = "another member has the data now";
+pub(super) const NOT_NEEDED: &str = "another member has the data now";
 
 /// Who waits for a defragmentation.
 pub type Defragmented = Reply<Result<(), EtcdError>>;
@@ -283,7 +283,7 @@ impl Core {
         let is_needless =
             |copying: &mut Copying| write.progress.has_company && copying.purpose == purpose;
         if self.copying.take_if(is_needless).is_some() {
-            let why = HAS_COMPANY.to_owned();
+            let why = NOT_NEEDED.to_owned();
             self.actions
                 .push_front(Action::AbandonCopy { purpose, why });
         }
