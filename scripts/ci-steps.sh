@@ -7,6 +7,8 @@
 export CARGO_TARGET_DIR="$PWD/target"
 # Everything is built once, so incremental state and debug information would only cost time.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TERM_COLOR=never
+# One unit takes the least CPU time, and there are enough crates to keep the cores busy.
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
 
 logs=$PWD/target/ci

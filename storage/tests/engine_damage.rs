@@ -22,10 +22,13 @@ use rusd_storage::engine::{
 };
 use rusd_storage::{KeyRange, LogPosition, MvccOptions, MvccStore};
 
-const ENTRIES: u64 = 15_000;
 const KEYS: u64 = 3000;
 const PERSIST_BYTES: usize = 100_000;
 const BLOCK_BYTES: usize = 4 << 10;
+
+fn entry_count() -> u64 {
+    rusd_kit::test_size(6000, 15_000)
+}
 
 /// Damage makes engines panic: that is caught, and need not be printed.
 fn quiet() {
@@ -85,11 +88,11 @@ impl Original {
             states: BTreeMap::new(),
         };
         let mut random = StdRng::seed_from_u64(1);
-        let engine = original.fill(kind, 1..=ENTRIES / 2, &mut random);
+        let engine = original.fill(kind, 1..=entry_count() / 2, &mut random);
         engine.close().unwrap();
         drop(engine);
         copy(&original.dir(), &original.earlier());
-        let engine = original.fill(kind, ENTRIES / 2 + 1..=ENTRIES, &mut random);
+        let engine = original.fill(kind, entry_count() / 2 + 1..=entry_count(), &mut random);
         copy(&original.dir(), &original.killed());
         engine.close().unwrap();
         original
@@ -166,7 +169,7 @@ fn change(store: &mut MvccStore, index: u64, random: &mut StdRng) {
         25 => store.batch().put(lease, index.to_be_bytes().to_vec()),
         _ => {}
     }
-    if index.is_multiple_of(ENTRIES / 5) {
+    if index.is_multiple_of(entry_count() / 5) {
         store
             .compact(Revision(store.current_revision().0 - 40))
             .unwrap();
@@ -274,7 +277,7 @@ fn nothing_lies(kind: EngineKind) {
         let damage = damage(&dir, &original.earlier(), &mut random);
         match original.judge(&dir, kind, &format!("seed {seed}, {damage}")) {
             None => refused += 1,
-            Some(applied) if applied < ENTRIES => older += 1,
+            Some(applied) if applied < entry_count() => older += 1,
             Some(_) => {}
         }
     }

@@ -25,6 +25,9 @@ func withShim(t *testing.T) func(variables string) string {
 
 func TestAKillAtAnyStepLeavesEtcdsDirectoryOrOneThatRusdFinishes(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, etcd string) {
+		if testing.Short() && etcd == etcds["3.5"] {
+			t.Skip("the short form has two versions")
+		}
 		// The WAL is outside the data directory for one version.
 		flags := func(dir string) []string {
 			if etcd != etcds["3.6"] {
@@ -39,10 +42,7 @@ func TestAKillAtAnyStepLeavesEtcdsDirectoryOrOneThatRusdFinishes(t *testing.T) {
 		if flags("") != nil {
 			h.Check(t, os.Rename(m.DataDir()+"/member/wal", m.Dir+"/wal"))
 		}
-		stride := 1
-		if testing.Short() {
-			stride = 9
-		}
+		stride := h.Size(9, 1)
 		killed, blocked, served := withShim(t), 0, 0
 		for step := 1; ; step += stride {
 			dir := clone(t, m.Dir)

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
 
 	h "rusd/tests/harness"
 )
@@ -39,7 +40,7 @@ func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
 		m := k.start(t, "").move(t, rusd).move(t, k)
 		m.Put(t, 1, 1)
 		m = m.move(t, rusd).move(t, k)
-		m.Put(t, *manyKeys, 200)
+		m.Put(t, h.Size(*manyKeys/4, *manyKeys), 200)
 		m.liveAndCompact(t)
 		m = m.secure(t)
 		// The last step shows that bbolt can go on with a tree that it has not made.
@@ -91,7 +92,7 @@ func TestASnapshotIsOfItsBeginningWhateverHappensMeanwhile_M05(t *testing.T) {
 		part = h.Need(stream.Recv())(t)
 		image = append(image, part.Blob...)
 		equal(t, "bytes", len(image)+int(part.RemainingBytes), total)
-		equal(t, "a blob is small", len(part.Blob) <= 32<<10, true)
+		equal(t, "a message fits a client's small buffer", proto.Size(part) <= 32<<10, true)
 	}
 	sum := sha256.Sum256(image)
 	equal(t, "checksum", string(h.Need(stream.Recv())(t).Blob), string(sum[:]))

@@ -575,7 +575,7 @@ func TestKubernetesPagingUnderWrites_K04_K05(t *testing.T) {
 			}
 			return total
 		}
-		for range 5 {
+		for range harness.Size(2, 5) {
 			var values []string
 			revision, key := int64(0), "/registry/"
 			for {

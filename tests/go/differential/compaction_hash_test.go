@@ -19,11 +19,7 @@ import (
 // under the compacted revision before it, the older ones not at all. A restart
 // forgets them.
 func TestCompactionHashes_KVC05_M04(t *testing.T) {
-	seeds := uint64(6)
-	if testing.Short() {
-		seeds = 2
-	}
-	for seed := range seeds {
+	for seed := range harness.Size[uint64](1, 6) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			both(t, func(ctx context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
 				rnd := rand.New(rand.NewPCG(seed, 4))

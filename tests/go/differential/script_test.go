@@ -22,7 +22,7 @@ func TestOverTLS_P02(t *testing.T) { runScripts(t, harness.NewAuthority(t, "ca")
 
 // skipsOverTLS says whether a short run plays a file of cases in plain text only.
 func skipsOverTLS(file string) bool {
-	return testing.Short() && file != "kv_put" && file != "watch"
+	return testing.Short() && file != "kv_put" && file != "kubernetes"
 }
 
 func runScripts(t *testing.T, certificate *harness.Certificate) {

@@ -18,3 +18,11 @@ func Need[T any](value T, err error) func(testing.TB) T {
 		return value
 	}
 }
+
+// Size selects the size of a test: the short form with -short, and else the long one.
+func Size[T any](short, long T) T {
+	if testing.Short() {
+		return short
+	}
+	return long
+}

@@ -34,7 +34,7 @@ func deepest() *pb.TxnRequest {
 func TestPermissionsOnOneKeyStandInEtcdsOrder_A13(t *testing.T) {
 	s := found(t, etcd())
 	m, auth, dice := s.join(rusd()), pb.NewAuthClient(s.leader.Conn), rand.New(rand.NewPCG(1, 2))
-	for keys := 2; keys <= 20; keys++ {
+	for keys := 2; keys <= 20; keys += h.Size(3, 1) {
 		role := fmt.Sprint("on ", keys, " keys")
 		call(s, auth.RoleAdd, &pb.AuthRoleAddRequest{Name: role})
 		for range 60 {

@@ -8,16 +8,29 @@ use rusd_simulation::{Tracing, has_read_leases, run};
 /// Seeds within which each has to be found.
 const SEEDS: u64 = 1_000;
 
+/// The seeds to try. Those that have found a rare bug come first; the others follow if the simulation has changed.
+fn seeds(bug: Planted) -> impl Iterator<Item = u64> {
+    let first = match bug {
+        UnreportedSnapshotFailure => 24,
+        QuorumCountsDisconnected => 27,
+        RepeatedReadContext => 43,
+        CopyWithoutBatches => 90,
+        DriftBeyondBound => 219,
+        _ => 1,
+    };
+    (first..=SEEDS).chain(1..first)
+}
+
 /// Runs seeds until one finds the bug by one of these texts. Without the bug that seed has to pass.
 #[track_caller]
 fn is_found(bug: Planted, shows_in: &[&str]) {
-    is_found_among(1..=SEEDS, bug, shows_in);
+    is_found_among(seeds(bug), bug, shows_in);
 }
 
 /// The same among the seeds with read leases.
 #[track_caller]
 fn is_found_with_read_leases(bug: Planted, shows_in: &str) {
-    let seeds = (1..=SEEDS).filter(|seed| has_read_leases(*seed));
+    let seeds = seeds(bug).filter(|seed| has_read_leases(*seed));
     is_found_among(seeds, bug, &[shows_in]);
 }
 
