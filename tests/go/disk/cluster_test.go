@@ -83,7 +83,8 @@ func put(t *testing.T, m *harness.Member, key string, patience time.Duration) {
 
 // same compares all that two members have.
 func same(one, other *harness.Member) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	// A hash that times out begins again, so one attempt must have enough time on a busy machine.
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
 	defer cancel()
 	newest, err := pb.NewKVClient(one.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")})
 	if err != nil {
