@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	largeTable = "large"
-	joinTable  = "join"
-	smallTable = "small"
-	leaseTable = "lease"
-
+	largeTable  = "large"
+	joinTable   = "join"
+	smallTable  = "small"
+	leaseTable  = "lease"
 	expiryTable = "expiry"
-	rowDisk     = "disk, GB"
-	rowMemory   = "memory, GB"
-	rowStart    = "CPU to start, s"
-	rowGet      = "CPU per random get, µs"
-	peakSuffix  = ": peak memory, GB"
+
+	rowDisk    = "disk, GB"
+	rowMemory  = "memory, GB"
+	rowStart   = "CPU to start, s"
+	rowGet     = "CPU per random get, µs"
+	peakSuffix = ": peak memory, GB"
 )
 
 // chartRows are the rows of the table of small values that get a panel in the chart.
