@@ -30,7 +30,7 @@ var (
 )
 
 func eachEtcd(t *testing.T, test func(*testing.T, kind)) {
-	for _, minor := range h.Size([]string{"3.5", "3.7"}, []string{"3.4", "3.5", "3.6", "3.7"}) {
+	for _, minor := range []string{"3.4", "3.5", "3.6", "3.7"} {
 		t.Run(minor, func(t *testing.T) {
 			k := etcd
 			if minor != etcd.minor {

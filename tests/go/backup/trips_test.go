@@ -40,7 +40,7 @@ func TestFromEtcdToRusdAndBack_M05(t *testing.T) {
 		m := k.start(t, "").move(t, rusd).move(t, k)
 		m.Put(t, 1, 1)
 		m = m.move(t, rusd).move(t, k)
-		m.Put(t, h.Size(*manyKeys/4, *manyKeys), 200)
+		m.Put(t, *manyKeys, 200)
 		m.liveAndCompact(t)
 		m = m.secure(t)
 		// The last step shows that bbolt can go on with a tree that it has not made.

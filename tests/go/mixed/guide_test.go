@@ -30,7 +30,7 @@ func TestGuide(t *testing.T) {
 	ways := map[string]func(*operator){
 		"In-place migration": (*operator).inPlace, "Member replacement": (*operator).byMembers, "Snapshot migration": (*operator).bySnapshot,
 	}
-	for _, etcd := range h.Size([]kind{etcd37}, etcds) {
+	for _, etcd := range etcds {
 		for chapter, move := range ways {
 			t.Run(chapter+" "+string(etcd), func(t *testing.T) {
 				namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 // TestLinearizable lets one thing after the other happen to a busy cluster.
 func TestLinearizable(t *testing.T) {
 	t.Parallel()
-	for _, etcd := range h.Size([]kind{etcd36}, etcds) {
+	for _, etcd := range etcds {
 		t.Run(string(etcd), func(t *testing.T) {
 			namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
 				w := newWorld(t, etcd, false)
