@@ -2,12 +2,7 @@ package differential
 
 import (
 	"context"
-	"fmt"
-	"io"
-	"net/http"
-	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -22,9 +17,6 @@ import (
 func TestWhatIsLogged_KVT11_KVR06(t *testing.T) {
 	both(t, func(ctx context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
 		kv, lease, maintenance := pb.NewKVClient(side.Conn), pb.NewLeaseClient(side.Conn), pb.NewMaintenanceClient(side.Conn)
-		if err := versionDecided(ctx, side); err != nil {
-			return err
-		}
 		index := func() (uint64, error) {
 			status, err := maintenance.Status(ctx, &pb.StatusRequest{})
 			return status.GetRaftIndex(), err
@@ -111,25 +103,4 @@ func TestWhatIsLogged_KVT11_KVR06(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// versionDecided waits until the cluster's version is decided: until then a
-// member may still write to the log of its own accord.
-func versionDecided(ctx context.Context, side *harness.Side) error {
-	for {
-		resp, err := http.Get(side.Server.ClientURL + "/version")
-		if err != nil {
-			return err
-		}
-		body, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil || !strings.Contains(string(body), "not_decided") {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("the version is not decided: %s", body)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
 }
