@@ -1,4 +1,6 @@
 //! The process's one log, as the server sets it up: into a file, with its level changed while it runs.
+//!
+//! This is a binary of its own, because it installs the global logger and compares all that is logged.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

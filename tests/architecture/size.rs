@@ -11,14 +11,14 @@ const COLUMNS_MAX: usize = 120;
 /// File, a part of the finding, why.
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
-    ("actors/mvcc/tests/actor.rs", "fn start", "wires a port to each neighbour"),
+    ("actors/mvcc/tests/integration/actor.rs", "fn start", "wires a port to each neighbour"),
     ("actors/raft/benches/log.rs", "fn closed_loop", "one measurement, told in order"),
     ("actors/watch/benches/hub.rs", "fn fan_out", "one measurement, told in order"),
-    ("actors/watch/tests/model.rs", "fn perform", "an arm for each operation"),
+    ("actors/watch/tests/integration/model.rs", "fn perform", "an arm for each operation"),
     ("src/api/testing.rs", "fn with_quota", "wires a port to each neighbour"),
-    ("state/tests/scripts.rs", "fn run", "an arm for each command"),
+    ("state/tests/integration/scripts.rs", "fn run", "an arm for each command"),
     ("storage/benches/mvcc.rs", "fn mvcc", "one group of measurements"),
-    ("storage/tests/scripts.rs", "fn run", "an arm for each command"),
+    ("storage/tests/integration/scripts.rs", "fn run", "an arm for each command"),
     ("tests/model/src/model.rs", "fn apply", "an arm for each request"),
     ("tests/model/src/model.rs", "fn range", "an arm for each option of a range"),
 ];

@@ -1,5 +1,7 @@
 //! The peak memory of bulk work, counted by the allocator at two sizes a factor of ten apart. The state machine's core
 //! and the engine's writes run on the test's thread, so the counts do not depend on timing.
+//!
+//! This is a binary of its own, because it replaces the global allocator.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use prost::Message;

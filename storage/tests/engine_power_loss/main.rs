@@ -4,6 +4,8 @@
 //!
 //! This program leaves the C library's `sync_file_range` alone, so that sled
 //! writes through; `engine_power_loss_synced` is the same with one of its own.
+//!
+//! Each of the two is a binary of its own, because it replaces functions of the C library.
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 #![cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]

@@ -1,4 +1,7 @@
 //! What the engine promises when devices fail, power is lost and processes are killed, from the executor upwards.
+//!
+//! These tests fork, so they are apart from `partition`, which reopens a locked file at once. A forked child holds the
+//! file locks of all threads until it calls exec.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod crash;

@@ -1,0 +1,6 @@
+//! The integration tests of the auth actor, in one binary.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+mod actor;
+mod common;
+mod scripts;

@@ -1,0 +1,7 @@
+//! The integration tests of the watch hub, in one binary.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+mod actor;
+mod model;
+mod scripts;
+mod support;

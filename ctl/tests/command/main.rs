@@ -1,0 +1,95 @@
+//! The program without a cluster. tests/go/ctl runs it against one.
+
+#![allow(clippy::unwrap_used)]
+
+mod console;
+
+use std::process::Command;
+
+/// The exit status, and standard output followed by standard error.
+fn run(args: &[&str]) -> (i32, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rusdctl"));
+    let output = command.env_clear().args(args).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+#[test]
+fn the_manual_and_the_completions_list_commands_and_flags() {
+    for args in [&["man"][..], &["completion", "bash"], &["--help"]] {
+        let (status, text) = run(args);
+        assert_eq!(status, 0);
+        assert!(text.contains("doctor") && text.contains("cacert"), "{text}");
+    }
+}
+
+#[test]
+fn a_server_that_never_responds_blocks() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints = format!("--endpoints={}", listener.local_addr().unwrap());
+    let (status, text) = run(&["doctor", &endpoints, "--command-timeout=50ms", "-w", "json"]);
+    let report: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((status, &report["blocked"]), (1, &true.into()), "{text}");
+    assert!(text.contains("Not checked"), "{text}");
+}
+
+#[test]
+fn an_unreadable_file_is_a_usage_error() {
+    let (status, text) = run(&["doctor", "--endpoints=127.0.0.1:0", "--cacert=missing.pem"]);
+    assert_eq!(status, 2);
+    assert!(text.contains("--cacert: cannot read missing.pem"), "{text}");
+}
+
+#[test]
+fn bench_refuses_a_bad_flag_by_name() {
+    for flag in [
+        "--clients=0",
+        "--clients=-1",
+        "--connections=65",
+        "--duration=2m",
+        "--duration=3",
+        "--keys=100001",
+        "--lease-ttl=1",
+        "--max-bytes=1000",
+        "--value-size=1000000",
+        "--workloads=put,scan",
+        "--workloads=",
+    ] {
+        let (status, text) = run(&["bench", "--endpoints=127.0.0.1:0", flag]);
+        let name = flag.split('=').next().unwrap();
+        assert!(
+            status == 2 && text.contains(name),
+            "{flag}: {status}, {text}"
+        );
+    }
+}
+
+#[test]
+fn an_invalid_size_rate_or_prefix_is_refused_by_name() {
+    for (line, expected) in [
+        ("quota set /a --max-bytes 10XB", "'10XB' for '--max-bytes"),
+        ("quota set /a --max-keys -1", "'-1' for '--max-keys"),
+        ("quota set /a", "--max-bytes <SIZE>|--max-keys"),
+        ("quota set  --max-keys 1", "PREFIX is empty"),
+        (
+            "limit set --prefix /a --requests-per-second 0",
+            "'0' for '--requests-per-second",
+        ),
+        (
+            "limit set --for-user a --bytes-per-second fast",
+            "'fast' for '--bytes-per-second",
+        ),
+        (
+            "limit set --user a --requests-per-second 1",
+            "--prefix <PREFIX>|--for-user",
+        ),
+        (
+            "limit delete --prefix /a --for-user a",
+            "cannot be used with",
+        ),
+    ] {
+        let args: Vec<&str> = line.split(' ').chain(["--endpoints=127.0.0.1:0"]).collect();
+        let (status, text) = run(&args);
+        assert!(status == 2 && text.contains(expected), "{line}: {text}");
+    }
+}

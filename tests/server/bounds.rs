@@ -1,0 +1,293 @@
+//! What clients can create on a real server is bounded, and others do not notice: clients made by hand from frames of
+//! HTTP/2, beside ordinary ones.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+use crate::support;
+
+use bytes::Bytes;
+use etcd_client::{
+    AlarmAction, AlarmOptions, AlarmType, DeleteOptions, EventType, GetOptions, LeaseGrantOptions,
+    Txn, TxnOp, WatchOptions,
+};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::Request;
+use std::time::Duration;
+use support::{Options, PATIENCE, Server};
+use tokio::net::TcpStream;
+
+const MIB: usize = 1 << 20;
+
+/// A connection whose client reads and sends what its test says.
+async fn connect(server: &Server) -> SendRequest<Bytes> {
+    let address = server.client_url.strip_prefix("http://").unwrap();
+    let stream = TcpStream::connect(address).await.unwrap();
+    let (client, connection) = h2::client::Builder::new()
+        .initial_window_size(64 * 1024)
+        .initial_connection_window_size(1 << 30)
+        .initial_max_send_streams(10_000)
+        .max_send_buffer_size(2 * MIB)
+        .handshake(stream)
+        .await
+        .unwrap();
+    // It ends when the server closes it.
+    tokio::spawn(async { connection.await.is_ok() });
+    client.ready().await.unwrap()
+}
+
+/// Begins a call.
+fn call(client: &mut SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendStream<Bytes>) {
+    let request = Request::post(format!("http://etcd{path}"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(())
+        .unwrap();
+    client.send_request(request, false).unwrap()
+}
+
+/// A message with its prefix.
+fn message(body: &[u8]) -> Bytes {
+    let length = u32::try_from(body.len()).unwrap();
+    [&[0], &length.to_be_bytes()[..], body].concat().into()
+}
+
+/// What the process holds in memory.
+fn resident_bytes(server: &Server) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let kib = line.unwrap().trim().trim_end_matches(" kB");
+    kib.parse::<usize>().unwrap() * 1024
+}
+
+#[tokio::test]
+async fn p6_unfinished_messages_hold_what_one_connection_may_and_others_go_on() {
+    const CALLS: usize = 1000;
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = connect(&server).await;
+    let mut calls = Vec::new();
+    for _ in 0..CALLS {
+        client = client.ready().await.unwrap();
+        let (response, mut body) = call(&mut client, "/etcdserverpb.KV/Put");
+        // All of it but the last byte.
+        let put = message(&vec![0; 3 * MIB / 2]);
+        body.send_data(put.slice(..put.len() - 1), false).unwrap();
+        calls.push((response, body));
+    }
+    // Those that have no room in the end are refused, which is when nothing more comes.
+    let mut other = server.client().await;
+    let value = vec![b'v'; MIB];
+    for n in 0..10 {
+        other
+            .put(format!("k{n}"), value.clone(), None)
+            .await
+            .unwrap();
+    }
+    let refused = tokio::time::timeout(PATIENCE, calls.pop().unwrap().0).await;
+    let refused = refused.expect("the last call is answered").unwrap();
+    let status = refused.headers().get("grpc-message").unwrap();
+    assert_eq!(status, "etcdserver:%20too%20many%20requests");
+    let held = resident_bytes(&server);
+    assert!(held < 600 * MIB, "{} MiB", held / MIB);
+}
+
+#[tokio::test]
+async fn a_large_put_gets_its_window_in_one_update() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = connect(&server).await;
+    let (response, mut body) = call(&mut client, "/etcdserverpb.KV/Put");
+    // The key "k", and a value of 1 MiB.
+    let put = [&[0x0a, 1, b'k', 0x12, 0x80, 0x80, 0x40][..], &vec![7; MIB]];
+    let mut rest = message(&put.concat());
+    body.reserve_capacity(rest.len());
+    let mut waits = 0;
+    while !rest.is_empty() {
+        let window = std::future::poll_fn(|context| body.poll_capacity(context)).await;
+        let piece = rest.split_to(rest.len().min(window.unwrap().unwrap()));
+        body.send_data(piece, rest.is_empty()).unwrap();
+        waits += 1;
+    }
+    let mut response = response.await.unwrap().into_body();
+    while response.data().await.is_some() {}
+    let trailers = response.trailers().await.unwrap().unwrap();
+    assert_eq!(trailers["grpc-status"], "0");
+    // The default window, the server's settings, the first frame, and the grant. Without it there are at least 17.
+    assert!(waits <= 4, "{waits}");
+}
+
+#[tokio::test]
+async fn p6_replies_that_are_not_read_hold_what_one_connection_may_and_others_go_on() {
+    const READERS: usize = 40;
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut other = server.client().await;
+    let value = vec![b'v'; MIB];
+    for n in 0..50 {
+        other
+            .put(format!("k{n}"), value.clone(), None)
+            .await
+            .unwrap();
+    }
+    let mut client = connect(&server).await;
+    // Everything from "k" on.
+    let range = message(&[0x0a, 1, b'k', 0x12, 1, 0]);
+    let mut calls = Vec::new();
+    for _ in 0..READERS {
+        client = client.ready().await.unwrap();
+        let (response, mut body) = call(&mut client, "/etcdserverpb.KV/Range");
+        body.send_data(range.clone(), true).unwrap();
+        calls.push(response);
+    }
+    // Some have a reply that nobody reads, and the others are refused because of that.
+    let mut unread: Vec<RecvStream> = Vec::new();
+    let mut refused = 0;
+    for response in calls {
+        let response = tokio::time::timeout(PATIENCE, response).await;
+        let response = response.expect("each call is answered").unwrap();
+        refused += usize::from(response.headers().contains_key("grpc-status"));
+        unread.push(response.into_body());
+    }
+    assert!((1..READERS).contains(&refused), "{refused}");
+    // As much as this client takes in one reply.
+    let page = GetOptions::new().with_prefix().with_limit(3);
+    let page = other.get("k", Some(page)).await.unwrap();
+    assert_eq!(page.kvs().len(), 3);
+    let held = resident_bytes(&server);
+    assert!(held < 900 * MIB, "{} MiB", held / MIB);
+}
+
+#[tokio::test]
+async fn kv_p07_l_02_leases_take_of_the_quota_and_give_it_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let quota = Options::args(&["--quota-backend-bytes", "65536"]);
+    let server = Server::start(directory.path(), &quota);
+    let mut client = server.client().await;
+    let grant = |id| Some(LeaseGrantOptions::new().with_id(id));
+    let mut granted = 0;
+    let refused = loop {
+        match client.lease_grant(600, grant(granted + 1)).await {
+            Ok(_) => granted += 1,
+            Err(refused) => break refused,
+        }
+        assert!(granted <= 1024, "64 KiB hold no more leases of 64 bytes");
+    };
+    assert!(
+        refused.to_string().contains("database space exceeded"),
+        "{refused}"
+    );
+    assert!(granted > 900, "{granted}");
+    for id in 1..=10 {
+        client.lease_revoke(id).await.unwrap();
+    }
+    let alarms = client
+        .alarm(AlarmAction::Get, AlarmType::Nospace, None)
+        .await
+        .unwrap();
+    let member = alarms.alarms()[0].member_id();
+    let mut options = AlarmOptions::new();
+    options.with_member(member);
+    client
+        .alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(options))
+        .await
+        .unwrap();
+    client.lease_grant(600, grant(1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn p6_a_client_that_holds_up_others_is_disconnected() {
+    // One connection may not hold all: several can.
+    const CONNECTIONS: usize = 5;
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(directory.path(), &Options::default());
+    let mut clients = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let mut client = connect(&server).await;
+        for _ in 0..90 {
+            client = client.ready().await.unwrap();
+            let (response, mut body) = call(&mut client, "/etcdserverpb.KV/Put");
+            let put = message(&vec![0; 3 * MIB / 2]);
+            body.send_data(put.slice(..MIB), false).unwrap();
+            clients.push((client.clone(), response, body));
+        }
+    }
+    let mut other = server.client().await;
+    let large = other.put("k", vec![b'v'; MIB], None);
+    let put = tokio::time::timeout(PATIENCE + Duration::from_secs(1), large).await;
+    put.expect("it is answered").unwrap();
+    server.wait_for_log("closed a connection: others wait");
+}
+
+#[tokio::test]
+async fn kv_d01_a_bulk_delete_is_one_revision_with_every_event_and_survives_a_kill() {
+    const KEYS: usize = 12_000;
+    let key = |n: usize| format!("bulk/{n:05}");
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    for first in (0..KEYS).step_by(100) {
+        let puts: Vec<_> = (first..first + 100)
+            .map(|n| TxnOp::put(key(n), key(n), None))
+            .collect();
+        client.txn(Txn::new().and_then(puts)).await.unwrap();
+    }
+    let options = WatchOptions::new().with_prefix().with_prev_key();
+    let mut inside = client.watch("bulk/", Some(options)).await.unwrap();
+    let mut outside = client.watch("other", None).await.unwrap();
+
+    let options = DeleteOptions::new().with_prefix().with_prev_key();
+    let deleted = client.delete("bulk/", Some(options)).await.unwrap();
+    assert_eq!(
+        (deleted.deleted(), deleted.prev_kvs().len()),
+        (KEYS as i64, KEYS)
+    );
+    let revision = deleted.header().unwrap().revision();
+    client.put("other", "", None).await.unwrap();
+    let events = next_events(&mut inside).await;
+    assert_eq!(events.len(), KEYS);
+    for (n, event) in events.iter().enumerate() {
+        let (kv, previous) = (event.kv().unwrap(), event.prev_kv().unwrap());
+        assert_eq!(
+            (event.event_type(), kv.mod_revision()),
+            (EventType::Delete, revision)
+        );
+        assert_eq!([kv.key(), previous.value()], [key(n).as_bytes(); 2]);
+    }
+    let events = next_events(&mut outside).await;
+    assert_eq!(events[0].kv().unwrap().mod_revision(), revision + 1);
+
+    let hash = client.hash_kv(revision).await.unwrap().hash();
+    server.kill();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    let count = |revision| {
+        GetOptions::new()
+            .with_prefix()
+            .with_count_only()
+            .with_revision(revision)
+    };
+    for (revision, keys) in [(revision - 1, KEYS as i64), (revision, 0)] {
+        let counted = client.get("bulk/", Some(count(revision))).await.unwrap();
+        assert_eq!(counted.count(), keys);
+    }
+    assert_eq!(client.hash_kv(revision).await.unwrap().hash(), hash);
+
+    // Watches that resume across the delete get their own part of it.
+    for (watched, changed) in [(key(7), revision), ("other".to_owned(), revision + 1)] {
+        let options = WatchOptions::new().with_start_revision(revision);
+        let mut resumed = client.watch(watched, Some(options)).await.unwrap();
+        let events = next_events(&mut resumed).await;
+        assert_eq!(events.len(), 1);
+        assert_eq!(events[0].kv().unwrap().mod_revision(), changed);
+    }
+}
+
+async fn next_events(stream: &mut etcd_client::WatchStream) -> Vec<etcd_client::Event> {
+    loop {
+        let response = tokio::time::timeout(PATIENCE, stream.message()).await;
+        let response = response.unwrap().unwrap().unwrap();
+        if !response.created() {
+            return response.events().to_vec();
+        }
+    }
+}

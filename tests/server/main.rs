@@ -1,0 +1,16 @@
+//! The tests that start a single member as a process, in one binary. `tests/cluster` has those with several members.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+mod bounds;
+mod checkpoint;
+mod clients;
+mod console_routes;
+mod crash;
+mod damage;
+mod disk_faults;
+mod failing_disk;
+mod fairness;
+mod process;
+#[path = "../support/mod.rs"]
+mod support;
+mod usage;

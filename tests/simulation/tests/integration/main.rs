@@ -1,0 +1,5 @@
+//! The integration tests of the simulator, in one binary.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
+
+mod planted;
+mod seeds;
