@@ -30,6 +30,7 @@ pub mod odd_entry;
 pub mod release;
 pub mod request;
 pub mod response;
+pub mod shell;
 pub mod text;
 pub mod usage;
 

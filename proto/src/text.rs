@@ -1,7 +1,7 @@
 //! Keys, names and tables as text that is safe for a terminal, whatever a client has stored.
 
 /// Control characters, line separators, and the characters that change the direction of text.
-fn is_unsafe(c: char) -> bool {
+pub(crate) fn is_unsafe(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -36,8 +36,9 @@ pub enum DataDirError {
     #[error(
         "the data directory {path} was made by Go etcd, whose files rusd does not serve. To convert it and continue as \
          the same member, start with --adopt-etcd-data, or with `adopt-etcd-data: true` in the file of --config-file. \
-         To start a new cluster with its data, import it with `rusdutl snapshot restore {path} --data-dir NEW`, and \
-         start with that --data-dir"
+         To start a new cluster with its data, import it with `rusdutl snapshot restore {} --data-dir NEW`, and \
+         start with that --data-dir",
+        rusd_proto::shell::path(path)
     )]
     GoEtcd { path: PathBuf },
     /// `--adopt-etcd-data` refused it, or failed before it changed etcd's files.

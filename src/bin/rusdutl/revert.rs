@@ -5,6 +5,7 @@ use crate::directory::data_dir;
 use crate::output::{Field, print, size, with_progress};
 use crate::{Result, events};
 use rusd::disk::{Revert, RevertError};
+use rusd_proto::shell;
 use std::path::PathBuf;
 
 const REVERTED: [&str; 3] = ["reverted", "reverted", "Reverted"];
@@ -12,11 +13,12 @@ const REVERTED: [&str; 3] = ["reverted", "reverted", "Reverted"];
 pub fn run(args: Args<'_>) -> Result {
     let path = data_dir(args).display();
     let done = revert(args).map_err(|error| format!("cannot revert {path}: {error}"))?;
-    let Some((etcd, [store, log])) = done else {
+    let Some((etcd, kept)) = done else {
         let said = format!("nothing to do: {path} is a data directory of etcd");
         return print(args, &[Field::new(REVERTED, false)], Some(said));
     };
-    let kept = format!("{} {}", store.display(), log.display());
+    let kept = kept.map(|kept| shell::pattern(std::path::absolute(&kept).unwrap_or(kept)));
+    let kept = kept.join(" ");
     let said = format!(
         "{path} is now a data directory of etcd. With the member's flags, start {etcd}.\n\
          Once etcd serves, delete rusd's files: rm -r {kept}"

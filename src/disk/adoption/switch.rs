@@ -5,6 +5,7 @@ use super::{lock_backend, places, wal_names};
 use crate::disk::data_dir::{DataDirError, io_error, lock};
 use crate::disk::layout::{FORMAT, FORMAT_FILE, Layout, names};
 use crate::disk::migration::sync;
+use rusd_proto::shell;
 use rusd_storage::engine::replace_file;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read};
@@ -68,10 +69,13 @@ pub(super) fn finish(layout: &Layout) -> Result<(), DataDirError> {
     let kept = read_ready(&places).map(|(kept, _)| kept);
     remainder(layout)?.iter().try_for_each(perform)?;
     let kept = kept.unwrap_or_else(|| "etcd-kept-*".to_owned());
-    let [snap, wal] = [&places.snap, &places.wal].map(|dir| dir.join(&kept));
+    let [snap, wal] = [&places.snap, &places.wal].map(|dir| {
+        let kept = dir.join(&kept);
+        shell::pattern(std::path::absolute(&kept).unwrap_or(kept))
+    });
     info!(
         path = %layout.root.display(),
-        delete_with = format!("rm -r {} {}", snap.display(), wal.display()),
+        delete_with = format!("rm -r {snap} {wal}"),
         "adopted etcd's data directory; etcd's files are kept aside, are not used again, and can be deleted"
     );
     Ok(())

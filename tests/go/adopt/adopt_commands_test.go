@@ -1,0 +1,48 @@
+package adopt
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+func TestPrintedCommandsDeleteOnlyTheKeptFiles(t *testing.T) {
+	t.Parallel()
+	for label, name := range map[string]string{"space": "etcd copy", "syntax": "etcd 'a' \"$b\" *", "newline": "etcd\ncopy"} {
+		t.Run(label, func(t *testing.T) {
+			parent := t.TempDir()
+			sibling, dir := filepath.Join(parent, "etcd"), filepath.Join(parent, name)
+			h.Check(t, os.Mkdir(sibling, 0o700))
+			h.Check(t, os.Mkdir(dir, 0o700))
+			paste := func(command, kept string) {
+				t.Helper()
+				equal(t, "files with "+kept+" before", strings.Contains(tree(t, dir), kept), true)
+				shell := exec.CommandContext(t.Context(), "sh", "-c", command)
+				shell.Dir = t.TempDir()
+				if out, err := shell.CombinedOutput(); err != nil {
+					t.Fatalf("%s: %v\n%s", command, err, out)
+				}
+				h.Need(os.Stat(sibling))(t)
+				equal(t, "files with "+kept+" after", strings.Contains(tree(t, dir), kept), false)
+			}
+
+			start(t, h.EtcdBin(), dir).stop(t)
+			m := start(t, rusd, dir, adopt)
+			m.stop(t)
+			var command string
+			field := regexp.MustCompile(`"delete_with":("(\\.|[^"])*")`).FindStringSubmatch(m.LogTail(1000))
+			h.Check(t, json.Unmarshal([]byte(field[1]), &command))
+			paste(command, "etcd-kept-")
+
+			said := h.Need(exec.CommandContext(t.Context(), h.RusdutlBin(), "revert", "--data-dir", m.DataDir()).Output())(t)
+			paste(regexp.MustCompile("rm -r .*").FindString(string(said)), ".reverted")
+			start(t, h.EtcdBin(), dir).stop(t)
+		})
+	}
+}
