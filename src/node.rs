@@ -34,7 +34,7 @@ use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
 pub(crate) use adoption::adopt;
-use bootstrap::{BootstrapError, BootstrapParts};
+use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use graph::{Graph, Unlinked};
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
@@ -42,6 +42,7 @@ use peering::Peering;
 use rusd_messages::mvcc::Defragment;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
+use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Identity, StartError};
 use std::io;
 use std::sync::Arc;
@@ -161,7 +162,8 @@ impl Node {
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
-        let mut disk = open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
+        let (mut disk, listed) =
+            open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let (incarnation, has_grown) = (disk.incarnation, disk.has_grown);
@@ -182,7 +184,7 @@ impl Node {
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
         let peering = Peering::start(
-            peers,
+            (peers, listed),
             &requests,
             (identity, incarnation),
             &connector,
@@ -190,8 +192,7 @@ impl Node {
             clock,
             (data_dir, engines),
         );
-        let ask_leader = peering.ask_leader.clone();
-        let (api, joined) = api(requests, identity, graph, clock, ask_leader)?;
+        let (api, joined) = api(requests, identity, graph, clock, peering.ask_leader.clone())?;
         Ok(Self {
             tuner: Tuner {
                 api: api.clone(),
@@ -278,7 +279,8 @@ impl Node {
     }
 }
 
-/// Opens log and storage, with the help of other members where one of them is not there.
+/// Opens log and storage, with the help of other members where one of them is not there. Also returns the member list
+/// that a joining member has fetched.
 async fn open_disk(
     config: RaftLog,
     bootstrap: BootstrapParts,
@@ -286,7 +288,7 @@ async fn open_disk(
     data_dir: &DataDir,
     connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
-) -> Result<Disk, NodeError> {
+) -> Result<(Disk, Vec<MemberJson>), NodeError> {
     let mut log = disk::open_log(config.clone(), data_dir)?;
     if settings.cluster.force_new {
         warn!(
@@ -295,25 +297,29 @@ async fn open_disk(
         // As in etcd, the flag does nothing without data.
         settings.cluster.force_new = log.last_index() > 0;
     }
-    let identity = match log.identity() {
+    let (identity, listed) = match log.identity() {
         Some(identity) => {
             bootstrap.pass_over(identity);
-            identity
+            (identity, Vec::new())
         }
         None => {
-            let (bootstrap, survey) = bootstrap.begin(connector).await?;
+            let Beginning {
+                bootstrap,
+                survey,
+                listed,
+            } = bootstrap.begin(connector).await?;
             let begun = log.bootstrap_with(&bootstrap, disk::inherited::of(&survey));
             begun.map_err(DiskError::from)?;
-            bootstrap.identity
+            (bootstrap.identity, listed)
         }
     };
     let damaged = match Disk::open(settings.clone(), data_dir, log, identity) {
         Err(DiskError::Damaged(damaged)) => damaged,
-        opened => return Ok(opened?),
+        opened => return Ok((opened?, listed)),
     };
     peer::snapshot::rescue(&introduce(identity), &damaged).await?;
     let log = disk::open_log(config, data_dir)?;
-    Ok(Disk::open(settings, data_dir, log, identity)?)
+    Ok((Disk::open(settings, data_dir, log, identity)?, listed))
 }
 
 fn millis(duration: Duration) -> u64 {

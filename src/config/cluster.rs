@@ -188,7 +188,16 @@ impl Cluster {
     /// Checks what only matters to a member that has no data yet.
     pub fn check_bootstrap(&self, name: &str, resolve: Resolve<'_>) -> Result<(), ConfigError> {
         self.initial
-            .check_member(name, &self.advertise_peer_urls, resolve)
+            .check_member(name, self.own_peer_urls(name), resolve)
+    }
+
+    /// This member's peer URLs until the membership lists it. As in etcd, a joining member takes them from
+    /// `--initial-cluster`, whatever `--initial-advertise-peer-urls` says.
+    pub(crate) fn own_peer_urls(&self, name: &str) -> &Urls {
+        match (self.initial_state, self.initial.member(name)) {
+            (InitialClusterState::Existing, Some(listed)) => listed,
+            _ => &self.advertise_peer_urls,
+        }
     }
 
     /// Checks that the cluster has no more learners than this member allows. It is the one sign by which a limit shows

@@ -7,6 +7,7 @@ use crate::peer::{self, JoinError, Newcomer, Survey};
 use crate::tls::Connector;
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
+use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Bootstrap, Identity};
 use thiserror::Error;
 use tracing::{info, warn};
@@ -33,6 +34,14 @@ pub struct BootstrapParts {
     pub is_version_given: bool,
 }
 
+/// How the log of a member without data begins, and what the member has learned from its peers.
+pub struct Beginning {
+    pub bootstrap: Bootstrap,
+    pub survey: Survey,
+    /// The members of the cluster that it joins; empty for a new cluster.
+    pub listed: Vec<MemberJson>,
+}
+
 impl BootstrapParts {
     /// There is a log, which has begun.
     pub fn pass_over(self, Identity { cluster, member }: Identity) {
@@ -47,17 +56,14 @@ impl BootstrapParts {
 
     /// How the log begins: with the first entries of a cluster, which every founder makes by itself, or with none, if
     /// the member gets them from others. This asks others, and may take long.
-    pub async fn begin(self, connector: &Connector) -> Result<(Bootstrap, Survey), BootstrapError> {
-        let (bootstrap, survey) = self.find_cluster(connector).await?;
-        let Identity { cluster, member } = bootstrap.identity;
+    pub async fn begin(self, connector: &Connector) -> Result<Beginning, BootstrapError> {
+        let beginning = self.find_cluster(connector).await?;
+        let Identity { cluster, member } = beginning.bootstrap.identity;
         info!("local-member-id" = %member, "cluster-id" = %cluster, "starting local member");
-        Ok((bootstrap, survey))
+        Ok(beginning)
     }
 
-    async fn find_cluster(
-        self,
-        connector: &Connector,
-    ) -> Result<(Bootstrap, Survey), BootstrapError> {
+    async fn find_cluster(self, connector: &Connector) -> Result<Beginning, BootstrapError> {
         let Self {
             name,
             cluster,
@@ -72,9 +78,14 @@ impl BootstrapParts {
         let (joined, survey) =
             peer::join_with_survey(connector, &name, &cluster, own, newcomer, is_version_given)
                 .await?;
-        if let Some((cluster, member)) = joined {
+        if let Some(joined) = joined {
+            let (cluster, member) = (joined.cluster, joined.own);
             let (identity, members) = (Identity { cluster, member }, Vec::new());
-            return Ok((Bootstrap { identity, members }, survey));
+            return Ok(Beginning {
+                bootstrap: Bootstrap { identity, members },
+                survey,
+                listed: joined.members,
+            });
         }
         let members = cluster.initial.founders(&cluster.token);
         let ids: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
@@ -82,6 +93,10 @@ impl BootstrapParts {
             cluster: derived_ids::cluster_id(&ids),
             member: own,
         };
-        Ok((Bootstrap { identity, members }, survey))
+        Ok(Beginning {
+            bootstrap: Bootstrap { identity, members },
+            survey,
+            listed: Vec::new(),
+        })
     }
 }

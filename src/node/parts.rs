@@ -169,7 +169,7 @@ impl Parts {
             members: members_parts(&name, &cluster, reported_version, priority),
         };
         let requests = request_parts(reported_version, is_version_given, limits, &cluster, &gates);
-        let peers = peer_parts(&cluster, &tls, &gates);
+        let peers = peer_parts(&name, &cluster, &tls, &gates);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
             log,
@@ -271,9 +271,14 @@ fn request_parts(
     }
 }
 
-fn peer_parts(cluster: &config::Cluster, tls: &config::Tls, gates: &FeatureGates) -> PeerParts {
+fn peer_parts(
+    name: &str,
+    cluster: &config::Cluster,
+    tls: &config::Tls,
+    gates: &FeatureGates,
+) -> PeerParts {
     PeerParts {
-        urls: cluster.advertise_peer_urls.to_strings(),
+        urls: cluster.own_peer_urls(name).to_strings(),
         takes_etcd: gates.enabled(Gate::MixedCluster),
         visitor: Visitor {
             security: tls.client.clone(),

@@ -13,6 +13,7 @@ use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Delivery, Port};
 use rusd_proto::Incarnation;
+use rusd_proto::member_json::MemberJson;
 use rusd_raft::Identity;
 use rusd_storage::engine::EngineDir;
 use std::path::Path;
@@ -68,7 +69,7 @@ pub fn introduction(
 impl Peering {
     /// Begins to follow the membership, in tasks of the runtime that this is called in.
     pub fn start(
-        parts: PeerParts,
+        (parts, listed): (PeerParts, Vec<MemberJson>),
         requests: &RequestParts,
         (identity, incarnation): (Identity, Incarnation),
         connector: &Connector,
@@ -101,7 +102,7 @@ impl Peering {
             answer_timeout: requests.limits.request_timeout,
         };
         let removed = shared.removed.clone();
-        let peers = supervised_peers(shared, graph, ends);
+        let peers = supervised_peers(shared, listed, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -145,7 +146,12 @@ impl Peering {
 }
 
 /// Peers that report to the members actor, and poll former peers and send notices for it.
-fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Arc<Peers> {
+fn supervised_peers(
+    shared: Shared,
+    listed: Vec<MemberJson>,
+    graph: &Graph,
+    ends: PeerEnds,
+) -> Arc<Peers> {
     let PeerEnds {
         verdicts,
         polls,
@@ -160,6 +166,7 @@ fn supervised_peers(shared: Shared, graph: &Graph, ends: PeerEnds) -> Arc<Peers>
     tokio::spawn(polling);
     let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
+        .listing(listed)
         .reporting_to(verdicts)
         .forced(was_forced)
         .gated_by(modes)

@@ -17,7 +17,7 @@ const TO: HeaderName = HeaderName::from_static("x-raft-to");
 const VERSION: HeaderName = HeaderName::from_static("x-server-version");
 const VERSION_MIN: HeaderName = HeaderName::from_static("x-min-cluster-version");
 const CLUSTER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
-const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
+pub(super) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const RUSD: HeaderName = HeaderName::from_static("x-rusd-peer");
 const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
 /// The sender's build has apply modes.

@@ -96,8 +96,15 @@ pub async fn join(
     founder: MemberId,
     newcomer: Newcomer,
 ) -> Result<Option<(ClusterId, MemberId)>, JoinError> {
-    let joined = join_with_survey(connector, name, cluster, founder, newcomer, true).await?;
-    Ok(joined.0)
+    let (joined, _) = join_with_survey(connector, name, cluster, founder, newcomer, true).await?;
+    Ok(joined.map(|joined| (joined.cluster, joined.own)))
+}
+
+/// The existing cluster that a member joins.
+pub(crate) struct Joined {
+    pub cluster: ClusterId,
+    pub own: MemberId,
+    pub members: Vec<MemberJson>,
 }
 
 /// The same, and what the member takes over from the others. Unless `is_version_given`, that includes their version.
@@ -108,7 +115,7 @@ pub(crate) async fn join_with_survey(
     founder: MemberId,
     mut newcomer: Newcomer,
     is_version_given: bool,
-) -> Result<(Option<(ClusterId, MemberId)>, Survey), JoinError> {
+) -> Result<(Option<Joined>, Survey), JoinError> {
     let default = (!is_version_given).then_some(newcomer.version);
     let members = cluster
         .initial
@@ -145,7 +152,15 @@ pub(crate) async fn join_with_survey(
             let survey = Survey::for_joining(&met, default)?;
             newcomer.version = survey.version.unwrap_or(newcomer.version);
             newcomer.may_join(connector, &met, TIMEOUT).await?;
-            Ok((Some((found.cluster, own)), survey))
+            let Found { cluster, members } = found;
+            Ok((
+                Some(Joined {
+                    cluster,
+                    own,
+                    members,
+                }),
+                survey,
+            ))
         }
     }
 }

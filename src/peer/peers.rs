@@ -14,6 +14,7 @@ use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Delivery, MemberId, Port, Published};
+use rusd_proto::member_json::MemberJson;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,6 +37,8 @@ pub struct Peers {
     modes: Arc<ModeGate>,
     notices: Option<Port<Notice>>,
     reading: Option<Handle>,
+    /// The member list that this member got when it joined.
+    listed: Vec<MemberJson>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -59,6 +62,7 @@ impl Peers {
             modes: Arc::default(),
             notices: None,
             reading: None,
+            listed: Vec::new(),
             outbox,
             peers: Mutex::default(),
         }
@@ -67,6 +71,13 @@ impl Peers {
     /// Reads established streams on `runtime`. On Raft's, a message wakes one thread and not two.
     pub(crate) fn reading_on(mut self, runtime: Handle) -> Self {
         self.reading = Some(runtime);
+        self
+    }
+
+    /// Dials these members at their listed URLs until the applied state has them. An etcd member that runs without
+    /// `--initial-advertise-peer-urls` announces `localhost` as its own URL.
+    pub(crate) fn listing(mut self, members: Vec<MemberJson>) -> Self {
+        self.listed = members;
         self
     }
 
@@ -204,7 +215,8 @@ impl Peers {
             self.modes.forget(away);
             peers.remove(&away);
         }
-        let urls = urls(id, peer_urls);
+        let listed = self.listed.iter().find(|member| member.id == id.0);
+        let urls = urls(id, listed.map_or(peer_urls, |member| &member.peer_urls));
         if !urls.is_empty() {
             peers.insert(id, self.connect(id, urls, false));
         }

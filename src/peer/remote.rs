@@ -377,7 +377,7 @@ impl Remote {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
         let request = dial::compose(
-            own.of_request(self.id),
+            self.shared.request_headers(self.id),
             &url,
             Method::GET,
             &path,
@@ -544,7 +544,7 @@ impl Remote {
         token: Option<http::HeaderValue>,
     ) -> Result<(StatusCode, Bytes), DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
-        let headers = self.shared.identity.of_request(self.id);
+        let headers = self.shared.request_headers(self.id);
         let mut request = dial::compose(headers, &url, method, path, body)?;
         request
             .headers_mut()
@@ -574,7 +574,7 @@ impl Remote {
         body: Bytes,
     ) -> Result<http::Response<hyper::body::Incoming>, DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
-        let headers = self.shared.identity.of_request(self.id);
+        let headers = self.shared.request_headers(self.id);
         let request = dial::compose(headers, &url, method, path, body)?;
         let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
         let mut connection = dial::connect(connector, &url, timeout).await?;

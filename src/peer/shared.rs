@@ -37,6 +37,20 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// The headers of a request to a peer. They have the peer URLs that the membership lists for this member, because
+    /// a member may restart without `--initial-advertise-peer-urls`.
+    pub(super) fn request_headers(&self, to: MemberId) -> HeaderMap {
+        let mut headers = self.identity.of_request(to);
+        let published = self.published.load();
+        let mut members = published.members.iter();
+        let own = members.find(|member| member.id == self.identity.member.0);
+        let urls = own.and_then(|own| own.peer_ur_ls.join(",").parse().ok());
+        if let Some(urls) = urls {
+            headers.insert(handshake::PEER_URLS, urls);
+        }
+        headers
+    }
+
     /// Whether a member has started with less data than it has had: it may have voted for somebody else before, and
     /// acknowledged what it does not have any more.
     pub fn has_lost_data(&self, member: MemberId, headers: &HeaderMap) -> bool {
