@@ -25,6 +25,11 @@ pub fn count_sent(bytes: usize) {
     SENT_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
 }
 
+/// Counts a message that is received past the codec.
+pub fn count_received(bytes: usize) {
+    RECEIVED_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
+}
+
 /// prost's codec, with a count.
 #[derive(Debug)]
 pub struct CountingCodec<T, U>(ProstCodec<T, U>);
@@ -83,7 +88,7 @@ impl<U: Message + Default> Decoder for CountingDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        RECEIVED_BYTES.fetch_add(bytes::Buf::remaining(buffer) as u64, Ordering::Relaxed);
+        count_received(bytes::Buf::remaining(buffer));
         self.0.decode(buffer)
     }
 

@@ -219,6 +219,12 @@ impl Cluster<'_> {
 
     /// Gives a learner a vote, if this member leads. Returns the members then.
     pub(super) async fn promote_here(self, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
+        let outcome = self.promote(member).await;
+        super::metrics::promotion(&outcome);
+        outcome.map(|()| self.members())
+    }
+
+    async fn promote(self, member: MemberId) -> Result<(), EtcdError> {
         let members = self.members();
         if !members.iter().any(|known| known.id == member.0) {
             return Err(EtcdError::MemberNotFound);
@@ -228,9 +234,7 @@ impl Cluster<'_> {
             return Err(EtcdError::LearnerNotReady);
         }
         self.check_quorum(|view| view.check_promote())?;
-        self.change(member, Change::Promote).await?;
-        super::metrics::promoted();
-        Ok(self.members())
+        self.change(member, Change::Promote).await
     }
 
     /// Hands leadership to another member, and waits until that one has it.

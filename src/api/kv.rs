@@ -36,12 +36,13 @@ impl Api {
                 return Err(EtcdError::LearnerUnsupported);
             }
             validate::range(&request)?;
-            let (timed, started) = (Timed::range_request(), Instant::now());
+            let timed = Timed::range_request();
+            let mut slow = slow::SlowRange::start(&context.limits.warning_apply, &request);
             let kv = Kv::of(context);
             let answer = kv
                 .read_up_to_date(caller, &request, &self.policies, &self.usage)
                 .await;
-            slow::warn_if_slow_range(context.limits.warning_apply, started, &request, &answer);
+            slow.end(answer.as_ref());
             timed.end(answer.is_ok());
             answer
         });

@@ -38,9 +38,27 @@ static PROMOTED: LazyLock<IntCounter> = LazyLock::new(|| {
     )
 });
 
-/// A learner was given a vote.
-pub(super) fn promoted() {
-    PROMOTED.inc();
+static PROMOTION_FAILURES: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    counters(
+        "etcd_server_learner_promote_failures",
+        "Promotions of learners that failed while this member led.",
+        &["Reason"],
+    )
+});
+
+/// Counts the outcome of a promotion. The reason is the text of etcd's internal error, which its clients may not see.
+pub(super) fn promotion(outcome: &Result<(), EtcdError>) {
+    let reason = match outcome {
+        Ok(()) => return PROMOTED.inc(),
+        // The leader gets the request next, and counts it.
+        Err(EtcdError::NotLeader) => return,
+        Err(EtcdError::MemberNotFound) => "membership: ID not found".to_owned(),
+        Err(EtcdError::MemberNotLearner) => {
+            "membership: can only promote a learner member".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    PROMOTION_FAILURES.with_label_values(&[&reason]).inc();
 }
 
 static LEASE_READS: LazyLock<IntCounter> = LazyLock::new(|| {

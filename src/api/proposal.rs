@@ -107,8 +107,8 @@ impl Consensus<'_> {
         request: P,
         turn: Option<Turn>,
     ) -> Result<P::Reply, EtcdError> {
-        let timed = Timed::proposal(P::KIND);
         let applied = answered(self.proposer().propose_in_turn(entry(who, request), turn)?);
+        let timed = Timed::proposal(P::KIND);
         self.reply::<P>(timed, self.in_time(applied).await)
     }
 
@@ -119,8 +119,8 @@ impl Consensus<'_> {
     ) -> Result<pb::CompactionResponse, EtcdError> {
         let revision = request.revision;
         let is_applied = || self.views().peek().compacted_revision().0 >= revision;
-        let timed = Timed::proposal(RequestKind::Compaction);
         let removed = answered(self.proposer().propose(request.wrap())?);
+        let timed = Timed::proposal(RequestKind::Compaction);
         let answer = self.at_length(removed, is_applied).await;
         self.reply::<pb::CompactionRequest>(timed, answer)
     }

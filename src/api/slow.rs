@@ -11,6 +11,7 @@ use rusd_proto::etcdserverpb as pb;
 use rusd_proto::loggable::Loggable;
 use rusd_proto::{Code, EtcdError};
 use std::any::Any;
+use std::fmt::Display;
 use std::num::NonZero;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -93,6 +94,9 @@ impl Asked for Described {
 
 /// Slow calls that are logged in one second. In a flood all calls are slow, and logging each would slow them further.
 const WARNINGS_PER_SECOND_MAX: u32 = 100;
+
+/// The error in the log line of a call that was dropped.
+const GAVE_UP: &str = "the caller gave up";
 
 static WARNINGS: Mutex<Warnings> = Mutex::new(Warnings::NONE);
 
@@ -209,7 +213,7 @@ impl<A: Asked, R: Method> Drop for Call<'_, A, R> {
         self.count(Code::Canceled);
         let took = self.count_usage(Ok(None::<&()>));
         if self.is_told(took) {
-            self.tell(took, 0, 0, Some("the caller gave up"));
+            self.tell(took, 0, 0, Some(GAVE_UP));
         }
     }
 }
@@ -226,19 +230,47 @@ fn count<T: 'static>(response: &T) -> i64 {
     }
 }
 
-/// Logs a range that took longer than `--warning-apply-duration`.
-pub(super) fn warn_if_slow_range(
-    slow_after: Duration,
+/// Counts and logs a range that takes longer than `--warning-apply-duration`. That includes a range that is dropped
+/// because its client gave up or its deadline passed.
+pub(super) struct SlowRange<'a> {
+    /// None once the range has been answered.
+    request: Option<&'a pb::RangeRequest>,
+    slow_after: &'a Duration,
     started: Instant,
-    request: &pb::RangeRequest,
-    answer: &Result<pb::RangeResponse, EtcdError>,
-) {
-    if let Some(took) = over(slow_after, started) {
-        let response = answer.as_ref().map(|response| {
-            let (count, size_bytes) = (response.kvs.len(), response.encoded_len());
-            format!("range_response_count:{count} size:{size_bytes}")
-        });
-        warn_read((took, slow_after), "read-only range ", request, response);
+}
+
+impl<'a> SlowRange<'a> {
+    pub(super) fn start(slow_after: &'a Duration, request: &'a pb::RangeRequest) -> Self {
+        Self {
+            request: Some(request),
+            slow_after,
+            started: Instant::now(),
+        }
+    }
+
+    pub(super) fn end(&mut self, answer: Result<&pb::RangeResponse, &impl Display>) {
+        if let Some(request) = self.request.take()
+            && let Some(took) = over(*self.slow_after, self.started)
+        {
+            let response = answer.map(|response| {
+                let (count, size_bytes) = (response.kvs.len(), response.encoded_len());
+                format!("range_response_count:{count} size:{size_bytes}")
+            });
+            warn_read(
+                (took, *self.slow_after),
+                "read-only range ",
+                request,
+                response,
+            );
+        }
+    }
+}
+
+impl Drop for SlowRange<'_> {
+    fn drop(&mut self) {
+        if self.request.is_some() {
+            self.end(Err(&GAVE_UP));
+        }
     }
 }
 
@@ -262,7 +294,7 @@ fn warn_read(
     (took, expected): (Duration, Duration),
     prefix: &str,
     request: &impl Loggable,
-    response: Result<String, &EtcdError>,
+    response: Result<String, &impl Display>,
 ) {
     operations::count_slow_apply();
     let Some(omitted) = Warnings::take() else {

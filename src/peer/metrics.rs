@@ -115,6 +115,23 @@ impl Transfer {
     }
 }
 
+/// Counts bytes that went to a member outside a stream: a single message, or a part of a snapshot.
+pub(super) fn sent(to: MemberId, bytes: usize) {
+    let counter = SENT_BYTES.with_label_values(&[&to.to_string()]);
+    counter.inc_by(bytes as u64);
+}
+
+/// Counts bytes that came from a member outside a stream.
+pub(super) fn received(from: MemberId, bytes: usize) {
+    let counter = RECEIVED_BYTES.with_label_values(&[&from.to_string()]);
+    counter.inc_by(bytes as u64);
+}
+
+/// Counts a message, a probe or a snapshot that did not reach a member, or a stream to it that broke.
+pub(super) fn send_failed(to: MemberId) {
+    SENT_FAILURES.with_label_values(&[&to.to_string()]).inc();
+}
+
 /// etcd counts a member among those that it knows.
 pub(super) fn knows_itself(own: MemberId) {
     let own = own.to_string();

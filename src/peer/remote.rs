@@ -457,6 +457,10 @@ impl Remote {
                 events::unhealthy(self.id, error);
             }
             was_healthy = answer.is_ok();
+            if !was_healthy {
+                // A stream to a frozen or cut-off peer takes writes until its buffers are full.
+                metrics::send_failed(self.id);
+            }
             if let Ok((_, body)) = answer {
                 let drift = clock_drift(&body).filter(|drift| *drift > DRIFT_MAX + asked.elapsed());
                 if let Some(drift) = drift.filter(|_| !was_off) {
@@ -487,12 +491,14 @@ impl Remote {
     }
 
     async fn send_request(&self, message: &Message) {
-        let body = message.encode_to_vec().into();
+        let body = Bytes::from(message.encode_to_vec());
+        let bytes = body.len();
         let sent = self.request(Method::POST, "/raft", body).await;
-        if !sent.is_ok_and(|response| response.status() == StatusCode::NO_CONTENT) {
+        if sent.is_ok_and(|response| response.status() == StatusCode::NO_CONTENT) {
+            metrics::sent(self.id, bytes);
+        } else {
             self.try_next_url();
-            let to = self.id.to_string();
-            metrics::SENT_FAILURES.with_label_values(&[&to]).inc();
+            metrics::send_failed(self.id);
             self.tell(PeerReport::Unreachable(self.id));
         }
     }

@@ -280,12 +280,16 @@ impl PeerServer {
         let room = self.room.clone().try_acquire_many_owned(bytes);
         let room = Some(room.map_err(|_| UNPROCESSED)?);
         let body = collect(body, MESSAGE_BYTES_MAX).await?;
+        let bytes = body.len();
         let mut message = Message::decode(body).map_err(|_| NO_MESSAGE)?;
         if message.r#type == MessageType::MsgHeartbeat as i32 {
             // One that commits too much proves that this member has lost data. Only what it has dialled itself does.
             message.commit = 0;
         }
         self.peers.meet(from, &handshake::peer_urls(&head.headers));
+        if self.peers.remote(from).is_some() {
+            metrics::received(from, bytes);
+        }
         // A full queue loses it, which Raft tolerates; the sender hears of it.
         let step = Step { message, room };
         self.step.tell(step).map_err(|_| UNPROCESSED)?;

@@ -90,6 +90,8 @@ pub struct Outgoing {
     encoder: Encoder,
     heartbeat: Interval,
     sent_bytes: IntCounter,
+    /// The receiver. None once this member has ended the stream itself.
+    to: Option<MemberId>,
 }
 
 impl Outgoing {
@@ -110,6 +112,15 @@ impl Outgoing {
             },
             heartbeat,
             sent_bytes: metrics::SENT_BYTES.with_label_values(&[&to.to_string()]),
+            to: Some(to),
+        }
+    }
+}
+
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        if let Some(to) = self.to {
+            metrics::send_failed(to);
         }
     }
 }
@@ -133,7 +144,10 @@ impl Body for Outgoing {
         while out.len() < CHUNK_BYTES {
             match this.reader.poll_next(context) {
                 Poll::Ready(Some(message)) => this.encoder.message(&message, &mut out),
-                Poll::Ready(None) if out.is_empty() => return Poll::Ready(None),
+                Poll::Ready(None) if out.is_empty() => {
+                    this.to = None;
+                    return Poll::Ready(None);
+                }
                 _ => break,
             }
         }

@@ -24,14 +24,14 @@ impl Following {
                 (
                     counter(
                         "etcd_network_client_grpc_received_bytes_total",
-                        "Bytes of the messages received from gRPC clients.",
+                        "Bytes of the messages received from gRPC and gateway clients.",
                     )?,
                     || Some(rusd_proto::codec::received_bytes()),
                 ),
                 (
                     counter(
                         "etcd_network_client_grpc_sent_bytes_total",
-                        "Bytes of the messages sent to gRPC clients.",
+                        "Bytes of the messages sent to gRPC and gateway clients.",
                     )?,
                     || Some(rusd_proto::codec::sent_bytes()),
                 ),

@@ -3,8 +3,8 @@
 //! A series is looked up by its labels when it is first needed and by its place from then on: an observation is
 //! a handful of atomic additions.
 
-use crate::metrics::histograms;
-use prometheus::{Histogram, HistogramVec};
+use crate::metrics::{counter, histograms};
+use prometheus::{Histogram, HistogramVec, IntCounter};
 use rusd_proto::{ApplyResult, EtcdError, RequestKind};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Instant;
@@ -23,6 +23,12 @@ static RANGE_SECONDS: LazyLock<HistogramVec> = LazyLock::new(|| {
         "Time to read a range, once the view is new enough.",
         &["success"],
         (0.0001, 2.0, 20),
+    )
+});
+static PROPOSALS_FAILED: LazyLock<IntCounter> = LazyLock::new(|| {
+    counter(
+        "etcd_server_proposals_failed_total",
+        "Proposals that timed out, or whose client gave up before they were applied.",
     )
 });
 
@@ -44,9 +50,16 @@ pub struct Timed {
     kind: Option<&'static str>,
     started: Instant,
     success: bool,
+    /// Whether this is a proposal that has no outcome yet. If it ends like that, it counts as a failed proposal.
+    is_unresolved: bool,
 }
 
 impl Timed {
+    /// Registers the series that must exist from the first scrape on.
+    pub fn init() {
+        LazyLock::force(&PROPOSALS_FAILED);
+    }
+
     fn start(
         series: &'static Series,
         vec: &'static LazyLock<HistogramVec>,
@@ -58,6 +71,7 @@ impl Timed {
             kind,
             started: Instant::now(),
             success: false,
+            is_unresolved: false,
         }
     }
 
@@ -67,7 +81,9 @@ impl Timed {
             RequestKind::Unknown => "Unknown",
             known => known.name(),
         };
-        Self::start(&PROPOSALS[kind as usize], &REQUEST_SECONDS, Some(name))
+        let mut timed = Self::start(&PROPOSALS[kind as usize], &REQUEST_SECONDS, Some(name));
+        timed.is_unresolved = true;
+        timed
     }
 
     /// A Range, from the check of leadership on.
@@ -89,16 +105,21 @@ impl Timed {
     /// Ends with success or not.
     pub fn end(mut self, success: bool) {
         self.success = success;
+        self.is_unresolved = false;
     }
 
     /// Ends a proposal. It succeeds if it is applied, whatever that comes to.
-    pub fn applied(self, answer: &ApplyResult) {
-        self.end(!answer.as_ref().is_err_and(was_not_applied));
+    pub fn applied(mut self, answer: &ApplyResult) {
+        self.success = !answer.as_ref().is_err_and(was_not_applied);
+        self.is_unresolved = answer.as_ref().is_err_and(is_timeout);
     }
 }
 
 impl Drop for Timed {
     fn drop(&mut self) {
+        if self.is_unresolved {
+            PROPOSALS_FAILED.inc();
+        }
         let [failed, succeeded] = self.series;
         let series = if self.success { succeeded } else { failed };
         let series = series.get_or_init(|| {
@@ -114,16 +135,23 @@ impl Drop for Timed {
 
 /// Whether the error says that consensus failed; all others are what applying the request came to.
 fn was_not_applied(error: &EtcdError) -> bool {
+    is_timeout(error)
+        || matches!(
+            error,
+            EtcdError::Stopped
+                | EtcdError::LeaderChanged
+                | EtcdError::NoLeader
+                | EtcdError::NotLeader
+                | EtcdError::TooManyRequests
+        )
+}
+
+fn is_timeout(error: &EtcdError) -> bool {
     matches!(
         error,
-        EtcdError::Stopped
-            | EtcdError::Timeout
+        EtcdError::Timeout
             | EtcdError::TimeoutLeaderFailure
             | EtcdError::TimeoutConnectionLost
             | EtcdError::TimeoutWaitApplied
-            | EtcdError::LeaderChanged
-            | EtcdError::NoLeader
-            | EtcdError::NotLeader
-            | EtcdError::TooManyRequests
     )
 }

@@ -20,6 +20,7 @@ macro_rules! metrics {
         /// Registers them all, so that each is exposed from the start.
         pub fn init() {
             $(LazyLock::force(&$name);)*
+            rusd_messages::Timed::init();
         }
     };
 }
@@ -38,7 +39,6 @@ metrics! {
     PROPOSALS_COMMITTED: IntGauge = gauge("etcd_server_proposals_committed_total", "The commit index.");
     PROPOSALS_APPLIED: IntGauge = gauge("etcd_server_proposals_applied_total", "The applied index.");
     PROPOSALS_PENDING: IntGauge = gauge("etcd_server_proposals_pending", "Proposals that wait to be committed.");
-    PROPOSALS_FAILED: IntCounter = counter("etcd_server_proposals_failed_total", "Proposals that failed.");
     LOG_BEGINS_AFTER: IntGauge = gauge("rusd_raft_log_begins_after_index",
         "The last entry that the log does not have any more; a member that lacks it gets a checkpoint.");
     PEER_MESSAGES_REFUSED: IntCounterVec = counters("rusd_raft_peer_messages_refused_total",
@@ -60,7 +60,6 @@ pub(crate) fn publish(before: &Counts, now: &Counts) {
     HEARTBEAT_SEND_FAILURES.inc_by(now.late_heartbeats - before.late_heartbeats);
     SLOW_READ_INDEXES.inc_by(now.slow_read_rounds - before.slow_read_rounds);
     READ_INDEXES_FAILED.inc_by(now.failed_read_rounds - before.failed_read_rounds);
-    PROPOSALS_FAILED.inc_by(now.failed_proposals - before.failed_proposals);
     PROPOSALS_PENDING.add(as_gauge(now.waiting_proposals) - as_gauge(before.waiting_proposals));
     PROPOSALS_COMMITTED.set(as_gauge(now.committed.0));
     PROPOSALS_APPLIED.set(as_gauge(now.applied.0));

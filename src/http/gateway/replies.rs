@@ -138,6 +138,7 @@ impl Replies {
         if bytes as u64 > REPLY_BYTES_MAX {
             return Err(EtcdError::ReplyTooLarge(bytes as u64));
         }
+        rusd_proto::codec::count_sent(bytes);
         translate(self.call.share(), bytes, move || {
             let mut text = Vec::with_capacity(NAMES_BYTES + bytes + bytes / 2);
             text.extend_from_slice(open.as_bytes());

@@ -114,6 +114,7 @@ impl Requests {
         let of = self.method.input();
         let message = translate(&self.share, text.len(), move || json::read(of, &text)).await?;
         check_size(message.len(), self.message_bytes_max)?;
+        rusd_proto::codec::count_received(message.len());
         M::decode(message).map_err(invalid)
     }
 }

@@ -127,6 +127,7 @@ impl Reporter {
 
 /// A member that is asked for its state.
 pub(super) struct Source {
+    from: MemberId,
     url: EtcdUrl,
     headers: HeaderMap,
     connector: Connector,
@@ -139,6 +140,7 @@ impl Source {
     /// The member `from` at a URL, as this one asks it.
     pub(super) fn new(url: EtcdUrl, identity: &Identity, from: MemberId) -> Self {
         Self {
+            from,
             url,
             headers: identity.of_request(from),
             connector: identity.connector.clone(),
@@ -194,7 +196,10 @@ impl Source {
     async fn body(&mut self, wanted: &Wanted) -> Result<Bytes, FetchError> {
         let answer = tokio::time::timeout(PAGE_TIMEOUT, self.exchange(wanted)).await;
         match answer.map_err(|_| DialError::Timeout(PAGE_TIMEOUT))?? {
-            (StatusCode::OK, body) => Ok(body),
+            (StatusCode::OK, body) => {
+                crate::peer::metrics::received(self.from, body.len());
+                Ok(body)
+            }
             (status, body) => Err(FetchError::Refused {
                 status,
                 body: dial::reason(&body),

@@ -83,6 +83,7 @@ impl Pins {
             is_last,
         };
         self.actor.ports.page_read.tell(read).map_err(|_| BUSY)?;
+        crate::peer::metrics::sent(member, page.len());
         Ok(answer(StatusCode::OK, "application/octet-stream", page))
     }
 

@@ -6,6 +6,7 @@
 use super::fetch::FetchError;
 use super::{IMAGE_PATH, Pins};
 use crate::peer::dial::{self, DialError};
+use crate::peer::metrics;
 use crate::peer::remote::Remote;
 use crate::peer::shared::Shared;
 use bytes::Bytes;
@@ -80,6 +81,7 @@ pub(super) async fn push(
         let room = tokio::time::timeout(WRITE_TIMEOUT, body.reserve()).await;
         // If the request has ended early, its answer says why.
         if let Ok(room) = room.map_err(|_| DialError::Timeout(WRITE_TIMEOUT))? {
+            metrics::sent(member, piece.len());
             room.send(Ok(Frame::data(piece.into())));
             next = pins.piece(member, export).await?;
         }

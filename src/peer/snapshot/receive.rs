@@ -6,11 +6,11 @@ use super::handle::{Handle, Worker, ask, try_ask};
 use super::image::{self, Arriving, Origin};
 use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
-use crate::peer::metrics::{SNAPSHOT_APPLYING, Transfer};
+use crate::peer::metrics::{self, SNAPSHOT_APPLYING, Transfer};
 use crate::peer::peers::Peers;
 use crate::peer::responses::{Answer, PeerBody, empty, text};
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 use http::{Response, StatusCode};
 use rusd_messages::mvcc::InstallState;
 use rusd_messages::raft::{OfferSnapshot, SnapshotInstalled};
@@ -128,6 +128,7 @@ impl Receiver {
                 Some(Err(ImageRefused::Busy)) | None => return Err(BUSY),
             }
             let mut incoming = Incoming::new(receiver.clone(), from);
+            let body = body.inspect_ok(move |piece| metrics::received(from, piece.len()));
             let transfer = async {
                 let spooled = incoming.spool(Arriving::new(body)).await;
                 actor.run(incoming, spooled).await

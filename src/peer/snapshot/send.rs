@@ -5,7 +5,7 @@ use super::handle::{Handle, ask};
 use super::push::push;
 use super::{CATCH_UP_PATH, Pins};
 use crate::peer::dial::{self, DialError};
-use crate::peer::metrics::Transfer;
+use crate::peer::metrics::{self, Transfer};
 use crate::peer::peers::Peers;
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -62,7 +62,10 @@ async fn send(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle, start: StartSen
     };
     match Transfer::SENT.count(member, transfer).await {
         Ok(()) => info!(to = %member, "sent database snapshot"),
-        Err(error) => warn!(to = %member, %error, "failed to send database snapshot"),
+        Err(error) => {
+            metrics::send_failed(member);
+            warn!(to = %member, %error, "failed to send database snapshot");
+        }
     }
 }
 

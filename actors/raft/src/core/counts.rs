@@ -11,7 +11,7 @@ pub struct Counts {
     pub leader_changes: u64,
     /// Heartbeat intervals that a leader with followers let pass.
     pub late_heartbeats: u64,
-    /// Read rounds repeated because no answer came.
+    /// Read rounds that were repeated or timed out.
     pub slow_read_rounds: u64,
     /// Read rounds that a change of leader or a timeout ended.
     pub failed_read_rounds: u64,

@@ -50,7 +50,7 @@ impl Reads {
         }
     }
 
-    /// Rounds repeated because no answer came, since the start.
+    /// Rounds that were repeated or timed out, since the start.
     pub(super) fn slow_rounds(&self) -> u64 {
         self.slow_rounds
     }
@@ -156,6 +156,7 @@ impl Reads {
         }
         self.round.take_if(|round| round.waiting.is_empty());
         if expired {
+            self.slow_rounds += 1;
             self.failed_rounds += 1;
         }
     }
