@@ -3,7 +3,7 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
@@ -66,6 +66,15 @@ impl<T> Reloading<T> {
 
     /// The value of the files as they are now, or else the last good one. Costs a system call for each file.
     pub fn current(&self) -> Arc<T> {
+        self.refreshed().value.clone()
+    }
+
+    /// Whether the files as they are now cannot be loaded.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.refreshed().retry_at.is_some()
+    }
+
+    fn refreshed(&self) -> MutexGuard<'_, Loaded<T>> {
         let stamps = stamps(&self.paths);
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if stamps != loaded.stamps || loaded.retry_at.is_some_and(|at| at <= Instant::now()) {
@@ -85,7 +94,7 @@ impl<T> Reloading<T> {
                 }
             };
         }
-        loaded.value.clone()
+        loaded
     }
 }
 

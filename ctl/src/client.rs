@@ -4,14 +4,13 @@ mod kv;
 
 use crate::Result;
 use crate::cli::Settings;
-use crate::tls::{Expiry, Presented, Purpose, Tls};
+use crate::tls::{Expiry, Presented, Purpose, Tls, checked_expiries};
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use rusd_proto::etcdserverpb::auth_client::AuthClient;
 use rusd_proto::etcdserverpb::cluster_client::ClusterClient;
 use rusd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use rusd_proto::etcdserverpb::{self as pb};
-use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -93,11 +92,8 @@ async fn open(
     if !url.tls {
         return Ok(TokioIo::new(Box::new(tcp)));
     }
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    match tls.connector(purpose, presented)?.connect(name, tcp).await {
-        Ok(stream) => Ok(TokioIo::new(Box::new(stream))),
-        Err(error) => Err(format!("TLS handshake failed: {error}")),
-    }
+    let stream = tls.connect(host, tcp, purpose, presented).await?;
+    Ok(TokioIo::new(Box::new(stream)))
 }
 
 /// Makes connections and requests.
@@ -120,8 +116,8 @@ pub struct Connection {
 
 impl Connection {
     /// The server's certificate chain.
-    pub fn certificates(&self) -> Vec<Expiry> {
-        self.presented.get().cloned().unwrap_or_default()
+    pub fn certificates(&self) -> Result<Vec<Expiry>> {
+        checked_expiries(self.presented.get().map_or(&[], Vec::as_slice))
     }
 }
 
@@ -340,11 +336,11 @@ impl Client {
             presented.clone(),
         );
         let outcome = self.dial(handshake).await;
-        match presented.get().filter(|chain| !chain.is_empty()) {
-            Some(chain) => Ok(chain.clone()),
+        match presented.get() {
+            Some(chain) => checked_expiries(chain),
             None => Err(outcome
                 .err()
-                .unwrap_or_else(|| "its certificate cannot be parsed".into())),
+                .unwrap_or_else(|| "it shows no certificate".into())),
         }
     }
 }

@@ -2,29 +2,30 @@
 
 use crate::Result;
 use crate::cli::Settings;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rusd_x509::{Authorities, Certificate, ServerVerifier};
+use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore, SignatureScheme,
-};
+use std::io;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-pub use rusd_doctor::observed::{Expiry, expiries};
+pub use rusd_doctor::observed::{Expiry, checked_expiries, expiries};
 
 /// Receives the chain that a server presents, even if the handshake then fails.
-pub type Presented = Arc<OnceLock<Vec<Expiry>>>;
+pub type Presented = Arc<OnceLock<Vec<CertificateDer<'static>>>>;
 
 /// The contents of `--cacert`, `--cert` and `--key`.
 #[derive(Debug)]
 pub struct Tls {
     provider: Arc<CryptoProvider>,
-    roots: RootCertStore,
+    /// None without `--cacert`.
+    roots: Option<Arc<Authorities>>,
     pub authorities: Vec<CertificateDer<'static>>,
     pub identity: Option<Arc<CertifiedKey>>,
     skip_verify: bool,
@@ -40,16 +41,9 @@ pub enum Purpose {
 }
 
 fn read_certificates(flag: &str, path: &str) -> Result<Vec<CertificateDer<'static>>> {
-    match CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect::<std::result::Result<Vec<_>, _>>)
-    {
-        Ok(chain) if chain.is_empty() => Err(format!("{flag}: {path} contains no PEM certificate")),
-        Ok(chain) if expiries(&chain).len() < chain.len() => {
-            Err(format!("{flag}: {path} contains a damaged certificate"))
-        }
-        Ok(chain) => Ok(chain),
-        Err(error) => Err(format!("{flag}: cannot read {path}: {error}")),
-    }
+    let pem = std::fs::read(path).map_err(|error| error.to_string());
+    pem.and_then(|pem| rusd_x509::certificates(&pem))
+        .map_err(|error| format!("{flag}: cannot read {path}: {error}"))
 }
 
 fn read_identity(provider: &CryptoProvider, cert: &str, key: &str) -> Result<Arc<CertifiedKey>> {
@@ -58,47 +52,68 @@ fn read_identity(provider: &CryptoProvider, cert: &str, key: &str) -> Result<Arc
         .map_err(|error| format!("--key: cannot read a PEM private key from {key}: {error}"))?;
     let signer = provider.key_provider.load_private_key(der);
     let signer = signer.map_err(|error| format!("--key: cannot use {key}: {error}"))?;
-    let identity = CertifiedKey::new(chain, signer);
-    // Other errors are left to the server: rustls cannot parse X.509 version 1, which etcd accepts.
-    match identity.keys_match() {
-        Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err(format!(
+    let first = chain.first().and_then(|der| Certificate::parse(der).ok());
+    if first.is_none_or(|first| Some(first.public_key()) != signer.public_key()) {
+        return Err(format!(
             "--key: {key} is not the key of the certificate {cert}"
-        )),
-        _ => Ok(Arc::new(identity)),
+        ));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, signer)))
+}
+
+fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(error)) => {
+            let reason = rusd_x509::of_certificate(error).text;
+            format!("TLS handshake failed: invalid peer certificate: {reason}")
+        }
+        _ => format!("TLS handshake failed: {error}"),
     }
 }
 
 impl Tls {
     pub fn load(settings: &Settings) -> Result<Arc<Self>> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut roots = RootCertStore::empty();
-        let mut authorities = Vec::new();
-        match &settings.cacert {
-            Some(path) => {
-                authorities = read_certificates("--cacert", path)?;
-                roots.add_parsable_certificates(authorities.clone())
-            }
-            None => roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-        };
+        let cacert = settings.cacert.as_ref();
+        let authorities = cacert.map(|path| read_certificates("--cacert", path));
+        let authorities = authorities.transpose()?;
+        let roots = authorities.clone().map(Authorities::new).map(Arc::new);
         let identity = settings.identity.as_ref();
         let identity = identity.map(|(cert, key)| read_identity(&provider, cert, key));
         Ok(Arc::new(Self {
             identity: identity.transpose()?,
             provider,
             roots,
-            authorities,
+            authorities: authorities.unwrap_or_default(),
             skip_verify: settings.skip_verify,
         }))
     }
 
-    pub fn connector(
-        self: &Arc<Self>,
+    /// Runs the handshake with `host`.
+    pub async fn connect(
+        &self,
+        host: &str,
+        tcp: TcpStream,
+        purpose: Purpose,
+        presented: Presented,
+    ) -> Result<TlsStream<TcpStream>> {
+        // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `host`.
+        let sent = ServerName::try_from(host.to_owned())
+            .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
+        let handshake = self.connector(host, purpose, presented)?.connect(sent, tcp);
+        handshake.await.map_err(|error| explain(&error))
+    }
+
+    fn connector(
+        &self,
+        host: &str,
         purpose: Purpose,
         presented: Presented,
     ) -> Result<TlsConnector> {
-        let verifier = Verifier {
-            tls: self.clone(),
-            accepts_any: self.skip_verify || purpose == Purpose::Inspect,
+        let verifies = !self.skip_verify && purpose != Purpose::Inspect;
+        let verifier = ServerVerifier {
+            authorities: verifies.then(|| self.roots.clone().unwrap_or_else(Authorities::system)),
+            host: Some(host.to_owned()),
             presented,
         };
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
@@ -121,82 +136,5 @@ impl Tls {
         };
         config.alpn_protocols = vec![protocol.into()];
         Ok(TlsConnector::from(Arc::new(config)))
-    }
-}
-
-#[derive(Debug)]
-struct Verifier {
-    tls: Arc<Tls>,
-    accepts_any: bool,
-    presented: Presented,
-}
-
-impl Verifier {
-    /// Whether `--cacert` contains this very certificate, and it is valid now. etcdctl accepts such a certificate even
-    /// if it is marked as a CA, as `openssl req -x509` does.
-    fn is_pinned(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        self.tls.authorities.iter().any(|it| it == leaf)
-            && x509_parser::parse_x509_certificate(leaf).is_ok_and(|(_, it)| {
-                let validity = it.validity();
-                (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
-            })
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, Error> {
-        self.presented
-            .get_or_init(|| expiries(&[std::slice::from_ref(leaf), intermediates].concat()));
-        if !self.accepts_any {
-            let parsed = ParsedCertificate::try_from(leaf)?;
-            if !self.is_pinned(leaf, now) {
-                let algorithms = self.tls.provider.signature_verification_algorithms.all;
-                let roots = &self.tls.roots;
-                verify_server_cert_signed_by_trust_anchor(
-                    &parsed,
-                    roots,
-                    intermediates,
-                    now,
-                    algorithms,
-                )?;
-            }
-            verify_server_name(&parsed, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.tls.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, cert, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.tls.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, cert, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.tls
-            .provider
-            .signature_verification_algorithms
-            .supported_schemes()
     }
 }

@@ -3,10 +3,11 @@
 use crate::Result;
 use crate::metrics::Metrics;
 use rusd_proto::etcdserverpb as pb;
+use rusd_x509::{Certificate, Malformed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The rules read only metrics with these prefixes, once they know the kind of a member.
+/// The rules read only [`TLS_RELOAD_FAILING`] and metrics with these prefixes, once they know the kind of a member.
 pub const METRIC_PREFIXES: [&str; 6] = [
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_network_active_peers",
@@ -15,6 +16,12 @@ pub const METRIC_PREFIXES: [&str; 6] = [
     "etcd_server_quota_backend_bytes",
     "rusd_backup_",
 ];
+
+/// The gauge that is 1 for each TLS file that a member cannot reload.
+pub const TLS_RELOAD_FAILING: &str = "rusd_tls_reload_failing";
+
+/// Part of the error of a [`Chain`] that has a certificate which rusd rejects.
+pub const MALFORMED_CERTIFICATE: &str = "is malformed";
 
 /// Who has observed the cluster. Remedies name what its user can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -121,15 +128,23 @@ pub struct Expiry {
 
 /// The expiry of each certificate that can be parsed.
 pub fn expiries(chain: &[impl AsRef<[u8]>]) -> Vec<Expiry> {
-    let parsed = chain
-        .iter()
-        .filter_map(|der| x509_parser::parse_x509_certificate(der.as_ref()).ok());
-    parsed
-        .map(|(_, it)| Expiry {
-            subject: it.subject().to_string(),
-            not_after: it.validity().not_after.timestamp(),
-        })
-        .collect()
+    chain.iter().flat_map(|der| expiry(der.as_ref())).collect()
+}
+
+/// The expiry of every certificate, or the fault of the first one that cannot be parsed.
+pub fn checked_expiries(chain: &[impl AsRef<[u8]>]) -> Result<Vec<Expiry>> {
+    let numbered = chain.iter().zip(1..).map(|(der, number)| {
+        expiry(der.as_ref())
+            .map_err(|fault| format!("certificate {number} {MALFORMED_CERTIFICATE} ({fault})"))
+    });
+    numbered.collect()
+}
+
+fn expiry(der: &[u8]) -> std::result::Result<Expiry, Malformed> {
+    Certificate::decode(der).map(|it| Expiry {
+        subject: it.subject_text(),
+        not_after: it.not_after(),
+    })
 }
 
 /// The certificates of a port or a file.

@@ -19,3 +19,12 @@ groups:
         annotations:
           summary: The continuous backup fails on a member.
           description: 'The backup fails on {{ $labels.instance }} ({{ $labels.reason }}). Its log has the error.'
+      - alert: rusdTLSReloadFailing
+        # A certificate and its key may not match for a moment while they are replaced.
+        expr: rusd_tls_reload_failing > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A member cannot load a TLS file. It uses the previous version, and would not start again.
+          description: '{{ $labels.instance }} cannot load its {{ $labels.endpoint }} {{ $labels.file }} file. Its log has the error.'

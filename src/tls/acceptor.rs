@@ -1,12 +1,12 @@
 //! The side of a handshake that listens.
 
 use super::attempt::Attempt;
-use super::certificate::Certificate;
 use super::credentials::Credentials;
 use super::server_name::HidingIo;
 use super::{Stream, address};
 use crate::api::{self, Peer, PeerAddress};
 use crate::config::Security;
+use rusd_x509::Certificate;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use std::io;
@@ -16,7 +16,7 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 /// Answers handshakes on one port.
 #[derive(Debug)]
 pub struct Acceptor {
-    credentials: Credentials,
+    pub(super) credentials: Arc<Credentials>,
     /// "client" or "peer".
     pub(crate) endpoint: &'static str,
 }
@@ -28,7 +28,7 @@ impl Acceptor {
         alpn: &[&str],
     ) -> Result<Self, String> {
         let acceptor = Self {
-            credentials: Credentials::load(security, security.key_pair.as_ref(), alpn)?,
+            credentials: Credentials::load(security, security.key_pair.as_ref(), alpn)?.into(),
             endpoint,
         };
         acceptor

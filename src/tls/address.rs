@@ -1,8 +1,8 @@
 //! Whether a member comes from where its certificate says (T-05).
 
-use super::certificate::Certificate;
 use super::reverse_names;
 use futures_util::{FutureExt, StreamExt, stream};
+use rusd_x509::Certificate;
 use std::io;
 use std::net::IpAddr;
 use tokio::task::spawn_blocking;

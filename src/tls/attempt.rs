@@ -1,6 +1,6 @@
 //! What is known about one handshake while it runs. It outlives a failed handshake, for the log.
 
-use super::certificate::Certificate;
+use rusd_x509::Certificate;
 use std::sync::OnceLock;
 
 /// See the module. Nothing in it is verified.

@@ -2,10 +2,10 @@
 
 use super::attempt::Attempt;
 use super::credentials::Credentials;
-use super::reason::Reason;
 use super::{Stream, TlsError};
 use crate::config::{EtcdUrl, Security};
 use crate::net::Reregister;
+use rusd_x509::Reason;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -29,6 +29,10 @@ impl Connector {
             .or(security.key_pair.as_ref());
         let credentials = Credentials::load(security, own, alpn).map_err(TlsError::of(of))?;
         Ok(Self(Arc::new(credentials), None))
+    }
+
+    pub(super) fn credentials(&self) -> &Arc<Credentials> {
+        &self.0
     }
 
     /// Makes TCP connections come from this address. With None the system chooses it.

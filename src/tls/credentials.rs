@@ -1,14 +1,12 @@
 //! The files of one end of connections, as they are at each handshake (T-01).
 
 use super::attempt::Attempt;
-use super::authorities::{Authorities, certificates};
-use super::certificate::Certificate;
-use super::revocations::Revocations;
 use super::verifier::Verifier;
 use super::{key_exchange, self_signed, server_name};
 use crate::config::{KeyPair, Security, TlsVersion};
 use crate::reload::Reloading;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
+use rusd_x509::{Authorities, Certificate, Revocations, certificates};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
@@ -17,14 +15,10 @@ use rustls::{ConfigBuilder, ConfigSide, WantsVerifier, WantsVersions};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 /// Room for a list of a million revoked certificates.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-
-/// The signatures that can be verified.
-pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
 
 /// Each file is followed by itself: a bad key must not hold back a revocation.
 #[derive(Debug, Default)]
@@ -96,6 +90,15 @@ impl Credentials {
     /// What this end shows now.
     pub(super) fn own(&self) -> Option<Arc<SingleCertAndKey>> {
         Some(Arc::new(self.own.as_ref()?.current().into()))
+    }
+
+    /// Whether the certificate with its key, the CA bundle and the CRL file fail to load now.
+    pub(super) fn failing_files(&self) -> [bool; 3] {
+        [
+            self.own.as_ref().is_some_and(Reloading::is_failing),
+            self.authorities.as_ref().is_some_and(Reloading::is_failing),
+            self.revocations.as_ref().is_some_and(Reloading::is_failing),
+        ]
     }
 
     /// What it asks of the other now.

@@ -5,41 +5,34 @@
 //! | `acceptor`, `connector` | the two sides of a handshake |
 //! | `credentials` | the files of one end, as they are at each handshake |
 //! | `verifier` | all that is asked of the other end's certificate, as rustls wants it |
-//! | `authorities`, `revocations`, `certificate` | who vouches for it, who takes that back, and what it says |
-//! | `path`, `name_constraints`, `policies` | the path to a trusted CA, and the constraints of its issuers |
+//! | `metrics` | which files cannot be reloaded |
 //! | `key_exchange`, `server_name` | key exchange groups and server names that Go accepts and rustls does not |
-//! | `attempt`, `reason` | the log fields of a failed handshake |
+//! | `attempt` | the log fields of a failed handshake |
 //! | `address`, `reverse_names` | whether a member comes from where its certificate says |
 //! | `self_signed` | certificates that a member makes for itself |
+//!
+//! The crate `rusd-x509` parses and verifies certificates.
 //!
 //! Sessions are never resumed: a resumed one would pass by authorities and revocation lists that have changed.
 
 mod acceptor;
 mod address;
 mod attempt;
-mod authorities;
-mod certificate;
 mod connector;
 mod credentials;
 mod key_exchange;
-mod name_constraints;
-mod path;
-mod policies;
-mod reason;
+mod metrics;
 mod reverse_names;
-mod revocations;
 mod self_signed;
 mod server_name;
 mod verifier;
 
 pub use acceptor::Acceptor;
-pub use authorities::Authorities;
-pub use certificate::{Certificate, Role};
 pub use connector::Connector;
-pub use revocations::Revocations;
+pub use rusd_x509::{Authorities, Certificate, Revocations, Role};
 
 pub(crate) use attempt::Attempt;
-pub(crate) use reason::Reason;
+pub(crate) use rusd_x509::Reason;
 
 use crate::config::{Listen, Security, Tls, Urls};
 use std::sync::Arc;
@@ -93,11 +86,16 @@ impl Endpoints {
             &listen.client_http_urls,
             &listen.metrics_urls,
         ];
-        Ok(Self {
+        let endpoints = Self {
             client: acceptor("client", client, &client_urls, &["h2", "http/1.1"])?,
             // Members speak HTTP/1.1, and negotiate nothing (PP-02).
             peer: acceptor("peer", peer, &[&listen.peer_urls], &[])?,
             connector: Connector::load("peer", peer, &[])?,
-        })
+        };
+        for acceptor in endpoints.client.iter().chain(&endpoints.peer) {
+            metrics::watch(acceptor.endpoint, &acceptor.credentials);
+        }
+        metrics::watch("peer", endpoints.connector.credentials());
+        Ok(endpoints)
     }
 }

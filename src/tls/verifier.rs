@@ -1,12 +1,9 @@
 //! All that is asked of the other end's certificate, in the form that rustls calls.
 
 use super::attempt::Attempt;
-use super::authorities::Authorities;
-use super::certificate::{Certificate, Role};
-use super::credentials::ALGORITHMS;
-use super::revocations::Revocations;
-use super::{reason, server_name};
+use super::server_name;
 use crate::config::AllowedNames;
+use rusd_x509::{Authorities, Certificate, Revocations, Role};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -33,13 +30,6 @@ impl Verifier {
     ) -> Result<Certificate<'a>, CertificateError> {
         self.authorities
             .verify(der, intermediates, role, now, self.revocations.as_deref())?;
-        if let Some(revocations) = &self.revocations {
-            for link in intermediates.iter().chain([der]) {
-                if revocations.contains(&Certificate::parse(link)?) {
-                    return Err(CertificateError::Revoked);
-                }
-            }
-        }
         let certificate = Certificate::parse(der)?;
         let is_allowed = match &self.allowed {
             AllowedNames::Any => true,
@@ -50,7 +40,7 @@ impl Verifier {
         };
         if !is_allowed {
             let subject = certificate.subject_text();
-            return Err(reason::other(format!(
+            return Err(rusd_x509::rejection(format!(
                 "client certificate authentication failed: \"{subject}\" has none of the allowed names"
             )));
         }
@@ -58,8 +48,7 @@ impl Verifier {
     }
 }
 
-/// The proof that the other end has the key, which is the same for both roles. It goes by the key alone, as rustls'
-/// own functions refuse a certificate of version 1.
+/// The proof that the other end has the key, which is the same for both roles.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(
@@ -68,18 +57,11 @@ macro_rules! verify_signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let certificate = Certificate::parse(der)?;
             let message = &match self.attempt.hides_server_name() {
                 true => server_name::swapped(message),
                 false => message.into(),
             };
-            let mut schemes = ALGORITHMS.mapping.iter();
-            match schemes.find(|(scheme, _)| *scheme == signed.scheme) {
-                Some((_, by)) if certificate.has_signed(message, signed.signature(), by) => {
-                    Ok(HandshakeSignatureValid::assertion())
-                }
-                _ => Err(CertificateError::BadSignature.into()),
-            }
+            rusd_x509::verify_tls12_signature(message, der, signed)
         }
 
         fn verify_tls13_signature(
@@ -88,20 +70,18 @@ macro_rules! verify_signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let certificate = Certificate::parse(der)?;
-            let key = certificate.public_key();
-            rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS)
+            rusd_x509::verify_tls13_signature(message, der, signed)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            ALGORITHMS.supported_schemes()
+            rusd_x509::signature_schemes()
         }
     };
 }
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.authorities.hints
+        self.authorities.hints()
     }
 
     fn verify_client_cert(
@@ -110,7 +90,8 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.attempt.note_certificate(&Certificate::parse(der)?);
+        let certificate = Certificate::decode(der).map_err(CertificateError::from)?;
+        self.attempt.note_certificate(&certificate);
         self.verify(der, intermediates, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -131,15 +112,8 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         }
         let certificate = self.verify(der, intermediates, Role::Server, now)?;
-        let wanted = self.attempt.server_name().unwrap_or_default();
-        if certificate.names(wanted) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let (names, addresses) = certificate.hosts();
-        Err(reason::other(format!(
-            "x509: certificate is valid for {names:?} and {addresses:?}, not {wanted}"
-        ))
-        .into())
+        certificate.check_host(self.attempt.server_name().unwrap_or_default())?;
+        Ok(ServerCertVerified::assertion())
     }
 
     verify_signatures!();

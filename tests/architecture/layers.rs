@@ -118,16 +118,39 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
+        name: "rusd-x509",
+        ours: &[],
+        foreign: &[
+            "der",
+            "jiff",
+            "rustls",
+            "rustls-native-certs",
+            "rustls-webpki",
+            "tracing",
+        ],
+        ours_for_tests: &[],
+    },
+    Room {
         name: "rusd-archive",
-        ours: &["rusd-backup", "rusd-proto", "rusd-state", "rusd-storage"],
+        ours: &[
+            "rusd-backup",
+            "rusd-proto",
+            "rusd-state",
+            "rusd-storage",
+            "rusd-x509",
+        ],
         foreign: &[
             "age",
             "bytes",
             "crc32c",
             "futures-util",
+            "humantime",
             "jiff",
             "object_store",
             "prost",
+            "rand",
+            "reqwest",
+            "rustls",
             "serde",
             "serde_json",
             "tempfile",
@@ -275,8 +298,8 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-doctor",
-        ours: &["rusd-proto"],
-        foreign: &["jiff", "serde", "x509-parser"],
+        ours: &["rusd-proto", "rusd-x509"],
+        foreign: &["jiff", "serde"],
         ours_for_tests: &[],
     },
     Room {
@@ -321,6 +344,7 @@ const ROOMS: &[Room] = &[
             "rusd-storage",
             "rusd-uploader",
             "rusd-watch",
+            "rusd-x509",
         ],
         foreign: &[
             "actix-rt",
@@ -359,8 +383,6 @@ const ROOMS: &[Room] = &[
             "serde_json",
             "rcgen",
             "rustls",
-            "rustls-native-certs",
-            "rustls-webpki",
             "saphyr-parser",
             "socket2",
             "tempfile",
@@ -376,7 +398,6 @@ const ROOMS: &[Room] = &[
             "tower-service",
             "tracing",
             "tracing-subscriber",
-            "x509-parser",
         ],
         ours_for_tests: &[
             "rusd-bbolt",
@@ -394,6 +415,7 @@ const ROOMS: &[Room] = &[
             "rusd-doctor",
             "rusd-gateway",
             "rusd-proto",
+            "rusd-x509",
         ],
         foreign: &[
             "bytes",
@@ -411,7 +433,6 @@ const ROOMS: &[Room] = &[
             "prost-reflect",
             "rand",
             "rustls",
-            "rustls-native-certs",
             "serde",
             "serde_json",
             "subtle",
@@ -419,7 +440,6 @@ const ROOMS: &[Room] = &[
             "tokio-rustls",
             "tonic",
             "tower",
-            "x509-parser",
         ],
         ours_for_tests: &[],
     },
@@ -492,6 +512,7 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "toml"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),
+    ("rusd-x509", "rcgen"),
 ];
 
 /// Others' crates that a build script uses.

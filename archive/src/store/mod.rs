@@ -1,5 +1,6 @@
 //! A directory or an S3 bucket as [`Objects`], through the `object_store` crate.
 
+mod https;
 mod s3;
 
 use crate::location::Place;

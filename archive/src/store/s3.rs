@@ -1,12 +1,15 @@
 //! Configures the S3 client from the URL and the `AWS_*` variables. The URL wins.
 
 use super::Access;
+use super::https::Connector;
 use crate::location::{self, Bucket, is_word};
 use crate::{ArchiveError, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,11 +49,13 @@ pub(super) fn open(
     }
     let is_plain = endpoint.as_ref().is_some_and(|it| it.starts_with("http:"));
     let ca_file = bucket.ca_file.clone().or_else(|| get(&["AWS_CA_BUNDLE"]));
-    // A minimal image has no CA certificates, and the client would refuse to start without any.
+    // A web identity is exchanged at a public service, which the CA file may not cover.
     let skips_system_cas = (is_plain || ca_file.is_some()) && get(&["AWS_ROLE_ARN"]).is_none();
-    let options = client_options(ca_file)?.with_allow_http(is_plain);
+    let options = ClientOptions::new().with_allow_http(is_plain);
     let options = options.with_no_system_certificates(skips_system_cas);
-    let mut builder = AmazonS3Builder::new().with_client_options(options);
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(options)
+        .with_http_connector(Connector(trusted(ca_file)?));
     for (name, value) in &variables {
         if let Ok(key) = name.to_ascii_lowercase().parse::<Key>() {
             builder = builder.with_config(key, value);
@@ -107,21 +112,23 @@ fn check_credentials(bucket: &Bucket, variables: &Variables) -> Result<()> {
     }
 }
 
-fn client_options(ca_file: Option<String>) -> Result<ClientOptions> {
+fn trusted(ca_file: Option<String>) -> Result<Vec<CertificateDer<'static>>> {
     let Some(path) = ca_file else {
-        return Ok(ClientOptions::new());
+        return Ok(Vec::new());
     };
     let failed = |reason: String| {
         ArchiveError::settings(format!("cannot read the CA file {path}: {reason}"))
     };
     let pem = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
-    let certificates =
-        Certificate::from_pem_bundle(&pem).map_err(|error| failed(error.to_string()))?;
-    if certificates.is_empty() {
-        return Err(failed("it contains no PEM certificate".to_owned()));
+    // As in the system's bundle, a malformed certificate is skipped if there are others.
+    let all: Vec<_> = CertificateDer::pem_slice_iter(&pem).flatten().collect();
+    match all
+        .iter()
+        .any(|der| rusd_x509::Certificate::parse(der).is_ok())
+    {
+        true => Ok(all),
+        false => rusd_x509::certificates(&pem).map_err(failed),
     }
-    let certificates = certificates.into_iter();
-    Ok(certificates.fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
 fn retries(access: Access) -> RetryConfig {

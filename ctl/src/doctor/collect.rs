@@ -269,7 +269,7 @@ async fn observe(
     let mut ports = vec![("peer", &member.listed.peer_ur_ls)];
     match found {
         Ok(contact) if contact.connection.url.tls => {
-            add("client", Ok(contact.connection.certificates()))
+            add("client", contact.connection.certificates())
         }
         Ok(_) => {}
         // An expired certificate may be the reason.

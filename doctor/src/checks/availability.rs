@@ -16,7 +16,8 @@ const REMEDIES: &[(&str, &str)] = &[
     ("invalid auth token", "Set the same --auth-token on all members."),
     ("learner", "Add the client URL of a voter to --endpoints."),
     ("login failed", "A login needs a quorum. Start the stopped members, or use the root user's client certificate."),
-    ("certificate expired", "Renew the member's certificate."),
+    ("it has expired", "Renew the member's certificate, or the CA that the error names."),
+    ("malformed certificate", "Reissue the member's certificate."),
     ("invalid peer certificate", "Set --cacert to the member's CA, and use a host name that is in its certificate."),
     ("fatal alert", "Set --cert and --key to a valid certificate that the member trusts."),
     ("TLS handshake", "Check that the port serves TLS. If it does not, use an http:// URL."),
@@ -167,7 +168,7 @@ pub fn restart(cluster: &Cluster, member: &Member, findings: &[Finding]) -> (boo
     } else if blocks("certificates") {
         (
             false,
-            "A certificate has expired, so new connections may fail.".into(),
+            "A certificate has expired or a TLS file cannot be loaded. Repair that first.".into(),
         )
     } else if member.is_leader() {
         (true, format!("{counts} It is the leader: restart it last."))

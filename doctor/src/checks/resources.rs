@@ -1,7 +1,7 @@
 //! Quota headroom, latency and certificate expiry.
 
 use super::{Findings, names};
-use crate::observed::{Cluster, Observer};
+use crate::observed::{Cluster, MALFORMED_CERTIFICATE, Observer, TLS_RELOAD_FAILING};
 use crate::report::Level;
 use crate::units::{bytes, millis};
 
@@ -151,17 +151,45 @@ pub fn network(cluster: &Cluster, found: &mut Findings) {
     ));
 }
 
+/// A member keeps the last valid version of a TLS file only until it stops. It does not start with an invalid one.
+fn failing_reloads(cluster: &Cluster, found: &mut Findings) {
+    for member in &cluster.members {
+        let metrics = member.metrics().into_iter();
+        let samples = metrics.flat_map(|it| it.samples(TLS_RELOAD_FAILING));
+        for sample in samples.filter(|it| it.value > 0.0) {
+            let (file, effect) = match sample.label("file") {
+                Some("crl") => ("CRL file", "New revocations do not apply"),
+                Some("ca") => ("CA file", "Changes to it do not apply"),
+                _ => ("certificate or key", "The previous one stays in use"),
+            };
+            let (name, endpoint) = (member.name(), sample.label("endpoint").unwrap_or_default());
+            found.add(
+                Level::Blocker,
+                format!("{name} cannot load its {endpoint} {file}. {effect}, and a restart would fail."),
+                "Repair the file. The line `cannot reload` in the member's log has its path and the error.",
+            );
+        }
+    }
+}
+
 pub fn certificates(cluster: &Cluster, found: &mut Findings) {
+    failing_reloads(cluster, found);
     let mut first: Option<(i64, &str)> = None;
     for chain in &cluster.certificates {
         let place = chain.place.as_str();
         if let Err(error) = &chain.certificates {
             let message = format!("Cannot read the certificate of {place}: {error}.");
-            let remedy = match cluster.observer {
-                Observer::Member => "Run `rusdctl doctor`.",
-                _ => "Run from a host that can reach that port.",
+            let (level, remedy) = match cluster.observer {
+                _ if error.contains(MALFORMED_CERTIFICATE) => {
+                    (Level::Warning, "Reissue the certificate: rusd rejects it.")
+                }
+                Observer::Member => (Level::Unchecked, "Run `rusdctl doctor`."),
+                _ => (
+                    Level::Unchecked,
+                    "Run from a host that can reach that port.",
+                ),
             };
-            found.add(Level::Unchecked, message, remedy);
+            found.add(level, message, remedy);
         }
         let all = || chain.certificates.iter().flatten();
         let is_needed = chain.has_leaf || all().all(|it| it.not_after < cluster.now);

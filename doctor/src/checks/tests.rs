@@ -90,6 +90,16 @@ fn add_certificate(cluster: &mut Cluster, has_leaf: bool, expiries: &[i64]) {
     });
 }
 
+fn add_malformed_certificate(cluster: &mut Cluster) {
+    add_certificate(cluster, true, &[]);
+    cluster.certificates[0].certificates = crate::observed::checked_expiries(&[b"\x30\0"]);
+}
+
+fn fail_reload(cluster: &mut Cluster, file: &str) {
+    let line = format!(r#"rusd_tls_reload_failing{{endpoint="peer",file="{file}"}} 1"#);
+    add_metric(cluster, 2, &line);
+}
+
 fn expose(cluster: &mut Cluster, id: usize, any_origin: bool, any_host: bool) {
     probe(cluster, id).exposure = Some(Exposure {
         any_origin,
@@ -147,6 +157,9 @@ const CASES: &[Case] = &[
     (|c| add_certificate(c, true, &[1 << 30, -1]), Blocker, "certificates", "expired", "nnn"),
     (|c| add_certificate(c, false, &[-1]), Blocker, "certificates", "expired", "nnn"),
     (|c| add_certificate(c, false, &[-1, 1 << 30]), Warning, "certificates", "expired", "yyy"),
+    (|c| fail_reload(c, "crl"), Blocker, "certificates", "m2 cannot load its peer CRL file", "nnn"),
+    (|c| fail_reload(c, "ca"), Blocker, "certificates", "m2 cannot load its peer CA file", "nnn"),
+    (add_malformed_certificate, Warning, "certificates", "a port: certificate 1 is malformed", "yyy"),
     (|c| expose(c, 2, true, true), Warning, "exposure", "--cors and --host-whitelist are open on m2.", "yyy"),
     (|c| { expose(c, 1, true, false); expose(c, 3, true, false) }, Warning, "exposure", "is open on m1, m3", "yyy"),
     (|c| expose(c, 2, false, true), Warning, "exposure", "and --host-whitelist is open", "yyy"),

@@ -4,7 +4,9 @@ use crate::api::Api;
 use crate::api::maintenance::Maintenance;
 use prost::Message;
 use rusd_doctor::metrics::Metrics;
-use rusd_doctor::observed::{Chain, Exposure, METRIC_PREFIXES, Probe, expiries};
+use rusd_doctor::observed::{
+    Chain, Exposure, METRIC_PREFIXES, Probe, TLS_RELOAD_FAILING, checked_expiries,
+};
 use rusd_proto::etcdserverpb::StatusResponse;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -41,8 +43,8 @@ impl CertificateFile {
             place: self.place,
             has_leaf: self.has_leaf,
             certificates: chain
-                .map(|it| expiries(&it))
-                .map_err(|error| error.to_string()),
+                .map_err(|error| error.to_string())
+                .and_then(|it| checked_expiries(&it)),
         }
     }
 }
@@ -86,7 +88,7 @@ impl Api {
         let collect = move || Facts {
             status,
             problem,
-            metrics: super::scrape(&METRIC_PREFIXES).0,
+            metrics: super::scrape(&[&METRIC_PREFIXES[..], &[TLS_RELOAD_FAILING]].concat()).0,
             command_line: setup.command_line,
             exposure: exposure.unwrap_or_default(),
             certificates: setup

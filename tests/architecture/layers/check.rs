@@ -110,7 +110,7 @@ fn unnamed(dependencies: &[Dependency], named: &dyn Fn(&str, &str) -> bool) -> V
 
 /// Who needs what without naming it in a source, and why.
 const NOT_NAMED: &[(&str, &str, &str)] = &[
-    ("rusd", "rustls-webpki", "its library is called webpki"),
+    ("rusd-x509", "rustls-webpki", "its library is called webpki"),
     (
         "rusd",
         "protoc-bin-vendored-linux-aarch_64",

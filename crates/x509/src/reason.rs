@@ -1,19 +1,23 @@
 //! Why a handshake failed. Where Go has a message for the same failure, the text begins with it: operators search
 //! their logs for these.
 
+use crate::asn1::Malformed;
 use rustls::{
     AlertDescription, CertificateError, Error, InvalidMessage, OtherError, PeerIncompatible,
 };
 use std::io;
+use std::sync::Arc;
 
-pub(super) const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
+pub(crate) const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
+const MALFORMED: &str = "x509: malformed certificate";
 
 /// A failure, for the log.
 #[derive(Debug)]
-pub(crate) struct Reason {
+pub struct Reason {
     /// One of a fixed set. Log lines are rate-limited per class, so a frequent failure does not hide a rare one.
-    pub(crate) class: &'static str,
-    pub(crate) text: String,
+    pub class: &'static str,
+    /// The whole message.
+    pub text: String,
 }
 
 impl Reason {
@@ -27,7 +31,7 @@ impl Reason {
     }
 
     /// Explains the error of a handshake.
-    pub(crate) fn of(error: &io::Error) -> Self {
+    pub fn of(error: &io::Error) -> Self {
         let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
             return Self::new("other", error);
         };
@@ -60,7 +64,8 @@ impl Reason {
     }
 }
 
-pub(super) fn of_certificate(error: &CertificateError) -> Reason {
+/// Explains why a certificate was rejected.
+pub fn of_certificate(error: &CertificateError) -> Reason {
     Reason::fixed(match error {
         CertificateError::UnknownIssuer => UNKNOWN_AUTHORITY,
         CertificateError::Expired => {
@@ -71,16 +76,25 @@ pub(super) fn of_certificate(error: &CertificateError) -> Reason {
         }
         CertificateError::InvalidPurpose => "x509: certificate specifies an incompatible key usage",
         CertificateError::UnhandledCriticalExtension => "x509: unhandled critical extension",
-        CertificateError::BadEncoding => "x509: malformed certificate",
+        CertificateError::BadEncoding => MALFORMED,
         CertificateError::BadSignature => "invalid handshake signature, or an unsupported key",
         CertificateError::Revoked => "the certificate or one of its issuers is revoked",
+        CertificateError::Other(OtherError(fault)) if fault.is::<Malformed>() => {
+            return Reason::new(MALFORMED, format!("{MALFORMED}: {fault}"));
+        }
         CertificateError::Other(OtherError(text)) => return Reason::new("constraint", text),
         other => return Reason::new("certificate", other),
     })
 }
 
 /// A rejection that rustls has no variant for.
-pub(super) fn other(text: String) -> CertificateError {
+pub fn rejection(text: String) -> CertificateError {
     let error: Box<dyn std::error::Error + Send + Sync> = text.into();
     CertificateError::Other(OtherError(error.into()))
+}
+
+impl From<Malformed> for CertificateError {
+    fn from(fault: Malformed) -> Self {
+        Self::Other(OtherError(Arc::new(fault)))
+    }
 }

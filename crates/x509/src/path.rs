@@ -3,12 +3,11 @@
 //! webpki does not fit. It ignores the constraints of a trust anchor and the key usage of every issuer, and it rejects
 //! version 1, certificate policies, URI constraints and the purpose "any". It only verifies the signatures here.
 
-use super::certificate::{Certificate, Role};
-use super::reason::{self, UNKNOWN_AUTHORITY};
-use super::{name_constraints, policies};
+use crate::certificate::{Certificate, Role};
+use crate::reason::{self, UNKNOWN_AUTHORITY};
+use crate::{name_constraints, policies};
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
-use x509_parser::prelude::X509Version;
 
 /// Issuers that one search tries, as in Go. It also bounds the depth of the recursion.
 const SIGNATURE_CHECKS_MAX: usize = 100;
@@ -17,7 +16,7 @@ const COMPARISONS_MAX: usize = 1_000_000;
 
 /// Succeeds if some path from `leaf` through `intermediates` to one of `anchors` satisfies every issuer on it. The
 /// caller has checked `leaf` itself.
-pub(super) fn find(
+pub(crate) fn find(
     leaf: &Certificate<'_>,
     intermediates: &[Certificate<'_>],
     anchors: &[Certificate<'_>],
@@ -42,6 +41,21 @@ pub(super) fn find(
     }
 }
 
+/// The certificates that have the name of the issuer of `issued`. As in Go, a matching key ID moves one to the front.
+fn candidates<'a>(
+    all: &'a [Certificate<'a>],
+    issued: &Certificate<'_>,
+) -> std::vec::IntoIter<&'a Certificate<'a>> {
+    let is_named = |it: &&Certificate<'_>| it.subject.der == issued.issuer.der;
+    let mut named: Vec<_> = all.iter().filter(is_named).collect();
+    let wanted = issued.extensions.authority_key_id;
+    named.sort_by_key(|it| {
+        let own = it.extensions.subject_key_id;
+        (own != wanted, own.is_some() && wanted.is_some())
+    });
+    named.into_iter()
+}
+
 /// A depth-first search.
 struct Search<'a> {
     intermediates: &'a [Certificate<'a>],
@@ -58,15 +72,15 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Whether the path, which ends in `last`, can be completed. An error ends the whole search.
     fn extend(&mut self, last: &Certificate<'_>) -> Result<bool, CertificateError> {
-        let anchors = self.anchors.iter().map(|issuer| (issuer, true));
-        let intermediates = self.intermediates.iter().map(|issuer| (issuer, false));
+        let anchors = candidates(self.anchors, last).map(|issuer| (issuer, true));
+        let intermediates = candidates(self.intermediates, last).map(|issuer| (issuer, false));
         for (issuer, is_anchor) in anchors.chain(intermediates) {
-            if issuer.subject() != last.issuer() || (!is_anchor && self.has_visited(issuer)) {
+            if !is_anchor && self.has_visited(issuer) {
                 continue;
             }
             self.signature_checks_left =
                 self.signature_checks_left.checked_sub(1).ok_or_else(|| {
-                    reason::other("x509: signature check attempts limit reached".to_owned())
+                    reason::rejection("x509: signature check attempts limit reached".to_owned())
                 })?;
             if let Err(fault) = self.check_issuer(issuer, last, is_anchor) {
                 let name = issuer.subject_text();
@@ -90,7 +104,7 @@ impl<'a> Search<'a> {
 
     fn has_visited(&self, issuer: &Certificate<'_>) -> bool {
         self.path.iter().skip(1).any(|visited| {
-            visited.subject() == issuer.subject() && visited.public_key() == issuer.public_key()
+            visited.subject.der == issuer.subject.der && visited.public_key() == issuer.public_key()
         })
     }
 
@@ -100,28 +114,25 @@ impl<'a> Search<'a> {
         issued: &Certificate<'_>,
         is_anchor: bool,
     ) -> Result<(), String> {
-        issuer.check_signature_on(issued)?;
-        // First, so that a malformed or repeated extension is not read as a missing one below.
+        issued.signed.check(issuer)?;
         issuer
             .check(self.role, self.now)
             .map_err(|error| reason::of_certificate(&error).text)?;
-        let basic = issuer.0.basic_constraints().ok().flatten();
-        let is_ca = match &basic {
-            Some(basic) => basic.value.ca,
-            // Before version 3 a certificate could not say that it is a CA. Being in the bundle says it.
-            None => is_anchor && issuer.0.version() != X509Version::V3,
-        };
+        let extensions = &issuer.extensions;
+        // Before version 3 a certificate could not say that it is a CA. Being in the bundle says it.
+        let is_ca = extensions
+            .is_ca
+            .unwrap_or(is_anchor && !issuer.is_version_3);
         if !is_ca {
             return Err("it is not a CA: its basic constraints lack CA:TRUE".to_owned());
         }
-        let usage = issuer.0.key_usage().ok().flatten();
-        if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
+        if extensions.signs_certificates == Some(false) {
             return Err("its key usage lacks keyCertSign".to_owned());
         }
         // Unlike RFC 5280, Go also counts self-issued intermediates.
         let below = self.path.len() - 1;
-        match basic.and_then(|basic| basic.value.path_len_constraint) {
-            Some(limit) if below > limit as usize => Err(format!(
+        match extensions.path_length {
+            Some(limit) if below as u64 > limit => Err(format!(
                 "x509: too many intermediates for path length constraint: {below}, with pathlen:{limit}"
             )),
             _ => Ok(()),
@@ -137,7 +148,7 @@ impl<'a> Search<'a> {
 
     fn note(&mut self, text: String) {
         self.first_failure
-            .get_or_insert_with(|| reason::other(text));
+            .get_or_insert_with(|| reason::rejection(text));
     }
 }
 
@@ -145,7 +156,7 @@ impl<'a> Search<'a> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::tls::Authorities;
+    use crate::Authorities;
     use rcgen::{
         BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair,
         KeyUsagePurpose,

@@ -4,9 +4,10 @@
 //! deepest level of the RFC's policy tree decides that. Only this level is kept, so the work cannot grow exponentially.
 //! As in the RFC and in Go, the policy extensions of the trust anchor take no part.
 
-use super::certificate::Certificate;
+use crate::asn1::{self, Fields, Malformed, primitive};
+use crate::certificate::Certificate;
+use der::Tag;
 use std::collections::BTreeSet;
-use x509_parser::prelude::{ParsedExtension, PolicyMapping};
 
 /// The encoded object identifier 2.5.29.32.0.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
@@ -14,23 +15,24 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 type Policies<'a> = BTreeSet<&'a [u8]>;
 
 /// The policy extensions of one certificate.
-#[derive(Default)]
-struct Extensions<'a> {
+#[derive(Debug, Default)]
+pub(crate) struct PolicyExtensions<'a> {
     policies: Policies<'a>,
-    mappings: &'a [PolicyMapping<'a>],
+    /// From a policy of the issuer to one of the subject.
+    mappings: Vec<(&'a [u8], &'a [u8])>,
     limits: Limits,
 }
 
 /// How many more certificates may follow before each rule applies. None: the rule never applies.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Limits {
-    require_explicit: Option<u32>,
-    inhibit_mapping: Option<u32>,
-    inhibit_any: Option<u32>,
+    require_explicit: Option<u64>,
+    inhibit_mapping: Option<u64>,
+    inhibit_any: Option<u64>,
 }
 
 /// Checks a path, leaf first and trust anchor last.
-pub(super) fn check(path: &[&Certificate<'_>]) -> Result<(), String> {
+pub(crate) fn check(path: &[&Certificate<'_>]) -> Result<(), String> {
     let invalid = |fault| {
         Err(format!(
             "x509: no valid chains built: invalid policies: {fault}"
@@ -41,8 +43,8 @@ pub(super) fn check(path: &[&Certificate<'_>]) -> Result<(), String> {
     };
     let (mut expected, mut limits) = (Policies::from([ANY_POLICY]), Limits::default());
     for certificate in intermediates.iter().rev() {
-        let own = Extensions::of(certificate);
-        let is_self_issued = certificate.subject() == certificate.issuer();
+        let own = &certificate.extensions.policies;
+        let is_self_issued = certificate.is_self_issued();
         let valid = own.valid(&expected, is_self_issued || limits.inhibit_any != Some(0));
         if own
             .pairs()
@@ -53,7 +55,7 @@ pub(super) fn check(path: &[&Certificate<'_>]) -> Result<(), String> {
         expected = own.mapped(&valid, limits.inhibit_mapping != Some(0));
         limits = limits.below(own.limits, is_self_issued);
     }
-    let own = Extensions::of(leaf);
+    let own = &leaf.extensions.policies;
     let valid = own.valid(&expected, limits.inhibit_any != Some(0));
     if valid.is_empty() && limits.below(own.limits, false).require_explicit == Some(0) {
         return invalid("an explicit policy is required, and none is valid for the whole path");
@@ -61,26 +63,32 @@ pub(super) fn check(path: &[&Certificate<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-impl<'a> Extensions<'a> {
-    fn of(certificate: &'a Certificate<'a>) -> Self {
-        let mut own = Self::default();
-        for extension in certificate.0.extensions() {
-            match extension.parsed_extension() {
-                ParsedExtension::CertificatePolicies(all) => {
-                    own.policies = all.iter().map(|one| one.policy_id.as_bytes()).collect();
-                }
-                ParsedExtension::PolicyMappings(all) => own.mappings = &all.mappings,
-                ParsedExtension::PolicyConstraints(given) => {
-                    own.limits.require_explicit = given.require_explicit_policy;
-                    own.limits.inhibit_mapping = given.inhibit_policy_mapping;
-                }
-                ParsedExtension::InhibitAnyPolicy(given) => {
-                    own.limits.inhibit_any = Some(given.skip_certs);
-                }
-                _ => {}
-            }
-        }
-        own
+impl<'a> PolicyExtensions<'a> {
+    pub(crate) fn read_policies(&mut self, value: &mut Fields<'a>) -> Result<(), Malformed> {
+        let mut read = |policy: &mut Fields<'a>| {
+            let is_new = self.policies.insert(policy.take(Tag::ObjectIdentifier)?);
+            let _qualifiers = policy.optional(Tag::Sequence)?;
+            asn1::require(is_new, "a policy occurs twice")
+        };
+        value.list(|list| list.sequence(&mut read)).map(drop)
+    }
+
+    pub(crate) fn read_mappings(&mut self, value: &mut Fields<'a>) -> Result<(), Malformed> {
+        let oid = Tag::ObjectIdentifier;
+        self.mappings =
+            value.list(|list| list.sequence(|it| Ok((it.take(oid)?, it.take(oid)?))))?;
+        Ok(())
+    }
+
+    pub(crate) fn read_constraints(&mut self, value: &mut Fields<'a>) -> Result<(), Malformed> {
+        (self.limits.require_explicit, self.limits.inhibit_mapping) =
+            value.sequence(|it| Ok((it.count(primitive(0))?, it.count(primitive(1))?)))?;
+        Ok(())
+    }
+
+    pub(crate) fn read_inhibit_any(&mut self, value: &mut Fields<'a>) -> Result<(), Malformed> {
+        self.limits.inhibit_any = Some(value.any()?.decode_as()?);
+        Ok(())
     }
 
     /// The policies that are valid down to this certificate, given those that its issuer expects.
@@ -111,21 +119,15 @@ impl<'a> Extensions<'a> {
     }
 
     fn pairs(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        self.mappings.iter().map(|mapping| {
-            let (from, to) = (
-                &mapping.issuer_domain_policy,
-                &mapping.subject_domain_policy,
-            );
-            (from.as_bytes(), to.as_bytes())
-        })
+        self.mappings.iter().copied()
     }
 }
 
 impl Limits {
     /// The limits below a certificate that sets `own`. A self-issued certificate is not counted.
     fn below(self, own: Self, is_self_issued: bool) -> Self {
-        let next = |inherited: Option<u32>, own: Option<u32>| {
-            let counted = inherited.map(|left| left.saturating_sub(u32::from(!is_self_issued)));
+        let next = |inherited: Option<u64>, own: Option<u64>| {
+            let counted = inherited.map(|left| left.saturating_sub(u64::from(!is_self_issued)));
             counted.into_iter().chain(own).min()
         };
         Self {
