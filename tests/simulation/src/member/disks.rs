@@ -128,11 +128,6 @@ impl Disks {
     /// The engine is lost. A start rebuilds it from the checkpoint, or from the beginning of the log; with neither, it
     /// is lost only if others can help.
     pub fn lose_engine(&mut self, others_can_help: bool, host: &mut Host) {
-        // An interrupted install can leave a checkpoint beyond the log. Without the engine the start is then refused.
-        let checkpoint = self.checkpoint.as_ref();
-        if checkpoint.is_some_and(|it| it.applied.index > self.log.durable_last()) {
-            return;
-        }
         let goes_on = |from: &&Checkpoint| {
             recovery::checkpoint_fit(self.log_range(), self.in_log(from.applied))
                 == CheckpointFit::Usable
@@ -143,6 +138,25 @@ impl Disks {
             None => return self.is_damaged = others_can_help,
         });
         host.mark("engines rebuilt");
+    }
+
+    /// Whether the checkpoint has entries that the log lacks. `src/disk` then neither rebuilds nor fetches an engine.
+    pub fn checkpoint_contradicts_log(&self) -> bool {
+        self.checkpoint.as_ref().is_some_and(|checkpoint| {
+            let fit = recovery::checkpoint_fit(self.log_range(), self.in_log(checkpoint.applied));
+            matches!(fit, CheckpointFit::BeyondLog | CheckpointFit::Foreign)
+        })
+    }
+
+    /// The engine is lost while the checkpoint contradicts the log. Only an interrupted install may lead to that.
+    pub fn lose_installed_engine(&mut self, host: &Host) {
+        let store = MvccStore::open(self.engine.clone(), host.settings.store.clone()).unwrap();
+        assert!(
+            store.is_as_installed().unwrap(),
+            "the checkpoint contradicts the log, and no install was interrupted"
+        );
+        self.engine = Arc::new(VirtualEngine::empty());
+        self.is_damaged = true;
     }
 
     /// The state of another member becomes the live engine.

@@ -4,7 +4,7 @@ use super::disks::Checkpoint;
 use super::message::{Input, Message};
 use super::{Disks, Process};
 use crate::engine::VirtualEngine;
-use crate::host::Host;
+use crate::host::{Event, Host};
 use crate::network::Party;
 use crate::planted::Planted;
 use rusd_messages::Index;
@@ -241,6 +241,10 @@ impl Process {
                 applied,
                 made_us: host.now_us(),
             });
+            if disks.checkpoint_contradicts_log() && host.fails(90) {
+                host.mark("crashes in an install: checkpointed");
+                host.clock.after(0, Event::Crash(host.member));
+            }
         }
         self.writer.core.checkpoint_completed(succeeds);
     }

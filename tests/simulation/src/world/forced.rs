@@ -23,6 +23,8 @@ impl World {
         if members.any(is_ahead) || self.members[kept].disks.log.durable_last() < checks.last() {
             return;
         }
+        // An old member waits only two seconds for the forced member's answer. No hop between threads may take as long.
+        self.host.settings.hop_us = self.host.settings.hop_us.min(10_000);
         self.host.member = kept;
         self.host.mark("members forced");
         let disks = &mut self.members[kept].disks;

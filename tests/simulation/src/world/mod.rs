@@ -1,10 +1,11 @@
 //! All members, their clients, and the course of a seed: trouble, then rest, then a power loss of all, and rest again.
-//! Some seeds then end with a forced recovery, and some with a corrupted member.
+//! Some seeds then end with a forced recovery, with a corrupted member, or with a majority that loses its disks.
 
 mod bit_rot;
 pub mod comparisons;
 mod connections;
 mod forced;
+mod lost_majority;
 mod operator;
 mod read_leases;
 pub mod snapshots;
@@ -76,19 +77,22 @@ impl World {
         let (checks, settings) = (&self.host.checks, &self.host.settings);
         let changes = settings.only_registers.then(|| checks.model().events());
         std::mem::take(&mut self.host.registers).check(changes);
-        if checks.roster().voters().len() > 2 && self.host.random.percent(50) {
+        let corrupts = checks.roster().voters().len() > 2 && self.host.random.percent(50);
+        if corrupts {
             self.corrupt_a_member();
         }
 
-        let Host {
-            checks, mut tally, ..
-        } = self.host;
-        tally.add("steps", self.events);
-        tally.add("simulated seconds", self.host.clock.now_us() / 1_000_000);
+        let Host { checks, tally, .. } = &mut self.host;
         tally.add("entries", checks.last());
         tally.add("revisions", checks.model().revision as u64);
         tally.add("leaders", checks.consensus.elections());
         tally.add("additions refused", checks.roster().refused.len() as u64);
+        if !corrupts {
+            self.wipe_a_majority();
+        }
+        let mut tally = self.host.tally;
+        tally.add("steps", self.events);
+        tally.add("simulated seconds", self.host.clock.now_us() / 1_000_000);
         Report {
             trace: self.host.trace.hash(),
             tally,
@@ -173,6 +177,10 @@ impl World {
         self.host.member = number;
         if !member.disks.is_damaged {
             member.start(&mut self.host);
+        } else if member.disks.checkpoint_contradicts_log() {
+            self.host.mark("starts refused after an install");
+            member.is_retired = true;
+            self.operator.replace(number);
         } else if self.host.checks.roster().has(id(number)) {
             self.rescue(number);
         }
@@ -186,6 +194,7 @@ impl World {
     /// The same, usually for at most so long.
     fn crash_for(&mut self, number: MemberNumber, usual_ms: u64) {
         let can_be_spared = self.can_be_spared(number);
+        let can_be_replaced = can_be_spared || self.never_votes(number);
         let (member, host) = (&mut self.members[number], &mut self.host);
         if member.process.is_none() {
             return;
@@ -193,7 +202,12 @@ impl World {
         host.member = number;
         host.mark("crashes");
         member.crash(host);
-        if host.fails(15) {
+        if member.disks.checkpoint_contradicts_log() {
+            // This state is rare, so the engine is lost more often in it.
+            if can_be_replaced && host.fails(75) {
+                member.disks.lose_installed_engine(host);
+            }
+        } else if host.fails(15) {
             member.disks.lose_engine(can_be_spared, host);
         }
         member.is_retired |= member.disks.is_wiped;

@@ -25,8 +25,17 @@ pub struct Operator {
     joining: Vec<MemberNumber>,
     /// Those whose removal was ever asked for: it may happen at any time.
     leaving: BTreeSet<u64>,
+    /// Those whose promotion was ever asked for: it may happen at any time.
+    promoted: BTreeSet<u64>,
     /// Who has lost its disks, and is to be replaced before anything else is done.
     wiped: Option<MemberNumber>,
+}
+
+impl Operator {
+    /// Removes a member that cannot start, and adds another at its address.
+    pub fn replace(&mut self, member: MemberNumber) {
+        self.wiped = Some(member);
+    }
 }
 
 impl World {
@@ -78,6 +87,9 @@ impl World {
     }
 
     fn ask_for(&mut self, member: MemberNumber, change: Change) {
+        if matches!(change, Change::Promote) {
+            self.operator.promoted.insert(id(member).0);
+        }
         // The Cluster service forwards a promotion to the leader.
         let asked = match change {
             Change::Promote if self.host.settings.strict_reconfig_check => {
@@ -142,6 +154,12 @@ impl World {
                 .all(|other| other.disks.knows_of(since))
     }
 
+    /// Whether a member is a learner and stays one, and no other member has to be replaced.
+    pub(super) fn never_votes(&self, member: MemberNumber) -> bool {
+        let (id, roster) = (id(member).0, self.host.checks.roster());
+        self.is_whole() && roster.learners().contains(&id) && !self.operator.promoted.contains(&id)
+    }
+
     /// Starts a member again on empty disks, if the others can do without it and can tell.
     fn wipe(&mut self, victim: MemberNumber) {
         let can_tell = |other: &Member| {
@@ -150,25 +168,26 @@ impl World {
                 .as_ref()
                 .is_some_and(|process| process.peers.remembers(id(victim)))
         };
-        // Two wiped initial members that reach only each other would bootstrap the cluster again.
-        let is_wiped = |other: &Member| other.disks.is_wiped && !other.is_retired;
-        if self.members.iter().any(is_wiped) {
-            return;
-        }
         if !self.can_be_spared(victim) || !self.other_voters(victim).all(can_tell) {
             return;
         }
         self.crash(victim);
         self.host.mark("members wiped");
         let founders = self.host.settings.founders;
-        // A sole founder would found another cluster, and nobody could stop it: it comes back as one that joins.
-        let log = if victim < founders && founders > 1 {
+        let is_wiped = |other: &&Member| other.disks.is_wiped && !other.is_retired;
+        let wiped = self.members[..founders].iter().filter(is_wiped).count();
+        if wiped > 0 {
+            self.host.mark("members wiped beside a wiped founder");
+        }
+        // A wiped majority of the founders can bootstrap a second cluster, as `lost_majority` asserts. The model
+        // follows only one. So the member that would complete that majority has `--initial-cluster-state existing`.
+        let log = if victim < founders && wiped < founders / 2 {
             LogDisk::founded(founders)
         } else {
             LogDisk::empty()
         };
         self.members[victim].disks = Disks::new(id(victim), log);
         self.members[victim].disks.is_wiped = true;
-        self.operator.wiped = Some(victim);
+        self.operator.replace(victim);
     }
 }

@@ -9,6 +9,7 @@ use crate::member::Process;
 use crate::member::message::{Install, Message};
 use crate::member::peers::Identity;
 use crate::member::snapshots::TIMEOUTS;
+use crate::member::stalls::Stall;
 use crate::network::{MemberNumber, Party, id, number};
 use crate::planted::Planted;
 use rusd_messages::raft::OfferSnapshot;
@@ -380,6 +381,7 @@ impl World {
             }
             Step::ResetLog => {
                 let reset = host.call(Party::Peers, Party::Raft, Message::SnapshotInstalled);
+                self.delay_log_reset();
                 return Some(Stage::Done(reset));
             }
             Step::Replace => {
@@ -390,6 +392,13 @@ impl World {
             Step::End(result) => return self.end(fetch, result.is_ok()),
         }
         Some(self.progress(fetch, Outcome::Done))
+    }
+
+    /// A learner of a sole voter keeps checkpoints. If its log stalls, it makes one of the new state before the reset.
+    fn delay_log_reset(&mut self) {
+        if self.host.checks.roster().voters().len() == 1 && self.host.fails(90) {
+            self.stall(&[Stall::Raft]);
+        }
     }
 
     fn stage_last(&mut self, fetch: &mut Fetch) {

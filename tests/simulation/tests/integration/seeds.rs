@@ -20,6 +20,7 @@ const HAPPENS: &[&str] = &[
     "crashes in an install: held",
     "crashes in an install: switched",
     "crashes in an install: visible",
+    "crashes in an install: checkpointed",
     "crashes in an install: resetting",
     "crashes in an install: done",
     "cuts",
@@ -50,11 +51,15 @@ const HAPPENS: &[&str] = &[
     "renewals",
     "snapshots given up",
     "stalls",
+    "starts refused after an install",
     "starts refused by the initial check",
     "tokens accepted",
     "tokens signed",
     "transfers delayed",
     "watches resumed",
+    "wiped majorities rejected",
+    "wiped majorities that bootstrap",
+    "wiped majorities that wait",
 ];
 
 #[test]
@@ -67,6 +72,16 @@ fn every_promise_is_kept_whatever_happens() {
     }
     assert!(tally.of("revisions") > 50 * SEEDS, "{tally:#?}");
     assert!(tally.of("leaders") > 5 * SEEDS, "{tally:#?}");
+}
+
+/// This is rare. The first seed has it, and the others follow if the simulation has changed.
+#[test]
+fn every_promise_is_kept_with_two_wiped_members() {
+    let happens = (152..2_000).any(|seed| {
+        let report = run(seed, None, Tracing::Off).unwrap();
+        report.tally.of("members wiped beside a wiped founder") > 0
+    });
+    assert!(happens);
 }
 
 #[test]
