@@ -154,7 +154,12 @@ async fn c_04_an_update_changes_the_peer_urls_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o_09_a_member_that_is_far_behind_gets_a_snapshot() {
-    gets_a_snapshot("--storage-engine=auto").await;
+    gets_a_snapshot("--storage-engine=redb").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn o_09_a_snapshot_is_installed_in_sled() {
+    gets_a_snapshot("--storage-engine=sled").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

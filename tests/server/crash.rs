@@ -294,7 +294,7 @@ async fn redb_loses_nothing_when_killed_and_damaged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_loses_nothing_when_killed() {
-    run("store", (rounds() / 3).max(3), seed(), false).await;
+    run("store", rounds(), seed(), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,8 +36,12 @@ func TestRandomSequences(t *testing.T) {
 	randomSequences(t, func() (*harness.Pair, error) { return harness.StartPair() })
 }
 
-func TestRandomSequencesOnStore(t *testing.T) {
-	randomSequences(t, func() (*harness.Pair, error) { return harness.StartPairOn("store") })
+func TestRandomSequencesOnEachEngine(t *testing.T) {
+	for _, engine := range harness.Engines {
+		t.Run(engine, func(t *testing.T) {
+			randomSequences(t, func() (*harness.Pair, error) { return harness.StartPairOn(engine) })
+		})
+	}
 }
 
 type starter func() (*harness.Pair, error)

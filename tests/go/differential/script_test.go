@@ -15,17 +15,42 @@ import (
 // a new pair. Files run in parallel.
 //
 // DIFF_TRANSCRIPT=1 prints every step with etcd's answer.
-func TestScripts(t *testing.T) { runScripts(t, nil) }
+func TestScripts(t *testing.T) { runScripts(t, harness.StartPair, func(string) bool { return false }) }
 
 // TestOverTLS_P02 runs them over mutual TLS.
-func TestOverTLS_P02(t *testing.T) { runScripts(t, harness.NewAuthority(t, "ca").Issue(t, "")) }
+func TestOverTLS_P02(t *testing.T) {
+	certificate := harness.NewAuthority(t, "ca").Issue(t, "")
+	start := func(flags ...string) (*harness.Pair, error) { return harness.StartPairTLS(certificate, flags...) }
+	runScripts(t, start, skipsOverTLS)
+}
+
+// TestScriptsOnEachEngine runs the cases of the KV service, whose reads reach the engine.
+func TestScriptsOnEachEngine(t *testing.T) {
+	for _, engine := range harness.Engines {
+		t.Run(engine, func(t *testing.T) {
+			start := func(flags ...string) (*harness.Pair, error) { return harness.StartPairOn(engine, flags...) }
+			runScripts(t, start, skipsOnEngines)
+		})
+	}
+}
+
+// skipsOnEngines says whether a file of cases runs on the default engine only.
+func skipsOnEngines(file string) bool {
+	if testing.Short() {
+		return file != "kv_range" && file != "kv_compact"
+	}
+	return !strings.HasPrefix(file, "kv_")
+}
+
+// pairStarter starts both servers with the flags.
+type pairStarter func(flags ...string) (*harness.Pair, error)
 
 // skipsOverTLS says whether a short run plays a file of cases in plain text only.
 func skipsOverTLS(file string) bool {
 	return testing.Short() && file != "kv_put" && file != "kubernetes"
 }
 
-func runScripts(t *testing.T, certificate *harness.Certificate) {
+func runScripts(t *testing.T, start pairStarter, skips func(file string) bool) {
 	cases, err := Load("cases")
 	if err != nil {
 		t.Fatal(err)
@@ -39,17 +64,17 @@ func runScripts(t *testing.T, certificate *harness.Certificate) {
 		groups[c.File] = append(groups[c.File], c)
 	}
 	for _, name := range order {
-		if certificate != nil && skipsOverTLS(name) {
+		if skips(name) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runGroup(t, certificate, groups[name])
+			runGroup(t, start, groups[name])
 		})
 	}
 }
 
-func runGroup(t *testing.T, certificate *harness.Certificate, cases []*Case) {
+func runGroup(t *testing.T, start pairStarter, cases []*Case) {
 	var shared *harness.Pair
 	defer func() {
 		if shared != nil {
@@ -63,7 +88,7 @@ func runGroup(t *testing.T, certificate *harness.Certificate, cases []*Case) {
 				var err error
 				// Certificates stand for no user here; the authority alone makes them a must (T-02).
 				flags := append([]string{"--client-cert-auth=false"}, c.Flags...)
-				if pair, err = harness.StartPairTLS(certificate, flags...); err != nil {
+				if pair, err = start(flags...); err != nil {
 					t.Fatal(err)
 				}
 				if c.Fresh {

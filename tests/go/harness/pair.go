@@ -37,13 +37,17 @@ func StartPairTLS(c *Certificate, flags ...string) (*Pair, error) {
 	return startPair(c, flags, flags)
 }
 
+// Engines are all storage engines of rusd. A test that is meant for each names them, because the default can change.
+var Engines = []string{"redb", "sled", "store"}
+
 // StartPairOn has rusd use a storage engine, and read from that rather than
-// from its ring of recent events.
-func StartPairOn(engine string) (*Pair, error) {
+// from its ring of recent events. The flags are for both servers.
+func StartPairOn(engine string, flags ...string) (*Pair, error) {
 	if SelfCheck() {
-		return StartPair()
+		return StartPair(flags...)
 	}
-	return startPair(nil, nil, []string{"--storage-engine=" + engine, "--watch-ring-bytes=1", "--engine-persist-bytes=1"})
+	own := []string{"--storage-engine=" + engine, "--watch-ring-bytes=1", "--engine-persist-bytes=1"}
+	return startPair(nil, flags, append(own, flags...))
 }
 
 func startPair(c *Certificate, flags, subjectFlags []string) (*Pair, error) {
