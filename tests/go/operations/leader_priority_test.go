@@ -2,14 +2,24 @@ package operations
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/status"
 
 	h "rusd/tests/harness"
 )
+
+// electionErrors are what move-leader returns if an election interferes.
+var electionErrors = []string{
+	"etcdserver: not leader",
+	"etcdserver: no leader",
+	"etcdserver: leader changed",
+	"etcdserver: request timed out, leader transfer took too long",
+}
 
 func TestLeaderPriorityBesideEtcd(t *testing.T) {
 	if h.SelfCheck() {
@@ -47,12 +57,22 @@ func TestLeaderPriorityBesideEtcd(t *testing.T) {
 	h.Check(t, high.Terminate(patience))
 	awaitLeader(middle)
 	h.Check(t, high.Restart())
-	awaitLeader(high)
 
 	// An operator's choice holds. Only an election ends that, and adds a term.
-	before, err := high.Status()
-	if err != nil || move(high, low) != nil {
-		t.Skip("an election has interfered")
+	var before *pb.StatusResponse
+	for attempt := 1; ; attempt++ {
+		awaitLeader(high)
+		h.Check(t, h.Until(patience, func() (err error) {
+			before, err = high.Status()
+			return err
+		}))
+		err := move(high, low)
+		if err == nil {
+			break
+		}
+		if attempt == 5 || !slices.Contains(electionErrors, status.Convert(err).Message()) {
+			t.Fatalf("move-leader, attempt %d: %v", attempt, err)
+		}
 	}
 	const transfer = "transferring leadership to a member with a higher priority"
 	logged := len(read(low.LogPath()))
