@@ -8,7 +8,6 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -147,28 +146,9 @@ func start(t *testing.T, bin, dir string, flags ...string) member {
 		t.Fatalf("%s has ended\n%s", bin, s.LogTail(20))
 	}
 	if bin != rusd {
-		awaitClusterVersion(t, s)
+		h.Check(t, s.AwaitClusterVersion())
 	}
 	return connect(t, s)
-}
-
-// awaitClusterVersion waits for what an adoption needs. etcd serves before it has set the cluster version, and does not
-// set it while a member is unreachable.
-func awaitClusterVersion(t *testing.T, s *h.Server) {
-	t.Helper()
-	client := http.Client{Timeout: h.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
-	h.Check(t, h.Until(h.Patience, func() error {
-		response, err := client.Get(s.ClientURL + "/version")
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		body, err := io.ReadAll(response.Body)
-		if err == nil && !strings.Contains(string(body), `"etcdcluster":"3.`) {
-			return fmt.Errorf("no cluster version in %s", body)
-		}
-		return err
-	}))
 }
 
 func connect(t *testing.T, s *h.Server) member {

@@ -106,6 +106,9 @@ func (k kind) start(t *testing.T, dir string, flags ...string) member {
 		return err
 	})
 	h.Check(t, err)
+	if k.server != rusd.server {
+		h.Check(t, s.AwaitClusterVersion())
+	}
 	return connect(t, s, "root")
 }
 

@@ -108,11 +108,14 @@ func giveDisk(t *testing.T, m *h.Member) *namespace.Volume {
 	return volume
 }
 
-// found starts the members that are reserved.
+// found starts the members that are reserved, and waits until each could be adopted.
 func found(t testing.TB, c *h.Cluster) {
 	var founders []string
 	for _, m := range c.Members {
 		founders = append(founders, m.Name+"="+m.PeerURL)
 	}
 	h.Check(t, c.Found(founders))
+	for _, m := range c.Members {
+		h.Check(t, m.AwaitClusterVersion())
+	}
 }

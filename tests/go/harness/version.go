@@ -1,0 +1,27 @@
+package harness
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// AwaitClusterVersion waits until the server knows the cluster version, which rusd needs to adopt its directory. etcd
+// serves before it has set the version, and does not set it while a member is unreachable.
+func (s *Server) AwaitClusterVersion() error {
+	transport := &http.Transport{TLSClientConfig: s.TLS(), DisableKeepAlives: true}
+	client := http.Client{Timeout: Patience, Transport: transport}
+	return Until(Patience, func() error {
+		response, err := client.Get(s.ClientURL + "/version")
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if err == nil && !strings.Contains(string(body), `"etcdcluster":"3.`) {
+			return fmt.Errorf("%s has no cluster version: %s", s.ClientURL, body)
+		}
+		return err
+	})
+}
