@@ -21,8 +21,9 @@ from typing import Any
 Json = Any
 
 # The library crates that are meant for use. The crates under tests/ are not.
-CRATES = """rusd rusd_auth rusd_backup rusd_bbolt rusd_compactor rusd_lease rusd_members rusd_messages rusd_mvcc
-    rusd_proto rusd_raft rusd_state rusd_storage rusd_watch rusd_x509 store store_sharded""".split()
+CRATES = """rusd rusd_archive rusd_auth rusd_backup rusd_bbolt rusd_compactor rusd_consistency rusd_console rusd_doctor
+    rusd_gateway rusd_lease rusd_members rusd_messages rusd_mvcc rusd_proto rusd_raft rusd_snapshot rusd_state
+    rusd_storage rusd_uploader rusd_watch rusd_x509 store store_sharded""".split()
 FORMAT_VERSION = 57
 # rustdoc reports where an item of another crate is defined, which is often a private module. These patterns give its
 # public path. An item that matches none is treated as unnameable.
@@ -212,6 +213,8 @@ class Item:
                 kind, inner = variant_of(parameter["kind"])
                 if kind == "lifetime":
                     names.insert(0, parameter["name"])
+                elif kind == "const":
+                    names.append(f"const {parameter['name']}: {printer.type(inner['type'])}")
                 elif not inner["is_synthetic"]:
                     names.append(parameter["name"])
                     predicates += [f"{names[-1]}: {printer.bounds(inner['bounds'])}"] if inner["bounds"] else []
@@ -238,8 +241,8 @@ class Item:
                 arguments.append(inputs[-1][0])
             else:
                 arguments.append(f"any::<{printer.type(type_)}>()")
-        parameters = [(p["name"], p["kind"].get("type")) for p in function["generics"]["params"]]
-        explicit = [name for name, type_ in parameters if type_ and not type_["is_synthetic"]]
+        parameters = [(p["name"], *variant_of(p["kind"])) for p in function["generics"]["params"]]
+        explicit = [name for name, kind, inner in parameters if kind != "lifetime" and not inner.get("is_synthetic")]
         call = callee + (f"::<{', '.join(explicit)}>" if explicit else "") + f"({', '.join(arguments)})"
         is_async = function["header"]["is_async"]
         call += ".await" if is_async else ""

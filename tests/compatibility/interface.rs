@@ -1,20 +1,25 @@
-//! Every flag, variable, configuration key and route of release d290ad7 still exists.
+//! Every flag, variable, configuration key and route of the releases d290ad7 and 2ff4538 still exists.
 //!
-//! The names are in `releases/d290ad7/interface.txt`. Each check is also run on a name that never existed, which shows
+//! The names are in `releases/*/interface.txt`. Each check is also run on a name that never existed, which shows
 //! that it can fail.
 
 use crate::support::{self, Options, PATIENCE, Server};
-use rusd::config::{self, Action, ConfigError, Gate};
-use std::collections::HashMap;
+use rusd::config::{self, Action, ConfigError};
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
+const RELEASES: [&str; 2] = [
+    include_str!("releases/d290ad7/interface.txt"),
+    include_str!("releases/2ff4538/interface.txt"),
+];
+
 /// Asserts that every listed name of a kind exists, and that `absent` does not.
 fn check(kind: &str, absent: &str, mut exists: impl FnMut(&str) -> bool) {
-    let lines = include_str!("releases/d290ad7/interface.txt").lines();
-    let names: Vec<&str> = lines
+    let lines = RELEASES.iter().flat_map(|list| list.lines());
+    let names: BTreeSet<&str> = lines
         .filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' '))
         .collect();
     assert!(!names.is_empty(), "no {kind} is listed");
@@ -44,7 +49,9 @@ fn flags_and_variables_exist() {
     check("variable", "ETCD_NO_SUCH_VARIABLE", |name| {
         !load(&[], Some(name), "").is_ok_and(|warnings| warnings.contains("unrecognized"))
     });
-    check("gate", "NoSuchGate", |name| Gate::from_name(name).is_some());
+    check("gate", "NoSuchGate", |name| {
+        load(&[&format!("--feature-gates={name}=false")], None, "").is_ok()
+    });
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! The public Rust API of release d290ad7. This module has no test function: the compiler is the check.
+//! The public Rust API of each release. This module has no test function: the compiler is the check.
 //!
-//! The included file uses every public path, field, variant, function and trait implementation of that release once,
+//! An included file uses every public path, field, variant, function and trait implementation of one release once,
 //! with that release's types. If it does not compile, the change breaks programs. Restore the item, or re-export it
-//! from its old path. `scripts/rust-api.py` wrote the file.
+//! from its old path. `scripts/rust-api.py` wrote the files.
 #![allow(warnings, clippy::undocumented_unsafe_blocks)]
 
-// Only the included file uses these crates.
+// Only the included files use these crates.
 use actix as _;
 use rusd_bbolt as _;
 use store_sharded as _;
@@ -39,3 +39,4 @@ macro_rules! implements {
 check!(any::<&rusd::peer::PeerServer>().call(any::<http::Request<hyper::body::Incoming>>()));
 
 include!("releases/d290ad7/rust-api.txt");
+include!("releases/2ff4538/rust-api.txt");
