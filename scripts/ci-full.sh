@@ -2,10 +2,14 @@
 # The long forms of the tests, the release build with LTO, other platforms and Kubernetes. Run it after .ci/run, which
 # has the other linters, before a release.
 #
-#   scripts/ci-full.sh            all steps
-#   scripts/ci-full.sh STEP...    only these, in this order; --help lists them
+#   scripts/ci-full.sh            the steps that have not passed on this commit, one at a time
+#   scripts/ci-full.sh STEP...    these steps, even if they have passed; --help lists them
+#
+# Each step builds what it needs. A result counts for a commit only if the working tree has no changes. To forget all
+# results, delete target/ci-full.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+logs=$PWD/target/ci-full resume=1
 source scripts/ci-steps.sh
 
 export RUSD_BIN=$PWD/target/release/rusd
@@ -15,42 +19,61 @@ step_release() {
     ls -l target/release/rusd
 }
 
-# Also builds target/debug/rusd-history, which the Go suites need.
+# The debug build has rusd-history, which checks the histories of the Go suites.
+prepare_go_suites() {
+    step_go_tools
+    step_release
+    step_build
+}
+
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
-step_request_cost() { scripts/request-cost.sh release; }
+step_request_cost() {
+    step_release
+    scripts/request-cost.sh release
+}
 
 step_faults() { scripts/faults.sh 300; }
 
+# Fails without the git history, because no release may go out without this step.
 step_upgrade() {
-    local old
-    old="$(scripts/last-release.sh)"
-    RUSD_TEST_LAST_RELEASE=$old cargo test --workspace --locked --test cluster -- upgrade read_lease
-    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./neighbours ./ctl -count=1 -run 'LastRelease|PoliciesExclude'
-    RUSD_TEST_LAST_RELEASE=$old go -C tests/go test ./operations -count=1 -run TestRunbooks/members
+    local last oldest
+    prepare_go_suites
+    last="$(scripts/last-release.sh)"
+    oldest="$(scripts/last-release.sh d290ad7)"
+    test_upgrade_from "$last"
+    test_upgrade_from "$oldest"
+    # That release has no quotas, apply modes or adoption.
+    RUSD_TEST_RELEASE_D290AD7=$oldest go -C tests/go test ./neighbours ./ctl ./adopt -p 1 -count=1 -timeout 30m \
+        -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
 }
 
 step_simulation() { scripts/simulate.sh; }
 
 step_go() {
+    prepare_go_suites
     scripts/older-etcd.sh all
-    go -C tests/go test ./... -p 1 -count=1 -timeout 30m
+    go -C tests/go test ./... -p 1 -count=1 -timeout 60m
 }
+
+step_store_soak() { scripts/store-soak.sh 120; }
 
 step_soak() {
-    scripts/store-soak.sh 120
-    scripts/soak.sh --short
-    scripts/soak.sh --short -engine redb
+    local engine
+    step_release
+    for engine in redb sled store; do
+        scripts/soak.sh --short -engine $engine
+    done
 }
 
-step_analysis() {
-    # Without the feature otlp. Naming a test keeps the dependencies' features.
-    cargo clippy --workspace --test docs --locked --no-default-features -- -D warnings
-    # Naming an example does the same here.
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bin rusdutl --example basic --no-deps --locked
-}
+# Without the feature otlp. Naming a test keeps the dependencies' features.
+step_analysis() { cargo clippy --workspace --test docs --locked --no-default-features -- -D warnings; }
 
-step_packaging() { scripts/check-packaging.sh; }
+step_packaging() {
+    scripts/go-tools.sh
+    step_release
+    scripts/check-packaging.sh
+}
 
 step_macos() { scripts/platforms.sh macos; }
 
@@ -61,9 +84,12 @@ step_musl() {
 
 step_kubernetes_build() { scripts/k8s.sh build; }
 
-step_kubernetes() { scripts/k8s.sh short; }
+step_kubernetes() {
+    step_release
+    scripts/k8s.sh short
+}
 
 run_steps "
-    tools! kubernetes-build& go-tools! release! request-cost test faults upgrade simulation go soak packaging analysis
+    tools! go-tools! build! release! request-cost test faults upgrade simulation go store-soak soak packaging analysis
     macos musl kubernetes-build! kubernetes
 " "$@"

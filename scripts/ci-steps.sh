@@ -2,7 +2,7 @@
 # The steps that .ci/run and scripts/ci-full.sh share, and their runner. Source it in the repository's root.
 #
 # The step NAME is the function step_NAME, with underscores for hyphens. It runs in a subshell that exits at the first
-# error. Its output is also kept in target/ci/NAME.log.
+# error. Its output is also kept in $logs/NAME.log. The script may set $logs before it sources this file.
 
 export CARGO_TARGET_DIR="$PWD/target"
 # Everything is built once, so incremental state and debug information would only cost time.
@@ -11,7 +11,9 @@ export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TERM_COLOR=never
 export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
 
-logs=$PWD/target/ci
+logs=${logs:-$PWD/target/ci}
+# The exit status of a step that could not run.
+readonly skipped=77
 declare -A background_pids
 
 need() { # program, Debian package
@@ -57,8 +59,34 @@ step_go_tools() {
     go -C tests/go test -vet=off -run '^$' ./... >/dev/null
 }
 
+# Also builds the programs and examples that other steps run.
+step_build() { cargo test --workspace --locked --no-run; }
+
+# Usage: test_upgrade_from BINARY
+test_upgrade_from() {
+    export RUSD_TEST_LAST_RELEASE=$1
+    cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade a_lease_needs_a_quorum
+    go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
+}
+
+# Ends a step that cannot run here. It does not fail the run, and the summary repeats the reason.
+skip() {
+    echo "$1"
+    exit $skipped
+}
+
+# Prints the commit, if the working tree is exactly that commit.
+clean_commit() {
+    local changes
+    [[ -e .git ]] && changes="$(git status --porcelain 2>/dev/null)" || return 0
+    [[ -n $changes ]] || git rev-parse --verify --quiet HEAD || true
+}
+
+# NAME.result gets the exit status, the seconds, and the commit if the tree was that commit before and after the step.
 run_step() {
-    local began=$SECONDS status
+    local began=$SECONDS status commit
+    commit="$(clean_commit)"
+    rm -f "$logs/$1.result"
     set +e
     (
         set -e
@@ -66,11 +94,20 @@ run_step() {
     ) 2>&1 | tee "$logs/$1.log"
     status=${PIPESTATUS[0]}
     set -e
-    echo "$status $((SECONDS - began))" >"$logs/$1.result"
+    [[ $commit == "$(clean_commit)" ]] || commit=
+    echo "$status $((SECONDS - began)) $commit" >"$logs/$1.result"
 }
 
-passed() {
-    [[ -f $logs/$1.result && $(<"$logs/$1.result") == "0 "* ]]
+ended_with() { # step, exit status
+    [[ -f $logs/$1.result && $(<"$logs/$1.result") == "$2 "* ]]
+}
+
+passed() { ended_with "$1" 0; }
+
+passed_on_this_commit() {
+    local commit
+    commit="$(clean_commit)"
+    [[ -n $commit ]] && passed "$1" && [[ $(<"$logs/$1.result") == *" $commit" ]]
 }
 
 # Starts a step that gets only the CPU time that the other steps leave.
@@ -124,18 +161,23 @@ suite_times() {
 }
 
 print_times() {
-    local name status seconds
+    local name status seconds commit verdict
     printf '\n%-8s %7s  %s\n' result seconds "step, and its suites"
     for name; do
         if [[ -f $logs/$name.result ]]; then
-            read -r status seconds <"$logs/$name.result"
-            printf '%-8s %7d  %s\n' "$( ((status == 0)) && echo ok || echo FAILED)" "$seconds" "$name"
+            read -r status seconds commit <"$logs/$name.result"
+            case $status in
+                0) verdict=ok ;;
+                "$skipped") verdict=SKIPPED ;;
+                *) verdict=FAILED ;;
+            esac
+            printf '%-8s %7d  %s\n' "$verdict" "$seconds" "$name${commit:+ (${commit:0:7})}"
             suite_times "$logs/$name.log"
         else
             printf '%-8s %7s  %s\n' "not run" - "$name"
         fi
     done
-    printf '%-8s %7d  in all (%d:%02d); background steps overlap the others\n' "" $SECONDS $((SECONDS / 60)) $((SECONDS % 60))
+    printf '%-8s %7d  in this run (%d:%02d); background steps overlap the others\n' "" $SECONDS $((SECONDS / 60)) $((SECONDS % 60))
 }
 
 # Repeats the failures of a step at the end of the output, which may be all that a CI system keeps.
@@ -148,12 +190,30 @@ print_failures() {
     ' "$logs/$1.log"
 }
 
+# Prints the failures and the skipped steps, and exits with status 1 if a step has failed or was not reached.
+conclude() {
+    local name failed=0 omitted=()
+    for name; do
+        if ended_with "$name" $skipped; then
+            omitted+=("$name")
+            printf '\n=== %s was SKIPPED: %s\n' "$name" "$(tail -1 "$logs/$name.log")"
+        elif ! passed "$name"; then
+            failed=1
+            [[ ! -f $logs/$name.log ]] || print_failures "$name"
+        fi
+    done
+    ((failed == 0)) || exit 1
+    if ((${#omitted[@]})); then echo "no step failed, but these did not run: ${omitted[*]}"; else echo "all passed"; fi
+}
+
 # Usage: run_steps "PLAN" [STEP...]
 #
 # Runs the named steps in the order given, or else the whole plan. In a plan, "NAME&" starts a step in the background,
 # the next "NAME" waits for it, and "NAME!" is a step that the later ones need. Any other failure lets the run continue.
+#
+# If $resume is set, a run of the whole plan leaves out the steps that have passed on this commit.
 run_steps() {
-    local plan all=() names=() entry name failed=0
+    local plan all=() names=() entry name
     read -rd '' -a plan <<<"$1" || true
     shift
     for entry in "${plan[@]}"; do
@@ -171,11 +231,18 @@ run_steps() {
     fi
 
     mkdir -p "$logs"
-    for name in "${names[@]}"; do rm -f "$logs/$name".{log,result}; done
+    for name in "${names[@]}"; do
+        if [[ -z ${resume:-} ]] || (($#)) || ! passed_on_this_commit "$name"; then
+            rm -f "$logs/$name".{log,result}
+        fi
+    done
     trap stop_background EXIT
     for entry in "${plan[@]}"; do
         name=${entry%[&!]}
-        if [[ $entry == *"&" ]]; then
+        if [[ -n ${resume:-} ]] && passed "$name"; then
+            printf '\n=== %s has passed on this commit\n' "$name"
+            continue
+        elif [[ $entry == *"&" ]]; then
             start_in_background "$name"
             continue
         fi
@@ -185,11 +252,5 @@ run_steps() {
     done
 
     print_times "${names[@]}"
-    for name in "${names[@]}"; do
-        passed "$name" && continue
-        failed=1
-        [[ ! -f $logs/$name.log ]] || print_failures "$name"
-    done
-    ((failed == 0)) || exit 1
-    echo "all passed"
+    conclude "${names[@]}"
 }

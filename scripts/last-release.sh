@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Builds the debug binary of the last release (or of COMMIT) from git history, and prints its path.
+# Builds the debug binary of the last release (or of COMMIT) from git history, and prints its path. Exits with status 3
+# if the history lacks that commit, as in an export or a shallow clone.
 #
-#   RUSD_TEST_LAST_RELEASE=$(scripts/last-release.sh) cargo test --workspace --test cluster upgrade
+#   RUSD_TEST_LAST_RELEASE=$(scripts/last-release.sh) cargo test --workspace --test cluster upgrade -- --ignored
 #
 # Run it after `cargo test --workspace --no-run`: it starts from a copy of the dependencies in target/debug, so only the
 # release's own crates are compiled. It changes nothing in target/debug.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-d290ad7}
+commit=${1:-2ff4538}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 binary=$target/releases/rusd-$commit
 if [[ -x $binary ]]; then
@@ -17,7 +18,7 @@ if [[ -x $binary ]]; then
 fi
 if ! git cat-file -e "$commit^{commit}"; then
     echo "commit $commit is not in this clone: fetch the whole history with 'git fetch --unshallow'" >&2
-    exit 1
+    exit 3
 fi
 
 tree=$target/releases/$commit

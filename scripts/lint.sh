@@ -14,7 +14,12 @@ exempt=(
 tools=$PWD/target/lint
 
 shell=() python=() python_source=() javascript=() javascript_source=()
-listed="$(git -c core.quotePath=false ls-files --cached --others --exclude-standard)"
+if [[ -e .git ]]; then
+    listed="$(git -c core.quotePath=false ls-files --cached --others --exclude-standard)"
+else
+    # An export has no index. These are the directories that .gitignore names.
+    listed="$(find . \( -name target -o -name vendor -o -name node_modules \) -prune -o -type f -printf '%P\n')"
+fi
 while IFS= read -r file; do
     [[ -f $file && " ${exempt[*]} " != *" $file "* ]] || continue
     first_line=""

@@ -66,6 +66,12 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/rpc/otlp/retry.rs", 1, "retries an export of spans"),
 ];
 
+/// Tests that `cargo test` ignores, and what runs them.
+#[rustfmt::skip]
+const IGNORED: &[(&str, &str, &str)] = &[
+    ("tests/cluster/upgrade.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
+];
+
 /// Crates with unsafe code in some file: they cannot forbid it.
 const WITH_UNSAFE: &[&str] = &[
     "src/lib.rs",
@@ -196,7 +202,7 @@ fn is_product(source: &&Source) -> bool {
 #[test]
 fn nothing_is_unfinished() {
     let found: Vec<Violation> = crate::sources().iter().flat_map(unfinished).collect();
-    crate::assert_only(&found, []);
+    crate::assert_only(&found, IGNORED.iter().map(|(path, what, _)| (*path, *what)));
 }
 
 #[test]

@@ -62,7 +62,7 @@ async fn a_paused_and_deposed_leader_serves_no_stale_read() {
     }
 }
 
-/// The others run without the flag. With `RUSD_TEST_LAST_RELEASE` they are that release, which does not have it.
+/// The others run without the flag. With `RUSD_TEST_LAST_RELEASE` they are the last release.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_needs_a_quorum_of_members_with_the_flag() {
     let new = PathBuf::from(crate::support::binary());

@@ -1,7 +1,7 @@
 //! Three members are upgraded from the last release to this build, one at a time, while clients write, read and watch.
 //!
-//! `RUSD_TEST_LAST_RELEASE` is the path of the old binary, which `scripts/last-release.sh` builds. Without it the
-//! members start on this build, and the test is a rolling restart.
+//! `RUSD_TEST_LAST_RELEASE` is the path of the old binary, which `scripts/last-release.sh` builds. That needs the git
+//! history, so `cargo test` ignores the upgrade and runs only a rolling restart. `.ci/run upgrade` runs the upgrade.
 
 use crate::behaviour::hash;
 use crate::load::Load;
@@ -50,9 +50,22 @@ async fn force_snapshot(cluster: &mut Cluster, stopped: usize, leader: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release: run `.ci/run upgrade`"]
 async fn a_rolling_upgrade_under_load_loses_nothing() {
+    let old = std::env::var_os("RUSD_TEST_LAST_RELEASE")
+        .expect("set RUSD_TEST_LAST_RELEASE to the output of scripts/last-release.sh");
+    let is_this_build = std::fs::read(&old).unwrap() == std::fs::read(support::binary()).unwrap();
+    assert!(!is_this_build, "RUSD_TEST_LAST_RELEASE is this build");
+    roll_from(old.into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_under_load_loses_nothing() {
+    roll_from(support::binary().into()).await;
+}
+
+async fn roll_from(old: PathBuf) {
     let new = PathBuf::from(support::binary());
-    let old = std::env::var_os("RUSD_TEST_LAST_RELEASE").map_or(new.clone(), PathBuf::from);
     println!("from {} to {}", old.display(), new.display());
     let mut cluster = Cluster::start_binary(&old, false, 3, &SHORT_LOG);
     let (_urls, urls) = watch::channel(cluster.urls().to_vec());

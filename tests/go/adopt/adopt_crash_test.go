@@ -53,8 +53,8 @@ func TestAKillAtAnyStepLeavesEtcdsDirectoryOrOneThatRusdFinishes(t *testing.T) {
 				break
 			}
 			equal(t, "killed, and not failed: "+s.LogTail(5), h.Need(s.AwaitEnd(h.Patience))(t), -1)
-			// A list of released binaries, as scripts/last-release.sh builds them.
-			for _, release := range filepath.SplitList(os.Getenv("RUSD_TEST_LAST_RELEASE")) {
+			// That release has no adoption, so it must leave the directory alone.
+			if release := os.Getenv("RUSD_TEST_RELEASE_D290AD7"); release != "" {
 				refusal(t, release, dir, flags...)
 			}
 			want := want

@@ -285,11 +285,11 @@ func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 	t.Parallel()
 	for reason, binary := range map[string]string{
 		"runs etcd":                 h.EtcdBin(),
-		"runs rusd release d290ad7": os.Getenv("RUSD_TEST_LAST_RELEASE"),
+		"runs rusd release d290ad7": os.Getenv("RUSD_TEST_RELEASE_D290AD7"),
 	} {
 		t.Run(reason, func(t *testing.T) {
 			if binary == "" {
-				t.Skip("RUSD_TEST_LAST_RELEASE is not set")
+				t.Skip("RUSD_TEST_RELEASE_D290AD7 is not set")
 			}
 			g := startGoverned(t, ofRusd())
 			m, old := g.Members[0], h.Need(g.Reserve(h.Options{Bin: binary}))(t)

@@ -282,11 +282,11 @@ func TestTheModeFollowsAnUpgradeOfEtcd(t *testing.T) {
 	s.agrees(m)
 }
 
-// The last release has no apply modes.
-func TestTheLastReleaseMixesOnlyInTheNewestMode(t *testing.T) {
-	last := h.Options{Bin: os.Getenv("RUSD_TEST_LAST_RELEASE"), Flags: []string{"--report-version=3.6.14"}}
-	if last.Bin == "" {
-		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
+// Release d290ad7 has no apply modes.
+func TestReleaseD290ad7MixesOnlyInTheNewestMode(t *testing.T) {
+	old := h.Options{Bin: os.Getenv("RUSD_TEST_RELEASE_D290AD7"), Flags: []string{"--report-version=3.6.14"}}
+	if old.Bin == "" {
+		t.Skip("RUSD_TEST_RELEASE_D290AD7 is not set")
 	}
 	for _, version := range []string{"3.6", "3.6.5"} {
 		t.Run(version, func(t *testing.T) {
@@ -298,10 +298,10 @@ func TestTheLastReleaseMixesOnlyInTheNewestMode(t *testing.T) {
 			h.Check(t, s.Retire(s.leader, m))
 			s.leader = m
 			if version == "3.6" {
-				s.sameKeys(m, s.join(last))
+				s.sameKeys(m, s.join(old))
 				return
 			}
-			refused := s.launch(last)
+			refused := s.launch(old)
 			s.logs(refused, "upgrade that member")
 			s.put("the cluster", "goes on")
 			if status, err := refused.Status(); err == nil && status.RaftAppliedIndex > 0 {
