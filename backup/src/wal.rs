@@ -155,8 +155,8 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Call it after the last record. What ended the file was damage, not a torn write, if intact records follow it.
-    pub fn check_end(&mut self) -> Result<(), BackupError> {
+    /// Call it after the last record. Returns what follows it, up to the last part that is not zeros.
+    pub fn rest(&mut self) -> Result<Bytes, BackupError> {
         let zeros = vec![0; READ_BYTES as usize];
         let mut end = self.at;
         for offset in (self.at..self.size).step_by(zeros.len()) {
@@ -167,7 +167,12 @@ impl<'a> Records<'a> {
         }
         let mut rest = vec![0; (end - self.at) as usize];
         self.file.fill(&mut rest, self.at)?;
-        let rest = Bytes::from(rest);
+        Ok(rest.into())
+    }
+
+    /// Call it after the last record. What ended the file was damage, not a torn write, if intact records follow it.
+    pub fn check_end(&mut self) -> Result<(), BackupError> {
+        let rest = self.rest()?;
         let is_chained = |at| {
             let (first, next) = frame_at(&rest, at)?;
             let (second, _) = frame_at(&rest, next)?;

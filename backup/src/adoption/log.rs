@@ -7,6 +7,7 @@
 //! Only the places of entries are held in memory.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 
 use bytes::Bytes;
 use prost::Message;
@@ -51,7 +52,7 @@ struct Slot {
 
 #[derive(Default)]
 pub(super) struct Wal {
-    ids: Option<Ids>,
+    pub ids: Option<Ids>,
     hard_state: HardState,
     /// Entries before this one are not kept.
     oldest: u64,
@@ -59,16 +60,28 @@ pub(super) struct Wal {
     slots: VecDeque<Slot>,
     /// Committed snapshots, ascending.
     snapshots: Vec<(Snapshot, Place)>,
-    /// The membership changes and their indexes. After [`settle`](Self::settle), the applied ones since the snapshot.
+    /// The first and the last index of the entries that were written since the last gap.
+    unbroken: (u64, u64),
+    /// The newest snapshot that is known to have replaced the log; 0 if there is none.
+    received: u64,
+    /// The membership changes and their indexes. After [`settle`](Self::settle), only the applied ones.
     pub changes: Vec<(u64, Bytes)>,
     /// The last entry that writes a key of the v2 API; 0 if there is none.
     pub v2_write: u64,
 }
 
+/// Adds the remedy for a WAL that is damaged, or does not continue from the backend.
+pub(super) fn unusable(reason: impl Display) -> Refusal {
+    Refusal::Wal(format!(
+        "{reason}. Check --wal-dir. If etcd starts on it, stop etcd cleanly and try again; otherwise remove the member \
+         from the cluster and add it again"
+    ))
+}
+
 fn refuse(error: BackupError) -> Refusal {
     match error {
-        BackupError::Wal(reason) => Refusal::Wal(reason),
-        error => Refusal::Wal(format!("cannot be read: {error}")),
+        BackupError::Wal(reason) => unusable(reason),
+        error => unusable(format!("cannot be read: {error}")),
     }
 }
 
@@ -79,6 +92,20 @@ impl Wal {
         applied: u64,
         catch_up_entries: u64,
     ) -> Result<Self, Refusal> {
+        Self::read_files(files, applied, catch_up_entries, true).map_err(refuse)
+    }
+
+    /// As [`read`](Self::read), but ignores what follows the last record of a file, as etcd does.
+    pub fn skim<S: Source>(files: &[(String, S)], applied: u64) -> Result<Self, BackupError> {
+        Self::read_files(files, applied, 0, false)
+    }
+
+    fn read_files<S: Source>(
+        files: &[(String, S)],
+        applied: u64,
+        catch_up_entries: u64,
+        checks_ends: bool,
+    ) -> Result<Self, BackupError> {
         let mut wal = Self {
             oldest: applied.saturating_sub(catch_up_entries),
             ..Self::default()
@@ -86,8 +113,8 @@ impl Wal {
         let mut crc = None;
         for ((name, file), number) in files.iter().zip(0u32..) {
             let is_last = number as usize + 1 == files.len();
-            let mut records = Records::new(name, file, is_last, crc).map_err(refuse)?;
-            while let Some(record) = records.read().map_err(refuse)? {
+            let mut records = Records::new(name, file, is_last, crc)?;
+            while let Some(record) = records.read()? {
                 let span = &records.span;
                 let place = u32::try_from(span.end - span.start).map(|length| Place {
                     file: number,
@@ -95,9 +122,11 @@ impl Wal {
                     length,
                 });
                 let taken = place.ok().and_then(|place| wal.take(record, place));
-                taken.ok_or_else(|| refuse(records.damaged()))?;
+                taken.ok_or_else(|| records.damaged())?;
             }
-            records.check_end().map_err(refuse)?;
+            if checks_ends {
+                records.check_end()?;
+            }
             crc = records.crc;
         }
         let commit = wal.hard_state.commit.max(applied);
@@ -130,6 +159,9 @@ impl Wal {
 
     fn append(&mut self, entry: Entry, place: Place) {
         let Entry { index, term, .. } = entry;
+        let (first, last) = self.unbroken;
+        let continues = first > 0 && index <= last + 1;
+        self.unbroken = (if continues { first.min(index) } else { index }, index);
         while self.slots.back().is_some_and(|slot| slot.index >= index) {
             self.slots.pop_back();
         }
@@ -157,6 +189,23 @@ impl Wal {
         newest.map_or_else(Snapshot::default, |(snapshot, _)| snapshot.clone())
     }
 
+    /// The committed snapshots, oldest first.
+    pub fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
+        self.snapshots.iter().map(|(snapshot, _)| snapshot)
+    }
+
+    /// The membership changes after an entry. Those that cannot be decoded are left out.
+    pub fn changes_after(&self, index: u64) -> impl Iterator<Item = ConfChange> {
+        let later = self.changes.iter().filter(move |(at, _)| *at > index);
+        later.filter_map(|(_, data)| ConfChange::decode(data).ok())
+    }
+
+    /// Whether the files have all entries after `after` through `last`.
+    pub fn covers(&self, after: u64, last: u64) -> bool {
+        let (first, end) = self.unbroken;
+        first <= after + 1 && last <= end && self.received <= after
+    }
+
     fn term_at(&self, index: u64) -> Option<u64> {
         let at = index.checked_sub(self.slots.front()?.index)?;
         Some(self.slots.get(usize::try_from(at).ok()?)?.term)
@@ -178,6 +227,7 @@ impl Wal {
             self.slots
                 .retain(|slot| slot.index > index && (!conflicts || slot.place > place));
             truncated = Some(LogPosition { index, term });
+            self.received = index;
         }
         let first = self.slots.front().map(|first| first.index);
         let adjoins = |at: &LogPosition| first.is_none_or(|first| first == at.index + 1);
@@ -187,9 +237,21 @@ impl Wal {
         })
     }
 
+    /// Checks that the log has the backend's term at the backend's entry, if it has that entry.
+    pub fn check_term(&mut self, backend: LogPosition) -> Result<(), String> {
+        let truncated = self.truncate().unwrap_or_default();
+        let term = self.term_after_truncation(backend.index, truncated);
+        term.map_or(Ok(()), |term| compare_terms(term, backend))
+    }
+
+    fn term_after_truncation(&self, index: u64, truncated: LogPosition) -> Option<u64> {
+        let at_start = (index == truncated.index && index > 0).then_some(truncated.term);
+        self.term_at(index).or(at_start)
+    }
+
     /// Checks that the log continues from the backend, which is at `backend`.
     pub fn settle(&mut self, backend: LogPosition) -> Result<RaftState, Refusal> {
-        let unfit = |reason: String| Err(Refusal::Wal(reason));
+        let unfit = |reason: String| Err(unusable(reason));
         let Some(ids) = self.ids.filter(|ids| ids.member != 0) else {
             return unfit("has no member ID".to_owned());
         };
@@ -198,19 +260,12 @@ impl Wal {
         let (last_index, last_term) = last.map_or((truncated.index, truncated.term), |slot| {
             (slot.index, slot.term)
         });
-        let at_start = (index == truncated.index && index > 0).then_some(truncated.term);
-        let Some(term) = self.term_at(index).or(at_start) else {
+        let Some(term) = self.term_after_truncation(index, truncated) else {
             return unfit(format!(
                 "lacks entry {index}, the last one that its backend applied"
             ));
         };
-        // etcd 3.4 noted no term.
-        if ![0, term].contains(&backend.term) {
-            return unfit(format!(
-                "has term {term} at entry {index}, where its backend has term {}",
-                backend.term
-            ));
-        }
+        compare_terms(term, backend).map_err(unusable)?;
         let hard_state = self.hard_state;
         if hard_state.commit > last_index {
             return unfit(format!(
@@ -218,8 +273,7 @@ impl Wal {
                 hard_state.commit
             ));
         }
-        let since = self.snapshot().index;
-        self.changes.retain(|(at, _)| since < *at && *at <= index);
+        self.changes.retain(|(at, _)| *at <= index);
         Ok(RaftState {
             cluster: ClusterId(ids.cluster),
             member: MemberId(ids.member),
@@ -250,7 +304,7 @@ impl Wal {
         applied: u64,
     ) -> impl Iterator<Item = Result<Entry, Refusal>> {
         self.slots.iter().map(move |&Slot { index, place, .. }| {
-            let changed = || Refusal::Wal(format!("changed at entry {index} while it was read"));
+            let changed = || unusable(format!("changed at entry {index} while it was read"));
             let (_, file) = files.get(place.file as usize).ok_or_else(changed)?;
             let mut bytes = vec![0; place.length as usize];
             let read = file.fill(&mut bytes, place.offset);
@@ -263,6 +317,17 @@ impl Wal {
                 None => Err(changed()),
             }
         })
+    }
+}
+
+fn compare_terms(logged: u64, backend: LogPosition) -> Result<(), String> {
+    let LogPosition { index, term } = backend;
+    // etcd 3.4 noted no term.
+    match [0, logged].contains(&term) {
+        true => Ok(()),
+        false => Err(format!(
+            "has term {logged} at entry {index}, where its backend has term {term}"
+        )),
     }
 }
 

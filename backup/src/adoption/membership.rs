@@ -9,27 +9,19 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use bytes::Bytes;
-use prost::Message;
 use rusd_bbolt::Source;
-use rusd_proto::conf_change::{Change, ConfChange};
+use rusd_proto::conf_change::Change;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{Index, Revision, Term};
-use rusd_proto::raftpb::{self, ConfState};
+use rusd_proto::raftpb::ConfState;
 use rusd_state::members::Roster;
 use rusd_state::{Entry, EntryKind};
 use rusd_storage::engine::WriteBatch;
 use rusd_storage::mvcc::Standing;
-use serde_json::Value;
 
 use super::log::Wal;
-use super::{Refusal, machine_of};
+use super::{Refusal, machine_of, v2};
 use crate::schema::{SmallTrees, conf_state};
-use crate::v2_roster;
-use crate::wal::{SnapFile, Snapshot};
-
-/// A snapshot file of an unused v2 store has a few kilobytes.
-const SNAP_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The members table, and the members that are learners to Raft.
 pub(super) fn resolve<S: Source>(
@@ -37,28 +29,15 @@ pub(super) fn resolve<S: Source>(
     wal: &Wal,
     open_snap: &dyn Fn(&str) -> io::Result<S>,
 ) -> Result<(Roster, Vec<u64>), Refusal> {
-    let (table, snapshot) = (backend.roster.clone(), wal.snapshot());
+    let table = backend.roster.clone();
     let is_3_5 = table.cluster_version.as_deref() == Some("3.5.0");
-    let file = open_snap(&format!(
-        "{:016x}-{:016x}.snap",
-        snapshot.term, snapshot.index
-    ))
-    .ok();
-    let size = file.as_ref().and_then(|file| file.size().ok());
-    let store = file.and_then(|file| read_v2_store(&file));
-    let has_v2_keys = size > Some(SNAP_FILE_BYTES_MAX)
-        || store.as_deref().is_some_and(has_keys)
-        || wal.v2_write > snapshot.index;
-    if is_3_5 && has_v2_keys {
-        return Err(Refusal::V2Keys);
+    let store = v2::newest(wal, open_snap);
+    if is_3_5 {
+        refuse_v2_keys(store.as_ref(), wal)?;
     }
-    let v2 = match snapshot.index {
-        0 => Some(Roster::default()),
-        _ => store.and_then(|store| v2_roster(&store)),
-    };
-    let v2 = v2.and_then(|v2| replay(v2, wal, is_3_5));
+    let v2 = store.and_then(|store| replay(store, wal, is_3_5));
     let v2 = v2.map(|v2| merge(v2, &table));
-    let conf = raft_conf(snapshot, wal, backend);
+    let conf = raft_conf(wal, backend);
     let fits = |roster: &Roster| {
         !roster.members.is_empty() && conf.as_ref().is_none_or(|conf| agrees(roster, conf, wal))
     };
@@ -80,8 +59,7 @@ pub(super) fn resolve<S: Source>(
 /// a voter while Raft keeps it a learner. After a promotion the same difference means that `conf` is stale.
 fn agrees(roster: &Roster, conf: &ConfState, wal: &Wal) -> bool {
     let was_promoted = |id: u64| {
-        let changes = wal.changes.iter();
-        let mut changes = changes.filter_map(|(_, data)| ConfChange::decode(data).ok());
+        let mut changes = wal.changes_after(wal.snapshot().index);
         changes.any(|change| change.id.0 == id && matches!(change.change, Change::Promote))
     };
     let mut members = roster.members.clone();
@@ -91,11 +69,40 @@ fn agrees(roster: &Roster, conf: &ConfState, wal: &Wal) -> bool {
     describe(&conf_state(&members)) == describe(conf)
 }
 
-/// Raft's configuration at the applied entry, if etcd has noted it. A restored backend has that of the old cluster
-/// until the next change, so the snapshot record goes first.
-fn raft_conf(snapshot: Snapshot, wal: &Wal, backend: &SmallTrees) -> Option<ConfState> {
-    let is_current = |conf: &ConfState| wal.changes.is_empty() && !conf.voters.is_empty();
-    snapshot.conf.filter(is_current).or(backend.conf.clone())
+/// Raft's configuration at the applied entry, if etcd has noted it.
+///
+/// A restored backend keeps that of the old cluster until etcd accepts a change. So the backend's counts only if the
+/// changes since the snapshot can have led to it. Otherwise etcd has rejected all of them.
+fn raft_conf(wal: &Wal, backend: &SmallTrees) -> Option<ConfState> {
+    let snapshot = wal.snapshot();
+    let Some(before) = snapshot.conf.filter(|conf| !conf.voters.is_empty()) else {
+        return backend.conf.clone();
+    };
+    let changes: Vec<_> = wal.changes_after(snapshot.index).collect();
+    if changes.is_empty() {
+        return Some(before);
+    }
+    let after = backend.conf.clone()?;
+    let role = |conf: &ConfState, id: &u64| (conf.voters.contains(id), conf.learners.contains(id));
+    let role_after = |change: &Change| match change {
+        Change::Add { member, .. } => Some((!member.is_learner, member.is_learner)),
+        Change::Promote => Some((true, false)),
+        Change::Remove => Some((false, false)),
+        Change::Update(_) => None,
+    };
+    let is_explained = |id: &u64| {
+        let mut own = changes.iter().filter(|change| change.id.0 == *id);
+        let now = role(&after, id);
+        now == role(&before, id) || own.any(|change| role_after(&change.change) == Some(now))
+    };
+    let lists = [
+        &before.voters,
+        &before.learners,
+        &after.voters,
+        &after.learners,
+    ];
+    let is_current = lists.into_iter().flatten().all(is_explained);
+    Some(if is_current { after } else { before })
 }
 
 fn describe(conf: &ConfState) -> String {
@@ -108,42 +115,33 @@ fn describe(conf: &ConfState) -> String {
     format!("the voters [{voters}] and the learners [{learners}]")
 }
 
-/// The JSON of the v2 store in a snapshot file. None if the file is damaged.
-fn read_v2_store(file: &dyn Source) -> Option<Bytes> {
-    let size = file
-        .size()
-        .ok()
-        .filter(|size| *size <= SNAP_FILE_BYTES_MAX)?;
-    let mut bytes = vec![0; size as usize];
-    file.fill(&mut bytes, 0).ok()?;
-    let file = SnapFile::decode(Bytes::from(bytes)).ok();
-    let file = file.filter(|file| crc32c::crc32c(&file.data) == file.crc)?;
-    Some(raftpb::Snapshot::decode(file.data).ok()?.data)
-}
-
-/// The v2 API keeps its keys under `/1`.
-fn has_keys(store: &[u8]) -> bool {
-    /// serde_json limits the depth.
-    fn has_leaf(directory: &Value) -> bool {
-        let mut children = directory["Children"].as_object().into_iter().flatten();
-        children.any(|(_, child)| child["Children"].is_null() || has_leaf(child))
+/// Refuses a member of etcd 3.5 unless it is certain to have no keys of the v2 API.
+fn refuse_v2_keys(store: Option<&v2::Store>, wal: &Wal) -> Result<(), Refusal> {
+    match store {
+        Some(store) if store.has_keys || wal.v2_write > store.index => Err(Refusal::V2Keys),
+        Some(_) => Ok(()),
+        None => Err(Refusal::Wal(format!(
+            "continues from snap/{}, which is missing or damaged and may have held keys of the v2 API. Remove the \
+             member from the cluster and add it again, or import the directory without such keys with `rusdutl \
+             snapshot restore`",
+            v2::file_name(&wal.snapshot())
+        ))),
     }
-    serde_json::from_slice(store)
-        .is_ok_and(|store: Value| has_leaf(&store["Root"]["Children"]["1"]))
 }
 
-/// Applies the membership changes since the snapshot, and rejects those that etcd rejected.
-fn replay(roster: Roster, wal: &Wal, is_3_5: bool) -> Option<Roster> {
+/// Applies the membership changes since the store was saved, and rejects those that etcd rejected.
+fn replay(store: v2::Store, wal: &Wal, is_3_5: bool) -> Option<Roster> {
     let mut state = WriteBatch::new();
     let standing = Standing {
         revision: Revision(1),
         ..Standing::default()
     };
     standing.write(&mut state);
-    roster.write(&mut state);
+    store.roster?.write(&mut state);
     let mut machine = machine_of(&state).ok()?;
     machine.limit_learners(if is_3_5 { 1 } else { u32::MAX });
-    for ((_, data), index) in wal.changes.iter().zip(1..) {
+    let changes = wal.changes.iter().filter(|(at, _)| *at > store.index);
+    for ((_, data), index) in changes.zip(1..) {
         let entry = Entry {
             index: Index(index),
             term: Term(1),

@@ -4,7 +4,7 @@
 //!   wal/*.wal                 ids, term, vote, commit index, entries, snapshot records    (log)
 //!   snap/db                   the state as of its consistent index                        (keys)
 //!   snap/<index>.snap.db      the same, if etcd received it and ended before installing it
-//!   snap/<term>-<index>.snap  the v2 store, in which etcd 3.5 keeps the membership        (membership)
+//!   snap/<term>-<index>.snap  the v2 store, in which etcd 3.5 keeps the membership        (v2)
 //! ```
 //!
 //! No entry is applied here. The state stays at the consistent index, and Raft decides what becomes of later entries.
@@ -12,6 +12,9 @@
 mod keys;
 mod log;
 mod membership;
+mod pairing;
+mod restored;
+mod v2;
 
 use std::io;
 use std::sync::Arc;
@@ -19,16 +22,18 @@ use std::sync::Arc;
 use rusd_bbolt::Source;
 use rusd_proto::ids::{ClusterId, MemberId, Revision};
 use rusd_proto::raftpb;
-use rusd_state::StateMachine;
 use rusd_state::members::Roster;
-use rusd_storage::engine::{Engine, Memory, WriteBatch};
+use rusd_state::{StateMachine, policy};
+use rusd_storage::engine::{Engine, Memory, Tree, WriteBatch};
 use rusd_storage::mvcc::Standing;
 use rusd_storage::{LogPosition, MvccOptions, MvccStore};
 use thiserror::Error;
 
 use crate::schema::SmallTrees;
 use crate::{BackupError, Image};
-use log::Wal;
+use log::{Wal, unusable};
+
+pub use pairing::{PairError, check_pair};
 
 /// The cluster versions that can be adopted.
 const CLUSTER_VERSIONS: [&str; 3] = ["3.5.0", "3.6.0", "3.7.0"];
@@ -42,11 +47,8 @@ pub enum Refusal {
          snapshot"
     )]
     Backend(String, BackupError),
-    /// The WAL is damaged, or does not fit the backend.
-    #[error(
-        "its write-ahead log {0}. Check --wal-dir. If etcd starts on it, stop etcd cleanly and try again; otherwise \
-         remove the member from the cluster and add it again"
-    )]
+    /// The WAL is damaged, or does not fit the backend. The text ends with the remedy.
+    #[error("its write-ahead log {0}")]
     Wal(String),
     /// The cluster is too old or too new.
     #[error(
@@ -55,7 +57,8 @@ pub enum Refusal {
     Version(String),
     /// The member has never served.
     #[error(
-        "its backend has no cluster version yet: start etcd on it until it serves, and try again"
+        "its backend has no cluster version yet: run etcd on all members until /version shows the cluster's \
+         version, and try again"
     )]
     NeverServed,
     /// The member has applied its own removal.
@@ -130,6 +133,7 @@ pub struct Adoptee<S> {
     pub roster: Roster,
     /// The members that are learners to Raft.
     learners: Vec<u64>,
+    is_just_restored: bool,
     backend: Backend<S>,
     files: Vec<(String, S)>,
     wal: Wal,
@@ -166,6 +170,15 @@ impl<S: Source> Backend<S> {
     fn refuse(&self, error: BackupError) -> Refusal {
         Refusal::Backend(self.name.clone(), error)
     }
+
+    fn check_owner(&self, wal: &Wal) -> Result<(), Refusal> {
+        pairing::check_members(&self.trees, wal).map_err(|reason| {
+            Refusal::Wal(format!(
+                "{reason}. Give the --wal-dir that etcd had with this data directory. If that is the one and the \
+                 member has only just joined, run etcd until it has caught up"
+            ))
+        })
+    }
 }
 
 impl<S: Source> Adoptee<S> {
@@ -177,15 +190,20 @@ impl<S: Source> Adoptee<S> {
         let snapshot = wal.snapshot().index;
         if snapshot > applied {
             let name = format!("{snapshot:016x}.snap.db");
-            let file = (files.open_snap)(&name).map_err(|error| {
-                Refusal::Wal(format!(
+            let file = (files.open_snap)(&name).or_else(|error| {
+                backend.check_owner(&wal)?;
+                Err(unusable(format!(
                     "has a snapshot at entry {snapshot}, but snap/db is at entry {applied} and snap/{name} cannot be \
                      opened: {error}"
-                ))
+                )))
             })?;
             backend = Backend::read(name, file)?;
         }
+        backend.check_owner(&wal)?;
+        let is_just_restored = restored::is_untouched(&files.wal, &backend.trees);
         match backend.trees.roster.cluster_version.as_deref() {
+            // The version is the old cluster's. The new one decides its own.
+            None | Some("3.4.0") if is_just_restored => backend.trees.roster.cluster_version = None,
             None => return Err(Refusal::NeverServed),
             Some(version) if CLUSTER_VERSIONS.contains(&version) => {}
             Some(version) => return Err(Refusal::Version(version.to_owned())),
@@ -199,10 +217,16 @@ impl<S: Source> Adoptee<S> {
             raft,
             roster,
             learners,
+            is_just_restored,
             backend,
             files: files.wal,
             wal,
         })
+    }
+
+    /// Whether the WAL is exactly what etcd's snapshot restore wrote. Such a member has never voted or taken a write.
+    pub fn is_just_restored(&self) -> bool {
+        self.is_just_restored
     }
 
     /// Identifies the content of the backend: a partial copy of it can be continued while this stays the same.
@@ -239,6 +263,10 @@ impl<S: Source> Adoptee<S> {
         let mut batch = self.backend.trees.rest.clone();
         self.standing(Revision(1)).write(&mut batch);
         self.roster.clone().write(&mut batch);
+        // The quotas and limits of a rusd snapshot are stale once etcd has run.
+        if let (true, Some(record)) = (self.is_just_restored, &self.backend.trees.policies) {
+            batch.put(Tree::Auth.key(policy::RECORD), record.clone());
+        }
         let machine = machine_of(&batch).and_then(|mut machine| {
             machine.mark_learners(&self.learners)?;
             Ok(machine)
