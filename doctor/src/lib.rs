@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod checks;
+pub mod etcd_size;
 pub mod metrics;
 pub mod observed;
 pub mod report;

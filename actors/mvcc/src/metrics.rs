@@ -42,6 +42,8 @@ metrics! {
     );
     /// Live keys.
     KEYS: IntGauge = gauge("etcd_debugging_mvcc_keys_total", "Live keys.");
+    /// Records, history included.
+    RECORDS: IntGauge = gauge("rusd_mvcc_records", "Stored versions of keys, including deletions.");
     /// Current revision.
     REVISION: IntGauge = gauge("etcd_debugging_mvcc_current_revision", "The current revision.");
     /// Auth revision.
@@ -151,6 +153,7 @@ pub fn publish(view: &ReadView) {
     DB_SIZE.set(gauge(sizes.reported_bytes()));
     DB_SIZE_IN_USE.set(gauge(sizes.reported_bytes()));
     KEYS.set(gauge(sizes.keys));
+    RECORDS.set(gauge(sizes.records));
     REVISION.set(view.revision().0);
     COMPACTED.set(view.compacted_revision().0);
 }

@@ -1,8 +1,10 @@
-//! The patches of the etcd members, and whether rusd can adopt a member.
+//! The patches of the etcd members, whether rusd can adopt a member, and whether etcd could take one back.
 
 use super::{Findings, Groups};
+use crate::etcd_size::{self, RECORDS_METRIC};
 use crate::observed::{Cluster, Member};
 use crate::report::{Finding, Level};
+use crate::units::bytes;
 use rusd_proto::apply_mode::{ApplyMode, SUPPORTED};
 use rusd_proto::release::Release;
 use std::collections::BTreeSet;
@@ -52,6 +54,35 @@ pub fn patches(cluster: &Cluster, found: &mut Findings) {
 /// The patches that apply requests as this version does.
 fn range(version: &str) -> Option<String> {
     mode(version)?.releases(version.parse::<Release>().ok()?.minor)
+}
+
+/// Warns if the data of a rusd member would not fit its quota in etcd's format. Otherwise there is no finding.
+pub fn quota(cluster: &Cluster, found: &mut Findings) {
+    let excess = |member: &Member| {
+        let metrics = member.metrics().filter(|_| member.kind() == Some("rusd"))?;
+        // Release 2ff4538 exports only the number of live keys.
+        let records = metrics.value(RECORDS_METRIC);
+        let records = records.or_else(|| metrics.value("etcd_debugging_mvcc_keys_total"))?;
+        let size = u64::try_from(member.status()?.db_size).ok()?;
+        let size = etcd_size::estimate(size, records as u64);
+        let quota = member.quota()?;
+        (!etcd_size::fits(size, u64::try_from(quota).ok()?)).then_some((size, quota))
+    };
+    let Some((size, quota)) = cluster.members.iter().filter_map(excess).max() else {
+        return;
+    };
+    let message = format!(
+        "In etcd's format the data takes about {}, and the quota is {}. An etcd member with that quota would raise \
+         NOSPACE for the whole cluster.",
+        bytes(i64::try_from(size).unwrap_or(i64::MAX)),
+        bytes(quota)
+    );
+    let remedy = format!(
+        "Before you revert a member, add an etcd member or restore a snapshot to etcd, give etcd \
+         --quota-backend-bytes={} or more.",
+        etcd_size::quota_for(size)
+    );
+    found.add(Level::Warning, message, remedy);
 }
 
 /// Whether the member can be restarted with `--adopt-etcd-data` now, and why.

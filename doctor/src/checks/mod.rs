@@ -52,7 +52,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 14] = [
+const CHECKS: [(&str, Check); 15] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -63,6 +63,7 @@ const CHECKS: [(&str, Check); 14] = [
     ("patches", adoption::patches),
     ("settings", settings::differences),
     ("quota", resources::quota),
+    ("etcd-quota", adoption::quota),
     ("disk", resources::disk),
     ("network", resources::network),
     ("backup", backup::continuous),

@@ -107,6 +107,23 @@ fn expose(cluster: &mut Cluster, id: usize, any_origin: bool, any_host: bool) {
     });
 }
 
+/// Gives a member this much data, under a quota of 8 MiB.
+fn fill(cluster: &mut Cluster, bytes: i64, records: u64) {
+    let status = &mut probe(cluster, 2).status;
+    (status.db_size, status.db_size_quota) = (bytes, 8 << 20);
+    add_metric(cluster, 2, &format!("rusd_mvcc_records {records}"));
+}
+
+#[test]
+fn data_that_fits_the_quota_in_etcd_has_no_finding() {
+    for (bytes, records) in [(4096, 0), (4 << 20, 70_000), (6 << 20, 60)] {
+        let mut cluster = healthy(3);
+        fill(&mut cluster, bytes, records);
+        let findings = diagnose(&cluster).findings;
+        assert!(findings.iter().all(|it| it.check != "etcd-quota"));
+    }
+}
+
 fn restartable(cluster: &Cluster) -> String {
     let members = diagnose(cluster).members;
     members
@@ -143,6 +160,8 @@ const CASES: &[Case] = &[
     (|c| c.hashes = None, Unchecked, "data", "not compared", "yyy"),
     (|c| probe(c, 2).status.db_size = 80, Warning, "quota", "m2 uses 80%", "yyy"),
     (|c| probe(c, 2).status.db_size = i64::MAX, Blocker, "quota", "m2 uses", "yyy"),
+    (|c| fill(c, 6 << 20, 105_000), Warning, "etcd-quota", "the quota is 8", "yyy"),
+    (|c| fill(c, 4 << 20, 2_000), Warning, "etcd-quota", "NOSPACE", "yyy"),
     (|c| probe(c, 2).status.db_size_quota = 0, Unchecked, "quota", "m2", "yyy"),
     (|c| probe(c, 2).status.db_size_quota = -1, Warning, "settings", "none on m2", "yyy"),
     (|c| probe(c, 2).command_line = Ok(vec!["-max-txn-ops".into(), "9".into()]), Warning, "settings", "9 on m2", "yyy"),

@@ -3,6 +3,7 @@
 use crate::api::Api;
 use crate::api::maintenance::Maintenance;
 use prost::Message;
+use rusd_doctor::etcd_size::RECORDS_METRIC;
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::{
     Chain, Exposure, METRIC_PREFIXES, Probe, TLS_RELOAD_FAILING, checked_expiries,
@@ -88,7 +89,10 @@ impl Api {
         let collect = move || Facts {
             status,
             problem,
-            metrics: super::scrape(&[&METRIC_PREFIXES[..], &[TLS_RELOAD_FAILING]].concat()).0,
+            metrics: super::scrape(
+                &[&METRIC_PREFIXES[..], &[TLS_RELOAD_FAILING, RECORDS_METRIC]].concat(),
+            )
+            .0,
             command_line: setup.command_line,
             exposure: exposure.unwrap_or_default(),
             certificates: setup
