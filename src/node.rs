@@ -193,11 +193,10 @@ impl Node {
             (data_dir, engines),
         );
         let (api, joined) = api(requests, identity, graph, clock, peering.ask_leader.clone())?;
+        let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
+        data_dir.share();
         Ok(Self {
-            tuner: Tuner {
-                api: api.clone(),
-                compactor,
-            },
+            tuner,
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,

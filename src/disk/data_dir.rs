@@ -16,6 +16,7 @@
 use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, names};
 use super::plan::{Found, Part};
+use super::sharing::{Sharing, is_shared};
 use super::{adoption, migration};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Write};
@@ -28,6 +29,8 @@ const MODE: u32 = 0o700;
 /// Names of other people's files that a warning lists.
 const GUESTS_SHOWN_MAX: usize = 10;
 const FILE_MODE: u32 = 0o600;
+/// The permissions of users outside the group.
+const OTHERS: u32 = 0o007;
 
 /// Why a data directory cannot be served. Each says what to do.
 #[derive(Debug, Error)]
@@ -174,6 +177,8 @@ pub struct DataDir {
     pub store: PathBuf,
     /// Whether it holds nothing yet.
     pub is_new: bool,
+    /// It is dropped before the locks.
+    sharing: Option<Sharing>,
     _locks: Vec<HeldLock>,
 }
 
@@ -201,6 +206,7 @@ impl DataDir {
         migration::complete(&layout)?;
         let log = log_dir.map_or_else(|| layout.place(Part::Log), Path::to_owned);
         let store = layout.place(Part::Store);
+        let sharing = Sharing::begin(&layout);
         for dir in [&log, &store] {
             make_dir(dir)?;
             make_private(dir)?;
@@ -209,8 +215,14 @@ impl DataDir {
             log,
             store,
             is_new,
+            sharing: Some(sharing),
             _locks: vec![lock],
         })
+    }
+
+    /// Gives the files that were created since to the directory's group, if the directory is shared.
+    pub(crate) fn share(&self) {
+        self.sharing.iter().for_each(Sharing::renew);
     }
 
     /// A copy of a member's data that no other process knows of.
@@ -219,6 +231,7 @@ impl DataDir {
             log,
             store,
             is_new: false,
+            sharing: None,
             _locks: Vec::new(),
         }
     }
@@ -239,6 +252,7 @@ impl DataDir {
             log: layout.current(Part::Log, &found),
             store: layout.current(Part::Store, &found),
             is_new: false,
+            sharing: Some(Sharing::begin(layout)),
             _locks: locks,
         }))
     }
@@ -247,7 +261,7 @@ impl DataDir {
 pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
     if let Ok(metadata) = fs::metadata(path) {
         let mode = metadata.permissions().mode() & 0o777;
-        if mode != MODE {
+        if mode != MODE && !(is_shared(path) && mode & OTHERS == 0) {
             warn!(
                 path = %path.display(), mode = format!("{mode:o}"), expected = "700",
                 "directory is accessible to other users"
@@ -262,18 +276,32 @@ pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
         .map_err(|source| io_error("create the directory", path, source))
 }
 
-/// Takes a directory of ours, whoever made it, and what is in it away from everybody else.
+/// Takes a directory of ours and its files away from other users. A shared directory stays open to its group.
+///
+/// Only the owner can change a mode. What belongs to another user keeps its mode, as it does under etcd.
 pub(super) fn make_private(path: &Path) -> Result<(), DataDirError> {
     let failed = |source| io_error("make private", path, source);
-    fs::set_permissions(path, Permissions::from_mode(MODE)).map_err(failed)?;
+    let (dir_mode, file_mode) = match is_shared(path) {
+        true => (0o7777 & !OTHERS, 0o7777 & !OTHERS),
+        false => (MODE | 0o7000, FILE_MODE),
+    };
+    let restrict = |path: &Path, found: &fs::Metadata, allowed: u32| {
+        let mode = found.permissions().mode() & 0o7777;
+        if mode & !allowed == 0 {
+            return Ok(());
+        }
+        match fs::set_permissions(path, Permissions::from_mode(mode & allowed)) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            done => done.map_err(failed),
+        }
+    };
+    restrict(path, &fs::metadata(path).map_err(failed)?, dir_mode)?;
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let metadata = entry.metadata().map_err(failed)?;
-        let mode = metadata.permissions().mode() & 0o777;
         // Links and what lies behind them are not ours.
-        if metadata.is_file() && mode & !FILE_MODE != 0 {
-            let private = Permissions::from_mode(mode & FILE_MODE);
-            fs::set_permissions(entry.path(), private).map_err(failed)?;
+        if metadata.is_file() {
+            restrict(&entry.path(), &metadata, file_mode)?;
         }
     }
     Ok(())

@@ -16,12 +16,12 @@ use super::recovery::{self, Opened};
 use super::{DataDir, DataDirError, force, open_storage};
 use rusd_raft::LogConfig;
 use rusd_state::StateMachine;
-use rusd_storage::engine::{Engine, EngineDir, EngineOptions};
+use rusd_storage::engine::{Engine, EngineDir, EngineOptions, Replacement};
 use std::error::Error;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Deeper than the directories of any engine. It ends a loop of symbolic links.
 pub(super) const DEPTH_MAX: usize = 8;
@@ -33,17 +33,32 @@ pub struct Stopped {
     log: PathBuf,
     store: PathBuf,
     has_log: bool,
+    is_named_by_storage: bool,
+    damage: OnceLock<String>,
     _locks: Vec<HeldLock>,
 }
 
 impl Stopped {
-    /// Takes a data directory, which may also be given as its `member` or its `member/snap/db`. None if `path` is not
-    /// rusd's: a file, for example, or a directory of etcd.
+    /// Takes a data directory, which may also be given as its `member` or its `member/snap/db`, or a copy of that
+    /// storage directory under any name. None if `path` is not rusd's: a file, for example, or a directory of etcd.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Option<Self>, OfflineError> {
         if path.exists() && !path.is_dir() {
             return Ok(None);
         }
         let layout = layout_of(path, log_dir).map_err(OfflineError::at(path))?;
+        let is_named_by_storage = is_storage(path)?;
+        if is_named_by_storage && !layout::is_same(path, &layout.place(Part::Store)) {
+            let log = log_dir.unwrap_or(path).to_owned();
+            return Ok(Some(Self {
+                has_log: layout::has_log(&log)?,
+                log,
+                store: path.to_owned(),
+                root: path.to_owned(),
+                is_named_by_storage,
+                damage: OnceLock::new(),
+                _locks: Vec::new(),
+            }));
+        }
         let mut locks = Vec::new();
         for dir in [&layout.root, &layout.member] {
             locks.extend(lock_shared(&dir.join(LOCK_FILE), &layout.root)?);
@@ -61,6 +76,8 @@ impl Stopped {
             log,
             store: layout.current(Part::Store, &found),
             root: layout.root,
+            is_named_by_storage,
+            damage: OnceLock::new(),
             _locks: locks,
         }))
     }
@@ -73,6 +90,16 @@ impl Stopped {
     /// Whether the log is there. Without it only the storage is read, which may lack acknowledged writes.
     pub fn has_log(&self) -> bool {
         self.has_log
+    }
+
+    /// Whether the path was that of the storage directory, which scripts for etcd take for a file.
+    pub fn is_named_by_storage(&self) -> bool {
+        self.is_named_by_storage
+    }
+
+    /// What is wrong with the storage, if a read without the log has fallen back to its checkpoint.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.get().map(String::as_str)
     }
 
     /// Ignores the log, which may be damaged.
@@ -88,15 +115,29 @@ impl Stopped {
             copy_tree(&self.log, &copy.log, DEPTH_MAX)?;
         }
         copy_tree(&self.store, &copy.store, DEPTH_MAX)?;
-        let machine = recover(&copy, self.has_log).map_err(|error| {
-            // The copy is gone by the time that the message is read.
-            let mut text = error.to_string();
+        // The copy is gone by the time that a message is read.
+        let of_original = |mut text: String| {
             for (copy, original) in [(&copy.log, &self.log), (&copy.store, &self.store)] {
                 text = text.replace(&*copy.to_string_lossy(), &original.to_string_lossy());
             }
-            OfflineError::Io(self.root.clone(), io::Error::other(text))
-        })?;
+            text
+        };
+        let failed = |text| OfflineError::Io(self.root.clone(), io::Error::other(text));
+        let recovered = match self.has_log {
+            true => recover(&copy).map(|machine| (machine, None)),
+            false => recover_without_log(&copy.store),
+        };
+        let (machine, damage) =
+            recovered.map_err(|error| failed(of_original(error.to_string())))?;
+        if let Some(damage) = damage {
+            self.damage.get_or_init(|| of_original(damage));
+        }
         match machine.applied().0.0 {
+            0 if !self.has_log => Err(failed(
+                "the storage is empty: the member had not flushed it yet. Read the whole data directory with its log, \
+                 or save a snapshot with `etcdctl snapshot save`"
+                    .to_owned(),
+            )),
             0 => Err(OfflineError::NoData(self.root.clone())),
             _ => Ok(machine),
         }
@@ -110,6 +151,14 @@ impl Stopped {
     ) -> Result<StateMachine, OfflineError> {
         copy_state(self.read(scratch)?, engine, &|| Ok(()))
     }
+}
+
+/// Whether a directory is a storage directory, and not one that contains one.
+fn is_storage(path: &Path) -> Result<bool, OfflineError> {
+    let is_above = ["member", "snap", "store"]
+        .iter()
+        .any(|name| path.join(name).is_dir());
+    Ok(!is_above && EngineDir::holds_anything(path)?)
 }
 
 /// The data directory that `path` is, or is a part of. Scripts rename `member`, so its `FORMAT` identifies it.
@@ -165,11 +214,31 @@ pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), Offl
     Ok(())
 }
 
-fn recover(copy: &DataDir, has_log: bool) -> Result<StateMachine, Box<dyn Error>> {
-    let options = EngineOptions::new(EngineDir::kind_of(&copy.store)?.unwrap_or_default());
-    if !has_log {
-        return Ok(recovery::open_live(&copy.store, &options)??.machine);
+/// Reads the live engine, or else the checkpoint. In that case it also returns what is wrong with the engine.
+fn recover_without_log(store: &Path) -> Result<(StateMachine, Option<String>), Box<dyn Error>> {
+    let options = EngineOptions::new(EngineDir::kind_of(store)?.unwrap_or_default());
+    let damage = match recovery::open_live(store, &options)? {
+        Ok(opened) => return Ok((opened.machine, None)),
+        Err(damage) => damage,
+    };
+    let from_checkpoint = || -> Result<StateMachine, Box<dyn Error>> {
+        let checkpoint = EngineDir::checkpoint_of(store)?.ok_or("there is none")?;
+        let replacement = Replacement::begin(store, &options, Some(&checkpoint))?;
+        Ok(recovery::read(replacement.engine())??)
+    };
+    match from_checkpoint() {
+        Ok(machine) => Ok((machine, Some(damage))),
+        Err(reason) => Err(format!(
+            "the storage is damaged, or was written while it was copied ({damage}). No checkpoint can replace it: \
+             {reason}. Use another copy, or one with the Raft log. Save the data of a running member with `etcdctl \
+             snapshot save`"
+        )
+        .into()),
     }
+}
+
+fn recover(copy: &DataDir) -> Result<StateMachine, Box<dyn Error>> {
+    let options = EngineOptions::new(EngineDir::kind_of(&copy.store)?.unwrap_or_default());
     let mut log = super::log::open_with(LogConfig::new(&copy.log), copy)?;
     let Opened { mut machine, .. } = open_storage(copy, options, &mut log, true)?;
     let (applied, begins_after) = (machine.applied().0.0, log.truncated().index);

@@ -15,7 +15,8 @@ pub(crate) async fn adopt(
     parts: &NodeParts,
     connector: &Connector,
 ) -> Result<DataDir, DataDirError> {
-    let settings = Settings::new(parts.disk.clone(), parts.actors.raft.catch_up_entries);
+    let (name, disk) = (parts.bootstrap.name.clone(), parts.disk.clone());
+    let settings = Settings::new(name, disk, parts.actors.raft.catch_up_entries);
     let path = etcd.path().to_owned();
     let checked = on_thread(&path, move || etcd.check(settings)).await?;
     let (others, cluster_version) = (checked.others(), checked.cluster_version());

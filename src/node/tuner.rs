@@ -5,20 +5,34 @@ use crate::api::Api;
 use crate::config::Config;
 use rusd_compactor::CompactorConfig;
 use rusd_messages::Port;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The parts of a member whose settings can change.
 #[derive(Clone)]
 pub(crate) struct Tuner {
-    pub(super) api: Arc<Api>,
-    pub(super) compactor: Port<CompactorConfig>,
+    api: Arc<Api>,
+    compactor: Port<CompactorConfig>,
+    /// The storage directory.
+    store: PathBuf,
 }
 
 impl Tuner {
+    /// Records the quota with which the member has started.
+    pub(super) fn start(api: Arc<Api>, compactor: Port<CompactorConfig>, store: PathBuf) -> Self {
+        crate::disk::quota::record(&store, api.context().limits.tunable.load().quota_bytes);
+        Self {
+            api,
+            compactor,
+            store,
+        }
+    }
+
     /// Takes over what can change of a configuration.
     pub(crate) fn tune(&self, config: &Config) {
         let tunable = parts::tunable(&config.limits);
         crate::process_metrics::show_quota(tunable.quota_bytes);
+        crate::disk::quota::record(&self.store, tunable.quota_bytes);
         self.api.context().limits.tunable.store(Arc::new(tunable));
         let compaction = parts::compactor_config(config.compaction.clone());
         if let Err(error) = self.compactor.tell(compaction) {

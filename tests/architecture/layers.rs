@@ -382,6 +382,7 @@ const ROOMS: &[Room] = &[
             "serde",
             "serde_json",
             "rcgen",
+            "rustix",
             "rustls",
             "saphyr-parser",
             "socket2",

@@ -130,7 +130,7 @@ pub fn source(help: &'static str) -> [Arg; 4] {
         ),
         switch(
             "skip-hash-check",
-            "Accept a file whose SHA-256 is missing or wrong",
+            "Accept a file whose SHA-256 is missing or wrong, or a copy of member/snap/db",
         ),
     ]
 }
@@ -212,6 +212,11 @@ fn revert() -> Command {
             data_dir(),
             wal_dir(),
             target.value_parser(["3.5", "3.6", "3.7"]),
+            flag(
+                "quota-backend-bytes",
+                "The quota that etcd will run with [default: the member's last quota]",
+            )
+            .value_parser(parse_int),
         ])
 }
 

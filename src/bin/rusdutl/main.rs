@@ -10,6 +10,7 @@ mod cli;
 mod directory;
 mod events;
 mod output;
+mod quota;
 mod revert;
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)] // It defines a function of the C library.

@@ -2,6 +2,7 @@
 
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
+use crate::quota::Need;
 use crate::source::{HashCheck, Source, at};
 use crate::{Result, events};
 use rusd::config::InitialCluster;
@@ -62,7 +63,7 @@ fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
 pub fn restore(args: Args<'_>) -> Result {
     let cluster = NewCluster::of(args)?;
     let source = Source::open(args, HashCheck::Required)?;
-    if source.is_directory() && !cluster.is_single() {
+    if source.is_of_one_member() && !cluster.is_single() {
         return Err("all members must start with the same data, and the directories of two members may differ: make a \
             snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
@@ -210,6 +211,7 @@ impl SnapshotFile {
         let file = file.persist_noclobber(path).map_err(at(path))?;
         let bytes = file.metadata()?.len();
         File::open(dir)?.sync_all().map_err(at(dir))?;
+        events::info(&Need::of(bytes, machine.sizes()).advice(), &[]);
         let said = format!("saved {keys} keys to {} ({})", path.display(), size(bytes));
         let fields = [Field::new(KEYS, keys), Field::bytes(SIZE, bytes)];
         print(args, &fields, Some(said))

@@ -4,11 +4,12 @@ use crate::Result;
 use crate::cli::Args;
 use crate::output::with_progress;
 use rusd::disk::{OfflineError, Stopped};
+use rusd_backup::adoption::{PairError, check_pair};
 use rusd_backup::wal::Tail;
 use rusd_backup::{BackupError, Image, Progress, Status, digests};
 use rusd_state::StateMachine;
-use rusd_storage::MvccOptions;
 use rusd_storage::engine::{self, Engine, EngineKind, EngineOptions};
+use rusd_storage::{MvccOptions, ReadAt};
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -50,28 +51,41 @@ impl<'a> Source<'a> {
             return Ok(Self::Etcd(Backend::open(args, check)?));
         };
         if without_log {
-            eprintln!("Warning: reading only the storage, which may lack the last writes");
+            warn_of_missing_log();
             return Ok(Self::Rusd(stopped.without_log()));
         }
-        if !stopped.has_log() {
-            let missing = at(stopped.log_dir())(
-                "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, give \
-                 --without-log",
-            );
-            // Commands that make a backup need all of the data.
-            if check == HashCheck::Required || args.path("source-wal-dir").is_some() {
-                return Err(missing.into());
-            }
-            eprintln!(
-                "Warning: {missing}. Reading only the storage, which may lack the last writes"
-            );
+        if stopped.has_log() {
+            return Ok(Self::Rusd(stopped));
         }
+        let missing = at(stopped.log_dir())(
+            "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, give \
+             --without-log",
+        );
+        // Commands that make a backup need all of the data.
+        let needs_all = check == HashCheck::Required;
+        if args.path("source-wal-dir").is_some() || needs_all && !stopped.is_named_by_storage() {
+            return Err(missing.into());
+        }
+        if needs_all && !args.is_set("skip-hash-check") {
+            // It begins with etcdutl's words.
+            return Err(format!(
+                "snapshot missing hash but --skip-hash-check=false: {} is a member's storage without its Raft log, and \
+                 may lack the last writes. Pass --skip-hash-check to accept that, or give the log as --source-wal-dir",
+                path.display()
+            )
+            .into());
+        }
+        if !stopped.is_named_by_storage() {
+            eprintln!("Warning: {missing}");
+        }
+        warn_of_missing_log();
         Ok(Self::Rusd(stopped))
     }
 
-    pub fn is_directory(&self) -> bool {
+    /// Whether it is a member's directory with its log. A copy of the storage alone is passed around like a snapshot.
+    pub fn is_of_one_member(&self) -> bool {
         match self {
-            Self::Rusd(_) => true,
+            Self::Rusd(stopped) => stopped.has_log() || !stopped.is_named_by_storage(),
             Self::Etcd(backend) => backend.wal.is_some(),
         }
     }
@@ -81,9 +95,10 @@ impl<'a> Source<'a> {
         match self {
             Self::Rusd(stopped) => {
                 let dir = scratch_dir(scratch)?;
-                Ok(with_progress("reading", None, |_| {
-                    stopped.load(&engine, dir.path())
-                })?)
+                let machine =
+                    with_progress("reading", None, |_| stopped.load(&engine, dir.path()))?;
+                warn_of_checkpoint(stopped, &machine);
+                Ok(machine)
             }
             Self::Etcd(backend) => backend.load(engine),
         }
@@ -97,7 +112,11 @@ impl<'a> Source<'a> {
     ) -> Result<T> {
         let dir = scratch_dir(scratch)?;
         let machine = match self {
-            Self::Rusd(stopped) => with_progress("reading", None, |_| stopped.read(dir.path()))?,
+            Self::Rusd(stopped) => {
+                let machine = with_progress("reading", None, |_| stopped.read(dir.path()))?;
+                warn_of_checkpoint(stopped, &machine);
+                machine
+            }
             Self::Etcd(backend) => backend.load(engine::open(
                 dir.path(),
                 &EngineOptions::new(EngineKind::FOR_NEW_DATA),
@@ -105,6 +124,48 @@ impl<'a> Source<'a> {
         };
         work(&machine)
     }
+}
+
+fn warn_of_missing_log() {
+    eprintln!(
+        "Warning: reading only the storage, which may lack the last writes. Unless the member was stopped cleanly \
+         first, those are the acknowledged writes of its last --engine-persist-interval (5s by default) and of a flush \
+         that was under way. A follower also lacks what it had not received"
+    );
+}
+
+fn warn_of_checkpoint(stopped: &Stopped, machine: &StateMachine) {
+    if let Some(damage) = stopped.damage() {
+        eprintln!(
+            "Warning: the storage is damaged, or was written while it was copied ({damage}). Its checkpoint is read \
+             instead, which ends at revision {}. All later writes are missing, and a checkpoint can be as old as \
+             --checkpoint-interval (24h by default)",
+            machine.views().peek().revision().0
+        );
+    }
+}
+
+/// The WAL files in a directory and their paths, oldest first.
+fn open_wal(dir: &Path) -> Result<Vec<(String, File)>> {
+    let elsewhere = |reason: &dyn Display| {
+        at(dir)(format!(
+            "{reason}: if etcd had a --wal-dir, give --source-wal-dir"
+        ))
+    };
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir).map_err(|error| elsewhere(&error))? {
+        paths.push(entry.map_err(at(dir))?.path());
+    }
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
+    paths.sort();
+    if paths.is_empty() {
+        return Err(elsewhere(&"it has no log").into());
+    }
+    let open = |path: PathBuf| {
+        let file = File::open(&path).map_err(at(&path))?;
+        Ok((path.display().to_string(), file))
+    };
+    paths.into_iter().map(open).collect()
 }
 
 fn scratch_dir(below: &Path) -> Result<TempDir> {
@@ -170,12 +231,42 @@ impl<'a> Backend<'a> {
 
     /// Fills an empty engine.
     fn load(&self, engine: Arc<dyn Engine>) -> Result<StateMachine> {
+        let files = self.wal.as_deref().map(|wal| self.open_own_wal(wal));
+        let files = files.transpose()?;
         let mut machine =
             self.read(|image, progress| image.load(engine, MvccOptions::default(), progress))?;
-        if let Some(wal) = &self.wal {
-            with_progress("replaying", None, |_| self.replay(wal, &mut machine))?;
+        if let Some((wal, files)) = self.wal.as_deref().zip(files) {
+            let entries = with_progress("replaying", None, |_| replay(&files, &mut machine));
+            let entries = entries.map_err(at(self.path))?;
+            eprintln!("replayed {entries} entries of {}", wal.display());
         }
         Ok(machine)
+    }
+
+    /// Opens the WAL in `dir`, and refuses that of another cluster or member.
+    fn open_own_wal(&self, dir: &Path) -> Result<Vec<(String, File)>> {
+        let files = open_wal(dir)?;
+        let remedy =
+            "Give the --wal-dir that etcd had with this data directory as --source-wal-dir";
+        let ids = check_pair(&self.image, &files).map_err(|error| match error {
+            PairError::Foreign(_) => format!(
+                "{error}. {remedy}. To import without a log, restore member/snap/db with --skip-hash-check"
+            ),
+            error => error.to_string(),
+        });
+        let (_, member) = ids.map_err(at(self.path))?;
+        // The backends of one cluster's members are alike. Only a second WAL can tell whose this one is.
+        let default = self.path.join("member/wal");
+        let other = (dir != default).then(|| open_wal(&default).ok()).flatten();
+        match other.and_then(|other| check_pair(&self.image, &other).ok()) {
+            Some((_, own)) if own != member => Err(at(self.path)(format!(
+                "it has the write-ahead log of member {own}, and {} has that of member {member}. {remedy}, or omit \
+                 that flag",
+                dir.display()
+            ))
+            .into()),
+            _ => Ok(files),
+        }
     }
 
     /// The checksum is verified beside the work, and has the first word: it tells best what has happened to a file.
@@ -218,28 +309,16 @@ impl<'a> Backend<'a> {
             Err(error) => Err(explain(error)),
         }
     }
+}
 
-    fn replay(&self, wal: &Path, machine: &mut StateMachine) -> Result {
-        let elsewhere = |reason: &dyn Display| {
-            at(wal)(format!(
-                "{reason}: if etcd had a --wal-dir, give --source-wal-dir"
-            ))
-        };
-        let mut files = Vec::new();
-        for entry in fs::read_dir(wal).map_err(|error| elsewhere(&error))? {
-            files.push(entry.map_err(at(wal))?.path());
-        }
-        files.retain(|file| file.extension().is_some_and(|extension| extension == "wal"));
-        files.sort();
-        let last = files.last().ok_or_else(|| elsewhere(&"it has no log"))?;
-        let mut tail = Tail::behind(machine);
-        for path in &files {
-            let file = File::open(path).map_err(at(path))?;
-            tail.read(&path.to_string_lossy(), &file, path == last)
-                .map_err(at(self.path))?;
-        }
-        let entries = tail.replay(machine).map_err(at(self.path))?;
-        eprintln!("replayed {entries} entries of {}", wal.display());
-        Ok(())
+/// Applies the entries that the backend lacks, and returns their number.
+fn replay(
+    files: &[(String, File)],
+    machine: &mut StateMachine,
+) -> std::result::Result<usize, BackupError> {
+    let mut tail = Tail::behind(machine);
+    for ((name, file), number) in files.iter().zip(1..) {
+        tail.read(name, file, number == files.len())?;
     }
+    tail.replay(machine)
 }

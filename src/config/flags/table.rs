@@ -243,7 +243,7 @@ pub(super) const TABLE: &[Flag] = sections! {
     Rusd {
         "adopt-etcd-data", Bool, "false", Works,
             "If the data directory is that of a stopped etcd member, convert it and continue as the same member. No \
-             effect on any other directory.";
+             effect on any other directory. One that etcd's snapshot restore has just made is converted without it.";
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
             "Storage engine. store has bounded memory use and compresses data. redb is also bounded. sled keeps the \
              working set in memory. auto: the engine that created the data directory, or store for a new one.";

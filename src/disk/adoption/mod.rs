@@ -8,6 +8,8 @@
 //! ```
 
 mod plan;
+mod ready;
+mod restored;
 mod stage;
 mod switch;
 #[cfg(test)]
@@ -19,6 +21,7 @@ use super::data_dir::{DataDir, DataDirError, io_error, lock, make_private};
 use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, Layout, has_etcd_log, is_same};
 use super::plan::Part;
+use super::sharing::{is_shared, share};
 use crate::peer::Survey;
 use crate::process::has_record_lock;
 use plan::{Operation, Places};
@@ -41,6 +44,8 @@ type Failure = Box<dyn std::error::Error>;
 
 /// What is configured about an adoption.
 pub(crate) struct Settings {
+    /// `--name`.
+    name: String,
     disk: super::Settings,
     catch_up_entries: u64,
     part: Duration,
@@ -48,12 +53,37 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The log keeps `catch_up_entries` applied entries for lagging followers.
-    pub(crate) fn new(disk: super::Settings, catch_up_entries: u64) -> Self {
+    pub(crate) fn new(name: String, disk: super::Settings, catch_up_entries: u64) -> Self {
         Self {
+            name,
             disk,
             catch_up_entries,
             part: PART,
         }
+    }
+
+    /// Refuses the WAL of another member of the same cluster. The backends of all members are alike, so only the flags
+    /// can tell. A member may have changed its name or its URLs, but not to those of another member.
+    fn check_member(&self, adoptee: &Adoptee<File>, wal_dir: &Path) -> Result<(), Failure> {
+        let urls = self.disk.cluster.advertise_peer_urls.to_strings();
+        let likeness = |member: &Member| {
+            let has_url = member.peer_ur_ls.iter().any(|url| urls.contains(url));
+            u8::from(member.name == self.name) + u8::from(has_url)
+        };
+        let (members, logged) = (&adoptee.roster.members, adoptee.raft.member);
+        let own = members.iter().find(|member| member.id == logged.0);
+        let own = own.map_or(0, likeness);
+        let Some(other) = members.iter().find(|member| likeness(member) > own) else {
+            return Ok(());
+        };
+        Err(format!(
+            "the write-ahead log in {} belongs to member {logged}, but --name and --initial-advertise-peer-urls are \
+             those of member {:x} ({:?}). Give the --wal-dir and the flags that etcd had with this data directory",
+            wal_dir.display(),
+            other.id,
+            other.name
+        )
+        .into())
     }
 }
 
@@ -64,20 +94,29 @@ pub(crate) enum Locked {
 }
 
 impl Locked {
-    /// Opens a data directory. One of etcd is refused unless `adopts` is set.
+    /// Opens a data directory. One of etcd is refused unless `adopts` is set, or a restore has just made it.
     pub(crate) fn open(
         path: &Path,
         log_dir: Option<&Path>,
         adopts: bool,
     ) -> Result<Self, DataDirError> {
-        match DataDir::open(path, log_dir) {
-            Err(DataDirError::GoEtcd { .. }) if adopts => {
-                let layout = Layout::new(path, log_dir);
-                let backend = lock_backend(&layout)?;
-                Ok(Self::Etcd(EtcdDir { layout, backend }))
-            }
-            opened => opened.map(Self::Rusd),
+        let refusal = match DataDir::open(path, log_dir) {
+            Err(refusal @ DataDirError::GoEtcd { .. }) => refusal,
+            opened => return opened.map(Self::Rusd),
+        };
+        let layout = Layout::new(path, log_dir);
+        if !adopts && !restored::has_only_its_files(&layout) {
+            return Err(refusal);
         }
+        let backend = lock_backend(&layout)?;
+        let etcd = EtcdDir { layout, backend };
+        if !adopts {
+            if !etcd.is_just_restored() {
+                return Err(refusal);
+            }
+            info!(path = %path.display(), "found a directory that etcd's snapshot restore has just made");
+        }
+        Ok(Self::Etcd(etcd))
     }
 }
 
@@ -147,6 +186,18 @@ impl EtcdDir {
             )
             .into());
         }
+        let adoptee = self.read_member(places, settings.catch_up_entries)?;
+        settings.check_member(&adoptee, &places.wal)?;
+        let learners = adoptee.state()?.members().learners();
+        settings.disk.cluster.check_learners(learners)?;
+        Ok((adoptee, wal_checksum))
+    }
+
+    fn read_member(
+        &self,
+        places: &Places,
+        catch_up_entries: u64,
+    ) -> Result<Adoptee<File>, Failure> {
         let mut wal = Vec::new();
         for name in wal_names(places)? {
             let path = places.wal.join(name);
@@ -162,10 +213,7 @@ impl EtcdDir {
             wal,
             open_snap: &|name| File::open(places.snap.join(name)),
         };
-        let adoptee = Adoptee::read(files, settings.catch_up_entries)?;
-        let learners = adoptee.state()?.members().learners();
-        settings.disk.cluster.check_learners(learners)?;
-        Ok((adoptee, wal_checksum))
+        Ok(Adoptee::read(files, catch_up_entries)?)
     }
 }
 
@@ -213,7 +261,7 @@ impl Checked {
         make_private(&self.places.wal)?;
         let owner = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.uid());
         let (etcd_uid, rusd_uid) = (owner(&self.places.db()), owner(&self.places.staging()));
-        if etcd_uid != rusd_uid {
+        if etcd_uid != rusd_uid && !is_shared(&self.layout.member) {
             warn!(
                 etcd_uid,
                 rusd_uid,
@@ -221,7 +269,10 @@ impl Checked {
                  as etcd's user"
             );
         }
-        lock(&self.layout.member, &self.layout.root)
+        let lock = lock(&self.layout.member, &self.layout.root)?;
+        // Another user of the group may have to finish the adoption.
+        share(&self.layout);
+        Ok(lock)
     }
 }
 
@@ -234,10 +285,15 @@ fn places(layout: &Layout) -> Places {
     }
 }
 
-/// etcd's WAL files, oldest first.
+/// etcd's WAL files, oldest first. etcd ignores a file whose name is not two hexadecimal numbers.
 fn wal_names(places: &Places) -> Result<Vec<String>, DataDirError> {
     let mut names = switch::files(&places.wal)?;
-    names.retain(|name| name.ends_with(".wal"));
+    let is_hex = |text: &str| u64::from_str_radix(text, 16).is_ok();
+    let is_wal = |name: &String| {
+        let numbers = name.strip_suffix(".wal").and_then(|it| it.split_once('-'));
+        numbers.is_some_and(|(number, index)| is_hex(number) && is_hex(index))
+    };
+    names.retain(is_wal);
     Ok(names)
 }
 

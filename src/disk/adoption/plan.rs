@@ -20,7 +20,7 @@
 use std::path::{Path, PathBuf};
 
 const KEPT_PREFIX: &str = "etcd-kept-";
-const STAGING: &str = "adopting";
+pub(super) const STAGING: &str = "adopting";
 
 /// The content of the file `member` in a kept directory. Its name keeps etcd from using that as a data directory.
 const KEPT_NOTE: &str = "\
@@ -161,10 +161,15 @@ pub(super) fn clean(places: &Places) -> Vec<Operation> {
     ]
 }
 
+/// The number in the name of a kept directory.
+pub(super) fn kept_number(name: &str) -> Option<u32> {
+    name.strip_prefix(KEPT_PREFIX)?.parse().ok()
+}
+
 /// A name for the kept directories that no earlier adoption has used.
 pub(super) fn kept_name(existing: &[String]) -> String {
-    let number = |name: &String| name.strip_prefix(KEPT_PREFIX)?.parse::<u32>().ok();
-    let highest = existing.iter().filter_map(number).max().unwrap_or(0);
+    let numbers = existing.iter().filter_map(|name| kept_number(name));
+    let highest = numbers.max().unwrap_or(0);
     format!("{KEPT_PREFIX}{}", u64::from(highest) + 1)
 }
 

@@ -5,14 +5,16 @@
 //!   snap/adopting/db/        the storage
 //!   snap/adopting/PARTIAL    which backend db/ is a durable, partial copy of
 //!   snap/adopting/READY      both are complete: the name etcd-kept-N, and a checksum of etcd's newest WAL file
+//!   snap/adopting/READY.copy the same; each copy ends with its own checksum
 //! ```
 
 use super::plan::{self, Operation};
+use super::ready::Ready;
 use super::switch::{self, perform};
 use super::{Checked, Failure};
+use crate::disk::incarnation;
 use crate::peer::Survey;
 use rusd_backup::adoption::RaftState;
-use rusd_proto::Incarnation;
 use rusd_proto::ids::{Index, Term};
 use rusd_proto::raftpb::EntryType;
 use rusd_raft::log::{Imported, Truncated, Vote};
@@ -25,8 +27,6 @@ use std::time::Instant;
 use tracing::{info, warn};
 
 const PARTIAL: &str = "PARTIAL";
-/// In `member/`: the member's last incarnation before `rusdutl revert`.
-const INCARNATION: &str = "INCARNATION";
 
 impl Checked {
     /// Fills both staging directories. A copy of the keys that an earlier process began is continued.
@@ -44,7 +44,7 @@ impl Checked {
         let closed = engine.close();
         staged?;
         closed?;
-        Ok(switch::mark_ready(&self.places, &self.wal_checksum)?)
+        Ok(Ready::mark(&self.places, &self.wal_checksum)?)
     }
 
     /// The unapplied entries. Those that cannot be read are refused when the log is written.
@@ -136,8 +136,7 @@ impl Checked {
             applied,
             last_index: _,
         } = self.adoptee.raft;
-        let reverted = fs::read_to_string(self.places.member.join(INCARNATION)).ok();
-        let reverted = reverted.and_then(|text| text.trim().parse::<Incarnation>().ok());
+        let reverted = incarnation::read(&self.places.member);
         let imported = Imported {
             identity: Identity { cluster, member },
             vote: Vote {

@@ -1,6 +1,7 @@
 //! Performs the operations of [`plan`](super::plan), from the commit point on.
 
 use super::plan::{self, Operation, Places, Unmoved};
+use super::ready::Ready;
 use super::{lock_backend, places, wal_names};
 use crate::disk::data_dir::{DataDirError, io_error, lock};
 use crate::disk::layout::{FORMAT, FORMAT_FILE, Layout, names};
@@ -12,9 +13,6 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use tracing::info;
-
-/// In `snap/adopting`, once the staged data is complete: the name of the kept directories, then the WAL's checksum.
-const READY: &str = "READY";
 
 /// Whether an adoption has passed its commit point and is unfinished.
 pub(in crate::disk) fn is_committed(layout: &Layout) -> bool {
@@ -56,17 +54,10 @@ pub(super) fn wal_checksum(places: &Places) -> Result<Option<String>, DataDirErr
     Ok(Some(format!("{name} {crc:08x}")))
 }
 
-/// Records that the staged data is complete, and was made from a WAL with this checksum.
-pub(super) fn mark_ready(places: &Places, wal_checksum: &str) -> Result<(), DataDirError> {
-    let kept = plan::kept_name(&[names(&places.snap)?, names(&places.wal)?].concat());
-    let text = format!("{kept}\n{wal_checksum}\n");
-    write(&places.staging(), READY, &text)
-}
-
 /// Commits the adoption unless it is committed, and finishes it. The caller holds the locks.
 pub(super) fn finish(layout: &Layout) -> Result<(), DataDirError> {
     let places = places(layout);
-    let kept = read_ready(&places).map(|(kept, _)| kept);
+    let kept = Ready::read(&places).map(|ready| ready.kept);
     remainder(layout)?.iter().try_for_each(perform)?;
     let kept = kept.unwrap_or_else(|| "etcd-kept-*".to_owned());
     let [snap, wal] = [&places.snap, &places.wal].map(|dir| {
@@ -81,12 +72,6 @@ pub(super) fn finish(layout: &Layout) -> Result<(), DataDirError> {
     Ok(())
 }
 
-fn read_ready(places: &Places) -> Option<(String, String)> {
-    let text = fs::read_to_string(places.staging().join(READY)).ok()?;
-    let (kept, wal_checksum) = text.trim_end().split_once('\n')?;
-    Some((kept.to_owned(), wal_checksum.to_owned()))
-}
-
 /// The operations that are left.
 pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError> {
     let places = places(layout);
@@ -99,8 +84,8 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
     };
     let (staging, staged_log) = (places.staging(), places.staged_log());
     let has_staged_store = places.staged_store().is_dir();
-    let ready = read_ready(&places).filter(|_| has_staged_store || places.db().is_dir());
-    let Some((kept, staged_from)) = ready else {
+    let ready = Ready::read(&places).filter(|_| has_staged_store || places.db().is_dir());
+    let Some(ready) = ready else {
         return Err(unfinished(format!(
             "{} is incomplete, and etcd's backend is gone or blocked. Put the missing files back; or, to start \
              without data, delete {}",
@@ -115,7 +100,7 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
         )));
     }
     // An etcd that was waiting for the lock on its backend is past the guard, and goes on if rusd is killed.
-    if wal_checksum(&places)?.is_some_and(|now| now != staged_from) {
+    if wal_checksum(&places)?.is_some_and(|now| now != ready.wal_checksum) {
         return Err(unfinished(format!(
             "etcd has written to its WAL since the conversion. Stop etcd, remove {} if it exists, and start with \
              --adopt-etcd-data again",
@@ -123,7 +108,7 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
         )));
     }
     let unmoved = Unmoved {
-        kept,
+        kept: ready.kept,
         wal: files(&places.wal)?,
         snap: files(&places.snap)?,
         staged_log: files(&staged_log)?,

@@ -13,22 +13,22 @@ use super::data_dir::{in_use, io_error};
 use super::held_lock::HeldLock;
 use super::layout::{self, FORMAT_FILE, LOCK_FILE, Layout, REVERTING};
 use super::plan::{Part, Top};
+use super::sharing::{is_shared, share};
 use super::stopped::{DEPTH_MAX, copy_tree};
-use super::{DataDir, DataDirError, OfflineError};
+use super::{DataDir, DataDirError, OfflineError, incarnation, quota};
 use member::{Member, damaged};
 use plan::{DB, Dir, Found, REVERTED, STAGED, Step};
 use rusd_backup::wal::{SEGMENT_BYTES, WalWriter, snap_file};
 use rusd_backup::{Export, Progress, snapshot_of};
 use rusd_proto::release::Release;
 use rusd_raft::Identity;
+use rusd_storage::mvcc::Sizes;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The file in `member/` with the member's newest incarnation. Peers expect a higher one after an adoption.
-const INCARNATION_FILE: &str = "INCARNATION";
 /// The directory in `member/snap/` that holds the copy.
 const SCRATCH: &str = "scratch.staged";
 
@@ -46,6 +46,7 @@ pub struct Checked {
     export: Export,
     /// The first piece of the backend.
     head: bytes::Bytes,
+    tail_bytes: u64,
     /// The etcd releases to start on it, such as `3.6.0 to 3.6.8`.
     pub releases: String,
 }
@@ -60,6 +61,16 @@ impl Checked {
     /// The size of etcd's backend.
     pub fn backend_bytes(&self) -> u64 {
         self.export.total_bytes().unwrap_or_default()
+    }
+
+    /// The size of the entries that etcd has yet to apply.
+    pub fn tail_bytes(&self) -> u64 {
+        self.tail_bytes
+    }
+
+    /// The sizes of the data as rusd counts them.
+    pub fn sizes(&self) -> Sizes {
+        self.member.machine.sizes()
     }
 }
 
@@ -102,6 +113,11 @@ impl Revert {
         matches!(self.layout.inspect(), Err(DataDirError::Reverting { .. }))
     }
 
+    /// The `--quota-backend-bytes` with which the member last ran, if it has recorded that.
+    pub fn quota(&self) -> Option<i64> {
+        quota::read(&self.layout.place(Part::Store))
+    }
+
     /// Checks the space, the integrity of the data, and that etcd `target` can take it over.
     pub fn check(&self, target: Option<Release>) -> Result<Checked, RevertError> {
         let (store, log) = (self.layout.place(Part::Store), self.dir(Dir::Log));
@@ -131,18 +147,20 @@ impl Revert {
         let mut export = Export::new(snapshot_of(&member.machine)?)?;
         // The first pass reads every record and yields only the head, which has the size.
         let head = export.find(|piece| !piece.as_ref().is_ok_and(|piece| piece.is_empty()));
+        let mut tail_bytes = 0;
+        member.each_in_tail(|entry| {
+            tail_bytes += entry.data.len() as u64;
+            Ok(())
+        })?;
         let checked = Checked {
             head: head.transpose()?.unwrap_or_default(),
+            tail_bytes,
             member,
             export,
             releases,
         };
         // etcd allocates two WAL files when it starts.
-        let mut wal_bytes = 2 * SEGMENT_BYTES;
-        checked.member.each_in_tail(|entry| {
-            wal_bytes += entry.data.len() as u64;
-            Ok(())
-        })?;
+        let wal_bytes = 2 * SEGMENT_BYTES + tail_bytes;
         let is_shared = device(&log.join(".")) == device(&self.dir(Dir::Snap).join("."));
         let shared_bytes = if is_shared { wal_bytes } else { 0 };
         self.check_space(Dir::Snap, checked.backend_bytes() + shared_bytes)?;
@@ -185,10 +203,10 @@ impl Revert {
             Ok(())
         })?;
         let (name, content) = snap_file(&snapshot);
-        let incarnation = format!("{}\n", member.log.incarnation());
+        let incarnation = incarnation::content(member.log.incarnation());
         for (dir, name, content) in [
             (Dir::Snap, name.as_str(), content.as_slice()),
-            (Dir::Member, INCARNATION_FILE, incarnation.as_bytes()),
+            (Dir::Member, incarnation::FILE, incarnation.as_bytes()),
             (Dir::Member, FORMAT_FILE, REVERTING.as_bytes()),
         ] {
             self.stage_file(dir, name, |mut file, failed| {
@@ -205,6 +223,7 @@ impl Revert {
         if !found.is_switched() && !found.has_staged_log() {
             return Err(RevertError::NoLog(self.dir(Dir::Log)));
         }
+        share(&self.layout);
         self.perform(plan::steps(&found))?;
         Ok([Dir::Snap, Dir::Log].map(|dir| self.dir(dir).join(format!("*{REVERTED}"))))
     }
@@ -306,6 +325,10 @@ impl Revert {
     fn give_to_owner(&self, file: &File) -> io::Result<()> {
         let owner = fs::metadata(&self.layout.member)?;
         match file.metadata()?.uid() {
+            // The group's access is enough there, and a container may lack the capability.
+            0 if is_shared(&self.layout.member) => {
+                fchown(file, Some(owner.uid()), Some(owner.gid())).or(Ok(()))
+            }
             0 => fchown(file, Some(owner.uid()), Some(owner.gid())),
             _ => Ok(()),
         }

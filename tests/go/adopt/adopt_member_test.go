@@ -110,11 +110,7 @@ func TestARestoredAndAForcedMemberAreAdopted(t *testing.T) {
 		m.live(t)
 		h.Need(m.Client.MemberAddAsLearner(m.Ctx, []string{unusedURL(t)}))(t)
 		m.stop(t)
-		restored := t.TempDir()
-		etcdutl := h.EtcdutlBin() + strings.TrimPrefix(etcd, h.EtcdBin())
-		peer := unusedURL(t)
-		run(t, etcdutl, "snapshot", "restore", m.DataDir()+"/member/snap/db", "--skip-hash-check", "--data-dir", restored+"/data",
-			"--name=m0", "--initial-cluster=m0="+peer, "--initial-advertise-peer-urls="+peer)
+		restored, _ := restore(t, etcd, m.DataDir()+"/member/snap/db")
 		for dir, flags := range map[string][]string{restored: nil, m.Dir: {"--force-new-cluster"}} {
 			m := start(t, etcd, dir, flags...)
 			want := m.state(t)

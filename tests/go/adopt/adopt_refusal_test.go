@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -73,6 +75,11 @@ func TestKeysOfTheV2APIAreNotDropped(t *testing.T) {
 		m.live(t)
 		m.stop(t)
 		contains(t, refusal(t, rusd, m.Dir, adopt), "keys of the v2 API")
+		// etcd then starts from an older file, or from the beginning of the WAL.
+		for _, file := range slices.Backward(h.Need(filepath.Glob(m.DataDir() + "/member/snap/*.snap"))(t)) {
+			h.Check(t, os.Truncate(file, 100))
+			contains(t, refusal(t, rusd, m.Dir, adopt), "it has keys of the v2 API")
+		}
 	}
 }
 

@@ -61,6 +61,16 @@ func run(t *testing.T, bin string, args ...string) {
 	}
 }
 
+// fails returns the output of a program that has to fail.
+func fails(t *testing.T, bin string, args ...string) string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), bin, args...).CombinedOutput()
+	if err == nil {
+		t.Fatalf("%s %v has succeeded\n%s", bin, args, out)
+	}
+	return string(out)
+}
+
 // clone copies a directory. WAL files are mostly zeros.
 func clone(t *testing.T, dir string) string {
 	t.Helper()

@@ -176,3 +176,62 @@ fn what_earlier_adoptions_and_reverts_kept_stays() {
     assert!(left.iter().all(|path| fs::read(path).unwrap() == b"old"));
     assert!(snap.join("etcd-kept-3/db.kept").is_file());
 }
+
+/// A file's content with a bit flipped in each byte in turn, cut short, and empty.
+fn damaged(content: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let flipped = (0..content.len()).map(|at| {
+        let mut content = content.to_vec();
+        content[at] ^= 2;
+        content
+    });
+    flipped.chain([content[..content.len() / 2].to_vec(), Vec::new()])
+}
+
+#[test]
+fn a_committed_adoption_survives_damage_to_either_ready_file() {
+    let (etcd, entries) = staged(None);
+    let places = places(&etcd.layout);
+    perform(&Operation::Create(places.guard())).unwrap();
+    let plan = remainder(&etcd.layout).unwrap();
+    let paths = ready::FILES.map(|name| places.staging().join(name));
+    let content = fs::read(&paths[0]).unwrap();
+    for path in &paths {
+        for damaged in damaged(&content) {
+            fs::write(path, damaged).unwrap();
+            assert_eq!(remainder(&etcd.layout).unwrap(), plan);
+        }
+        fs::remove_file(path).unwrap();
+        assert_eq!(remainder(&etcd.layout).unwrap(), plan);
+        fs::write(path, &content).unwrap();
+    }
+    // As release 2ff4538 leaves it.
+    let text = crate::disk::note::verified(str::from_utf8(&content).unwrap());
+    fs::write(&paths[0], text.unwrap()).unwrap();
+    fs::remove_file(&paths[1]).unwrap();
+    let dir = DataDir::open(&etcd.layout.root, None).unwrap();
+    assert!(has_state(&dir, &entries));
+}
+
+#[test]
+fn a_damaged_partial_file_restarts_the_conversion() {
+    let etcd = Etcd::with(&history("3.7.0", 300));
+    copy_one_part(&etcd, &[]);
+    let path = places(&etcd.layout).staging().join("PARTIAL");
+    let content = fs::read(&path).unwrap();
+    fs::write(&path, damaged(&content).nth(9).unwrap()).unwrap();
+    assert_eq!(copy_one_part(&etcd, &[]), 0);
+    assert!(has_state(&etcd.adopt(&[]).unwrap(), &history("3.7.0", 300)));
+}
+
+#[test]
+fn a_damaged_incarnation_file_is_never_misread() {
+    use crate::disk::incarnation::{FILE, content, read};
+    let dir = tempfile::tempdir().unwrap();
+    let noted: rusd_proto::Incarnation = "5242881-00c0ffee00c0ffee".parse().unwrap();
+    fs::write(dir.path().join(FILE), content(noted)).unwrap();
+    assert_eq!(read(dir.path()), Some(noted));
+    for damaged in damaged(content(noted).as_bytes()) {
+        fs::write(dir.path().join(FILE), damaged).unwrap();
+        assert_eq!(read(dir.path()), None);
+    }
+}

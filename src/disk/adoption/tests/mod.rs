@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod crash;
+mod pairing;
 mod raft_state;
 
 use super::*;
@@ -228,7 +229,7 @@ fn check(layout: &Layout, flags: &[&str]) -> Result<Checked, DataDirError> {
     };
     let settings = Settings {
         part: Duration::ZERO,
-        ..Settings::new(disk, config.raft.catch_up_entries)
+        ..Settings::new(config.member.name, disk, config.raft.catch_up_entries)
     };
     match Locked::open(&layout.root, layout.wal_dir.as_deref(), true)? {
         Locked::Etcd(etcd) => etcd.check(settings),

@@ -7,7 +7,7 @@ use rusd_proto::ids::{MemberId, RequestId};
 
 const V: &str = "3.6.0";
 
-fn change(index: u64, id: u64, change: Change) -> Entry {
+pub(super) fn change(index: u64, id: u64, change: Change) -> Entry {
     let id = MemberId(id);
     let data = ConfChange { id, change }.encode(RequestId(index));
     entry(index, 1, EntryType::EntryConfChange, data)
@@ -29,7 +29,7 @@ fn summary(dir: &DataDir) -> String {
     )
 }
 
-fn assert_refused(etcd: &Etcd, reason: &str) {
+pub(super) fn assert_refused(etcd: &Etcd, reason: &str) {
     let before = tree(etcd.dir.path());
     let error = etcd.adopt(&[]).unwrap_err().to_string();
     assert!(error.contains(reason), "{error}");
@@ -198,16 +198,25 @@ fn a_stale_members_table_gives_way_to_the_v2_store() {
     let stale = with(entry(7, 1, EntryType::EntryNormal, Vec::new()));
     for last in [Change::Promote, Change::Remove] {
         let real = with(change(7, 0xb2, last));
-        let mut etcd = Etcd::with(&real);
-        etcd.snapshot(&real).backend("db", &stale);
-        let file = places(&etcd.layout)
-            .snap
-            .join("0000000000000001-0000000000000007.snap");
-        let v2_store = fs::read(&file).unwrap();
-        fs::write(&file, "damaged").unwrap();
-        assert_refused(&etcd, "the voters [a1] and the learners [b2], but Raft has");
-        fs::write(&file, v2_store).unwrap();
-        assert!(has_state(&etcd.adopt(&[]).unwrap(), &real));
+        let new = |v2_store: &[Entry]| {
+            let mut etcd = Etcd::with(&real);
+            let file = places(&etcd.layout)
+                .snap
+                .join("0000000000000001-0000000000000007.snap");
+            etcd.snapshot(&real).backend("db", &stale);
+            let content = match v2_store {
+                [] => b"damaged".to_vec(),
+                _ => rusd_backup::wal::snap_file(&export(&applied(v2_store)).description()).1,
+            };
+            fs::write(file, content).unwrap();
+            etcd
+        };
+        let differs = "the voters [a1] and the learners [b2], but Raft has";
+        assert_refused(&new(&stale), differs);
+        // The WAL alone gives the same store as an intact file.
+        for v2_store in [&real[..], &[]] {
+            assert!(has_state(&new(v2_store).adopt(&[]).unwrap(), &real));
+        }
     }
 }
 
