@@ -5,7 +5,7 @@
 //! the state's size instead.
 
 use bytes::Bytes;
-use rusd_bbolt::{Head, Writer};
+use rusd_bbolt::{AppendedSize, Head, Writer};
 use rusd_proto::raftpb;
 use rusd_state::members::Roster;
 use rusd_storage::RecordRevision;
@@ -25,6 +25,7 @@ pub struct Export {
     /// None after the last piece, and after an error.
     stage: Option<Stage>,
     is_one_pass: bool,
+    rewritten: AppendedSize,
 }
 
 enum Stage {
@@ -65,6 +66,7 @@ impl Export {
             hash_kv: None,
             stage: Some(Stage::Records(Pass::new(Writer::default()))),
             is_one_pass: false,
+            rewritten: AppendedSize::default(),
         })
     }
 
@@ -114,6 +116,12 @@ impl Export {
         self.hash_kv
     }
 
+    /// The size that the keys take once etcd has rewritten them, as by a defragmentation. It is known after the first
+    /// pass.
+    pub fn rewritten_bytes(&self) -> u64 {
+        self.rewritten.bytes()
+    }
+
     fn step(&mut self, Pass { mut writer, cursor }: Pass) -> Result<Bytes, BackupError> {
         let page = self.snapshot.page(&cursor, STEP_BYTES)?;
         for (key, value) in &page.records {
@@ -122,6 +130,9 @@ impl Export {
                 read.ok_or_else(|| BackupError::record(schema::KEY, key))?;
             let (key, length) = revision.wire_key(tombstone);
             writer.put(&key[..length], value)?;
+            if self.hash_kv.is_none() {
+                self.rewritten.add(length + value.len());
+            }
         }
         if page.is_last {
             self.hash_kv = page.next.hash;

@@ -22,11 +22,13 @@
 
 #![forbid(unsafe_code)]
 
+mod appended;
 mod page;
 mod reader;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+pub use appended::AppendedSize;
 pub use reader::{Bucket, ReadError, Reader, Source};
 pub use writer::{Head, WriteError, Writer};

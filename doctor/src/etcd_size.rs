@@ -22,15 +22,29 @@ const MIB: u64 = 1 << 20;
 /// Estimates the backend that etcd writes itself, as it does when it replays a log or defragments. `bytes` is rusd's
 /// database size. A backend that rusd writes is packed more tightly.
 pub fn estimate(bytes: u64, records: u64) -> u64 {
-    // Beyond any real size, and small enough for the arithmetic below.
-    let (bytes, records) = (bytes.min(1 << 56), records.clamp(1, 1 << 52));
-    let bytes = bytes + records * RECORD_GROWTH_BYTES;
+    let (bytes, records) = with_growth(bytes, records);
     let mean = bytes.div_ceil(records);
     let in_leaf = (FILL_BYTES / mean).max(PAGE_RECORDS_MIN).min(records);
     let leaf_bytes = (PAGE_HEADER_BYTES + in_leaf * mean).next_multiple_of(PAGE_BYTES);
     // Records of mixed sizes leave gaps that the mean does not show.
     let leaves = (records.div_ceil(in_leaf) * leaf_bytes).max(bytes + bytes / 8);
     leaves + leaves / 100
+}
+
+/// The most that etcd's own layout can take. A mix of small records and records of about a page comes close to it.
+pub fn upper_bound(bytes: u64, records: u64) -> u64 {
+    let typical = estimate(bytes, records);
+    let (bytes, records) = with_growth(bytes, records);
+    // Two neighboring leaves hold more than one could, and each leaves less than a page empty.
+    let leaves = (records / PAGE_RECORDS_MIN).min(2 * bytes / FILL_BYTES) + 1;
+    typical.max(bytes + leaves * PAGE_BYTES)
+}
+
+/// The bytes of the records in etcd's pages, and their number.
+fn with_growth(bytes: u64, records: u64) -> (u64, u64) {
+    // Beyond any real size, and small enough for the arithmetic on them.
+    let (bytes, records) = (bytes.min(1 << 56), records.clamp(1, 1 << 52));
+    (bytes + records * RECORD_GROWTH_BYTES, records)
 }
 
 /// Whether etcd can take writes with a backend of this size. It needs a tenth more for the pages that it copies.
@@ -52,7 +66,7 @@ mod tests {
     fn the_named_quota_fits_any_data() {
         for bytes in [0, 4096, 6 << 20, 8 << 30, u64::MAX] {
             for records in [0, 1, 3, 100_000, u64::MAX] {
-                let size = estimate(bytes, records);
+                let size = upper_bound(bytes, records);
                 assert!(size >= bytes.min(1 << 56), "{bytes} {records}");
                 assert!(fits(size, quota_for(size)), "{bytes} {records}");
             }

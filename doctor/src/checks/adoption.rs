@@ -64,11 +64,12 @@ pub fn quota(cluster: &Cluster, found: &mut Findings) {
         let records = metrics.value(RECORDS_METRIC);
         let records = records.or_else(|| metrics.value("etcd_debugging_mvcc_keys_total"))?;
         let size = u64::try_from(member.status()?.db_size).ok()?;
+        let most = etcd_size::upper_bound(size, records as u64);
         let size = etcd_size::estimate(size, records as u64);
         let quota = member.quota()?;
-        (!etcd_size::fits(size, u64::try_from(quota).ok()?)).then_some((size, quota))
+        (!etcd_size::fits(size, u64::try_from(quota).ok()?)).then_some((most, size, quota))
     };
-    let Some((size, quota)) = cluster.members.iter().filter_map(excess).max() else {
+    let Some((most, size, quota)) = cluster.members.iter().filter_map(excess).max() else {
         return;
     };
     let message = format!(
@@ -79,8 +80,8 @@ pub fn quota(cluster: &Cluster, found: &mut Findings) {
     );
     let remedy = format!(
         "Before you revert a member, add an etcd member or restore a snapshot to etcd, give etcd \
-         --quota-backend-bytes={} or more.",
-        etcd_size::quota_for(size)
+         --quota-backend-bytes={}. That suffices for any mix of value sizes.",
+        etcd_size::quota_for(most)
     );
     found.add(Level::Warning, message, remedy);
 }

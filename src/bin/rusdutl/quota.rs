@@ -2,7 +2,6 @@
 
 use crate::output::size;
 use rusd_doctor::etcd_size::{self, DEFAULT_QUOTA_BYTES};
-use rusd_storage::mvcc::Sizes;
 
 /// What etcd needs for a backend that rusd has written.
 pub struct Need {
@@ -12,11 +11,10 @@ pub struct Need {
 }
 
 impl Need {
-    pub fn of(backend_bytes: u64, sizes: Sizes) -> Self {
-        let rewritten = etcd_size::estimate(sizes.used_bytes(), sizes.records);
+    pub fn of(backend_bytes: u64, rewritten_bytes: u64) -> Self {
         Self {
             backend_bytes,
-            quota_bytes: etcd_size::quota_for(backend_bytes.max(rewritten)),
+            quota_bytes: etcd_size::quota_for(backend_bytes.max(rewritten_bytes)),
         }
     }
 

@@ -64,7 +64,7 @@ fn revert(args: Args<'_>) -> Result<Option<Done>> {
         let check = |_: rusd_backup::Progress<'_>| revert.check(target);
         let checked = with_progress("checking", None, check)?;
         let ((cluster, member), bytes) = (checked.ids(), checked.backend_bytes());
-        let needed = Need::of(bytes + checked.tail_bytes(), checked.sizes());
+        let needed = Need::of(bytes + checked.tail_bytes(), checked.rewritten_bytes());
         check_quota(args, &revert, &needed)?;
         let fields = [
             ("cluster-id", cluster.into()),

@@ -162,21 +162,27 @@ impl NewCluster {
     }
 }
 
-/// Writes a state as a snapshot, for the etcd of the version `minor` if that is given.
-fn write_snapshot(machine: &StateMachine, minor: Option<&String>, file: &mut impl Write) -> Result {
+/// Writes a state as a snapshot, for the etcd of the version `minor` if that is given. Returns the size that
+/// etcd would rewrite it to.
+fn write_snapshot(
+    machine: &StateMachine,
+    minor: Option<&String>,
+    file: &mut impl Write,
+) -> Result<u64> {
     let mut export = Export::new(snapshot_of(machine)?)?;
     if let Some(minor) = minor {
         export = export.for_version(format!("{minor}.0"));
     }
     let mut checksum = Checksum::default();
     with_progress("writing", Some(machine.sizes().used_bytes()), |progress| {
-        for piece in export {
+        for piece in &mut export {
             let piece = piece?;
             checksum.add(&piece);
             file.write_all(&piece)?;
             progress(piece.len() as u64);
         }
-        Ok(file.write_all(&checksum.finish())?)
+        file.write_all(&checksum.finish())?;
+        Ok(export.rewritten_bytes())
     })
 }
 
@@ -206,12 +212,12 @@ impl SnapshotFile {
     pub fn save(&self, args: Args<'_>, machine: &StateMachine) -> Result {
         let (path, dir, keys) = (&self.0, self.dir(), machine.sizes().keys);
         let mut file = tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir).map_err(at(dir))?;
-        write_snapshot(machine, args.optional("target-version"), &mut file)?;
+        let rewritten_bytes = write_snapshot(machine, args.optional("target-version"), &mut file)?;
         file.as_file().sync_all().map_err(at(path))?;
         let file = file.persist_noclobber(path).map_err(at(path))?;
         let bytes = file.metadata()?.len();
         File::open(dir)?.sync_all().map_err(at(dir))?;
-        events::info(&Need::of(bytes, machine.sizes()).advice(), &[]);
+        events::info(&Need::of(bytes, rewritten_bytes).advice(), &[]);
         let said = format!("saved {keys} keys to {} ({})", path.display(), size(bytes));
         let fields = [Field::new(KEYS, keys), Field::bytes(SIZE, bytes)];
         print(args, &fields, Some(said))

@@ -22,7 +22,6 @@ use rusd_backup::wal::{SEGMENT_BYTES, WalWriter, snap_file};
 use rusd_backup::{Export, Progress, snapshot_of};
 use rusd_proto::release::Release;
 use rusd_raft::Identity;
-use rusd_storage::mvcc::Sizes;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
@@ -68,9 +67,9 @@ impl Checked {
         self.tail_bytes
     }
 
-    /// The sizes of the data as rusd counts them.
-    pub fn sizes(&self) -> Sizes {
-        self.member.machine.sizes()
+    /// The size of the keys once etcd has rewritten its backend.
+    pub fn rewritten_bytes(&self) -> u64 {
+        self.export.rewritten_bytes()
     }
 }
 

@@ -14,7 +14,7 @@ func TestTheQuotaThatEtcdNeedsIsNamedAndSuffices(t *testing.T) {
 	const quota = "--quota-backend-bytes=4194304"
 	named := regexp.MustCompile(`--quota-backend-bytes=\d+`)
 	// Small records gain the most in rusd's export. Records of half a page gain the most when etcd rewrites them.
-	for valueBytes, keys := range map[int]int{0: 44_000, 2050: 1300} {
+	for valueBytes, keys := range map[int]int{0: 51_000, 2050: 1300} {
 		t.Run(fmt.Sprint(valueBytes), func(t *testing.T) {
 			t.Parallel()
 			m := start(t, rusd, t.TempDir(), quota)
@@ -41,6 +41,10 @@ func TestTheQuotaThatEtcdNeedsIsNamedAndSuffices(t *testing.T) {
 				contains(t, refused, "NOSPACE")
 				equal(t, "files", tree(t, m.DataDir()+"/member/snap/db"), before)
 				advised = named.FindString(refused)
+			} else {
+				// The packed backend fits. The advice is for the time after etcd has rewritten it.
+				said := h.Need(exec.Command(h.RusdutlBin(), revert...).Output())(t)
+				advised = "--quota-backend-bytes=" + string(regexp.MustCompile(`at least (\d+)`).FindSubmatch(said)[1])
 			}
 			run(t, h.RusdutlBin(), append(revert, advised)...)
 			m = start(t, etcds["3.7"], m.Dir, advised)
