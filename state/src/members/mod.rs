@@ -336,7 +336,8 @@ impl Members {
         }
     }
 
-    pub(crate) fn load(engine: &dyn Engine) -> Result<Self, StateError> {
+    /// Reads the membership that an engine holds.
+    pub fn load(engine: &dyn Engine) -> Result<Self, StateError> {
         let mut members = Self::default();
         let mut failure = None;
         let (start, end) = Tree::Member.range();

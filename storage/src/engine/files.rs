@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
 
 use super::crash;
 
@@ -81,13 +82,53 @@ pub fn forget_cached(file: &File) -> io::Result<()> {
 /// the new one.
 pub fn replace(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
-    crash::point()?;
-    let mut file = File::create(&temporary)?;
-    crash::point()?;
-    file.write_all(content)?;
-    file.sync_all()?;
+    write_synced(&temporary, content)?;
     rename(&temporary, &dir.join(name))?;
     sync_dir(dir)
+}
+
+/// Creates or overwrites a file, and syncs its content.
+pub fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
+    crash::point()?;
+    let mut file = File::create(path)?;
+    crash::point()?;
+    file.write_all(content)?;
+    file.sync_all()
+}
+
+/// Copies the content of a directory into an empty one. The copies are writable. Links to directories are left out.
+pub fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&to)?;
+            copy_below(&from, &to)?;
+        } else if from.is_file() {
+            io::copy(&mut File::open(from)?, &mut File::create(to)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// What changes when a file is written, truncated or replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    inode: u64,
+    bytes: u64,
+    modified: Option<SystemTime>,
+}
+
+impl Stamp {
+    /// None if the file is missing or cannot be examined.
+    pub fn of(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: std::os::unix::fs::MetadataExt::ino(&metadata),
+            bytes: metadata.len(),
+            modified: metadata.modified().ok(),
+        })
+    }
 }
 
 /// Moves a file or a directory. Lasting once the directory it is in is synced.
@@ -148,11 +189,6 @@ pub fn bytes_below(dir: &Path) -> io::Result<u64> {
         }
     }
     Ok(bytes)
-}
-
-/// What may still be written to the file system that a directory is on.
-pub fn available_bytes(dir: &Path) -> io::Result<u64> {
-    fs2::available_space(dir)
 }
 
 /// The content of a small text file; `None` if it does not exist. What is no

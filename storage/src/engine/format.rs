@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::{EngineError, EngineKind, files};
+use super::{EngineError, EngineKind, SmallFile};
 
 const FILE: &str = "FORMAT";
 
@@ -24,17 +24,31 @@ pub enum Layout {
     Current,
 }
 
+/// The mark of the engine in `dir`.
+pub fn file(dir: &Path) -> SmallFile<'_> {
+    SmallFile::new(dir, FILE)
+}
+
 fn text(kind: EngineKind, version: u32) -> String {
     format!("rusd engine {kind} format {version}\n")
+}
+
+/// The engine and the version that a well-formed mark names.
+fn parse(text: &str) -> Option<(&str, u32)> {
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        ["rusd", "engine", engine, "format", version] => Some((engine, version.parse().ok()?)),
+        _ => None,
+    }
 }
 
 /// Checks the mark of a directory; `None` if it has none.
 pub fn check(dir: &Path, kind: EngineKind) -> Result<Option<Layout>, EngineError> {
     let name = kind.name();
     let path = dir.join(FILE);
-    let found =
-        files::read_text(&path).map_err(|error| EngineError::io(name, &path, "read", &error))?;
-    let Some(found) = found else {
+    let copies = file(dir).read();
+    let copies = copies.map_err(|error| EngineError::io(name, &path, "read", &error))?;
+    let Some(found) = copies.format_mark(|text| text.ends_with('\n') && parse(text).is_some())
+    else {
         return Ok(None);
     };
     if found == text(kind, VERSION) {
@@ -43,9 +57,8 @@ pub fn check(dir: &Path, kind: EngineKind) -> Result<Option<Layout>, EngineError
     if found == text(kind, UNCOUNTED_VERSION) {
         return Ok(Some(Layout::Uncounted));
     }
-    let words: Vec<&str> = found.split_whitespace().collect();
-    Err(match words[..] {
-        ["rusd", "engine", other, "format", version] if version.parse::<u32>().is_ok() => {
+    Err(match parse(found) {
+        Some((other, version)) => {
             let reason = format!(
                 "it holds data of the engine {other:?} in format {version}; this program was asked to read engine \
                  \"{name}\" in format {VERSION}. Start the release that wrote it, and move the data to a new member \
@@ -54,12 +67,18 @@ pub fn check(dir: &Path, kind: EngineKind) -> Result<Option<Layout>, EngineError
             );
             EngineError::fatal(name, dir, reason)
         }
-        _ => EngineError::rebuild(name, &path, format!("it is not a format mark: {found:?}")),
+        None => EngineError::rebuild(name, &path, format!("it is not a format mark: {found:?}")),
     })
 }
 
 /// Marks a directory.
 pub fn mark(dir: &Path, kind: EngineKind) -> Result<(), EngineError> {
-    files::replace(dir, FILE, text(kind, VERSION).as_bytes())
+    file(dir)
+        .write(&text(kind, VERSION))
         .map_err(|error| EngineError::io(kind.name(), dir, "write", &error))
+}
+
+/// Writes the mark of a current directory again if it is damaged or has no checksum.
+pub fn repair(dir: &Path, kind: EngineKind) {
+    file(dir).repair(&text(kind, VERSION));
 }

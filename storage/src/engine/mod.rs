@@ -40,16 +40,20 @@ mod format;
 mod frames;
 mod image;
 mod index_files;
+mod inspected;
 mod memory;
 mod misses;
 mod opening;
+mod overlay;
 mod packed;
 mod redb;
 mod sled;
+mod small_file;
 mod store;
 mod tallied;
 mod tally;
 mod tree;
+mod volume;
 
 use std::mem::ManuallyDrop;
 use std::ops::ControlFlow;
@@ -66,7 +70,7 @@ use damage::Marking;
 pub use damage::forget as forget_damage;
 pub use dir::{
     Checkpoint, CheckpointFile, EngineDir, Import, Parts, Proven, Replacement, Retired, Rewrite,
-    SealedParts, check_room,
+    SealedParts,
 };
 pub use error::EngineError;
 pub use files::replace as replace_file;
@@ -74,13 +78,16 @@ use format::Layout;
 pub use image::FileImage;
 pub(crate) use index_files::IndexEntry;
 pub use index_files::{IndexFiles, IndexPolicy};
+pub use inspected::Inspected;
 pub use memory::{Faults, Memory};
 pub use misses::{WaitHook, missed_recently, set_wait_hook, without_waiting};
 pub use opening::{caught, opening};
 pub use packed::Packed;
+pub use small_file::{Copies, SmallFile};
 use tallied::{Counted, Tallied};
 pub use tally::Tally;
 pub use tree::Tree;
+pub use volume::{Volume, check_checkpoint_room, check_room};
 
 /// The order in which a scan visits keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -328,20 +335,27 @@ pub fn open_with(
     std::fs::create_dir_all(dir).map_err(|error| EngineError::io(name, dir, "create", &error))?;
     let found = format::check(dir, options.kind)?;
     let engine = open_files(dir, options, found, index)?;
-    if found != Some(Layout::Current) {
-        format::mark(dir, options.kind)?;
+    match found {
+        Some(Layout::Current) => format::repair(dir, options.kind),
+        Some(Layout::Uncounted) | None => format::mark(dir, options.kind)?,
     }
     Ok(engine)
 }
 
 /// Opens the engine that has to be in `dir`; if it is not, it is to be rebuilt.
 pub fn open_existing(dir: &Path, options: &EngineOptions) -> Result<Arc<dyn Engine>, EngineError> {
-    if format::check(dir, options.kind)?.is_none() {
-        let reason = "its format mark is missing";
-        return Err(EngineError::rebuild(options.kind.name(), dir, reason));
-    }
-    damage::check(dir, options.kind.name())?;
+    check_existing(dir, options.kind)?;
     open(dir, options)
+}
+
+/// Refuses a directory that has no format mark, or is marked as damaged.
+fn check_existing(dir: &Path, kind: EngineKind) -> Result<Layout, EngineError> {
+    let Some(layout) = format::check(dir, kind)? else {
+        let reason = "its format mark is missing";
+        return Err(EngineError::rebuild(kind.name(), dir, reason));
+    };
+    damage::check(dir, kind.name())?;
+    Ok(layout)
 }
 
 /// Removes a closed engine and all its data.
@@ -382,6 +396,17 @@ fn guarded<E: Engine>(
     found: Option<Layout>,
     index: Option<IndexPolicy>,
 ) -> Result<Arc<dyn Engine>, EngineError> {
+    let (engine, counted) = count(engine, dir, found)?;
+    let tallied = Tallied::new(engine, dir, counted, index);
+    Ok(Arc::new(Marking::new(tallied, dir)))
+}
+
+/// Reads what an engine has to hold.
+fn count<E: Engine>(
+    engine: E,
+    dir: &Path,
+    found: Option<Layout>,
+) -> Result<(E, Counted), EngineError> {
     // A damaged engine is never dropped. Ending it means to write, which it may do wrong, or panic at while it unwinds,
     // and that would end the process.
     let engine = ManuallyDrop::new(engine);
@@ -397,8 +422,7 @@ fn guarded<E: Engine>(
         Some(Layout::Current) | None => Counted::stored(&*engine, dir),
     });
     let counted = counted.map_err(|panic| EngineError::rebuild(engine.name(), dir, panic))??;
-    let tallied = Tallied::new(ManuallyDrop::into_inner(engine), dir, counted, index);
-    Ok(Arc::new(Marking::new(tallied, dir)))
+    Ok((ManuallyDrop::into_inner(engine), counted))
 }
 
 /// Lets go of a damaged engine without ending it, for the rest of the process: a panic while it unwinds would end that.

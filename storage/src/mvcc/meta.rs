@@ -56,6 +56,12 @@ impl Meta {
     }
 }
 
+/// The last entry of the log that an engine has applied, and whether that state came as a snapshot. It reads no record.
+pub fn stored_position(engine: &dyn Engine) -> StorageResult<(LogPosition, bool)> {
+    let applied = Meta::read(engine)?.applied;
+    Ok((applied, installed(engine)? == Some(applied.index)))
+}
+
 fn revision(bytes: [u8; 8]) -> Revision {
     Revision(i64::from_be_bytes(bytes))
 }

@@ -64,6 +64,7 @@ pub use hash::Hashing;
 pub use history::HistoryPage;
 pub use indexed::LeasedKeys;
 pub use kept_hashes::HashKv;
+pub use meta::stored_position;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
 pub use read::{Estimate, ReadAt};

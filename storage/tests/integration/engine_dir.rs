@@ -33,10 +33,12 @@ fn value(dir: &EngineDir) -> Option<String> {
     found.map(|value| String::from_utf8(value.to_vec()).unwrap())
 }
 
+/// Without the checksummed copies.
 fn names(base: &Path) -> Vec<String> {
     let entries = fs::read_dir(base).unwrap();
     let mut names: Vec<String> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| !name.ends_with(".crc"))
         .collect();
     names.sort();
     names
@@ -273,6 +275,7 @@ fn a_directory_from_the_future_is_refused() {
     assert!(error.to_string().contains("format 999"), "{error}");
 
     fs::remove_file(&mark).unwrap();
+    fs::remove_file(mark.with_extension("crc")).unwrap();
     let error = EngineDir::open(base.path(), &options(EngineKind::Redb))
         .err()
         .unwrap();
@@ -293,31 +296,24 @@ fn a_file_where_the_directory_should_be_is_named() {
     );
 }
 
-/// What would be deleted is all there is, though one line of text brings it back.
 #[test]
-fn a_lost_current_beside_data_asks_for_a_rebuild_and_removes_nothing() {
+fn the_only_engine_stays_live_when_the_files_that_describe_it_are_lost() {
     let base = tempfile::tempdir().unwrap();
     let options = options(EngineKind::Redb);
-    let current = base.path().join("CURRENT");
-    // As a first start leaves it that ends before it names the engine.
-    let dir = EngineDir::open(base.path(), &options).unwrap();
-    dir.engine().close().unwrap();
-    drop(dir);
-    fs::remove_file(&current).unwrap();
     let dir = EngineDir::open(base.path(), &options).unwrap();
     dir.engine().write(&batch("live")).unwrap();
     dir.engine().close().unwrap();
     drop(dir);
-
-    let named = fs::read(&current).unwrap();
-    fs::remove_file(&current).unwrap();
-    for _ in 0..2 {
-        let error = EngineDir::open(base.path(), &options).err().unwrap();
-        assert!(error.is_rebuild(), "{error}");
+    let mark = "engine-000001-redb/FORMAT";
+    for lost in [&["CURRENT"][..], &["CURRENT", "CURRENT.crc"], &[mark]] {
+        for name in lost {
+            fs::remove_file(base.path().join(name)).unwrap();
+        }
+        let dir = EngineDir::open(base.path(), &options).unwrap();
+        assert_eq!(value(&dir).as_deref(), Some("live"));
+        dir.engine().close().unwrap();
+        assert!(lost.iter().all(|name| base.path().join(name).exists()));
     }
-    fs::write(&current, named).unwrap();
-    let dir = EngineDir::open(base.path(), &options).unwrap();
-    assert_eq!(value(&dir).as_deref(), Some("live"));
 }
 
 #[test]
@@ -334,6 +330,7 @@ fn a_checkpoint_file_that_makes_no_sense_costs_no_checkpoint() {
     let file = base.path().join("CHECKPOINT");
     let named = fs::read(&file).unwrap();
     fs::write(&file, "checkpoint-").unwrap();
+    fs::remove_file(file.with_extension("crc")).unwrap();
     let dir = EngineDir::open(base.path(), &options).unwrap();
     assert_eq!(dir.checkpoint(), None);
     dir.engine().close().unwrap();
@@ -359,6 +356,7 @@ fn an_engine_of_the_format_before_is_counted_once_and_becomes_one_of_this() {
         let tally = engine.tally();
         engine.close().unwrap();
         drop(engine);
+        fs::remove_file(dir.join("FORMAT.crc")).unwrap();
         fs::write(dir.join("FORMAT"), format!("rusd engine {kind} format 2\n")).unwrap();
         for _ in 0..2 {
             let engine = rusd_storage::engine::open_existing(&dir, &options).unwrap();

@@ -14,11 +14,15 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::name::{Name, Role, list};
-use super::{CheckpointFile, EngineDir, Proven, io_error, parts};
-use crate::engine::{EngineError, files};
+use super::{CheckpointFile, EngineDir, Proven, checkpoint_file, io_error, parts};
+use crate::engine::files::Stamp;
+use crate::engine::{
+    Engine, EngineError, Inspected, Memory, Op, SmallFile, Tree, WriteBatch, files,
+};
 
 pub(super) const CHECKPOINT: &str = "CHECKPOINT";
 
@@ -32,10 +36,11 @@ pub struct Checkpoint {
     pub term: u64,
     /// When it was completed.
     pub made: SystemTime,
+    is_checked: bool,
 }
 
 impl Checkpoint {
-    fn parse(text: &str, made: SystemTime) -> Option<Self> {
+    fn parse(text: &str, made: SystemTime, is_checked: bool) -> Option<Self> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let ["index", index, "term", term] = words.get(1..)? else {
             return None;
@@ -45,6 +50,7 @@ impl Checkpoint {
             index: index.parse().ok()?,
             term: term.parse().ok()?,
             made,
+            is_checked,
         })
     }
 
@@ -52,45 +58,107 @@ impl Checkpoint {
     pub fn name(&self) -> String {
         self.name.to_string()
     }
+
+    /// Whether a checksum vouches for `index` and `term`. Earlier releases wrote none.
+    pub fn is_checked(&self) -> bool {
+        self.is_checked
+    }
+
+    pub(super) fn stamps(&self, base: &Path) -> [Option<Stamp>; 2] {
+        [base.join(self.name()), parts::list_path(base, &self.name())].map(|path| Stamp::of(&path))
+    }
+
+    /// Reads all of it and verifies every checksum, with the memory of one frame. Returns its metadata and members.
+    /// `goes_on` is given the bytes of each frame, and may pause. If it says no, the result is [`EngineError::Closed`].
+    pub fn verify(
+        &self,
+        base: &Path,
+        goes_on: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Inspected, EngineError> {
+        let (path, outline) = (base.join(self.name()), Memory::new());
+        let trees = [Tree::Meta, Tree::Member].map(Tree::prefix);
+        let is_kept = |op: &&Op| op.key().first().is_some_and(|tree| trees.contains(tree));
+        checkpoint_file::visit(&path, &mut |changes| {
+            let mut kept = WriteBatch::new();
+            // Copies, because a slice would keep its whole frame in memory.
+            for op in changes.ops().iter().filter(is_kept) {
+                match op {
+                    Op::Put { key, value } => kept.put(key.to_vec(), value.to_vec()),
+                    Op::Delete { key } => kept.delete(key.to_vec()),
+                }
+            }
+            outline.write(&kept)?;
+            let engine = "checkpoint";
+            let goes_on = goes_on(changes.bytes() as u64);
+            goes_on.then_some(()).ok_or(EngineError::Closed { engine })
+        })?;
+        Ok(Inspected::of(Arc::new(outline), &path))
+    }
+
+    /// Restores it to the temporary directory. [`EngineError::Full`] means that there is no room for that.
+    pub fn inspect(&self, base: &Path) -> Result<Inspected, EngineError> {
+        let path = base.join(self.name());
+        let copy = Inspected::temporary(&path, EngineDir::checkpoint_bytes(base))?;
+        checkpoint_file::restore(&path, &**copy.engine(), &mut |_| {})?;
+        Ok(copy)
+    }
 }
 
 /// The checkpoint of `base`. One that is named and cannot be used is an error that says so.
 pub(super) fn read(base: &Path) -> Result<Option<Checkpoint>, EngineError> {
-    let path = base.join(CHECKPOINT);
-    let text = files::read_text(&path).map_err(|error| io_error(&path, "read", &error))?;
-    let Some(text) = text else {
-        return Ok(None);
+    let file = SmallFile::new(base, CHECKPOINT);
+    let path = file.path();
+    let copies = file.read();
+    let copies = copies.map_err(|error| io_error(&path, "read", &error))?;
+    let find = |text: &str, is_checked| {
+        let checkpoint = Checkpoint::parse(text, SystemTime::UNIX_EPOCH, is_checked);
+        let checkpoint =
+            checkpoint.ok_or_else(|| format!("it does not name a checkpoint: {text:?}"))?;
+        match base.join(checkpoint.name()).metadata() {
+            Ok(found) if found.is_dir() => Err(format!(
+                "{} has an older format, which only the release that wrote it can restore",
+                checkpoint.name
+            )),
+            Ok(found) => Ok(Checkpoint {
+                made: found.modified().unwrap_or(checkpoint.made),
+                ..checkpoint
+            }),
+            Err(error) => Err(format!("{} cannot be read: {error}", checkpoint.name)),
+        }
     };
-    let made = path
-        .metadata()
-        .and_then(|metadata| metadata.modified())
-        .map_err(|error| io_error(&path, "read the date of", &error))?;
-    let unusable = |reason| Err(EngineError::rebuild("checkpoint", &path, reason));
-    let Some(checkpoint) = Checkpoint::parse(&text, made) else {
-        return unusable(format!("it does not name a checkpoint: {text:?}"));
-    };
-    let named = base.join(checkpoint.name());
-    if named.is_dir() {
-        return unusable(format!(
-            "{} has an older format, which only the release that wrote it can restore",
-            checkpoint.name
-        ));
+    if let Some(Ok(checkpoint)) = copies.checked.map(|text| find(&text, true)) {
+        return Ok(Some(checkpoint));
     }
-    if !named.is_file() {
-        return unusable(format!("{} does not exist", checkpoint.name));
-    }
-    Ok(Some(checkpoint))
+    let found = copies.plain.map(|text| find(&text, false)).transpose();
+    found.map_err(|reason| EngineError::rebuild("checkpoint", &path, reason))
+}
+
+fn text(name: &Name, index: u64, term: u64) -> String {
+    format!("{name} index {index} term {term}\n")
 }
 
 /// Names a checkpoint, which has to be durable.
 pub(super) fn write(base: &Path, name: &Name, index: u64, term: u64) -> io::Result<()> {
-    let text = format!("{name} index {index} term {term}\n");
-    files::replace(base, CHECKPOINT, text.as_bytes())
+    SmallFile::new(base, CHECKPOINT).write(&text(name, index, term))
+}
+
+/// Makes the copies of `CHECKPOINT` agree again. The file of an earlier release gets no checksum, because its text may
+/// be damaged already.
+pub(super) fn repair(base: &Path) {
+    let file = SmallFile::new(base, CHECKPOINT);
+    match read(base) {
+        Ok(Some(found)) if found.is_checked || file.is_damaged() => {
+            file.repair(&text(&found.name, found.index, found.term));
+        }
+        // An earlier release has removed the checkpoint, and left the copy. If that stays, it is ignored.
+        Ok(None) if file.exists() => drop(file.remove()),
+        _ => {}
+    }
 }
 
 /// Whether there is, or was to be, a checkpoint.
 pub(super) fn is_named(base: &Path) -> bool {
-    base.join(CHECKPOINT).exists()
+    SmallFile::new(base, CHECKPOINT).exists()
 }
 
 impl EngineDir {
@@ -103,6 +171,30 @@ impl EngineDir {
     /// The checkpoint.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.lock().clone()
+    }
+
+    /// What the checkpoints of `base` take on the disk, finished or not.
+    pub fn checkpoint_bytes(base: &Path) -> u64 {
+        let listed = list(base).unwrap_or_default().into_iter();
+        let files = listed.filter(|it| it.name.role == Role::Checkpoint);
+        let bytes = files.filter_map(|it| Some(base.join(it.text).metadata().ok()?.len()));
+        bytes.sum::<u64>() + parts::disk_bytes(base)
+    }
+
+    /// What the engines beside the live one take on the disk: copies in progress, and engines that were replaced.
+    pub fn copies_bytes(&self) -> u64 {
+        let live = self.live.lock().name.clone();
+        let listed = list(&self.base).unwrap_or_default().into_iter();
+        let copies = listed.filter(|it| it.name.role == Role::Engine && it.name != live);
+        let bytes = copies.filter_map(|it| files::bytes_below(&self.base.join(it.text)).ok());
+        bytes.sum()
+    }
+
+    /// Whether another process has changed or removed the checkpoint's file or its list. [`Parts`](super::Parts)
+    /// watches the parts.
+    pub fn is_checkpoint_disturbed(&self) -> bool {
+        let found = self.checkpoint().map(|it| it.stamps(&self.base));
+        found.is_some_and(|found| found != *self.stamps.lock())
     }
 
     /// A file to become the next checkpoint.
@@ -128,6 +220,7 @@ impl EngineDir {
             index,
             term,
             made: SystemTime::now(),
+            is_checked: true,
         };
         if let Err(error) = write(&self.base, &checkpoint.name, index, term) {
             // If the new one is named nevertheless, a power loss may bring the name of the old one back: both stay.
@@ -138,6 +231,7 @@ impl EngineDir {
             return Err(io_error(&self.base.join(CHECKPOINT), "write", &error));
         }
         *self.checkpoint.lock() = Some(checkpoint.clone());
+        *self.stamps.lock() = checkpoint.stamps(&self.base);
         // Also one of an earlier format, which was never this directory's.
         for other in list(&self.base).unwrap_or_default() {
             if other.name.role == Role::Checkpoint && other.name != checkpoint.name {
@@ -150,8 +244,9 @@ impl EngineDir {
 
     /// Gives the checkpoint up. Returns the one there was.
     pub fn remove_checkpoint(&self) -> Result<Option<Checkpoint>, EngineError> {
-        let path = self.base.join(CHECKPOINT);
-        files::remove_if_there(&path).map_err(|error| io_error(&path, "remove", &error))?;
+        let file = SmallFile::new(&self.base, CHECKPOINT);
+        let removed = file.remove();
+        removed.map_err(|error| io_error(&file.path(), "remove", &error))?;
         let before = self.checkpoint.lock().take();
         if let Some(before) = &before {
             self.remove_unnamed(&before.name());

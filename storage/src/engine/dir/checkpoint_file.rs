@@ -26,8 +26,10 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
 use super::name::Name;
-use super::{check_room, io_error, parts};
-use crate::engine::{Engine, EngineError, Op, Tally, WriteBatch, codec, files};
+use super::{io_error, parts};
+use crate::engine::{
+    Engine, EngineError, Op, Tally, WriteBatch, check_checkpoint_room, codec, files,
+};
 
 const MAGIC: &[u8] = b"rusd checkpoint format 1\n";
 const MAGIC_WITH_PARTS: &[u8] = b"rusd checkpoint format 2\n";
@@ -112,9 +114,9 @@ impl CheckpointFile {
         synced.map_err(|error| io_error(&self.path, "sync", &error))
     }
 
-    /// Whether more may be written to it, as for a [`Rewrite`](super::Rewrite).
+    /// Whether the disk has room for more of it.
     pub fn check_room(&self) -> Result<(), EngineError> {
-        check_room(&self.path, 0)
+        check_checkpoint_room(&self.path, 0)
     }
 
     /// Gives up, and removes the file.
@@ -151,7 +153,7 @@ impl CheckpointFile {
                 false => Err(EngineError::fatal(
                     "checkpoint",
                     &self.path,
-                    "the server is stopping",
+                    "its verification was stopped",
                 )),
             }
         })?;
@@ -213,16 +215,11 @@ pub(super) fn restore(
     engine: &dyn Engine,
     done: &mut dyn FnMut(u64),
 ) -> Result<(), EngineError> {
-    let file = File::open(path).map_err(|error| io_error(path, "open", &error))?;
-    let apply = &mut |changes: WriteBatch| {
+    let expected = visit(path, &mut |changes| {
         engine.write(&changes)?;
         done(changes.bytes() as u64);
         Ok(())
-    };
-    let (expected, has_parts) = read(path, file, apply)?;
-    if has_parts {
-        parts::restore(path, apply)?;
-    }
+    })?;
     match engine.tally().filter(|found| *found != expected) {
         None => Ok(()),
         Some(found) => {
@@ -230,6 +227,20 @@ pub(super) fn restore(
             Err(EngineError::rebuild("checkpoint", path, reason))
         }
     }
+}
+
+/// Visits all changes of a checkpoint and of its parts, as the disk has them. Returns the tally that they must come to.
+pub(super) fn visit(
+    path: &Path,
+    visit: &mut dyn FnMut(WriteBatch) -> Result<(), EngineError>,
+) -> Result<Tally, EngineError> {
+    let file = File::open(path).and_then(|file| files::forget_cached(&file).map(|()| file));
+    let file = file.map_err(|error| parts::read_error(path, &error))?;
+    let (expected, has_parts) = read(path, file, visit)?;
+    if has_parts {
+        parts::restore(path, visit)?;
+    }
+    Ok(expected)
 }
 
 /// Reads a whole checkpoint. Returns what its changes have to come to, and whether it has parts.

@@ -3,12 +3,12 @@
 //! Its directory is not named in `CURRENT` before a [switch](EngineDir::switch), so the next start removes what a crash
 //! leaves of it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
 use super::name::{Name, Role};
-use super::{EngineDir, Rewrite, check_room, io_error};
+use super::{EngineDir, Rewrite, check_room, current, io_error};
 use crate::engine::files::{self, Unsynced};
 use crate::engine::store::Store;
 use crate::engine::{self, EngineError, EngineOptions, format};
@@ -34,8 +34,8 @@ impl EngineDir {
         check_room(&self.base, bytes)?;
         let name = self.next_name(Role::Engine)?;
         let dir = self.base.join(name.to_string());
-        let file = fs::create_dir(&dir).and_then(|()| files::create(&Store::file(&dir)));
-        let file = file.map_err(|error| {
+        current::begin(&dir)?;
+        let file = files::create(&Store::file(&dir)).map_err(|error| {
             let _left = engine::destroy(&dir);
             io_error(&dir, "create", &error)
         })?;

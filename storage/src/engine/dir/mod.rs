@@ -10,11 +10,9 @@
 //!   <base>/damaged-000001-sled/     moved aside, for a human to look at
 //! ```
 //!
-//! What `CURRENT` or `CHECKPOINT` names is complete before: created, filled,
-//! persisted, then the file is replaced atomically. Engines and checkpoints that
-//! neither names are leftovers of a crash and are removed by the next open that
-//! succeeds, unless it cannot tell which of them would be named; what was moved
-//! aside is never deleted.
+//! `CURRENT` and `CHECKPOINT` are [`SmallFile`](super::SmallFile)s. What they name is complete and durable before it is
+//! named. Engines and checkpoints that neither names are left by a crash, and [`EngineDir::tidy`] removes them. What
+//! was moved aside is never deleted.
 //!
 //! Defragmentation, installing a snapshot and changing to another engine are
 //! all the same: [`EngineDir::begin_rewrite`], fill, [`EngineDir::switch`]. A
@@ -24,6 +22,7 @@
 
 mod checkpoint;
 mod checkpoint_file;
+mod current;
 mod import;
 mod name;
 mod parts;
@@ -33,27 +32,21 @@ mod tests;
 
 use std::fs;
 use std::io;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use self::current::CURRENT;
 use self::name::{Listed, Name, Role, list, number_after};
-use super::{Direction, Engine, EngineError, EngineKind, EngineOptions, Tree, files, format};
+use super::files::Stamp;
+use super::{Engine, EngineError, EngineKind, EngineOptions, Inspected, SmallFile, check_room};
 
 pub use self::checkpoint::Checkpoint;
 pub use self::checkpoint_file::{CheckpointFile, Proven};
 pub use self::import::Import;
 pub use self::parts::{Parts, SealedParts};
 pub use self::replacement::Replacement;
-
-const CURRENT: &str = "CURRENT";
-
-/// What a rewrite leaves free on its file system: room for what engines still
-/// have in their buffers, and for what the log and the live engine write before
-/// somebody has freed space.
-pub const REWRITE_RESERVE_BYTES: u64 = 32 << 20;
 
 struct Live {
     name: Name,
@@ -66,6 +59,8 @@ pub struct EngineDir {
     options: EngineOptions,
     live: Mutex<Live>,
     checkpoint: Mutex<Option<Checkpoint>>,
+    /// The checkpoint's file and its list, when they were written or first seen.
+    stamps: Mutex<[Option<Stamp>; 2]>,
     /// The highest number of a directory so far.
     last_number: Mutex<u64>,
 }
@@ -115,23 +110,6 @@ impl Retired {
     }
 }
 
-/// Whether `more_bytes` may be written to a copy of the data in this place. See [`Rewrite::check_room`].
-pub fn check_room(copy: &Path, more_bytes: u64) -> Result<(), EngineError> {
-    let available = files::available_bytes(copy)
-        .map_err(|error| io_error(copy, "measure the free space", &error))?;
-    let needed = REWRITE_RESERVE_BYTES.saturating_add(more_bytes);
-    if available >= needed {
-        return Ok(());
-    }
-    Err(EngineError::Full {
-        engine: "engine directory",
-        path: copy.to_owned(),
-        reason: format!(
-            "a second copy of the data leaves {available} bytes free, and it needs {needed}"
-        ),
-    })
-}
-
 fn remove(dir: &Path, engine: &dyn Engine) -> Result<(), EngineError> {
     // Closing fails where the disk is full: nobody wants what it could not write,
     // and its space is wanted back.
@@ -144,111 +122,44 @@ fn io_error(path: &Path, action: &str, error: &io::Error) -> EngineError {
     EngineError::io("engine directory", path, action, error)
 }
 
-/// What `CURRENT` says; `None` if there is none.
-fn read_current(base: &Path) -> Result<Option<Name>, EngineError> {
-    let path = base.join(CURRENT);
-    let text = files::read_text(&path).map_err(|error| io_error(&path, "read", &error))?;
-    let Some(text) = text else {
-        return Ok(None);
-    };
-    let name = Name::parse(text.trim_end()).filter(|name| name.role == Role::Engine);
-    let reason = || {
-        format!(
-            "it does not name an engine directory: {:?}",
-            text.trim_end()
-        )
-    };
-    name.map(Some)
-        .ok_or_else(|| EngineError::rebuild("engine directory", &path, reason()))
+/// Creates an empty engine that is marked as unfinished.
+fn create(dir: &Path, options: &EngineOptions) -> Result<Arc<dyn Engine>, EngineError> {
+    current::begin(dir)?;
+    super::open(dir, options).inspect_err(|_| {
+        // Half an engine may be what fills the disk. If it stays, the next start removes it.
+        let _left = super::destroy(dir);
+    })
 }
 
-/// Whether any engine has something in it. One that was about to be named for the first time has not.
-fn holds_data(
-    base: &Path,
-    listed: &[Listed],
-    options: &EngineOptions,
-) -> Result<bool, EngineError> {
-    for found in listed
-        .iter()
-        .filter(|found| found.name.role == Role::Engine)
-    {
-        let dir = base.join(&found.text);
-        let options = EngineOptions {
-            kind: found.name.kind,
-            ..options.clone()
-        };
-        if format::check(&dir, options.kind)?.is_none() {
-            continue;
-        }
-        let engine = match super::open_existing(&dir, &options) {
-            Err(error) if error.is_rebuild() => return Ok(true),
-            engine => engine?,
-        };
-        let mut empty = true;
-        for tree in Tree::ALL {
-            let (start, end) = tree.range();
-            engine.scan(&start, &end, Direction::Forward, &mut |_, _| {
-                empty = false;
-                ControlFlow::Break(())
-            })?;
-        }
-        engine.close()?;
-        if !empty {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Removes the directories that are not in use.
-fn clean(
-    base: &Path,
-    listed: &[Listed],
-    in_use: &dyn Fn(&Name) -> bool,
-) -> Result<(), EngineError> {
-    for found in listed {
-        if !in_use(&found.name) {
-            tracing::info!(
-                directory = found.text,
-                "removing an unused storage engine directory"
-            );
-            super::destroy(&base.join(&found.text))?;
-        }
-    }
-    Ok(())
+/// The highest number in a name so far. What `CURRENT` names may be gone, and its name must not be used again.
+fn highest_number(base: &Path) -> Result<u64, EngineError> {
+    let listed = list(base)?.into_iter().map(|listed| listed.name);
+    let numbers = listed.chain(current::named(base)).map(|name| name.number);
+    Ok(numbers.max().unwrap_or(0))
 }
 
 impl EngineDir {
     /// Opens the live engine of `base`, creating the first one if there is
-    /// none.
+    /// none, and [tidies](Self::tidy) the directory.
     ///
     /// Fails if it is of another kind than `options` ask for. If it is damaged
     /// the error says [`EngineError::Rebuild`] and nothing is changed; see
     /// [`Replacement`].
     pub fn open(base: &Path, options: &EngineOptions) -> Result<Self, EngineError> {
+        let dir = Self::open_untidied(base, options)?;
+        dir.tidy()?;
+        Ok(dir)
+    }
+
+    /// As [`open`](Self::open), but it removes nothing. It is for a caller that has yet to verify the engine.
+    pub fn open_untidied(base: &Path, options: &EngineOptions) -> Result<Self, EngineError> {
         fs::create_dir_all(base).map_err(|error| io_error(base, "create", &error))?;
-        let current = read_current(base)?;
-        let listed = list(base)?;
-        let highest = listed.iter().map(|listed| listed.name.number).max();
-        let mut number = highest.unwrap_or(0);
-        let (name, engine) = match current {
+        let mut number = highest_number(base)?;
+        let (name, engine) = match current::read(base)? {
             Some(name) => {
                 check_kind(base, name.kind, options.kind)?;
-                let dir = base.join(name.to_string());
-                if !dir.is_dir() {
-                    let reason = format!("{CURRENT} names it but it does not exist");
-                    return Err(EngineError::rebuild(name.kind.name(), &dir, reason));
-                }
-                number = number.max(name.number);
-                (name, super::open_existing(&dir, options)?)
-            }
-            None if checkpoint::is_named(base) => {
-                let reason = format!("{CURRENT} is missing though there is a checkpoint");
-                return Err(EngineError::rebuild(options.kind.name(), base, reason));
-            }
-            None if holds_data(base, &listed, options)? => {
-                let reason = format!("{CURRENT} is missing though there is an engine with data");
-                return Err(EngineError::rebuild(options.kind.name(), base, reason));
+                let engine = super::open_existing(&base.join(name.to_string()), options)?;
+                (name, engine)
             }
             None => {
                 number = number_after(base, number)?;
@@ -257,35 +168,88 @@ impl EngineDir {
                     number,
                     kind: options.kind,
                 };
-                let engine = super::open(&base.join(name.to_string()), options)?;
+                let engine = create(&base.join(name.to_string()), options)?;
                 engine.persist()?;
-                write_current(base, &name)?;
+                current::write(base, &name)?;
                 (name, engine)
             }
         };
-        let (checkpoint, unusable) = match checkpoint::read(base) {
+        Self::with(base, options, Live { name, engine }, number)
+    }
+
+    fn with(
+        base: &Path,
+        options: &EngineOptions,
+        live: Live,
+        last_number: u64,
+    ) -> Result<Self, EngineError> {
+        let checkpoint = match checkpoint::read(base) {
             Err(error) if error.is_rebuild() => {
                 tracing::warn!(%error, "the checkpoint is unusable; a new one will be created when the next is due");
-                (None, true)
+                None
             }
-            checkpoint => (checkpoint?, false),
+            checkpoint => checkpoint?,
         };
-        let in_use = |found: &Name| match found.role {
-            Role::Engine => *found == name,
-            // As long as nobody can tell which it is, it may be any of them.
-            Role::Checkpoint => {
-                unusable || checkpoint.as_ref().is_some_and(|kept| kept.name == *found)
-            }
-            Role::Damaged => true,
-        };
-        clean(base, &listed, &in_use)?;
+        let stamps = checkpoint.as_ref().map(|it| it.stamps(base));
         Ok(Self {
             base: base.to_owned(),
             options: options.clone(),
-            live: Mutex::new(Live { name, engine }),
+            live: Mutex::new(live),
             checkpoint: Mutex::new(checkpoint),
-            last_number: Mutex::new(number),
+            stamps: Mutex::new(stamps.unwrap_or_default()),
+            last_number: Mutex::new(last_number),
         })
+    }
+
+    /// Opens the live engine of `base` without a change to any file. None if there has never been one. It fails as
+    /// [`open`](Self::open) does, or with [`EngineError::Full`] if the temporary directory cannot take a copy of sled.
+    pub fn inspect(base: &Path, options: &EngineOptions) -> Result<Option<Inspected>, EngineError> {
+        let live = base.is_dir().then(|| current::read(base)).transpose()?;
+        let Some(name) = live.flatten() else {
+            return Ok(None);
+        };
+        check_kind(base, name.kind, options.kind)?;
+        Inspected::open(&base.join(name.to_string()), options).map(Some)
+    }
+
+    /// Removes the engines and checkpoints that are not in use, and repairs the files that name those in use. Call it
+    /// before the first copy begins, and only if the live engine is known to hold the data.
+    pub fn tidy(&self) -> Result<(), EngineError> {
+        let (live, checkpoint) = (self.live.lock().name.clone(), self.checkpoint());
+        for found in list(&self.base)? {
+            let is_in_use = match (found.name.role, &checkpoint) {
+                (Role::Engine, _) => found.name == live,
+                (Role::Checkpoint, Some(kept)) => kept.name == found.name,
+                // If `CHECKPOINT` is damaged, any of them may be the checkpoint.
+                (Role::Checkpoint, None) => checkpoint::is_named(&self.base),
+                (Role::Damaged, _) => true,
+            };
+            if !is_in_use {
+                tracing::info!(
+                    directory = found.text,
+                    "removing an unused storage engine directory"
+                );
+                super::destroy(&self.base.join(&found.text))?;
+            }
+        }
+        current::repair(&self.base, &live);
+        checkpoint::repair(&self.base);
+        Ok(())
+    }
+
+    /// The small files of `base` that do not match their checksummed copies. [`open`](Self::open) repairs them.
+    pub fn damaged_files(base: &Path) -> Vec<PathBuf> {
+        let live = current::read(base).ok().flatten();
+        let live = live.map(|name| base.join(name.to_string()));
+        let own = [CURRENT, checkpoint::CHECKPOINT].map(|name| SmallFile::new(base, name));
+        let mark = live.as_deref().map(super::format::file);
+        let files = own.into_iter().chain(mark).filter(|it| it.is_damaged());
+        files.map(SmallFile::path).collect()
+    }
+
+    /// The directory that holds the engines and the checkpoint.
+    pub fn base(&self) -> &Path {
+        &self.base
     }
 
     /// The engine that the data of `base` is of, as far as names tell; `None` if
@@ -294,7 +258,7 @@ impl EngineDir {
         if !base.is_dir() {
             return Ok(None);
         }
-        let live = match read_current(base) {
+        let live = match current::read(base) {
             Err(error) if error.is_rebuild() => None,
             live => live?,
         };
@@ -316,7 +280,7 @@ impl EngineDir {
         if !base.is_dir() {
             return Ok(false);
         }
-        let named = base.join(CURRENT).exists() || checkpoint::is_named(base);
+        let named = SmallFile::new(base, CURRENT).exists() || checkpoint::is_named(base);
         let is_live = |found: &Listed| found.name.role != Role::Damaged;
         Ok(named || list(base)?.iter().any(is_live))
     }
@@ -347,6 +311,15 @@ impl EngineDir {
         })
     }
 
+    /// Fails, with the amounts, if the disk has no room for a rewrite of the live engine.
+    pub fn check_rewrite_room(&self) -> Result<(), EngineError> {
+        let engine = self.engine();
+        let (stats, logical_bytes) = (engine.stats()?, engine.tally().unwrap_or_default().bytes);
+        let unused_bytes = stats.reclaimable_bytes(logical_bytes);
+        let used_bytes = stats.disk_bytes.saturating_sub(unused_bytes);
+        check_room(&self.base, used_bytes.min(logical_bytes))
+    }
+
     /// A fresh, empty engine beside the live one.
     pub fn begin_rewrite(&self) -> Result<Rewrite, EngineError> {
         self.begin_rewrite_as(&self.options)
@@ -359,14 +332,8 @@ impl EngineDir {
             ..self.next_name(Role::Engine)?
         };
         let dir = self.base.join(name.to_string());
-        match super::open(&dir, options) {
-            Ok(engine) => Ok(Rewrite { name, dir, engine }),
-            Err(error) => {
-                // Half an engine may be what fills the disk. If it stays, the next open removes it.
-                let _left = super::destroy(&dir);
-                Err(error)
-            }
-        }
+        let engine = create(&dir, options)?;
+        Ok(Rewrite { name, dir, engine })
     }
 
     /// Makes a rewritten engine the live one: persists it, then replaces
@@ -374,7 +341,7 @@ impl EngineDir {
     pub fn switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
         rewrite.engine.persist()?;
         let mut live = self.live.lock();
-        write_current(&self.base, &rewrite.name)?;
+        current::write(&self.base, &rewrite.name)?;
         let old = std::mem::replace(
             &mut *live,
             Live {
@@ -398,11 +365,4 @@ fn check_kind(base: &Path, found: EngineKind, wanted: EngineKind) -> Result<(), 
          \"{wanted}\"; start with --storage-engine={found}, or move the data over first, with `rusdutl migrate`"
     );
     Err(EngineError::fatal("engine directory", base, reason))
-}
-
-fn write_current(base: &Path, name: &Name) -> Result<(), EngineError> {
-    // The directory CURRENT is about to name has to be there after power loss.
-    files::sync_dir(base)
-        .and_then(|()| files::replace(base, CURRENT, format!("{name}\n").as_bytes()))
-        .map_err(|error| io_error(&base.join(CURRENT), "write", &error))
 }

@@ -8,19 +8,17 @@
 //! ```
 //!
 //! After a crash before 3 nothing has changed: the next open finds the damage again, and what was filled is removed by
-//! the next attempt. Between 3 and 4 `CURRENT` names a directory that does not exist, which is damage again. The
-//! checkpoint itself is only read, and stays.
+//! the next attempt, because it is marked as unfinished. Between 3 and 4 `CURRENT` names a directory that does not
+//! exist, which is damage again. The checkpoint itself is only read, and stays.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-
-use super::checkpoint::{self, Checkpoint};
+use super::checkpoint::Checkpoint;
 use super::checkpoint_file;
 use super::name::{Name, Role, list, number_after};
-use super::{EngineDir, Live, io_error, read_current, remove, write_current};
+use super::{EngineDir, Live, create, current, highest_number, io_error, remove};
 use crate::engine::{self, Engine, EngineError, EngineOptions, files};
 
 /// How often a long copy says how far it is.
@@ -44,27 +42,21 @@ impl Replacement {
         options: &EngineOptions,
         from: Option<&Checkpoint>,
     ) -> Result<Self, EngineError> {
-        let listed = list(base)?;
-        // What an earlier attempt left. Without knowing which one was live, nothing is removed.
-        let live = read_current(base).ok().flatten();
-        if let Some(live) = &live {
-            for leftover in &listed {
-                if leftover.name.role == Role::Engine && leftover.name != *live {
-                    engine::destroy(&base.join(&leftover.text))?;
-                }
+        let highest = highest_number(base)?;
+        for found in list(base)? {
+            let dir = base.join(&found.text);
+            if found.name.role == Role::Engine && current::is_unfinished(&dir) {
+                engine::destroy(&dir)?;
             }
         }
-        // What `CURRENT` names may be gone. An engine of that name would be live before it is filled.
-        let names = listed.iter().map(|listed| &listed.name).chain(&live);
-        let highest = names.map(|name| name.number).max();
         let name = Name {
             role: Role::Engine,
-            number: number_after(base, highest.unwrap_or(0))?,
+            number: number_after(base, highest)?,
             kind: options.kind,
         };
         let dir = base.join(name.to_string());
         let engine = match from {
-            None => engine::open(&dir, options)?,
+            None => create(&dir, options)?,
             Some(checkpoint) => restore(base, checkpoint, &dir, options)?,
         };
         Ok(Self {
@@ -111,17 +103,12 @@ impl Replacement {
                 .map_err(|error| io_error(&aside, "move the damaged engine to", &error))?;
             moved.push(aside);
         }
-        write_current(&self.base, &self.name)?;
-        let dir = EngineDir {
-            checkpoint: Mutex::new(checkpoint::read(&self.base).unwrap_or(None)),
-            base: self.base,
-            options: self.options,
-            live: Mutex::new(Live {
-                name: self.name,
-                engine: self.engine,
-            }),
-            last_number: Mutex::new(self.last_number),
+        current::write(&self.base, &self.name)?;
+        let live = Live {
+            name: self.name,
+            engine: self.engine,
         };
+        let dir = EngineDir::with(&self.base, &self.options, live, self.last_number)?;
         Ok((dir, moved))
     }
 }
@@ -133,7 +120,7 @@ fn restore(
     dir: &Path,
     options: &EngineOptions,
 ) -> Result<Arc<dyn Engine>, EngineError> {
-    let engine = engine::open(dir, options)?;
+    let engine = create(dir, options)?;
     let (started, mut reported, mut bytes) = (Instant::now(), Instant::now(), 0);
     let path = base.join(checkpoint.name());
     let restored = checkpoint_file::restore(&path, &*engine, &mut |part| {

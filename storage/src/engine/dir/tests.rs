@@ -153,7 +153,7 @@ fn damage(base: &Path, kind: EngineKind) {
         EngineKind::Store => "data.store",
         _ => "data.redb",
     };
-    let live = base.join(read_current(base).unwrap().unwrap().to_string());
+    let live = base.join(current::read(base).unwrap().unwrap().to_string());
     fs::write(live.join(file), "garbage".repeat(10)).unwrap();
 }
 
@@ -230,6 +230,7 @@ fn a_checkpoint_file_that_makes_no_sense_is_no_reason_not_to_start() {
         "checkpoint-000009-redb index 1 term 1",
     ] {
         let base = directory(kind, true);
+        fs::remove_file(base.path().join("CHECKPOINT.crc")).unwrap();
         fs::write(base.path().join("CHECKPOINT"), text).unwrap();
         assert!(
             EngineDir::checkpoint_of(base.path())
@@ -277,13 +278,71 @@ fn a_checkpoint_of_an_earlier_format_says_who_reads_it_and_another_takes_its_pla
 fn without_current_a_directory_with_a_checkpoint_is_damaged_and_not_new() {
     let kind = EngineKind::Redb;
     let base = directory(kind, true);
-    fs::remove_file(base.path().join(CURRENT)).unwrap();
+    SmallFile::new(base.path(), CURRENT).remove().unwrap();
+    fs::remove_dir_all(base.path().join("engine-000001-redb")).unwrap();
     let error = EngineDir::open(base.path(), &options(kind)).err().unwrap();
     assert!(error.is_rebuild(), "{error}");
     let dir = recover(base.path(), kind, true).unwrap();
     assert_eq!(value(&dir.engine()).as_deref(), Some("five"));
-    // It cannot be known that this was the live one, so it is not deleted.
-    assert!(base.path().join("damaged-000001-redb").is_dir());
+}
+
+/// The flips also name the partial copy that a crash has left.
+#[test]
+fn no_flipped_bit_in_current_loses_the_live_engine() {
+    let kind = EngineKind::Redb;
+    let base = directory(kind, true);
+    let dir = EngineDir::open(base.path(), &options(kind)).unwrap();
+    let partial = dir.begin_rewrite().unwrap();
+    assert!(partial.dir().ends_with("engine-000003-redb"));
+    partial.engine().close().unwrap();
+    dir.engine().close().unwrap();
+    let path = base.path().join(CURRENT);
+    let whole = fs::read(&path).unwrap();
+    for has_checksum in [true, false] {
+        if !has_checksum {
+            fs::remove_file(path.with_extension("crc")).unwrap();
+        }
+        for bit in 0..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, &bytes).unwrap();
+            match current::read(base.path()) {
+                Ok(live) => assert_eq!(live.unwrap().number, 1, "{bytes:?}"),
+                // Without a checksum, a lower number may be that of a live engine which was deleted.
+                Err(_) => assert!(!has_checksum && bytes == b"engine-000000-redb\n"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_replacement_removes_only_engines_that_are_marked_as_unfinished() {
+    let kind = EngineKind::Redb;
+    let base = directory(kind, false);
+    SmallFile::new(base.path(), CURRENT)
+        .write("engine-000003-redb\n")
+        .unwrap();
+    for _ in 0..2 {
+        let unfinished = Replacement::begin(base.path(), &options(kind), None).unwrap();
+        unfinished.engine().close().unwrap();
+    }
+    assert_eq!(
+        names(base.path()),
+        ["engine-000001-redb", "engine-000005-redb"]
+    );
+}
+
+#[test]
+fn a_damaged_checkpoint_file_is_read_from_its_copy() {
+    let kind = EngineKind::Redb;
+    let base = directory(kind, true);
+    let path = base.path().join("CHECKPOINT");
+    let whole = fs::read_to_string(&path).unwrap();
+    fs::write(&path, whole.replace("index 5", "index 7")).unwrap();
+    assert_eq!(EngineDir::damaged_files(base.path()), [path.as_path()]);
+    assert_eq!(checkpoint(base.path(), kind), some(5, "five"));
+    EngineDir::open(base.path(), &options(kind)).unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), whole);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use redb::{BackendError, StorageBackend};
 use super::checksums::Checksums;
 use crate::engine::files::Unsynced;
 use crate::engine::misses;
+use crate::engine::overlay::Overlay;
 use crate::engine::store::{Cached, PageCache};
 
 thread_local! {
@@ -133,6 +134,29 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         self.file.query_lock_range(start, end)
+    }
+}
+
+impl StorageBackend for Overlay {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.bytes())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.resize(len);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write_at(offset, data)
     }
 }
 

@@ -19,7 +19,7 @@
 mod checksums;
 mod file;
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::mem::ManuallyDrop;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,13 +29,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use redb::backends::FileBackend;
 use redb::{
-    Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, Table, TableDefinition,
-    WriteTransaction,
+    Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, StorageBackend, Table,
+    TableDefinition, WriteTransaction,
 };
 
 use self::checksums::Checksums;
 use self::file::{LastError, Recording, as_writer};
 use super::opening::caught;
+use super::overlay::Overlay;
 use super::store::PageCache;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, IndexFiles, Op,
@@ -104,17 +105,24 @@ fn open_error(dir: &Path, failed: DatabaseError) -> EngineError {
     }
 }
 
-/// Also returns whether the pages that the file has already are verified when they are read.
-fn open_database(
-    path: &Path,
-    cache_bytes: usize,
-    last_error: LastError,
-) -> Result<(Database, bool), DatabaseError> {
+/// A file for redb, and the same file for reads that do not wait.
+type Backend<B> = (B, Option<File>);
+
+fn open_file(path: &Path) -> Result<Backend<FileBackend>, DatabaseError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let file = options.open(path)?;
-    let cached = file.try_clone().ok().zip(Some(PageCache::default()));
-    let file = FileBackend::new(file)?;
+    let cached = file.try_clone().ok();
+    Ok((FileBackend::new(file)?, cached))
+}
+
+/// Also returns whether the pages that the file has already are verified when they are read.
+fn open_database(
+    (file, cached): Backend<impl StorageBackend>,
+    cache_bytes: usize,
+    last_error: LastError,
+) -> Result<(Database, bool), DatabaseError> {
+    let cached = cached.zip(Some(PageCache::default()));
     let checksums = Checksums::from_root(&file);
     let verifies_reads = checksums.is_some();
     let db = Database::builder()
@@ -137,6 +145,23 @@ fn read_table(db: &Database) -> Result<ReadTable, redb::Error> {
 impl Redb {
     /// Opens the database in `dir`; `exists` says that there has to be one.
     pub fn open(dir: &Path, options: &EngineOptions, exists: bool) -> Result<Self, EngineError> {
+        let engine = Self::open_on(dir, options, exists, open_file)?;
+        files::sync_dir(dir)
+            .map_err(|failed| EngineError::io(NAME, dir, "sync after open", &failed))?;
+        Ok(engine)
+    }
+
+    /// Opens the database in `dir` without a change to its file.
+    pub(super) fn open_read_only(dir: &Path, options: &EngineOptions) -> Result<Self, EngineError> {
+        Self::open_on(dir, options, true, |path| Ok((Overlay::open(path)?, None)))
+    }
+
+    fn open_on<B: StorageBackend>(
+        dir: &Path,
+        options: &EngineOptions,
+        exists: bool,
+        open: fn(&Path) -> Result<Backend<B>, DatabaseError>,
+    ) -> Result<Self, EngineError> {
         let path = dir.join(FILE);
         if exists && !path.metadata().is_ok_and(|file| file.len() > 0) {
             let reason = format!("its file {FILE:?} is missing or empty");
@@ -145,7 +170,8 @@ impl Redb {
         let cache_bytes = usize::try_from(options.cache_bytes).unwrap_or(usize::MAX);
         let last_error = LastError::default();
         let opened = caught(|| {
-            let created = open_database(&path, cache_bytes, last_error.clone());
+            let created =
+                open(&path).and_then(|file| open_database(file, cache_bytes, last_error.clone()));
             let (created, verifies_reads) = created.map_err(|failed| open_error(dir, failed))?;
             // Dropped, a damaged one would write what it may have read wrong, or panic while it unwinds.
             let mut db = ManuallyDrop::new(created);
@@ -158,8 +184,6 @@ impl Redb {
             Ok((ManuallyDrop::into_inner(db), table))
         });
         let (db, table) = opened.map_err(|panic| EngineError::rebuild(NAME, dir, panic))??;
-        files::sync_dir(dir)
-            .map_err(|failed| EngineError::io(NAME, dir, "sync after open", &failed))?;
         Ok(Self {
             dir: dir.to_owned(),
             writer: Mutex::new(Some(Writer {

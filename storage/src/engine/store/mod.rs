@@ -18,8 +18,9 @@ mod image;
 mod long_keys;
 mod lz4;
 mod read;
+mod read_only;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -30,11 +31,12 @@ use parking_lot::Mutex;
 use store::block::file::FileBlockDevice;
 // redb reads the kernel's page cache in the same way.
 pub(super) use store::block::file::{Cached, PageCache};
-use store::block::{DeviceKind, PAGE_BYTES};
+use store::block::{BlockDevice, DeviceKind, PAGE_BYTES};
 use store::{Batch, Handle, Partition, PartitionConfig, WalMode};
 
 use self::compression::{Compressor, Dictionaries};
 pub use self::image::FILE_FORMAT;
+use super::overlay::Overlay;
 use super::{
     Capabilities, Direction, Engine, EngineError, EngineOptions, EngineStats, FileImage, Op, Tree,
     Visit, WriteBatch, files, misses,
@@ -109,6 +111,27 @@ fn wait_to_read<T>(read: impl Future<Output = T>) -> Result<T, EngineError> {
 impl Store {
     /// Opens the partition in `dir`; `exists` says that there has to be one.
     pub fn open(dir: &Path, options: &EngineOptions, exists: bool) -> Result<Self, EngineError> {
+        let open = |path: &Path| FileBlockDevice::open_at_most(path, 0, DeviceKind::Buffered);
+        let engine = Self::open_on(dir, options, exists, open)?;
+        let path = dir.display();
+        tracing::info!(%path, "opened the storage engine");
+        if engine.partition.recovery().fell_back {
+            tracing::warn!(%path, "one of the two storage roots is torn or damaged; recovering from the other");
+        }
+        Ok(engine)
+    }
+
+    /// Opens the partition in `dir` without a change to its file.
+    pub(super) fn open_read_only(dir: &Path, options: &EngineOptions) -> Result<Self, EngineError> {
+        Self::open_on(dir, options, true, Overlay::open)
+    }
+
+    fn open_on<D: BlockDevice>(
+        dir: &Path,
+        options: &EngineOptions,
+        exists: bool,
+        open: fn(&Path) -> io::Result<D>,
+    ) -> Result<Self, EngineError> {
         let path = dir.join(FILE);
         if exists && matches!(path.try_exists(), Ok(false)) {
             return Err(EngineError::rebuild(
@@ -122,11 +145,7 @@ impl Store {
             .write_buffer_bytes(WRITE_BUFFER_BYTES)
             .wal_mode(WalMode::None);
         let partition = Handle::spawn(NAME, async move || {
-            let device = Arc::new(FileBlockDevice::open_at_most(
-                path,
-                0,
-                DeviceKind::Buffered,
-            )?);
+            let device = Arc::new(open(&path)?);
             match Partition::open_with(device.clone(), config).await {
                 Err(store::Error::NotAStore) if !exists => {
                     Partition::create_with(device, config).await
@@ -144,11 +163,6 @@ impl Store {
             && let Some(found) = engine.run("open", engine.partition.get(&[DICTIONARY, number]))?
         {
             engine.dictionaries.push(&found);
-        }
-        let path = dir.display();
-        tracing::info!(%path, "opened the storage engine");
-        if engine.partition.recovery().fell_back {
-            tracing::warn!(%path, "one of the two storage roots is torn or damaged; recovering from the other");
         }
         Ok(engine)
     }

@@ -59,6 +59,7 @@ pub(super) fn read(dir: &Path, checkpoint: &str) -> io::Result<Vec<Part>> {
             removals: Vec::new(),
             verified: None,
             is_listed: true,
+            stamp: None,
         });
     }
     let bounds = parts.iter().flat_map(|part| [&part.start, &part.end]);

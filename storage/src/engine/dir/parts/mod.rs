@@ -35,9 +35,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use self::part::Part;
-use super::{CheckpointFile, EngineDir, REWRITE_RESERVE_BYTES, checkpoint, io_error};
+use super::{CheckpointFile, EngineDir, checkpoint, io_error};
+use crate::engine::files::Stamp;
 use crate::engine::{
-    Direction, Engine, EngineError, Op, Tally, Tree, WriteBatch, check_room, codec, files,
+    Direction, Engine, EngineError, Op, Tally, Tree, WriteBatch, check_checkpoint_room, codec,
+    files,
 };
 
 const DIR: &str = "checkpoint-parts";
@@ -54,6 +56,8 @@ pub struct Parts {
     last_number: u64,
     removals_bytes: usize,
     discarded: u64,
+    /// A part was found missing or damaged since this was last asked for.
+    has_damage: bool,
 }
 
 impl EngineDir {
@@ -67,11 +71,14 @@ impl EngineDir {
         }
         let listed = named.filter(|named| list::path(&dir, named).exists());
         let parts = listed.map_or(Ok(Vec::new()), |named| list::read(&dir, &named));
-        let parts = parts.unwrap_or_else(|error| {
+        let mut parts = parts.unwrap_or_else(|error| {
             let path = dir.display();
             tracing::warn!(%path, %error, "the checkpoint is damaged; the next one copies all records");
             Vec::new()
         });
+        for part in &mut parts {
+            part.stamp = Stamp::of(&part.path(&dir));
+        }
         Parts {
             last_number: parts.iter().map(|part| part.number).max().unwrap_or(0),
             dir,
@@ -79,6 +86,7 @@ impl EngineDir {
             parts,
             removals_bytes: 0,
             discarded: 0,
+            has_damage: false,
         }
     }
 }
@@ -92,8 +100,18 @@ pub(super) fn remove_unlisted(base: &Path, checkpoint: Option<&str>) {
     }
 }
 
+/// The list of a checkpoint in `base`.
+pub(super) fn list_path(base: &Path, checkpoint: &str) -> PathBuf {
+    list::path(&base.join(DIR), checkpoint)
+}
+
+/// What the parts in `base` take on the disk.
+pub(super) fn disk_bytes(base: &Path) -> u64 {
+    files::bytes_below(&base.join(DIR)).unwrap_or(0)
+}
+
 /// What an error in reading a file of a checkpoint means.
-fn read_error(path: &Path, error: &io::Error) -> EngineError {
+pub(super) fn read_error(path: &Path, error: &io::Error) -> EngineError {
     match error.kind() {
         ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof => {
             EngineError::rebuild("checkpoint", path, error)
@@ -112,6 +130,9 @@ pub(super) fn restore(
     let parts = list::read(&dir, &name);
     for part in parts.map_err(|error| read_error(&list::path(&dir, &name), &error))? {
         let failed = |error| read_error(&part.path(&dir), &error);
+        let file = fs::File::open(part.path(&dir));
+        file.and_then(|file| files::forget_cached(&file))
+            .map_err(failed)?;
         let mut reader = part.read(&dir, None).map_err(failed)?;
         while let Some(changes) = reader.next().map_err(failed)? {
             visit(changes)?;
@@ -178,6 +199,7 @@ impl Parts {
             // Little is then left to sync at the end.
             written = part.sync(&self.dir);
         }
+        self.has_damage |= written.is_err() && part.is_listed;
         written.map_err(|error| io_error(&self.discard(at), "write", &error))
     }
 
@@ -212,9 +234,28 @@ impl Parts {
     }
 
     fn discard_failed(&mut self, at: usize, error: &io::Error) {
+        self.has_damage = true;
         let path = self.discard(at);
         let path = path.display();
         tracing::warn!(%path, %error, "a part of the checkpoint is unusable; its records will be copied again");
+    }
+
+    /// Makes gaps of the parts that another process has changed or removed. It reads no content. False if there were
+    /// none.
+    pub fn discard_disturbed(&mut self) -> bool {
+        let before = self.parts.len();
+        for at in (0..before).rev() {
+            if let Err(error) = self.parts[at].check_undisturbed(&self.dir) {
+                self.discard_failed(at, &error);
+            }
+        }
+        self.parts.len() < before
+    }
+
+    /// Whether a part was found missing or damaged since the last call. The checkpoint is then incomplete until the
+    /// next one.
+    pub fn take_damage(&mut self) -> bool {
+        std::mem::take(&mut self.has_damage)
     }
 
     /// Notes the records that a batch removes. Call it before `live` is given the batch. An error is one of `live`.
@@ -272,7 +313,7 @@ impl Parts {
             };
             let more = bytes + self.parts[at].tally.bytes;
             let is_enough = bytes >= bytes_max && percent > 50;
-            if is_enough || check_room(&self.dir, more + other_bytes).is_err() {
+            if is_enough || check_checkpoint_room(&self.dir, more + other_bytes).is_err() {
                 return;
             }
             self.discard(at);
@@ -309,7 +350,7 @@ impl Parts {
     }
 
     /// Fails, with the amounts, if the disk has no room for `bytes` more of records at the parts' compression ratio.
-    /// Without one full part's worth to measure that, it asks only for the reserve.
+    /// Without one full part's worth to measure that, it asks only for the margin.
     pub fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
         let base = self.dir.parent().unwrap_or(&self.dir);
         let loaded: u64 = self.parts.iter().map(|part| part.loaded_bytes).sum();
@@ -318,19 +359,7 @@ impl Parts {
             true => stored as f64 / loaded as f64,
             false => 0.0,
         };
-        let needed = REWRITE_RESERVE_BYTES.saturating_add((bytes as f64 * ratio) as u64);
-        let free = files::available_bytes(base);
-        let free = free.map_err(|error| io_error(base, "measure the free space", &error))?;
-        match free >= needed {
-            true => Ok(()),
-            false => Err(EngineError::Full {
-                engine: "checkpoint",
-                path: base.to_owned(),
-                reason: format!(
-                    "{bytes} bytes of records remain to be copied, which needs about {needed} bytes; {free} are free"
-                ),
-            }),
-        }
+        check_checkpoint_room(base, (bytes as f64 * ratio) as u64)
     }
 
     /// The next [`SealedParts::prove`] reads all parts, and not only what is new.
@@ -339,9 +368,9 @@ impl Parts {
     }
 
     /// The parts as they are now, for the checkpoint in `file`. None if removals wait to be
-    /// [written](Self::write_removals).
+    /// [written](Self::write_removals), or a part is missing or was changed.
     pub fn seal(&mut self, file: &CheckpointFile) -> Option<SealedParts> {
-        if self.parts.iter().any(|part| !part.removals.is_empty()) {
+        if self.discard_disturbed() || self.parts.iter().any(|part| !part.removals.is_empty()) {
             return None;
         }
         self.parts.iter_mut().for_each(|part| part.is_listed = true);
@@ -361,6 +390,7 @@ impl Parts {
             if let Some(part) = self.parts.get_mut(at).filter(is_same) {
                 part.verified = proven.verified;
                 if sealed.failed.contains(&proven.number) {
+                    self.has_damage = true;
                     self.discard(at);
                 }
             }
@@ -423,7 +453,11 @@ impl SealedParts {
         let (dir, mut result) = (&self.dir, Ok(()));
         for part in &mut self.parts {
             if !goes_on() {
-                return Err(EngineError::fatal("checkpoint", dir, "the server stops"));
+                return Err(EngineError::fatal(
+                    "checkpoint",
+                    dir,
+                    "its verification was stopped",
+                ));
             }
             if part.verified == Some(part.position) {
                 continue;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::engine::files::Stamp;
 use crate::engine::frames::{FrameReader, FrameWriter, Position, invalid};
 use crate::engine::{Tally, WriteBatch, codec, files};
 
@@ -30,6 +31,8 @@ pub(super) struct Part {
     pub verified: Option<Position>,
     /// A list may name it, so its file stays until another checkpoint is complete.
     pub is_listed: bool,
+    /// The file as this process has left it, or first saw it.
+    pub stamp: Option<Stamp>,
 }
 
 impl Part {
@@ -45,6 +48,7 @@ impl Part {
             removals: Vec::new(),
             verified: None,
             is_listed: false,
+            stamp: Stamp::of(&dir.join(name(number))),
         })
     }
 
@@ -54,10 +58,20 @@ impl Part {
 
     /// Appends encoded changes as one frame.
     pub(super) fn append(&mut self, dir: &Path, changes: &[u8]) -> io::Result<()> {
+        self.check_undisturbed(dir)?;
         let mut file = FrameWriter::resume(&self.path(dir), self.position)?;
         file.write(&zstd::bulk::compress(changes, LEVEL)?)?;
-        self.position = file.position();
+        (self.position, self.stamp) = (file.position(), Stamp::of(&self.path(dir)));
         Ok(())
+    }
+
+    /// Fails if the file is missing, or is not as this process has left it.
+    pub(super) fn check_undisturbed(&self, dir: &Path) -> io::Result<()> {
+        match Stamp::of(&self.path(dir)) {
+            None => Err(invalid("it is missing")),
+            found if found == self.stamp => Ok(()),
+            Some(_) => Err(invalid("another process has changed it")),
+        }
     }
 
     pub(super) fn write_removals(&mut self, dir: &Path) -> io::Result<()> {

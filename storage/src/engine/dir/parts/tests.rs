@@ -171,11 +171,39 @@ fn a_disk_that_is_too_small_is_reported_with_the_amounts() {
     let parts = open(base.path()).unwrap().checkpoint_parts(PART_BYTES);
     parts.check_room(1000).unwrap();
     let error = parts.check_room(1 << 60).unwrap_err().to_string();
-    let amounts = format!(
-        "{} bytes of records remain to be copied, which needs about",
-        1_u64 << 60
-    );
-    assert!(error.contains(&amounts), "{error}");
+    for amount in ["needs about", "more bytes and must leave", "bytes are free"] {
+        assert!(error.contains(amount), "{error}");
+    }
+}
+
+#[test]
+fn a_part_that_is_changed_after_its_verification_is_copied_again() {
+    for how in 0..3 {
+        let (base, _, after) = directory();
+        let dir = open(base.path()).unwrap();
+        let mut parts = dir.checkpoint_parts(PART_BYTES);
+        checkpoint(&dir, &mut parts, 8).unwrap();
+        assert!(!parts.discard_disturbed() && !dir.is_checkpoint_disturbed());
+        let all = files(base.path());
+        let part = fs::File::options().write(true).open(&all[1]).unwrap();
+        match how {
+            0 => fs::remove_file(&all[1]).unwrap(),
+            1 => part.set_len(40).unwrap(),
+            _ => {
+                std::os::unix::fs::FileExt::write_all_at(&part, b"damage", 40).unwrap();
+                // The clock of the file system may not have advanced.
+                part.set_modified(std::time::UNIX_EPOCH).unwrap();
+            }
+        }
+        let named = dir.checkpoint().unwrap();
+        assert!(named.verify(base.path(), &mut |_| true).is_err());
+        let file = dir.begin_incremental_checkpoint().unwrap();
+        assert!(parts.seal(&file).is_none() && parts.take_damage());
+        checkpoint(&dir, &mut parts, 9).unwrap();
+        assert_eq!(restored(base.path()).unwrap(), (9, after));
+        fs::remove_file(&files(base.path())[0]).unwrap();
+        assert!(dir.is_checkpoint_disturbed());
+    }
 }
 
 #[test]
