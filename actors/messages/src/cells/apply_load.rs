@@ -1,4 +1,4 @@
-//! The load on the state machine. Writer: the state machine. Reader: the write scheduler.
+//! The load on the state machine. Writer: the state machine. Readers: the write scheduler and the disk monitor.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,6 +8,7 @@ pub struct ApplyLoad {
     entries: AtomicU64,
     bytes: AtomicU64,
     is_engine_behind: AtomicBool,
+    unwritten_bytes: AtomicU64,
 }
 
 impl ApplyLoad {
@@ -24,6 +25,16 @@ impl ApplyLoad {
     /// Whether so much waits for the storage engine that applying will soon pause.
     pub fn is_engine_behind(&self) -> bool {
         self.is_engine_behind.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that are applied and that the storage engine does not have yet.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.unwritten_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Publishes them.
+    pub fn set_unwritten_bytes(&self, bytes: usize) {
+        self.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
     /// Counts a group of entries.

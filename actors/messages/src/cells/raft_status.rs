@@ -19,6 +19,9 @@ pub struct RaftStatus {
     is_learner: AtomicBool,
     /// The first entry that the backup needs; 0 without a backup. The backup actor writes it, and Raft reads it.
     log_hold: AtomicU64,
+    /// The bytes of log that may be retained for others while the disk is short of space; 0 while it is not. The disk
+    /// monitor writes it, and Raft reads it.
+    retained_bytes_max: AtomicU64,
     /// Whether the member has begun to shut down. The server writes it, and the members actor reads it.
     is_stopping: AtomicBool,
     /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
@@ -96,6 +99,17 @@ impl RaftStatus {
             .load(Ordering::Acquire)
             .checked_sub(1)
             .map(Index)
+    }
+
+    /// The limit of the log that is retained for other members and the backup, while the disk is short of space.
+    pub fn retained_bytes_max(&self) -> Option<u64> {
+        Some(self.retained_bytes_max.load(Ordering::Acquire)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Sets or lifts that limit. It takes effect when the engine is next persisted.
+    pub fn set_retained_bytes_max(&self, bytes: Option<u64>) {
+        let bytes = bytes.map_or(0, |bytes| bytes.max(1));
+        self.retained_bytes_max.store(bytes, Ordering::Release);
     }
 
     /// Asks Raft to retain the entries after `index`.

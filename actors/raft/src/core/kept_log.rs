@@ -57,6 +57,13 @@ impl KeptLog {
         by_bytes.max(last.0.saturating_sub(entries))
     }
 
+    /// The entry behind which there are at most about `bytes`. The size of entries from before the start is unknown, so
+    /// none of them is behind it.
+    pub(super) fn within(&self, last: Index, bytes: u64) -> u64 {
+        let mark = self.marks.get(self.beyond(bytes));
+        mark.map_or(last.0, |(index, _)| index.saturating_sub(1))
+    }
+
     /// The entry through which the log may be truncated if the backup needs the entries after `hold`.
     pub(super) fn held(&self, last: Index, hold: Index) -> u64 {
         let bound = self.bound(last, self.bounds.backup_entries, limits::BACKUP_BYTES_MAX);
@@ -152,6 +159,16 @@ mod tests {
         let (last, slowest) = (Index(900), Index(893));
         let cut = KeptLog::default().cut(last, last, slowest, |_| None);
         assert_eq!(cut, slowest);
+    }
+
+    #[test]
+    fn a_short_disk_keeps_only_the_newest_bytes() {
+        let mut log = KeptLog::default();
+        assert_eq!(log.within(Index(100), 4 << 20), 100);
+        (101..=102).for_each(|index| log.wrote(index, 1 << 20));
+        assert_eq!(log.within(Index(102), 4 << 20), 100);
+        (103..=120).for_each(|index| log.wrote(index, 1 << 20));
+        assert_eq!(log.within(Index(120), 4 << 20), 116);
     }
 
     #[test]

@@ -466,9 +466,10 @@ impl Core {
     /// from the checkpoint on, to rebuild a damaged engine, and for a while by members that are a little behind.
     pub fn engine_persisted(&mut self, persisted: EnginePersisted) {
         let applied = persisted.applied.0.min(self.applied.0);
-        let mut index = persisted
+        let needed = persisted
             .checkpoint
             .map_or(applied, |checkpoint| applied.min(checkpoint.0));
+        let mut index = needed;
         if self.gate.has_others() {
             let least = Index(applied.saturating_sub(self.config.catch_up_entries));
             let slowest = self.gate.slowest().unwrap_or(least);
@@ -482,6 +483,9 @@ impl Core {
         }
         if let Some(hold) = self.status.log_hold() {
             index = index.min(self.kept_log.held(self.gate.last(), hold));
+        }
+        if let Some(bytes) = self.status.retained_bytes_max() {
+            index = index.max(self.kept_log.within(self.gate.last(), bytes).min(needed));
         }
         if index <= self.gate.log().truncated().index || self.install.is_some() {
             return;

@@ -9,10 +9,11 @@
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
 
 use super::LogError;
+use super::segment::SEGMENT_HEADER_BYTES;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use rusd_messages::fatal;
 use std::fs::File;
-use std::io::{Error, Result, Seek, SeekFrom, Write};
+use std::io::{Error, ErrorKind, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,7 +25,12 @@ type EngineWriter = <DefaultFileSystem as FileSystem>::Writer;
 const NEEDS_FULL_SYNC: bool = cfg!(target_vendor = "apple");
 
 /// See the module.
-pub(crate) struct LogFiles;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LogFiles {
+    Writable,
+    /// Files are opened for reading only. The repairs that raft-engine makes when it opens are dropped.
+    ReadOnly,
+}
 
 /// An open file of the log.
 pub(crate) struct LogFile {
@@ -32,22 +38,29 @@ pub(crate) struct LogFile {
     file: Arc<EngineHandle>,
     /// The same file, if it needs a full sync: raft-engine keeps its descriptor private.
     full_sync: Option<File>,
+    is_read_only: bool,
 }
 
 /// The end of a file of the log.
-pub(crate) struct LogFileWriter(EngineWriter);
+pub(crate) struct LogFileWriter {
+    writer: EngineWriter,
+    /// The file is read-only and lacks its header, which raft-engine writes when it opens.
+    drops_header: bool,
+}
 
 impl LogFile {
-    fn new(path: &Path, file: Result<EngineHandle>) -> Result<Self> {
+    fn new(path: &Path, file: Result<EngineHandle>, is_read_only: bool) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             file: Arc::new(numbered(file)?),
             full_sync: NEEDS_FULL_SYNC.then(|| File::open(path)).transpose()?,
+            is_read_only,
         })
     }
 
     fn try_sync(&self) -> Result<()> {
         match &self.full_sync {
+            _ if self.is_read_only => Ok(()),
             Some(file) => file.sync_data(),
             None => numbered(self.file.sync()),
         }
@@ -60,15 +73,24 @@ impl FileSystem for LogFiles {
     type Writer = LogFileWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
-        LogFile::new(path.as_ref(), DefaultFileSystem.create(&path))
+        LogFile::new(path.as_ref(), DefaultFileSystem.create(&path), false)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
-        LogFile::new(path.as_ref(), DefaultFileSystem.open(&path, permission))
+        let is_read_only = *self == Self::ReadOnly;
+        let permission = match is_read_only {
+            true => Permission::ReadOnly,
+            false => permission,
+        };
+        let file = DefaultFileSystem.open(&path, permission);
+        LogFile::new(path.as_ref(), file, is_read_only)
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
-        DefaultFileSystem.delete(path)
+        match self {
+            Self::Writable => DefaultFileSystem.delete(path),
+            Self::ReadOnly => Err(ErrorKind::ReadOnlyFilesystem.into()),
+        }
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> Result<()> {
@@ -80,15 +102,19 @@ impl FileSystem for LogFiles {
     }
 
     fn new_writer(&self, handle: Arc<LogFile>) -> Result<LogFileWriter> {
-        DefaultFileSystem
-            .new_writer(handle.file.clone())
-            .map(LogFileWriter)
+        Ok(LogFileWriter {
+            drops_header: handle.is_read_only && handle.file_size()? < SEGMENT_HEADER_BYTES,
+            writer: DefaultFileSystem.new_writer(handle.file.clone())?,
+        })
     }
 }
 
 impl Handle for LogFile {
     fn truncate(&self, offset: usize) -> Result<()> {
-        numbered(self.file.truncate(offset))
+        match self.is_read_only {
+            true => Ok(()),
+            false => numbered(self.file.truncate(offset)),
+        }
     }
 
     fn file_size(&self) -> Result<usize> {
@@ -109,27 +135,30 @@ impl Handle for LogFile {
 
 impl Write for LogFileWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        numbered(self.0.write(bytes))
+        match std::mem::take(&mut self.drops_header) {
+            true => Ok(bytes.len()),
+            false => numbered(self.writer.write(bytes)),
+        }
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.0.flush()
+        self.writer.flush()
     }
 }
 
 impl Seek for LogFileWriter {
     fn seek(&mut self, to: SeekFrom) -> Result<u64> {
-        self.0.seek(to)
+        self.writer.seek(to)
     }
 }
 
 impl WriteExt for LogFileWriter {
     fn truncate(&mut self, offset: usize) -> Result<()> {
-        numbered(self.0.truncate(offset))
+        numbered(self.writer.truncate(offset))
     }
 
     fn allocate(&mut self, offset: usize, bytes: usize) -> Result<()> {
-        self.0.allocate(offset, bytes)
+        self.writer.allocate(offset, bytes)
     }
 }
 
@@ -155,7 +184,9 @@ mod tests {
     #[test]
     fn a_full_sync_goes_through_the_second_descriptor() {
         let directory = tempfile::tempdir().unwrap();
-        let mut file = LogFiles.create(directory.path().join("log")).unwrap();
+        let mut file = LogFiles::Writable
+            .create(directory.path().join("log"))
+            .unwrap();
         assert_eq!(file.full_sync.is_some(), cfg!(target_vendor = "apple"));
         file.try_sync().unwrap();
         // A pipe cannot be synced.

@@ -28,11 +28,13 @@ mod files;
 pub mod force;
 mod import;
 mod inherited;
+mod read_only;
 pub mod reader;
 pub mod segment;
 pub mod state;
 pub mod tail;
 mod torn;
+mod verify;
 mod wire;
 pub mod writer;
 
@@ -51,19 +53,15 @@ use rusd_messages::{MemberId, RequestId};
 use rusd_proto::Incarnation;
 use rusd_proto::conf_change::{self, Change, ConfChange};
 use rusd_proto::etcdserverpb::Member;
-use segment::{Before, VerifyError};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
-use std::io::BufReader;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use verify::verify_segments;
 
 /// Bytes of entries read at a time to see whether they can be.
 const CHECK_BYTES: u64 = 4 << 20;
-
-/// Bytes of a segment read at a time to verify it.
-const READ_BYTES: usize = 256 << 10;
 
 /// The one region that the log uses.
 pub(crate) const REGION: u64 = 1;
@@ -151,8 +149,8 @@ impl Log {
     pub fn open(config: LogConfig) -> Result<Self, LogError> {
         let dir = config.dir.clone();
         make_dir(&dir)?;
-        let lock = lock(&dir)?;
-        let torn_rewrite = verify_segments(&dir)?;
+        let lock = try_lock(&dir, File::create(dir.join("LOCK")))?;
+        let torn_rewrite = verify_segments(&dir, "truncating")?;
         // Closing would not release the lock while a child process, forked by another thread, has not yet called exec.
         lock.unlock().map_err(|source| LogError::Io {
             action: "release the lock file",
@@ -160,11 +158,20 @@ impl Log {
             source,
         })?;
         drop(lock);
-        let engine = open_engine(&config)?;
+        let engine = open_engine(&config, &dir, files::LogFiles::Writable)?;
         sync_dir(&dir)?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
+        Self::load_from(engine, config, torn_rewrite)
+    }
+
+    /// `torn_rewrite` is the newest file of the rewrite queue, if its tail is torn.
+    fn load_from(
+        engine: Engine,
+        config: LogConfig,
+        torn_rewrite: Option<PathBuf>,
+    ) -> Result<Self, LogError> {
         let mut log = Self {
             engine: Arc::new(engine),
             config,
@@ -188,6 +195,17 @@ impl Log {
     /// Whose log this is; None if it has not been set up yet.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
+    }
+
+    /// A random number that tells this log from another one of the same member. A log of format 1 has none.
+    pub fn fingerprint(&self) -> Option<u32> {
+        let serial = Serial::decode(&self.engine.get(REGION, state::SERIAL_KEY)?)?;
+        Some(crc32fast::hash(&serial.secret.to_be_bytes()))
+    }
+
+    /// Every member that a membership change in the log is about. It reads all entries.
+    pub fn changed_members(&self) -> Result<Vec<MemberId>, LogError> {
+        self.members_added(self.truncated.index, self.last_index)
     }
 
     /// The index of the last entry; that of the truncation point if there is none.
@@ -532,14 +550,18 @@ fn purge_threshold(config: &LogConfig) -> u64 {
     config.purge_threshold_bytes.max(two_segments)
 }
 
-fn open_engine(config: &LogConfig) -> Result<Engine, LogError> {
+/// `place` is the directory that raft-engine is given.
+fn open_engine(
+    config: &LogConfig,
+    place: &Path,
+    files: files::LogFiles,
+) -> Result<Engine, LogError> {
     let io = |source| LogError::Io {
         action: "use as a directory name",
         path: config.dir.clone(),
         source,
     };
-    let dir = config
-        .dir
+    let dir = place
         .to_str()
         .ok_or_else(|| io(std::io::Error::other("it is not valid UTF-8")))?;
     let engine_config = Config {
@@ -553,11 +575,9 @@ fn open_engine(config: &LogConfig) -> Result<Engine, LogError> {
         enable_log_recycle: false,
         ..Config::default()
     };
-    Engine::open_with_file_system(engine_config, Arc::new(files::LogFiles)).map_err(|error| {
-        match error {
-            raft_engine::Error::Corruption(reason) => LogError::damaged(&config.dir, reason),
-            error => LogError::engine("open", &config.dir, error),
-        }
+    Engine::open_with_file_system(engine_config, Arc::new(files)).map_err(|error| match error {
+        raft_engine::Error::Corruption(reason) => LogError::damaged(&config.dir, reason),
+        error => LogError::engine("open", &config.dir, error),
     })
 }
 
@@ -586,14 +606,13 @@ fn sync_dir(dir: &Path) -> Result<(), LogError> {
 }
 
 /// The lock that raft-engine takes too: held while the segments are verified.
-fn lock(dir: &Path) -> Result<File, LogError> {
-    let path = dir.join("LOCK");
+fn try_lock(dir: &Path, file: std::io::Result<File>) -> Result<File, LogError> {
     let failed = |source| LogError::Io {
-        action: "create the lock file",
-        path: path.clone(),
+        action: "open the lock file",
+        path: dir.join("LOCK"),
         source,
     };
-    let file = File::create(&path).map_err(failed)?;
+    let file = file.map_err(failed)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(LogError::InUse {
@@ -601,74 +620,4 @@ fn lock(dir: &Path) -> Result<File, LogError> {
         }),
         Err(TryLockError::Error(source)) => Err(failed(source)),
     }
-}
-
-/// Verifies all segments. In the rewrite queue (small state and entries that outlive their segment) the newest file
-/// may hold several unsynced records, whose originals are still in the log: any tail of it is torn. Returns its path
-/// if so: that the originals are still there remains to be seen.
-fn verify_segments(dir: &Path) -> Result<Option<PathBuf>, LogError> {
-    let mut before = Before::rewritten();
-    let torn_rewrite = verify_queue(dir, ".rewrite", &mut before)?;
-    verify_queue(dir, ".raftlog", &mut Before::log(&before))?;
-    Ok(torn_rewrite)
-}
-
-/// Verifies the segments with this suffix, in order. Returns the newest if its tail is torn.
-fn verify_queue(
-    dir: &Path,
-    suffix: &str,
-    before: &mut Before,
-) -> Result<Option<PathBuf>, LogError> {
-    let segments = segments(dir, suffix)?;
-    for pair in segments.windows(2) {
-        let [(before, _), (after, path)] = pair else {
-            continue;
-        };
-        if before + 1 != *after {
-            let reason = format!("{} segments before it are missing", after - before - 1);
-            return Err(LogError::damaged(path, reason));
-        }
-    }
-    let newest = segments.last().map(|(number, _)| *number);
-    let mut torn = None;
-    for (number, path) in segments {
-        let verified = File::open(&path).map_err(VerifyError::Io).and_then(|file| {
-            let mut file = BufReader::with_capacity(READ_BYTES, file);
-            segment::verify_after(before, &mut file, number, newest == Some(number))
-        });
-        let found = verified.map_err(|error| LogError::unverified(&path, error))?;
-        if found.torn_bytes > 0 {
-            tracing::warn!(
-                path = %path.display(),
-                offset = found.valid_bytes,
-                bytes = found.torn_bytes,
-                "truncating a torn write at the end of the Raft log"
-            );
-            torn = Some(path);
-        }
-    }
-    Ok(torn)
-}
-
-/// The files with this suffix, by their numbers.
-fn segments(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
-    let io = |source| LogError::Io {
-        action: "list",
-        path: dir.to_owned(),
-        source,
-    };
-    let mut found = Vec::new();
-    for file in fs::read_dir(dir).map_err(io)? {
-        let path = file.map_err(io)?.path();
-        let number = path
-            .file_name()
-            .and_then(|name| name.to_str())
-            .and_then(|name| name.strip_suffix(suffix))
-            .and_then(|number| number.parse().ok());
-        if let Some(number) = number {
-            found.push((number, path));
-        }
-    }
-    found.sort();
-    Ok(found)
 }
