@@ -36,10 +36,12 @@ impl Connect {
         }
     }
 
-    /// Tells the write scheduler whether the engine is behind.
+    /// Tells the write scheduler and the disk monitor how far the engine is behind.
     pub(crate) fn report_backlog(&self) {
         let is_behind = self.core.is_engine_behind();
-        self.status.apply_load.set_engine_behind(is_behind);
+        let load = &self.status.apply_load;
+        load.set_engine_behind(is_behind);
+        load.set_unwritten_bytes(self.core.machine().unwritten_bytes());
     }
 
     /// Counts a group of entries, and reads ahead for it if the reads for the group before have waited for the disk.

@@ -33,6 +33,14 @@ metrics! {
     /// 1 while the engine is rewritten.
     DEFRAG_INFLIGHT: IntGauge =
         gauge("etcd_disk_defrag_inflight", "1 while the storage engine is rewritten.");
+    /// 1 while damaged storage could not be rebuilt.
+    CHECKPOINT_MISSING: IntGauge = gauge(
+        "rusd_checkpoint_missing",
+        "1 while the checkpoint of a single member is damaged, has given way to a short disk, or cannot be made.",
+    );
+    /// Checkpoints that were refused or aborted.
+    CHECKPOINT_FAILURES: IntCounter =
+        counter("rusd_checkpoint_failures_total", "Checkpoints that could not be completed.");
     /// Logical size.
     DB_SIZE: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes", "Logical size of the database.");
     /// Logical size again: what is freed is free at once.

@@ -225,6 +225,11 @@ pub fn start_with(
 }
 
 impl Started {
+    /// Where the disk monitor sends its reports.
+    pub fn disk_reports(&self) -> crate::engine::DiskReports {
+        self.writer.disk_reports()
+    }
+
     /// Connects it: it tells everybody what was found on disk.
     pub fn connect(self, links: Links) -> Ports {
         self.connect_reporting(links, Arc::default())

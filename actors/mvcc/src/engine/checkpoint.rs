@@ -20,6 +20,7 @@
 //!   [`CALM_SHARE`] times as old as it took to make: so a burst does not leave its log on the disk, and under a small
 //!   steady load neither log nor memory grow much.
 //! * When there is none, and the log has no beginning: at once.
+//! * When the one there is has turned out damaged: at once, even if nothing was applied.
 //!
 //! A member with company keeps none: it would fetch the state from another one. So its checkpoint goes when a second
 //! voter has started, and by the last rule one is made at once when it is alone again.
@@ -27,7 +28,7 @@
 //! One that fails (a full disk) is tried again after [`RETRY_PAUSE_MS`], and the old one stays. But a disk that is too
 //! full for a checkpoint must not be filled by the log that is kept for the old one: if the last attempt has failed,
 //! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and
-//! the log is truncated as if none were kept.
+//! the log is truncated as if none were kept. The same happens at once when the disk is short of space ([`DiskSpace`]).
 //!
 //! # What it costs
 //!
@@ -66,6 +67,15 @@ pub struct CheckpointPolicy {
     pub kept_bytes: u64,
 }
 
+/// How much of the disk the checkpoint and its log may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Whether the disk is short of space. No checkpoint is made or kept meanwhile.
+    pub is_short: bool,
+    /// Lowers [`KEPT_BYTES_MIN`] on a small disk.
+    pub kept_bytes_max: u64,
+}
+
 /// What is to be done now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
@@ -98,6 +108,13 @@ pub struct Schedule {
     calm_at_ms: u64,
     /// When a failed one may be tried again; None if the last one did not fail.
     not_before_ms: Option<u64>,
+    space: DiskSpace,
+    /// The checkpoint on the disk is incomplete.
+    is_damaged: bool,
+    /// So is the one that is being read back.
+    is_copy_damaged: bool,
+    /// The pause after a failure has been skipped once since the last success.
+    has_retried: bool,
 }
 
 impl Schedule {
@@ -123,6 +140,13 @@ impl Schedule {
             old_at_ms: now_ms.saturating_add(interval_ms.saturating_sub(millis(age))),
             calm_at_ms: now_ms.saturating_add(CALM_MS),
             not_before_ms: None,
+            space: DiskSpace {
+                is_short: false,
+                kept_bytes_max: KEPT_BYTES_MIN,
+            },
+            is_damaged: false,
+            is_copy_damaged: false,
+            has_retried: false,
         }
     }
 
@@ -141,6 +165,32 @@ impl Schedule {
         self.reset_after = after;
     }
 
+    /// The disk has this much space from now on.
+    pub fn set_space(&mut self, space: DiskSpace) {
+        self.space = space;
+    }
+
+    /// Whether the disk is short of space.
+    pub fn is_short(&self) -> bool {
+        self.space.is_short
+    }
+
+    /// A file of the checkpoint is missing or damaged. An attempt that has failed over that is repeated at once, but
+    /// only once: the disk may damage every copy.
+    pub fn damaged(&mut self) {
+        (self.is_damaged, self.is_copy_damaged) = (true, true);
+        if self.not_before_ms.is_some() && !std::mem::replace(&mut self.has_retried, true) {
+            self.not_before_ms = Some(0);
+        }
+    }
+
+    /// Whether damaged storage could not be rebuilt, because the checkpoint is damaged, has given way or cannot be
+    /// made.
+    pub fn is_missing(&self) -> bool {
+        let is_hindered = self.space.is_short || self.not_before_ms.is_some();
+        self.is_kept() && self.kept_beyond.map_or(is_hindered, |_| self.is_damaged)
+    }
+
     fn is_kept(&self) -> bool {
         self.is_enabled && !self.has_company
     }
@@ -154,7 +204,7 @@ impl Schedule {
     pub fn due(&self, now_ms: u64, applied: Index, sizes: &Sizes) -> Due {
         let may = self.not_before_ms.is_none_or(|at_ms| now_ms >= at_ms);
         let Some(kept_beyond) = self.kept_beyond else {
-            return match may && self.is_kept() {
+            return match may && self.is_kept() && !self.space.is_short {
                 true => Due::Make,
                 false => Due::Nothing,
             };
@@ -164,12 +214,13 @@ impl Schedule {
         if !self.is_kept() || kept_beyond < self.reset_after {
             return Due::Needless;
         }
-        if self.not_before_ms.is_some() && self.has_overgrown(entries, sizes) {
+        if self.space.is_short || self.not_before_ms.is_some() && self.has_overgrown(entries, sizes)
+        {
             return Due::GiveUp;
         }
         let grown = self.has_grown(entries, sizes, 1)
             || now_ms >= self.calm_at_ms && self.has_grown(entries, sizes, 4);
-        if entries > 0 && may && (grown || old) {
+        if may && (self.is_damaged || entries > 0 && (grown || old)) {
             Due::Make
         } else {
             Due::Nothing
@@ -178,7 +229,8 @@ impl Schedule {
 
     /// Whether the kept log is beyond its bounds, divided by `divisor`.
     fn has_grown(&self, entries: u64, sizes: &Sizes, divisor: u64) -> bool {
-        let bytes_max = (sizes.logical_bytes / KEPT_DIVISOR).max(KEPT_BYTES_MIN);
+        let bytes_min = KEPT_BYTES_MIN.min(self.space.kept_bytes_max);
+        let bytes_max = (sizes.logical_bytes / KEPT_DIVISOR).max(bytes_min);
         let entries_max = (sizes.records / KEPT_DIVISOR).max(KEPT_ENTRIES_MIN);
         self.kept_bytes > bytes_max / divisor || entries > entries_max / divisor
     }
@@ -191,10 +243,11 @@ impl Schedule {
 
     /// When time alone makes one due.
     pub fn due_at_ms(&self, applied: Index, sizes: &Sizes) -> Option<u64> {
-        if !self.is_kept() {
+        if !self.is_kept() || self.space.is_short {
             return None;
         }
         let by_age = match self.kept_beyond {
+            Some(_) if self.is_damaged => None,
             Some(index) if index >= applied => return None,
             Some(index) if self.has_grown(applied.0 - index.0, sizes, 4) => {
                 Some(self.old_at_ms.min(self.calm_at_ms))
@@ -208,6 +261,7 @@ impl Schedule {
     /// One is complete that covers all that was applied, and remains to be read back.
     pub fn copied(&mut self) {
         self.copied_bytes = Some(self.kept_bytes);
+        self.is_copy_damaged = false;
     }
 
     /// One was made that covers the log through `index`.
@@ -218,6 +272,7 @@ impl Schedule {
         self.kept_bytes -= self.copied_bytes.take().unwrap_or(self.kept_bytes);
         self.old_at_ms = now_ms.saturating_add(self.interval_ms);
         self.not_before_ms = None;
+        (self.is_damaged, self.has_retried) = (self.is_copy_damaged, false);
     }
 
     /// One could not be made.
@@ -230,6 +285,7 @@ impl Schedule {
     pub fn given_up(&mut self) {
         self.kept_beyond = None;
         self.kept_bytes = 0;
+        self.is_damaged = false;
     }
 }
 
@@ -405,6 +461,48 @@ mod tests {
         assert_eq!(schedule.due(START, Index(90), &small), Due::Needless);
         schedule.given_up();
         assert_eq!(schedule.due(START, Index(90), &small), Due::Make);
+    }
+
+    #[test]
+    fn a_short_disk_keeps_neither_a_checkpoint_nor_its_log() {
+        let mut schedule = Schedule::new(policy(true), None, START);
+        let due = |schedule: &Schedule| schedule.due(START, Index(5), &sizes(0, 0));
+        let space = |is_short| DiskSpace {
+            is_short,
+            kept_bytes_max: 1000,
+        };
+        schedule.set_space(space(false));
+        schedule.applied(1001);
+        assert_eq!(due(&schedule), Due::Make);
+        schedule.set_space(space(true));
+        assert_eq!(due(&schedule), Due::GiveUp);
+        schedule.given_up();
+        assert_eq!(due(&schedule), Due::Nothing);
+        assert_eq!(schedule.due_at_ms(Index(5), &sizes(0, 0)), None);
+        assert!(schedule.is_missing());
+        schedule.set_space(space(false));
+        assert_eq!(due(&schedule), Due::Make);
+    }
+
+    #[test]
+    fn a_damaged_one_is_replaced_at_once_and_a_failure_is_retried_once() {
+        let mut schedule = Schedule::new(policy(false), Some((Index(9), AN_HOUR)), START);
+        let due = |schedule: &Schedule| schedule.due(START, Index(9), &sizes(0, 0));
+        for expected in [Due::Make, Due::Make, Due::Nothing] {
+            schedule.damaged();
+            assert_eq!(due(&schedule), expected);
+            assert!(schedule.is_missing());
+            schedule.failed(START);
+        }
+        // Damage that is found while the new one is read back may be in that too.
+        for is_damaged_again in [true, false] {
+            schedule.copied();
+            if is_damaged_again {
+                schedule.damaged();
+            }
+            schedule.made(Index(9), START, 5);
+            assert_eq!(schedule.is_missing(), is_damaged_again);
+        }
     }
 
     #[test]

@@ -1,17 +1,18 @@
 //! What the thread does for a copy: from its directory to its end.
 
-use super::copy::{Copy, CopyError, Damage};
+use super::copy::{Copy, CopyError, Damage, PAGE_BYTES};
 use super::core::{Defragmented, NOT_NEEDED, Purpose};
 use super::increment::Increment;
 use super::thread::Writer;
-use super::{EngineReplaced, Work};
-use crate::metrics::{DEFRAG_INFLIGHT, DEFRAG_SECONDS};
+use super::{EngineReplaced, Job, Work};
+use crate::metrics::{CHECKPOINT_FAILURES, DEFRAG_INFLIGHT, DEFRAG_SECONDS};
 use crate::readers::priority::lower_priority;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{
-    CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch, check_room,
+    CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
+    check_checkpoint_room, check_room,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +42,14 @@ impl Copying {
             Self::Defragmentation(copy) => copy.step(),
             Self::Checkpoint(copy) => copy.step(),
             Self::Increment(increment) => increment.step(parts),
+        }
+    }
+
+    /// The work of the next step.
+    fn step_bytes(&self) -> usize {
+        match self {
+            Self::Increment(increment) if increment.is_reconciling() => PART_BYTES as usize,
+            _ => PAGE_BYTES,
         }
     }
 
@@ -88,13 +97,8 @@ impl Writer {
             tracing::warn!(%error, "skipped an automatic defragmentation; free disk space, then run `etcdctl defrag`");
             return self.core.copy_refused(error.to_string());
         }
-        let live = self.engine.clone();
         let begun = match purpose {
-            Purpose::Defragmentation => self.engines.begin_rewrite().map(|target| {
-                tracing::info!("starting defragmentation");
-                DEFRAG_INFLIGHT.set(1);
-                Copying::Defragmentation(Copy::begin(live, target, Damage::Copied))
-            }),
+            Purpose::Defragmentation => self.begin_defragmentation(),
             Purpose::Checkpoint => self.begin_checkpoint(),
         };
         match begun {
@@ -105,6 +109,7 @@ impl Writer {
                         tracing::warn!(%error, "failed to start defragmentation")
                     }
                     Purpose::Checkpoint => {
+                        CHECKPOINT_FAILURES.inc();
                         tracing::warn!(%error, "failed to start a checkpoint; retrying later")
                     }
                 }
@@ -113,9 +118,22 @@ impl Writer {
         }
     }
 
+    fn begin_defragmentation(&mut self) -> Result<Copying, EngineError> {
+        let live = self.engine.clone();
+        self.engines.check_rewrite_room()?;
+        let target = self.engines.begin_rewrite()?;
+        tracing::info!("starting defragmentation");
+        DEFRAG_INFLIGHT.set(1);
+        let copy = Copy::begin(live, target, Damage::Copied);
+        Ok(Copying::Defragmentation(copy))
+    }
+
     fn begin_checkpoint(&mut self) -> Result<Copying, EngineError> {
         let live = self.engine.clone();
-        let is_incremental = live.tally().unwrap_or_default().bytes >= INCREMENTAL_BYTES_MIN;
+        let bytes = live.tally().unwrap_or_default().bytes;
+        let is_incremental = bytes >= INCREMENTAL_BYTES_MIN;
+        // An incremental one estimates what it needs before each page.
+        check_checkpoint_room(self.engines.base(), if is_incremental { 0 } else { bytes })?;
         tracing::info!(is_incremental, "starting a checkpoint");
         if !is_incremental {
             self.parts.clear();
@@ -142,6 +160,7 @@ impl Writer {
         let Some(copying) = &mut self.copying else {
             return;
         };
+        self.core.copy_advanced(copying.step_bytes());
         match copying.step(&mut self.parts) {
             Ok(finished) => self.core.page_copied(finished),
             Err(error) => self.copy_failed(error),
@@ -220,7 +239,11 @@ impl Writer {
                 let (file, tally) = increment.end(&self.parts);
                 // The core lets no batch pass between the last page and this.
                 let is_current = self.engine.tally() == Some(tally);
-                let sealed = is_current.then(|| self.parts.seal(&file)).flatten()?;
+                let Some(sealed) = is_current.then(|| self.parts.seal(&file)).flatten() else {
+                    // If it stays, the next checkpoint or start removes it.
+                    let _left = file.abandon();
+                    return None;
+                };
                 Some((file, tally, Some(sealed)))
             }
             Copying::Defragmentation(_) => None,
@@ -230,7 +253,7 @@ impl Writer {
     /// Completes the copy and reads it back, on a thread of its own.
     pub(super) fn complete_checkpoint(&mut self, applied: LogPosition, took_ms: u64) {
         let Some((file, tally, mut parts)) = self.end_checkpoint() else {
-            checkpoint_failed("the storage has changed since it was copied");
+            checkpoint_failed("the storage or a part has changed since it was copied");
             return self.core.checkpoint_completed(false);
         };
         let (work, stopping) = (self.work.clone(), Arc::new(AtomicBool::new(false)));
@@ -248,7 +271,7 @@ impl Writer {
                 }
             };
             if let Some(work) = work.upgrade() {
-                let _stopped = work.send(Work::CheckpointRead);
+                let _stopped = work.send(Job::Work(Work::CheckpointRead));
             }
             (parts, proven)
         });
@@ -298,12 +321,11 @@ impl Writer {
         self.core.checkpoint_completed(completed.is_ok());
     }
 
-    /// Ends a read-back that is under way.
-    pub(super) fn give_up_proof(&mut self) {
+    /// Asks a read-back that is under way to fail soon.
+    pub(super) fn stop_proof(&self) {
         if let Some(proof) = &self.proof {
             proof.stopping.store(true, Ordering::Relaxed);
         }
-        self.name_checkpoint();
     }
 
     /// A bounded disk wins over a second copy of the data.
@@ -311,6 +333,12 @@ impl Writer {
         if is_needless {
             tracing::info!(
                 "removing the checkpoint: it is not needed in a multi-member cluster or after a Raft log reset"
+            );
+        } else if self.core.checkpoints().is_short() {
+            tracing::warn!(
+                applied = applied.0,
+                "the disk is short of space; giving up the checkpoint and the Raft log retained for it. Until a new \
+                 one succeeds, damaged storage can be recovered only from a backup. Free space or enlarge the volume"
             );
         } else {
             tracing::warn!(
@@ -328,6 +356,7 @@ impl Writer {
 }
 
 fn checkpoint_failed(why: &str) {
+    CHECKPOINT_FAILURES.inc();
     tracing::warn!(
         error = why,
         "aborted a checkpoint; keeping the previous one and retrying later"

@@ -13,9 +13,12 @@
 //! Batches go between any two pages, for a while even before them. Nobody waits for a checkpoint, so it takes at most
 //! half of the thread's time, and a defragmentation waits until it is done. A defragmentation also begins without a
 //! request when most of the data is gone (`shrink`).
+//!
+//! A copy must overtake the writes. It owes twice the bytes of each batch, and while it owes more than
+//! [`COPY_DEBT_BYTES_MAX`] its pages go before the batches.
 #![deny(clippy::disallowed_methods)]
 
-use super::checkpoint::{Due, Schedule};
+use super::checkpoint::{DiskSpace, Due, Schedule};
 use super::shrink::Shrinking;
 use super::{PersistPolicy, Progress};
 use crate::core::Write;
@@ -27,6 +30,9 @@ use std::collections::VecDeque;
 
 /// How long a copy lets waiting batches go first: under constant load it would never end otherwise.
 pub const COPY_PATIENCE_MS: u64 = 50;
+
+/// How far a copy may fall behind the writes before they wait for it.
+pub const COPY_DEBT_BYTES_MAX: usize = 4 << 20;
 
 /// Why a checkpoint is abandoned without having failed.
 pub(super) const NOT_NEEDED: &str = "another member has the data now";
@@ -112,6 +118,8 @@ struct Copying {
     next_page_ms: u64,
     /// When the page that is being copied was begun.
     page_began_ms: Option<u64>,
+    /// What it has to copy to gain on the writes.
+    debt_bytes: usize,
     /// It holds what the live engine holds.
     finished: bool,
 }
@@ -243,6 +251,37 @@ impl Core {
         }
     }
 
+    /// The last [`Action::CopyPage`] has done the work of so many bytes.
+    pub fn copy_advanced(&mut self, bytes: usize) {
+        if let Some(copying) = &mut self.copying {
+            copying.debt_bytes = copying.debt_bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// The disk has this much space. While it is short, copies that nobody waits for end, and each call persists the
+    /// engine so that the log can be truncated.
+    pub fn set_space(&mut self, space: DiskSpace) {
+        self.checkpoints.set_space(space);
+        if !space.is_short {
+            return;
+        }
+        let is_housekeeping = |it: &Copying| it.purpose == Purpose::Checkpoint;
+        if self.copying.as_ref().is_some_and(is_housekeeping) || self.room_bytes().is_some() {
+            self.copy_failed("the disk is short of space".to_owned());
+        }
+        self.persist_by(self.now_ms);
+    }
+
+    /// A file of the checkpoint is missing or damaged.
+    pub fn checkpoint_damaged(&mut self) {
+        self.checkpoints.damaged();
+    }
+
+    /// When checkpoints are due, and whether one is missing.
+    pub fn checkpoints(&self) -> &Schedule {
+        &self.checkpoints
+    }
+
     /// The copy under way cannot go on; the live engine is as it was.
     pub fn copy_failed(&mut self, why: String) {
         if let Some(copying) = self.copying.take() {
@@ -286,6 +325,9 @@ impl Core {
             let why = NOT_NEEDED.to_owned();
             self.actions
                 .push_front(Action::AbandonCopy { purpose, why });
+        }
+        if let Some(copying) = &mut self.copying {
+            copying.debt_bytes += 2 * write.batch.bytes;
         }
         self.checkpoints.applied(write.log_bytes);
         self.unpersisted_bytes += write.batch.bytes;
@@ -355,7 +397,8 @@ impl Core {
     fn page_if_due(&mut self, work_waits: bool) -> Option<Action> {
         let patience_ms = if work_waits { COPY_PATIENCE_MS } else { 0 };
         let copying = self.copying.as_mut()?;
-        if copying.next_page_ms + patience_ms > self.now_ms {
+        let is_behind = copying.debt_bytes > COPY_DEBT_BYTES_MAX;
+        if !is_behind && copying.next_page_ms + patience_ms > self.now_ms {
             return None;
         }
         copying.page_began_ms = Some(self.now_ms);
@@ -374,6 +417,7 @@ impl Core {
             started_ms: self.now_ms,
             next_page_ms: self.now_ms,
             page_began_ms: None,
+            debt_bytes: 0,
             finished: false,
         });
         Action::BeginCopy(purpose)
@@ -413,6 +457,10 @@ impl Core {
             return None;
         }
         self.checkpoints.given_up();
+        if due == Due::GiveUp && self.checkpoints.is_short() {
+            // The space that this frees must not invite the next attempt at once.
+            self.checkpoints.failed(self.now_ms);
+        }
         self.persist_by(self.next_persist_ms());
         Some(Action::RemoveCheckpoint {
             applied,

@@ -9,8 +9,6 @@ use rusd_storage::StorageError;
 use rusd_storage::engine::{CheckpointFile, Engine, Parts, Tally, Tree, WriteBatch};
 use std::sync::Arc;
 
-/// A step also copies twice what was written since the last one, up to this, so that the copy overtakes the writes.
-const CATCH_UP_BYTES_MAX: usize = 64 << 20;
 /// What looking into a gap counts for.
 const SEEK_BYTES: usize = 8 << 10;
 /// One checkpoint rewrites so many bytes of sparse parts, or so many times its new records. That bounds disk use,
@@ -35,11 +33,11 @@ pub(super) struct Increment {
     discarded: u64,
     reconciling: Reconciling,
     page_bytes: usize,
-    catch_up_bytes: usize,
 }
 
 impl Increment {
     pub(super) fn begin(live: Arc<dyn Engine>, file: CheckpointFile, parts: &mut Parts) -> Self {
+        parts.discard_disturbed();
         parts.write_removals();
         let new_bytes = missing_bytes(&*live, parts, Tally::default());
         let rewritten = new_bytes.saturating_mul(REWRITTEN_PER_NEW);
@@ -52,14 +50,17 @@ impl Increment {
             discarded: parts.discarded(),
             reconciling: Reconciling::NotBegun,
             page_bytes: PAGE_BYTES,
-            catch_up_bytes: 0,
         }
     }
 
     /// As [`Copy::tee`]. The parts are told of every batch in any case.
     pub(super) fn tee(&mut self, batch: &WriteBatch) -> Result<(), CopyError> {
-        self.catch_up_bytes = (self.catch_up_bytes + 2 * batch.bytes()).min(CATCH_UP_BYTES_MAX);
         self.small_trees.tee(batch)
+    }
+
+    /// Whether the next step compares a whole part with the engine, instead of copying a page.
+    pub(super) fn is_reconciling(&self) -> bool {
+        matches!(self.reconciling, Reconciling::At(_))
     }
 
     /// Does a page of work; true when the checkpoint holds what the live engine holds.
@@ -103,7 +104,7 @@ impl Increment {
 
     /// Copies records of the gaps from the cursor on. True if it has reached the last record.
     fn fill_gaps(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
-        let mut left = self.page_bytes + std::mem::take(&mut self.catch_up_bytes);
+        let mut left = self.page_bytes;
         while left > 0 {
             let gap = parts.gap_from(&self.cursor);
             let (live, bytes_max) = (&*self.live, self.page_bytes);

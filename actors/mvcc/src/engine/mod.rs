@@ -13,6 +13,7 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod checkpoint;
+mod checkpoint_scrub;
 pub mod copy;
 mod copying;
 pub mod core;
@@ -24,7 +25,7 @@ mod shrink;
 mod thread;
 
 pub use self::core::{Action, Core, Purpose};
-pub use checkpoint::{CheckpointPolicy, Schedule};
+pub use checkpoint::{CheckpointPolicy, DiskSpace, Schedule};
 pub use install::{Install, StateSwitched};
 
 use crate::core::Write;
@@ -45,7 +46,7 @@ use std::time::{Duration, Instant};
 use thread::Writer;
 
 /// Work that may wait for the writer: batches, of which the state machine hands out few, and rare requests.
-const QUEUED_WORK: usize = BATCHES_OUT_MAX + 2;
+const QUEUED_WORK: usize = BATCHES_OUT_MAX + 4;
 
 /// When the engine is persisted.
 #[derive(Clone, Copy, Debug)]
@@ -126,10 +127,47 @@ pub enum Work {
     },
 }
 
+/// What the writer thread is sent.
+enum Job {
+    Work(Work),
+    /// A report of the disk's space is waiting.
+    Wake,
+    /// Look whether another process has changed a file of the checkpoint.
+    LookAtCheckpoint,
+    /// The checkpoint has failed its verification.
+    CheckpointDamaged,
+}
+
+/// Tells the writer thread about the disk. It does not keep the thread alive.
+#[derive(Clone, Debug)]
+pub struct DiskReports {
+    jobs: flume::WeakSender<Job>,
+    /// The writer reads it before every action. A job would wait behind batches and pages.
+    space: flume::Sender<DiskSpace>,
+}
+
+impl DiskReports {
+    /// Reports the space. False if the writer has not taken the last report yet: report again later.
+    pub fn space(&self, space: DiskSpace) -> bool {
+        let is_sent = self.space.try_send(space).is_ok();
+        // A writer with a full queue is awake.
+        self.offer(Job::Wake);
+        is_sent
+    }
+
+    /// It never waits, and leaves room in the queue, so that the state machine does not wait either.
+    fn offer(&self, job: Job) -> bool {
+        let writer = self.jobs.upgrade();
+        let writer = writer.filter(|writer| writer.len() <= BATCHES_OUT_MAX);
+        writer.is_some_and(|writer| writer.try_send(job).is_ok())
+    }
+}
+
 /// The sending side of the writer thread.
 #[derive(Clone, Debug)]
 pub struct EngineWriter {
-    work: flume::Sender<Work>,
+    work: flume::Sender<Job>,
+    reports: DiskReports,
 }
 
 impl EngineWriter {
@@ -175,13 +213,20 @@ impl EngineWriter {
         if !auto_defragment {
             core.defragment_only_on_request();
         }
+        let (space, space_reports) = flume::bounded(1);
+        let jobs = work.downgrade();
+        let reports = DiskReports { jobs, space };
         let writer = Writer {
+            space_reports,
             core,
             epoch: Instant::now(),
             engine: engines.engine(),
             parts,
             parts_verified: Instant::now(),
-            scrubber: Scrubber::spawn(engines.clone())?,
+            scrubbers: [
+                Scrubber::spawn(engines.clone())?,
+                checkpoint_scrub::spawn(engines.clone(), reports.clone())?,
+            ],
             engines,
             work: work.downgrade(),
             copying: None,
@@ -194,13 +239,18 @@ impl EngineWriter {
         std::thread::Builder::new()
             .name("engine-writer".to_owned())
             .spawn(move || writer.run(&queue))?;
-        Ok(Self { work })
+        Ok(Self { work, reports })
     }
 
     /// Hands work over, waiting for the writer if it must.
     pub fn send(&self, work: Work) {
         // The writer thread ends only after Close, which is the last thing sent.
-        let _closed = self.work.send(work);
+        let _closed = self.work.send(Job::Work(work));
+    }
+
+    /// Where the disk monitor sends its reports.
+    pub fn disk_reports(&self) -> DiskReports {
+        self.reports.clone()
     }
 }
 

@@ -17,12 +17,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// A page and the pause before it: at most 16 MiB a second.
-const PAGE_BYTES: u64 = 1 << 20;
-const PAGE_PAUSE: Duration = Duration::from_micros(62_500);
+pub(super) const PAGE_BYTES: u64 = 1 << 20;
+pub(super) const PAGE_PAUSE: Duration = Duration::from_micros(62_500);
 /// The pause between two passes.
-const PASS_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const PASS_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often a pass logs its progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// Disconnects when the thread is to stop.
+pub(super) type Stopped = flume::Receiver<Infallible>;
 
 /// Dropping it stops the thread.
 pub(super) struct Scrubber {
@@ -35,9 +38,22 @@ impl Scrubber {
         let Some(is_due) = engines.engine().index_files().map(IndexFiles::was_loaded) else {
             return Ok(Self { running: None });
         };
+        Self::start("engine-scrub", move |stopped| {
+            run(&engines, is_due, stopped)
+        })
+    }
+
+    /// Runs `work` at low priority. It must return when [`pause`] says so.
+    pub(super) fn start(
+        name: &str,
+        work: impl FnOnce(&Stopped) + Send + 'static,
+    ) -> io::Result<Self> {
         let (stop, stopped) = flume::bounded(0);
-        let thread = std::thread::Builder::new().name("engine-scrub".to_owned());
-        let thread = thread.spawn(move || run(&engines, is_due, &stopped))?;
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let thread = thread.spawn(move || {
+            lower_priority();
+            work(&stopped);
+        })?;
         Ok(Self {
             running: Some((stop, thread)),
         })
@@ -58,12 +74,11 @@ impl Drop for Scrubber {
 }
 
 /// Waits. False if the thread is to stop.
-fn pause(stopped: &flume::Receiver<Infallible>, time: Duration) -> bool {
+pub(super) fn pause(stopped: &Stopped, time: Duration) -> bool {
     matches!(stopped.recv_timeout(time), Err(RecvTimeoutError::Timeout))
 }
 
-fn run(engines: &EngineDir, mut is_due: bool, stopped: &flume::Receiver<Infallible>) {
-    lower_priority();
+fn run(engines: &EngineDir, mut is_due: bool, stopped: &Stopped) {
     while std::mem::take(&mut is_due) || pause(stopped, PASS_PAUSE) {
         match pass(engines, stopped) {
             Ok(()) => {}
@@ -79,7 +94,7 @@ fn run(engines: &EngineDir, mut is_due: bool, stopped: &flume::Receiver<Infallib
     }
 }
 
-fn pass(engines: &EngineDir, stopped: &flume::Receiver<Infallible>) -> StorageResult<()> {
+fn pass(engines: &EngineDir, stopped: &Stopped) -> StorageResult<()> {
     let (started, mut reported) = (Instant::now(), Instant::now());
     let total_bytes = engines.engine().tally().map(|tally| tally.bytes);
     let mut scrub = Scrub::begin(&*engines.engine())?;

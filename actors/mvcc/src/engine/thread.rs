@@ -5,9 +5,9 @@ use super::copying::{Copying, Proof};
 use super::core::{Action, Core};
 use super::persist::Persister;
 use super::scrub::Scrubber;
-use super::{EngineReplaced, Work};
+use super::{DiskSpace, EngineReplaced, Job, Work};
 use crate::core::Write;
-use crate::metrics::COMMIT_SECONDS;
+use crate::metrics::{CHECKPOINT_MISSING, COMMIT_SECONDS};
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Port, fatal};
@@ -25,7 +25,8 @@ pub(super) struct Writer {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) engines: Arc<EngineDir>,
     /// For the thread that reads a checkpoint back.
-    pub(super) work: flume::WeakSender<Work>,
+    pub(super) work: flume::WeakSender<Job>,
+    pub(super) space_reports: flume::Receiver<DiskSpace>,
     pub(super) copying: Option<Copying>,
     /// The records of a large checkpoint, and when all of them were last read back.
     pub(super) parts: Parts,
@@ -33,22 +34,25 @@ pub(super) struct Writer {
     /// The checkpoint that is being read back.
     pub(super) proof: Option<Proof>,
     pub(super) persister: Persister,
-    pub(super) scrubber: Scrubber,
+    /// Of the engine and of the checkpoint.
+    pub(super) scrubbers: [Scrubber; 2],
     pub(super) wrote: Port<EngineWrote>,
     pub(super) replaced: Port<EngineReplaced>,
     pub(super) persisted: Port<EnginePersisted>,
 }
 
 impl Writer {
-    pub(super) fn run(mut self, queue: &flume::Receiver<Work>) {
+    pub(super) fn run(mut self, queue: &flume::Receiver<Job>) {
         let mut now = self.epoch;
         loop {
             let now_ms = (now - self.epoch).as_millis() as u64;
+            self.take_news();
             let action = self.core.next(now_ms, !queue.is_empty());
+            CHECKPOINT_MISSING.set(self.core.checkpoints().is_missing().into());
             let is_write = matches!(action, Action::Write(_));
             match action {
                 Action::Wait { until_ms } => match self.wait(queue, until_ms) {
-                    Some(work) => self.take(work),
+                    Some(job) => self.take_job(job),
                     // Only if whoever sends has panicked.
                     None if queue.is_disconnected() => return,
                     None => {}
@@ -68,12 +72,44 @@ impl Writer {
         }
     }
 
-    fn wait(&self, queue: &flume::Receiver<Work>, until_ms: Option<u64>) -> Option<Work> {
+    fn wait(&self, queue: &flume::Receiver<Job>, until_ms: Option<u64>) -> Option<Job> {
         match until_ms {
             None => queue.recv().ok(),
             Some(until_ms) => {
                 let deadline = self.epoch + Duration::from_millis(until_ms);
                 queue.recv_deadline(deadline).ok()
+            }
+        }
+    }
+
+    fn take_news(&mut self) {
+        if self.parts.take_damage() {
+            self.core.checkpoint_damaged();
+        }
+        if let Ok(space) = self.space_reports.try_recv() {
+            if space.is_short {
+                self.stop_proof();
+            }
+            self.core.set_space(space);
+        }
+    }
+
+    fn take_job(&mut self, job: Job) {
+        match job {
+            Job::Work(work) => self.take(work),
+            Job::Wake => {}
+            Job::LookAtCheckpoint => {
+                self.parts.discard_disturbed();
+                if self.engines.is_checkpoint_disturbed() {
+                    tracing::warn!(
+                        "a file of the checkpoint was changed or removed; writing a new checkpoint"
+                    );
+                    self.core.checkpoint_damaged();
+                }
+            }
+            Job::CheckpointDamaged => {
+                self.parts.distrust();
+                self.core.checkpoint_damaged();
             }
         }
     }
@@ -157,8 +193,9 @@ impl Writer {
     }
 
     fn close(&mut self) {
-        self.scrubber.stop();
-        self.give_up_proof();
+        self.scrubbers.iter_mut().for_each(Scrubber::stop);
+        self.stop_proof();
+        self.name_checkpoint();
         self.persister.finish();
         if let Err(error) = self.engine.close() {
             fatal("closing the engine", &error);

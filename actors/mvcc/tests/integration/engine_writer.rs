@@ -148,8 +148,7 @@ fn checkpoints_are_made_while_batches_come_and_hold_the_log_through_their_index(
     for _ in 0..3 {
         let made = loop {
             for _ in 0..20 {
-                // Enough for several pages. If the data kept growing at this rate, the copy might not catch up.
-                world.write(if world.index < 200 { 20_000 } else { 10 }, 0);
+                world.write(20_000, 0);
             }
             let newest = world.persisted.all().pop();
             if let Some(said) = newest.filter(|said| said.checkpoint > Some(Index(last))) {
