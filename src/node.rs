@@ -16,6 +16,7 @@ mod auth;
 mod backup;
 mod bootstrap;
 mod clock;
+mod disk_monitor;
 mod embedded;
 mod graph;
 mod parts;
@@ -35,12 +36,12 @@ use crate::rpc::Grpc;
 use crate::tls::Connector;
 pub(crate) use adoption::adopt;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
+use disk_monitor::{DiskMonitor, LogFiles};
 use graph::{Graph, Unlinked};
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
 use peering::Peering;
 use rusd_messages::mvcc::Defragment;
-use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Identity, StartError};
@@ -132,6 +133,7 @@ pub struct Node {
     tuner: Tuner,
     stops: Vec<Port<Stop>>,
     marker: PromiseMarker,
+    monitor: DiskMonitor,
     /// Dropping it ends the clock.
     _clock: flume::Sender<()>,
     /// Runs the tasks of a member that [`Node::start`] started.
@@ -162,24 +164,23 @@ impl Node {
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
+        let log_files = LogFiles::new(data_dir, log.segment_bytes);
         let (mut disk, listed) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let (incarnation, has_grown) = (disk.incarnation, disk.has_grown);
         crate::process_metrics::show(facts, identity.member);
-        let threads = Threads::start()?;
-        let clock = Clock::start();
+        let (threads, clock) = (Threads::start()?, Clock::start());
         let participation = supervision::participation(&disk, &requests, clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
         let backup = backup::prepare(backup, &disk, data_dir);
         let actors = Unlinked::start(actors, auth, disk, &threads, clock, &marker)?;
         let backup = backup.start(&actors, &threads, clock)?;
-        let (ends, exit) = supervision::link(&actors, participation, &requests);
+        let monitor = DiskMonitor::start(log_files, &engines, identity.member, &actors)?;
+        let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
         let graph = actors.link()?;
-        if has_grown {
-            rewrite(&graph);
-        }
+        rewrite_if(has_grown, &graph);
         let ticking = clock::start(clock, backup.with_ticks(graph.ticks(heartbeat_interval)))?;
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
@@ -192,7 +193,7 @@ impl Node {
             clock,
             (data_dir, engines),
         );
-        let (api, joined) = api(requests, identity, graph, clock, peering.ask_leader.clone())?;
+        let (api, joined) = api(requests, identity, graph, clock, &peering, &monitor)?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
         data_dir.share();
         Ok(Self {
@@ -206,6 +207,7 @@ impl Node {
             threads,
             stops,
             marker,
+            monitor,
             _clock: ticking,
             _runtime: None,
         })
@@ -258,6 +260,7 @@ impl Node {
 
     /// Stops the actors in order.
     pub async fn stop(self) {
+        drop(self.monitor);
         let mut is_clean = true;
         for stop in &self.stops {
             let (reply, stopped) = Reply::channel();
@@ -326,9 +329,9 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// Begins to rewrite the storage.
-fn rewrite(graph: &Graph) {
+fn rewrite_if(has_grown: bool, graph: &Graph) {
     let reply = Reply::ignored();
-    if graph.mvcc.defragment.tell(Defragment { reply }).is_err() {
+    if has_grown && graph.mvcc.defragment.tell(Defragment { reply }).is_err() {
         warn!("failed to start defragmentation at startup");
     }
 }
@@ -339,7 +342,8 @@ fn api(
     identity: Identity,
     graph: Graph,
     clock: Clock,
-    ask_leader: Port<AskLeader>,
+    peering: &Peering,
+    monitor: &DiskMonitor,
 ) -> Result<(Arc<Api>, Pending<()>), NodeError> {
     let RequestParts {
         version,
@@ -377,7 +381,7 @@ fn api(
             read_index: graph.raft.read_index,
             propose_change: graph.raft.propose_change,
             is_in_sync: graph.raft.is_in_sync,
-            ask_leader,
+            ask_leader: peering.ask_leader.clone(),
             transfer_leader: graph.raft.transfer_leader,
             read: graph.read,
             time_to_live: graph.lease.time_to_live,
@@ -394,6 +398,7 @@ fn api(
         published: publications.published,
     };
     let api = Api::new(context).with_modes(modes);
+    let api = api.with_disk_budget(monitor.budget.clone());
     Ok((Arc::new(api.with_policies(policies)), graph.joined))
 }
 

@@ -3,7 +3,7 @@
 
 use super::auth::Authorizer;
 use super::consensus::Consensus;
-use super::{Api, Caller};
+use super::{Api, Caller, DiskBudget};
 use arc_swap::ArcSwap;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::{Port, Published, Reply};
@@ -71,25 +71,36 @@ handles! {
 }
 
 impl Quota<'_> {
-    /// Whether `cost_bytes` more fit the quota; if not, the alarm is raised before the caller is told (KV-P07). That
-    /// stops everybody's writes, so it takes a caller whom `rule` allows this one.
+    /// Whether `cost_bytes` more fit the quota and the disk; if not, the alarm is raised before the caller is told
+    /// (KV-P07). That stops everybody's writes, so it takes a caller whom `rule` allows this one.
     pub(super) async fn admit(
         self,
+        disk: &DiskBudget,
         cost_bytes: u64,
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
     ) -> Result<(), EtcdError> {
-        let Some(quota) = self.consensus().limits().tunable.load().quota_bytes else {
-            return Ok(());
-        };
+        let quota = self.consensus().limits().tunable.load().quota_bytes;
         let used_bytes = self.consensus().views().peek().sizes().used_bytes();
-        if quota::fits(cost_bytes, used_bytes, quota) {
+        if quota.is_none_or(|quota| quota::fits(cost_bytes, used_bytes, quota))
+            && (disk.take(cost_bytes) || Box::pin(self.await_disk(disk, cost_bytes)).await?)
+        {
             return Ok(());
         }
         if self.auth().authorize(caller, rule).await.is_ok() {
             Box::pin(self.raise(pb::AlarmType::Nospace)).await;
         }
         Err(EtcdError::NoSpace)
+    }
+
+    /// Waits while housekeeping gives way. False if the data itself does not fit.
+    async fn await_disk(self, disk: &DiskBudget, cost_bytes: u64) -> Result<bool, EtcdError> {
+        if self.published().load().has_alarm(pb::AlarmType::Nospace) {
+            return Err(EtcdError::NoSpace);
+        }
+        let limit = self.consensus().limits().request_timeout / 2;
+        let waited = tokio::time::timeout(limit, disk.wait(cost_bytes)).await;
+        waited.map_err(|_| EtcdError::TooManyRequests)
     }
 
     /// Raises an alarm of this member. Returns when it is raised, so that whoever is told of the condition finds the

@@ -90,7 +90,9 @@ impl Api {
             let (quota, cost) = (Quota::of(&self.context), quota::put_cost(&request));
             let count = || self.usage.write(&request.key, &request.value);
             let auth = Authorizer::of(&self.context);
-            let admitted = quota.admit(cost, caller, |may| may.put(&request)).await;
+            let admitted = quota
+                .admit(&self.disk, cost, caller, |may| may.put(&request))
+                .await;
             admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.put(&request), count))?;
             validate::put(&request)?;
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
@@ -133,7 +135,9 @@ impl Api {
         let answer = pin!(async {
             let (quota, cost) = (Quota::of(&self.context), quota::txn_cost(&request));
             let auth = Authorizer::of(&self.context);
-            let admitted = quota.admit(cost, caller, |may| may.txn(&request)).await;
+            let admitted = quota
+                .admit(&self.disk, cost, caller, |may| may.txn(&request))
+                .await;
             let count = || drop(self.usage.txn(&request));
             admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.txn(&request), count))?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;

@@ -39,7 +39,9 @@ impl Api {
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
         self.unary(Rpc::LeaseGrant, caller, request, async {
             let (quota, cost) = (Quota::of(&self.context), quota::LEASE_COST_BYTES);
-            quota.admit(cost, caller, |may| may.authenticated()).await?;
+            quota
+                .admit(&self.disk, cost, caller, |may| may.authenticated())
+                .await?;
             let auth = Authorizer::of(&self.context);
             let who = auth.authorize(caller, |may| may.authenticated()).await?;
             self.admit_write(caller, &who, Request::LeaseGrant).await?;

@@ -56,6 +56,7 @@ mod cold_reads;
 mod consensus;
 pub mod context;
 mod costly;
+mod disk_budget;
 mod downgrade;
 pub mod durations;
 #[doc(hidden)] // Public for its tests only.
@@ -88,6 +89,7 @@ pub use call::Answers;
 pub use caller::{ApiVersion, Caller, Certificate, Peer, PeerAddress};
 pub use client::{Client, ClientId, ClientKey, ConnectionId};
 pub use context::Context;
+pub(crate) use disk_budget::DiskBudget;
 pub use rpcs::{CallType, Rpc, Service};
 
 #[cfg(test)]
@@ -109,6 +111,7 @@ pub struct Api {
     modes: rusd_state::ModeView,
     usage: usage::Usage,
     policies: policy::Enforcer,
+    disk: Arc<DiskBudget>,
 }
 
 impl Api {
@@ -126,7 +129,13 @@ impl Api {
             modes: Default::default(),
             usage: usage::Usage::default(),
             policies: policy::Enforcer::default(),
+            disk: Arc::new(DiskBudget::new().0),
         }
+    }
+
+    /// Writes are admitted only within this budget.
+    pub(crate) fn with_disk_budget(self, disk: Arc<DiskBudget>) -> Self {
+        Self { disk, ..self }
     }
 
     /// What requests share.

@@ -80,5 +80,8 @@ pub fn open(base: &Path, options: &EngineOptions, log: &LogSpan<'_>) -> Result<O
         term: log.term,
     };
     let recovery::Opened { engines, machine } = recovery::open(base, options, &log)?;
+    if machine.applied().0.0 >= log.begins_after {
+        engines.tidy()?;
+    }
     Ok(Opened { engines, machine })
 }

@@ -13,13 +13,13 @@
 //! Scripts written for etcd delete, move and copy `member/`, so all state is in there. `snap/db` is a file for etcd and
 //! a directory here: etcd fails to open it, and stops before it writes anything.
 
-use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, names};
+use super::held_lock::{HeldLock, holder};
+use super::layout::{FORMAT, FORMAT_FILE, LOCK_FILE, Layout, format_file, names};
 use super::plan::{Found, Part};
 use super::sharing::{Sharing, is_shared};
 use super::{adoption, migration};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -68,7 +68,7 @@ pub enum DataDirError {
     )]
     InUse {
         path: PathBuf,
-        /// What the lock file says: the pid of the other process.
+        /// The pid of the other process, or `unknown`.
         pid: String,
     },
     /// Written by another version.
@@ -179,7 +179,9 @@ pub struct DataDir {
     pub is_new: bool,
     /// It is dropped before the locks.
     sharing: Option<Sharing>,
-    _locks: Vec<HeldLock>,
+    /// Its `member/`, if it has format 2.
+    member: Option<PathBuf>,
+    locks: Vec<HeldLock>,
 }
 
 impl DataDir {
@@ -216,8 +218,30 @@ impl DataDir {
             store,
             is_new,
             sharing: Some(sharing),
-            _locks: vec![lock],
+            member: Some(layout.member),
+            locks: vec![lock],
         })
+    }
+
+    /// The start is accepted: writes this process's ID into the lock file, and gives `FORMAT` its checksum.
+    pub(super) fn note_started(&self) {
+        for lock in &self.locks {
+            let mut file: &File = lock;
+            // Only people and earlier releases read it.
+            let _unwritten = file.set_len(0).and_then(|()| {
+                io::Seek::rewind(&mut file)?;
+                write!(file, "{}", std::process::id())
+            });
+        }
+        if let Some(member) = &self.member {
+            format_file(member).repair(FORMAT);
+        }
+    }
+
+    /// `member/FORMAT`, if it does not match its checksummed copy.
+    pub(super) fn damaged_format(&self) -> Option<PathBuf> {
+        let file = format_file(self.member.as_ref()?);
+        file.is_damaged().then(|| file.path())
     }
 
     /// Gives the files that were created since to the directory's group, if the directory is shared.
@@ -232,28 +256,37 @@ impl DataDir {
             store,
             is_new: false,
             sharing: None,
-            _locks: Vec::new(),
+            member: None,
+            locks: Vec::new(),
         }
     }
 
     /// Locks a directory of either format and does not migrate it, so the version that wrote it can still serve it.
-    /// None if it holds no data.
+    /// It creates and changes no file. None if it holds no data.
     pub(super) fn open_in_place(layout: &Layout) -> Result<Option<Self>, DataDirError> {
         let (found, _) = layout.inspect()?;
-        let mut locks = Vec::from_iter(old_lock(layout, &found)?);
-        if found.has_format || found.has_data {
-            locks.push(lock(&layout.member, &layout.root)?);
-        }
-        if locks.is_empty() {
+        if !found.has_format && !found.has_data && !found.needs_old_lock() {
             return Ok(None);
+        }
+        let old = found.needs_old_lock().then_some(&layout.root);
+        let mut locks = Vec::new();
+        for dir in old.into_iter().chain([&layout.member]) {
+            // No process holds a lock file that does not exist.
+            let path = dir.join(LOCK_FILE);
+            let writable = OpenOptions::new().read(true).write(true).open(&path);
+            match writable.or_else(|_| File::open(&path)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => locks.push(hold(file, &path, &layout.root)?),
+            }
         }
         let (found, _) = layout.inspect()?;
         Ok(Some(Self {
             log: layout.current(Part::Log, &found),
             store: layout.current(Part::Store, &found),
             is_new: false,
-            sharing: Some(Sharing::begin(layout)),
-            _locks: locks,
+            sharing: None,
+            member: found.has_format.then(|| layout.member.clone()),
+            locks,
         }))
     }
 }
@@ -316,32 +349,29 @@ fn old_lock(layout: &Layout, found: &Found) -> Result<Option<HeldLock>, DataDirE
 /// Takes the lock file in `dir`, which belongs to the data directory `root`.
 pub(super) fn lock(dir: &Path, root: &Path) -> Result<HeldLock, DataDirError> {
     let path = dir.join(LOCK_FILE);
-    let mut file = OpenOptions::new()
+    let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
-        .open(&path)
-        .map_err(|source| io_error("open", &path, source))?;
+        .open(&path);
+    hold(file, &path, root)
+}
+
+fn hold(file: io::Result<File>, path: &Path, root: &Path) -> Result<HeldLock, DataDirError> {
+    let file = file.map_err(|source| io_error("open", path, source))?;
     match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => return Err(in_use(&file, root)),
-        Err(TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
+        Ok(()) => Ok(HeldLock(file)),
+        Err(TryLockError::WouldBlock) => Err(in_use(&file, root)),
+        Err(TryLockError::Error(source)) => Err(io_error("lock", path, source)),
     }
-    file.set_len(0)
-        .and_then(|()| write!(file, "{}", std::process::id()))
-        .map_err(|source| io_error("write", &path, source))?;
-    Ok(HeldLock(file))
 }
 
 /// The error for a lock file that another process holds.
 pub(super) fn in_use(lock: &File, root: &Path) -> DataDirError {
-    let mut pid = String::new();
-    // Only for the message; the lock itself is what counts.
-    let _unreadable = lock.take(20).read_to_string(&mut pid);
     DataDirError::InUse {
         path: root.to_owned(),
-        pid: pid.trim().to_owned(),
+        pid: holder(lock).unwrap_or_else(|| "unknown".to_owned()),
     }
 }
 

@@ -4,7 +4,7 @@ use super::others::Damaged;
 use super::recovery::RecoveryError;
 use crate::config::ConfigError;
 use rusd_messages::MemberId;
-use rusd_raft::{LogError, WAY_OUT};
+use rusd_raft::{LogError, StartError, WAY_OUT};
 use rusd_storage::engine::EngineError;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -23,6 +23,23 @@ pub enum DiskError {
         store.display(), log.display()
     )]
     LostLog { store: PathBuf, log: PathBuf },
+    /// The log is that of another member, or of another cluster.
+    #[error(
+        "the log in {} and the storage in {} do not belong together: the log is that of {owner}, and the storage \
+         {storage}. Nothing was changed. Give this member's own --data-dir and --wal-dir, or put its own files back",
+        log.display(), store.display()
+    )]
+    ForeignLog {
+        store: PathBuf,
+        log: PathBuf,
+        /// The IDs in the log.
+        owner: String,
+        /// What is known of the storage.
+        storage: String,
+    },
+    /// The storage is older than the log, and cannot be rebuilt.
+    #[error(transparent)]
+    Start(#[from] StartError),
     /// The log ends before what the storage has applied.
     #[error(
         "the storage in {} has applied entry {applied} of the log, but the log in {} ends at entry {last}: \

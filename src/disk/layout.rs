@@ -3,6 +3,7 @@
 use super::data_dir::{DataDirError, io_error};
 use super::plan::{self, Found, Old, Part, Refusal, Step, Top};
 use rusd_raft::log::segment::SEGMENT_HEADER_BYTES;
+use rusd_storage::engine::SmallFile;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -23,10 +24,12 @@ pub(super) const MARK: &str = "rusd data format 2, in member/\n";
 pub(super) const REVERTING: &str = "rusd data, being reverted to etcd\n";
 
 /// What `member/` may hold before it has a format. `lost+found` lies at the root of a fresh file system.
-const MEMBER_NAMES: [&str; 6] = [
+const MEMBER_NAMES: [&str; 8] = [
     LOCK_FILE,
     super::promise::NAME,
     "FORMAT.tmp",
+    "FORMAT.crc",
+    "FORMAT.crc.tmp",
     "lost+found",
     "snap",
     "wal",
@@ -238,6 +241,11 @@ fn head(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// The file `FORMAT` of `dir`.
+pub(super) fn format_file(dir: &Path) -> SmallFile<'_> {
+    SmallFile::new(dir, FORMAT_FILE)
+}
+
 /// Which of the `known` texts is in the file `FORMAT` of `dir`; None if there is no such file.
 fn format_of(dir: &Path, known: &[&'static str]) -> Result<Option<&'static str>, DataDirError> {
     let path = dir.join(FORMAT_FILE);
@@ -249,6 +257,17 @@ fn format_of(dir: &Path, known: &[&'static str]) -> Result<Option<&'static str>,
         return Ok(Some(text));
     }
     let found = String::from_utf8_lossy(&found);
+    // The marker of a revert is never overruled. Earlier releases write it without a copy.
+    let copies = format_file(dir).read().ok().filter(|_| found != REVERTING);
+    let copies = copies.unwrap_or_default();
+    let is_mark = |text: &str| {
+        let version = text.strip_prefix("rusd data format ");
+        version.is_some_and(|it| it.trim_end().parse::<u32>().is_ok() && it.ends_with('\n'))
+    };
+    let mark = copies.format_mark(is_mark);
+    if let Some(text) = known.iter().find(|text| Some(**text) == mark) {
+        return Ok(Some(text));
+    }
     Err(DataDirError::Format {
         path: dir.to_owned(),
         found: found.trim().chars().take(80).collect(),
@@ -262,7 +281,7 @@ pub(super) fn is_member(dir: &Path) -> bool {
 }
 
 /// The files of rusd's log in a directory.
-fn segments(dir: &Path) -> Result<Vec<String>, DataDirError> {
+pub(super) fn segments(dir: &Path) -> Result<Vec<String>, DataDirError> {
     let mut names = names(dir)?;
     names.retain(|name| name.ends_with(".raftlog") || name.ends_with(".rewrite"));
     Ok(names)

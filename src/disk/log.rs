@@ -1,35 +1,71 @@
 //! Opens the log.
 
-use super::DataDir;
 use super::error::DiskError;
+use super::{DataDir, identity, layout, space};
 use crate::config::RaftLog;
 use rusd_raft::{Log, LogConfig};
-use rusd_storage::engine::EngineDir;
+use rusd_storage::engine::{EngineDir, Volume};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Lowers a size of segments to what the file system of `dir` can afford.
+pub(crate) fn segment_bytes(configured: u64, dir: &Path) -> u64 {
+    space::segment_bytes(configured, Volume::of(dir).unwrap_or(Volume::UNLIMITED))
+}
+
+/// What the segments in `dir` take on the disk.
+pub(crate) fn disk_bytes(dir: &Path) -> Result<u64, super::DataDirError> {
+    const BLOCK_BYTES: u64 = 512;
+    let segments = layout::segments(dir)?.into_iter();
+    let found = segments.filter_map(|name| dir.join(name).metadata().ok());
+    Ok(found.map(|file| file.blocks() * BLOCK_BYTES).sum())
+}
 
 /// Opens the log. One without an identity is new: it has yet to be given its beginning.
 pub(crate) fn open(config: RaftLog, data_dir: &DataDir) -> Result<Log, DiskError> {
     let RaftLog {
-        segment_bytes,
+        segment_bytes: configured,
         unsafe_no_fsync,
     } = config;
+    let usual = LogConfig::new(&data_dir.log);
     let config = LogConfig {
         fsync: !unsafe_no_fsync,
-        segment_bytes,
-        ..LogConfig::new(&data_dir.log)
+        segment_bytes: segment_bytes(configured, &data_dir.log),
+        purge_threshold_bytes: 2 * segment_bytes(usual.purge_threshold_bytes / 2, &data_dir.log),
+        ..usual
     };
     open_with(config, data_dir)
 }
 
 pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, DiskError> {
     let log = Log::open(config)?;
-    // The log is set up before the storage: this one was, and is gone. A damaged storage must not be rebuilt from
-    // nothing.
-    if log.identity().is_none() && !matches!(EngineDir::holds_anything(&data_dir.store), Ok(false))
-    {
-        return Err(DiskError::LostLog {
-            store: data_dir.store.clone(),
-            log: data_dir.log.clone(),
-        });
+    if log.identity().is_none() {
+        check_is_new(data_dir)?;
     }
     Ok(log)
+}
+
+/// Opens the log without a change to any file. None if the member has never had one.
+pub(super) fn open_read_only(data_dir: &DataDir) -> Result<Option<Log>, DiskError> {
+    let exists = data_dir.log.is_dir();
+    match exists
+        .then(|| Log::open_read_only(&data_dir.log))
+        .transpose()?
+    {
+        Some(log) if log.identity().is_some() => Ok(Some(log)),
+        _ => check_is_new(data_dir).map(|()| None),
+    }
+}
+
+/// The log is set up before the storage. So if there is any storage, an empty log is one that was lost, and a damaged
+/// storage must not be rebuilt from it.
+fn check_is_new(data_dir: &DataDir) -> Result<(), DiskError> {
+    let has_engine = !matches!(EngineDir::holds_anything(&data_dir.store), Ok(false));
+    match has_engine || identity::file(&data_dir.store).exists() {
+        true => Err(DiskError::LostLog {
+            store: data_dir.store.clone(),
+            log: data_dir.log.clone(),
+        }),
+        false => Ok(()),
+    }
 }

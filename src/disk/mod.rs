@@ -1,10 +1,11 @@
 //! What a member finds on disk: its log, and the storage that the log is replayed into.
 //!
 //! ```text
+//!   first      all of this is tried without any change   (rehearsal)
 //!   DataDir    the directory is ours, and nobody else's  (data_dir)
 //!              created or migrated step by step          (layout, plan, migration)
 //!              or converted from etcd's                  (adoption)
-//!   Log        opened                                    (log)
+//!   Log        opened, and compared with the storage     (log, identity)
 //!   storage    opened, or rebuilt from the log           (recovery)
 //!              or else to be fetched from another member (others)
 //! ```
@@ -13,11 +14,13 @@
 //! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline, stopped).
 
 pub(crate) mod adoption;
+mod check;
 pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;
 mod held_lock;
+mod identity;
 mod incarnation;
 pub(crate) mod inherited;
 mod layout;
@@ -30,33 +33,36 @@ mod plan;
 mod promise;
 pub(crate) mod quota;
 mod recovery;
+mod rehearsal;
 mod restore;
 mod revert;
 mod sharing;
+pub(crate) mod space;
 mod stopped;
 
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
-pub(crate) use log::open as open_log;
+pub(crate) use log::{disk_bytes as log_bytes, open as open_log, segment_bytes};
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
+pub(crate) use rehearsal::{Untouched, rehearse};
 pub use restore::Restoring;
 pub(crate) use restore::restored_from;
 pub use revert::{Checked, Revert, RevertError};
 pub use stopped::Stopped;
 
 use crate::config::{Cluster, Storage, StorageEngine};
-use recovery::{LogSpan, Opened, RecoveryError};
-use rusd_messages::{Index, Term};
+use recovery::{Candidate, LogSpan, Opened, Outline, RecoveryError};
+use rusd_messages::Index;
 use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 use rusd_proto::Incarnation;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Identity, Log};
 use rusd_snapshot::recovery::{Applied, LogRange, Recovery, Store, decide};
 use rusd_state::StateMachine;
-use rusd_storage::engine::{EngineDir, EngineError, EngineKind, EngineOptions};
+use rusd_storage::engine::{EngineDir, EngineError, EngineKind, EngineOptions, Volume};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +76,17 @@ pub(crate) struct Settings {
     pub(crate) cluster: Cluster,
     /// The shortest lease, in seconds.
     pub(crate) min_lease_ttl_s: i64,
+}
+
+impl Settings {
+    /// Without `--engine-cache-bytes`, the cache is a share of the memory limit.
+    fn engine_options(&self, kind: EngineKind) -> EngineOptions {
+        match (self.storage.cache_bytes, crate::process::memory_limit()) {
+            (Some(cache_bytes), _) => EngineOptions { kind, cache_bytes },
+            (None, Some(limit)) => EngineOptions::within(kind, limit),
+            (None, None) => EngineOptions::new(kind),
+        }
+    }
 }
 
 /// The engine that is asked for, or that of the data in `store`.
@@ -105,42 +122,44 @@ impl Disk {
         mut log: Log,
         identity: Identity,
     ) -> Result<Self, DiskError> {
+        let options =
+            settings.engine_options(engine_kind(settings.storage.engine, &data_dir.store)?);
+        report_cache(&options);
         let Settings {
             storage,
             cluster,
             min_lease_ttl_s,
         } = settings;
         let Storage {
-            engine,
-            cache_bytes,
+            engine: _,
+            cache_bytes: _,
             persist_bytes,
             persist_interval,
             checkpoint_interval,
             bootstrap_defrag_threshold_bytes,
         } = storage;
         let forces = cluster.force_new || log.is_forcing();
-        if !forces {
-            check_may_start(&log)?;
-        }
-        let kind = engine_kind(engine, &data_dir.store)?;
-        let options = engine_options(kind, cache_bytes);
         let open = |log: &mut Log| -> Result<Opened, DiskError> {
             let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
             opened.machine.limit_learners(cluster.learners_max);
             opened.machine.raise_leases_to(min_lease_ttl_s);
             Ok(opened)
         };
-        let mut opened = open(&mut log)?;
-        if forces && force::is_needed(&log, &opened.machine, identity.member) {
-            let urls = cluster.advertise_peer_urls.to_strings();
-            force::run(&mut log, opened, &data_dir.store, identity, urls)?;
-            opened = open(&mut log)?;
-        }
-        let Opened { engines, machine } = opened;
-        restore::note_started(&data_dir.store);
+        let Opened { engines, machine } = match forces {
+            true => open_forced(open, &mut log, (&data_dir.store, identity), &cluster)?,
+            false => check_may_start(&log).and_then(|()| open(&mut log))?,
+        };
         let (applied, _) = machine.applied();
         cluster.check_learners(machine.members().learners())?;
+        // The log continues from this engine, which proves the others obsolete. Removals come first: they make room.
+        if applied.0 >= log.truncated().index {
+            engines.tidy()?;
+        }
+        let checkpoints = checkpoints(checkpoint_interval, &engines, &log)?;
         let incarnation = log.begin_incarnation(rand::random())?;
+        identity::record(&data_dir.store, &log, machine.members());
+        restore::note_started(&data_dir.store);
+        data_dir.note_started();
         info!(
             local_member_id = %identity.member,
             cluster_id = %identity.cluster,
@@ -156,18 +175,39 @@ impl Disk {
             incarnation,
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),
             setup: EngineSetup {
-                checkpoints: checkpoints(checkpoint_interval, &engines, &log)?,
+                checkpoints,
                 engines: Arc::new(engines),
                 progress: Progress::of(&machine),
-                persist: PersistPolicy {
-                    bytes: usize::try_from(persist_bytes).unwrap_or(usize::MAX),
-                    interval: persist_interval,
-                },
+                persist: persist_policy(persist_bytes, persist_interval, &data_dir.store),
             },
             machine,
             log,
         })
     }
+}
+
+fn report_cache(options: &EngineOptions) {
+    info!(
+        cache_bytes = options.cache_bytes,
+        memory_limit_bytes = crate::process::memory_limit(),
+        "sized the storage engine's cache"
+    );
+}
+
+/// `--force-new-cluster`, if it would change anything. `open` opens the storage.
+fn open_forced(
+    open: impl Fn(&mut Log) -> Result<Opened, DiskError>,
+    log: &mut Log,
+    (store, identity): (&Path, Identity),
+    cluster: &Cluster,
+) -> Result<Opened, DiskError> {
+    let opened = open(log)?;
+    if !force::is_needed(log, &opened.machine, identity.member) {
+        return Ok(opened);
+    }
+    let urls = cluster.advertise_peer_urls.to_strings();
+    force::run(log, opened, store, identity, urls)?;
+    open(log)
 }
 
 /// Refuses a member that was removed, or has lost data. Only `--force-new-cluster` starts it again.
@@ -185,17 +225,31 @@ fn open_storage(
     log: &mut Log,
     goes_alone: bool,
 ) -> Result<Opened, DiskError> {
-    let span = LogSpan {
-        begins_after: log.truncated().index,
-        ends_at: log.last_index(),
-        term: &|index| log.term(index).ok().flatten(),
-    };
-    let opened = recovery::open(&data_dir.store, &options, &span);
-    let (store, reason) = match &opened {
-        Ok(opened) => {
-            let checkpoint = opened.engines.checkpoint();
-            let checkpoint = checkpoint.map_or(0, |checkpoint| checkpoint.index);
-            let store = describe(&opened.machine, checkpoint, log)?;
+    identity::check(data_dir, log)?;
+    let opened = LogSpan::of(log, |span| recovery::open(&data_dir.store, &options, span));
+    let (mut opened, reset) = judge(data_dir, log, opened, options, goes_alone)?;
+    if let Some(after @ Truncated { index, term }) = reset {
+        info!(index, term, "reset Raft log after snapshot install");
+        log.reset(after)?;
+    }
+    inherited::seed(log, &mut opened.machine)?;
+    Ok(opened)
+}
+
+/// Decides whether a start continues from what recovery has found. It changes nothing. If the log must first be reset,
+/// it also returns the entry after which that begins.
+fn judge<T: Candidate>(
+    data_dir: &DataDir,
+    log: &Log,
+    found: Result<T, RecoveryError>,
+    options: EngineOptions,
+    goes_alone: bool,
+) -> Result<(T, Option<Truncated>), DiskError> {
+    let (store, reason) = match &found {
+        Ok(found) => {
+            let outline = found.outline()?;
+            identity::check_members(data_dir, log, &outline.members)?;
+            let store = describe(&outline, checkpoint_index(&data_dir.store, log)?, log)?;
             (Some(store), "it is older than the log".to_owned())
         }
         Err(RecoveryError::Lost {
@@ -203,23 +257,37 @@ fn open_storage(
             with_log: false,
             ..
         }) => (None, damage.clone()),
-        Err(_) => return Ok(opened?),
+        Err(_) => return Ok((found?, None)),
     };
     let others = others::read(&data_dir.store);
-    let decision = decide(range(log), store, !goes_alone && !others.is_empty());
-    if decision == Recovery::Fetch {
-        return Err(DiskError::Damaged(Box::new(Damaged {
+    match decide(range(log), store, !goes_alone && !others.is_empty()) {
+        Recovery::Fetch => Err(DiskError::Damaged(Box::new(Damaged {
             store: data_dir.store.clone(),
             reason,
             log_begins_after: Index(log.truncated().index),
             others,
             options,
-        })));
+        }))),
+        Recovery::ShortLog { applied, last } => Err(DiskError::ShortLog {
+            store: data_dir.store.clone(),
+            log: data_dir.log.clone(),
+            applied,
+            last,
+        }),
+        Recovery::ResetLog { index, term } => Ok((found?, Some(Truncated { index, term }))),
+        Recovery::Resume | Recovery::Lost => Ok((found?, None)),
     }
-    let mut opened = opened?;
-    recover_log(decision, data_dir, log)?;
-    inherited::seed(log, &mut opened.machine)?;
-    Ok(opened)
+}
+
+/// The entry that the checkpoint has applied; 0 without one. An index beyond the log refuses the start. If no checksum
+/// vouches for such an index, the content of the checkpoint must.
+fn checkpoint_index(store: &Path, log: &Log) -> Result<u64, RecoveryError> {
+    let Ok(Some(checkpoint)) = EngineDir::checkpoint_of(store) else {
+        return Ok(0);
+    };
+    let is_doubtful = checkpoint.index > log.last_index() && !checkpoint.is_checked();
+    let is_wrong = is_doubtful && recovery::verify(store, &checkpoint)?.is_err();
+    Ok(if is_wrong { 0 } else { checkpoint.index })
 }
 
 fn range(log: &Log) -> LogRange {
@@ -230,10 +298,9 @@ fn range(log: &Log) -> LogRange {
 }
 
 /// Reads the facts about a store that the recovery decision needs.
-fn describe(machine: &StateMachine, checkpoint: u64, log: &Log) -> Result<Store, DiskError> {
-    let (Index(index), Term(term)) = machine.applied();
-    let is_installed = machine.is_as_installed();
-    let is_installed = is_installed.map_err(|error| RecoveryError::State(error.into()))?;
+fn describe(outline: &Outline, checkpoint: u64, log: &Log) -> Result<Store, DiskError> {
+    let (index, term) = (outline.applied.index, outline.applied.term);
+    let is_installed = outline.is_installed;
     let term_in_log = if is_installed { log.term(index)? } else { None };
     Ok(Store {
         is_installed,
@@ -246,36 +313,12 @@ fn describe(machine: &StateMachine, checkpoint: u64, log: &Log) -> Result<Store,
     })
 }
 
-/// Performs the part of the recovery decision that concerns the log.
-fn recover_log(decision: Recovery, data_dir: &DataDir, log: &mut Log) -> Result<(), DiskError> {
-    match decision {
-        Recovery::ResetLog { index, term } => {
-            info!(index, term, "reset Raft log after snapshot install");
-            Ok(log.reset(Truncated { index, term })?)
-        }
-        Recovery::ShortLog { applied, last } => Err(DiskError::ShortLog {
-            store: data_dir.store.clone(),
-            log: data_dir.log.clone(),
-            applied,
-            last,
-        }),
-        Recovery::Resume | Recovery::Fetch | Recovery::Lost => Ok(()),
+fn persist_policy(bytes: u64, interval: Duration, store: &Path) -> PersistPolicy {
+    let bytes = space::persist_bytes(bytes, Volume::of(store).unwrap_or(Volume::UNLIMITED));
+    PersistPolicy {
+        bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
+        interval,
     }
-}
-
-/// Without `--engine-cache-bytes`, the cache is a share of the memory limit.
-fn engine_options(kind: EngineKind, cache_bytes: Option<u64>) -> EngineOptions {
-    let memory_limit_bytes = crate::process::memory_limit();
-    let options = match (cache_bytes, memory_limit_bytes) {
-        (Some(cache_bytes), _) => EngineOptions { kind, cache_bytes },
-        (None, Some(limit)) => EngineOptions::within(kind, limit),
-        (None, None) => EngineOptions::new(kind),
-    };
-    info!(
-        cache_bytes = options.cache_bytes,
-        memory_limit_bytes, "sized the storage engine's cache"
-    );
-    options
 }
 
 /// Whether the storage should be rewritten at start.
@@ -295,8 +338,8 @@ fn has_grown(threshold_bytes: Option<u64>, reclaimable_bytes: u64) -> bool {
     true
 }
 
-/// How checkpoints are kept. One that is of no use is removed: because none are to be kept, or because the log has been
-/// cut behind it.
+/// How checkpoints are kept. The one there is goes if none are to be kept, if the log does not continue from it, or if
+/// the disk has no room for the start.
 fn checkpoints(
     interval: Option<Duration>,
     engines: &EngineDir,
@@ -310,15 +353,24 @@ fn checkpoints(
             );
         }
     } else if let Some(checkpoint) = engines.checkpoint()
-        && checkpoint.index < log.truncated().index
+        && !(log.truncated().index..=log.last_index()).contains(&checkpoint.index)
     {
         warn!(
             checkpoint = checkpoint.name(),
             index = checkpoint.index,
             log_begins_after = log.truncated().index,
-            "the Raft log is truncated past the checkpoint; creating a new checkpoint"
+            "the Raft log does not continue from the checkpoint; creating a new checkpoint"
         );
         engines.remove_checkpoint()?;
+    } else if let Ok(volume) = Volume::of(engines.base())
+        && volume.free_bytes < volume.floor_bytes()
+        && let Some(removed) = engines.remove_checkpoint()?
+    {
+        warn!(
+            checkpoint = removed.name(),
+            free_bytes = volume.free_bytes,
+            "removed the checkpoint, because the disk is full"
+        );
     }
     Ok(CheckpointPolicy {
         interval,

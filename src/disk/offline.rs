@@ -1,19 +1,18 @@
 //! The data directory of a member that is stopped: read, checked or rewritten, and never rebuilt.
 
 use super::layout::Layout;
-use super::recovery::{self, Found, LogSpan, Opened, RecoveryError};
-use super::{DataDir, DataDirError, DiskError, decide, describe, others, range, recover_log};
+use super::recovery::{self, Opened, RecoveryError};
+use super::sharing::Sharing;
+use super::{DataDir, DataDirError, check, rehearsal};
 use rusd_backup::{BackupError, snapshot_of};
-use rusd_raft::{Log, LogConfig, LogError, WAY_OUT};
+use rusd_raft::LogError;
 use rusd_state::StateMachine;
 use rusd_storage::At;
-use rusd_storage::engine::{
-    Engine, EngineDir, EngineError, EngineKind, EngineOptions, Replacement,
-};
+use rusd_storage::engine::{Engine, EngineDir, EngineError, EngineKind, EngineOptions, Inspected};
 use rusd_storage::mvcc::Cursor;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use thiserror::Error;
 
 /// What a rewrite copies at a time.
@@ -74,17 +73,26 @@ pub type Finding = Result<String, String>;
 
 /// See the module. No server starts on it meanwhile.
 pub struct Offline {
+    layout: Layout,
     dir: DataDir,
     options: EngineOptions,
+    /// The engines behind the states that were handed out.
+    inspected: Mutex<Vec<Inspected>>,
 }
 
 impl Offline {
     /// Takes a directory that has data.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Self, OfflineError> {
-        let dir = DataDir::open_in_place(&Layout::new(path, log_dir))?;
+        let layout = Layout::new(path, log_dir);
+        let dir = DataDir::open_in_place(&layout)?;
         let dir = dir.ok_or_else(|| OfflineError::NoData(path.to_owned()))?;
         let options = EngineOptions::new(EngineDir::kind_of(&dir.store)?.unwrap_or_default());
-        Ok(Self { dir, options })
+        Ok(Self {
+            layout,
+            dir,
+            options,
+            inspected: Mutex::default(),
+        })
     }
 
     /// The engine that its data is in.
@@ -101,12 +109,25 @@ impl Offline {
         if !EngineDir::holds_anything(&self.dir.store)? {
             return Err(OfflineError::Damaged("there is none".to_owned()));
         }
+        // Damage is refused before anything is opened for writing. Without room for a copy of sled, that is skipped.
+        match rehearsal::live(&self.dir.store, &self.options) {
+            Err(RecoveryError::Engine(EngineError::Full { .. })) => {}
+            live => drop(live?.map_err(OfflineError::Damaged)?),
+        }
         recovery::open_live(&self.dir.store, &self.options)?.map_err(OfflineError::Damaged)
     }
 
-    /// What its storage holds. After a crash the log may have more.
+    /// What its storage holds. After a crash the log may have more. No file changes, and the state must not be used
+    /// after this is dropped.
     pub fn state(&self) -> Result<StateMachine, OfflineError> {
-        Ok(self.storage()?.machine)
+        let found = check::read_storage(&self.dir.store, &self.options)?;
+        let (machine, inspected) = found.map_err(OfflineError::Damaged)?;
+        let mut kept = self
+            .inspected
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        kept.push(inspected);
+        Ok(machine)
     }
 
     /// Copies the data into a fresh engine, reads that back, and switches to it. Returns the bytes on disk before and
@@ -122,8 +143,10 @@ impl Offline {
         begins: impl FnOnce(u64, u64),
     ) -> Result<(u64, u64), OfflineError> {
         let Opened { engines, machine } = self.storage()?;
+        let _sharing = Sharing::begin(&self.layout);
         let before = engines.engine().stats()?.disk_bytes;
         begins(before, machine.sizes().used_bytes());
+        engines.check_rewrite_room()?;
         let rewrite = engines.begin_rewrite_as(&EngineOptions::new(kind))?;
         if let Err(error) =
             copy_state(machine, rewrite.engine(), &|| rewrite.check_room()).map(drop)
@@ -138,92 +161,9 @@ impl Offline {
         Ok((before, after))
     }
 
-    /// Reads all of the log, the storage and the checkpoint. Like a start, it tidies up after a crash.
+    /// Reads all of the log, the storage and the checkpoint. It changes no file.
     pub fn check(&self) -> Result<Vec<(&'static str, Finding)>, OfflineError> {
-        let storage = match self.storage() {
-            Err(OfflineError::Damaged(damage)) => Err(damage),
-            storage => Ok(storage?.machine),
-        };
-        let log = match self.log(storage.as_ref().ok()) {
-            Ok(log) => log,
-            // Without it the rest is of no use.
-            Err(error) => return Ok(vec![("log", Err(error.to_string()))]),
-        };
-        let span = LogSpan {
-            begins_after: log.truncated().index,
-            ends_at: log.last_index(),
-            term: &|index| log.term(index).ok().flatten(),
-        };
-        let storage = storage.and_then(|machine| match machine.applied().0.0 {
-            applied if applied < span.begins_after => Err("it is older than the log".to_owned()),
-            applied => Ok(format!(
-                "{} keys in {}, as of entry {applied}",
-                machine.sizes().keys,
-                self.engine()
-            )),
-        });
-        let checkpoint = self.check_checkpoint(&span)?;
-        let remedy = if span.begins_after == 0 || matches!(checkpoint, Some(Ok(_))) {
-            "Start the member: it rebuilds its storage"
-        } else if others::read(&self.dir.store).is_empty() {
-            WAY_OUT
-        } else {
-            "Start the member: it fetches the data from the others"
-        };
-        let entries = span.ends_at - span.begins_after;
-        let term = log.term(span.ends_at)?.unwrap_or_default();
-        let mut findings = vec![
-            (
-                "log",
-                Ok(format!(
-                    "{entries} entries, through {} of term {term}",
-                    span.ends_at
-                )),
-            ),
-            (
-                "storage",
-                storage.map_err(|damage| format!("{damage}. {remedy}")),
-            ),
-        ];
-        let renew = |damage| {
-            let name = self.dir.store.join("CHECKPOINT");
-            let name = name.display();
-            format!("{damage}. If the storage is sound, remove {name}: another is made")
-        };
-        findings.extend(checkpoint.map(|finding| ("checkpoint", finding.map_err(renew))));
-        Ok(findings)
-    }
-
-    /// The log, if a member could start with it.
-    fn log(&self, machine: Option<&StateMachine>) -> Result<Log, DiskError> {
-        let mut log = super::log::open_with(LogConfig::new(&self.dir.log), &self.dir)?;
-        log.check_promises()?;
-        if let Some(machine) = machine {
-            let decision = decide(range(&log), Some(describe(machine, 0, &log)?), false);
-            recover_log(decision, &self.dir, &mut log)?;
-        }
-        Ok(log)
-    }
-
-    /// Makes an engine of it, as a rebuild would, and removes that again. None if there is no checkpoint.
-    fn check_checkpoint(&self, log: &LogSpan<'_>) -> Result<Option<Finding>, OfflineError> {
-        let store = &self.dir.store;
-        if matches!(EngineDir::checkpoint_of(store), Ok(None)) {
-            return Ok(None);
-        }
-        let checkpoint = match recovery::checkpoint(store, log)? {
-            Found::Usable(checkpoint) => checkpoint,
-            Found::Nothing(reason) | Found::Contradiction(reason) => return Ok(Some(Err(reason))),
-        };
-        let trial = match Replacement::begin(store, &self.options, Some(&checkpoint)) {
-            Err(error) if error.is_rebuild() => return Ok(Some(Err(error.to_string()))),
-            trial => trial?,
-        };
-        let keys = recovery::read(trial.engine())?.map(|machine| machine.sizes().keys);
-        trial.abandon()?;
-        Ok(Some(keys.map(|keys| {
-            format!("{keys} keys, as of entry {}", checkpoint.index)
-        })))
+        check::run(&self.dir, &self.options)
     }
 }
 

@@ -10,15 +10,16 @@
 use crate::config::EtcdUrl;
 use rusd_messages::{Index, MemberId};
 use rusd_proto::etcdserverpb::Member;
-use rusd_storage::engine::{EngineError, EngineOptions, Replacement, replace_file};
-use std::fs;
+use rusd_storage::engine::{EngineError, EngineOptions, Replacement, SmallFile};
 use std::path::{Path, PathBuf};
-use tracing::warn;
 
-const OTHERS: &str = "OTHERS";
+pub(super) fn file(store: &Path) -> SmallFile<'_> {
+    SmallFile::new(store, "OTHERS")
+}
 
 fn text(store: &Path) -> String {
-    fs::read_to_string(store.join(OTHERS)).unwrap_or_default()
+    let copies = file(store).read().unwrap_or_default();
+    copies.texts().next().unwrap_or_default().to_owned()
 }
 
 /// Notes the members beside `own`, if they have changed. A state from before it was added says nothing of them.
@@ -29,11 +30,9 @@ pub fn note_others(store: &Path, own: MemberId, members: &[Member]) {
         urls.map(|url| format!("{:x} {url}\n", member.id))
     });
     let lines: String = lines.collect();
-    if members.iter().any(|member| member.id == own.0)
-        && lines != text(store)
-        && let Err(error) = replace_file(store, OTHERS, lines.as_bytes())
-    {
-        warn!(path = %store.join(OTHERS).display(), %error, "failed to save the peer URLs of the other members");
+    let is_needed = !lines.is_empty() || file(store).exists();
+    if is_needed && members.iter().any(|member| member.id == own.0) {
+        file(store).repair(&lines);
     }
 }
 

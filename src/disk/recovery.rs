@@ -14,18 +14,19 @@
 //! What takes the place of the damaged engine is looked through as a whole before the damaged one is moved aside, so
 //! that a start which cannot succeed changes nothing, however often it is repeated. Nothing is deleted.
 
-use rusd_raft::WAY_OUT;
+use rusd_raft::{Log, WAY_OUT};
 use rusd_snapshot::recovery::{Applied, CheckpointFit, LogRange, checkpoint_fit};
-use rusd_state::{StateError, StateMachine};
+use rusd_state::{Members, StateError, StateMachine};
 use rusd_storage::engine::{
-    Checkpoint, Engine, EngineDir, EngineError, EngineOptions, Replacement, caught, forget,
-    forget_damage,
+    Checkpoint, Engine, EngineDir, EngineError, EngineOptions, Inspected, Replacement, caught,
+    forget, forget_damage,
 };
-use rusd_storage::{MvccOptions, MvccStore, StorageResult};
+use rusd_storage::mvcc::stored_position;
+use rusd_storage::{LogPosition, MvccOptions, MvccStore, StorageResult};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// Why there is no storage to serve.
 #[derive(Debug, Error)]
@@ -63,6 +64,61 @@ pub(super) struct LogSpan<'a> {
     pub(super) term: &'a dyn Fn(u64) -> Option<u64>,
 }
 
+impl LogSpan<'_> {
+    /// Calls `with` with the span of a log.
+    pub(super) fn of<T>(log: &Log, with: impl FnOnce(&LogSpan<'_>) -> T) -> T {
+        with(&LogSpan {
+            begins_after: log.truncated().index,
+            ends_at: log.last_index(),
+            term: &|index| log.term(index).ok().flatten(),
+        })
+    }
+}
+
+/// What the decisions of a start need to know of a state.
+pub(super) struct Outline {
+    pub(super) applied: LogPosition,
+    /// Whether it is an installed snapshot with nothing applied since.
+    pub(super) is_installed: bool,
+    pub(super) members: Members,
+}
+
+/// A state that a start may continue from: really opened, or only inspected.
+pub(super) trait Candidate: Sized {
+    fn engine(&self) -> Arc<dyn Engine>;
+
+    /// Its directory, for messages.
+    fn place(&self) -> PathBuf;
+
+    /// Another one has taken its place.
+    fn close(self);
+
+    fn outline(&self) -> Result<Outline, RecoveryError> {
+        let engine = self.engine();
+        let (applied, is_installed) = stored_position(&*engine).map_err(StateError::from)?;
+        Ok(Outline {
+            applied,
+            is_installed,
+            members: Members::load(&*engine)?,
+        })
+    }
+}
+
+impl Candidate for Opened {
+    fn engine(&self) -> Arc<dyn Engine> {
+        self.engines.engine()
+    }
+
+    fn place(&self) -> PathBuf {
+        self.engines.engine_dir()
+    }
+
+    fn close(self) {
+        let Self { engines, machine } = self;
+        let _closed = caught(move || (engines.engine().close(), drop(machine)));
+    }
+}
+
 /// The storage, open.
 pub(super) struct Opened {
     /// The directory of its engine.
@@ -71,21 +127,40 @@ pub(super) struct Opened {
     pub(super) machine: StateMachine,
 }
 
-/// Opens the storage in `base`, from whatever has its data.
+/// Opens the storage in `base`, from whatever has its data. The caller [tidies](EngineDir::tidy) it if it accepts it.
 pub(super) fn open(
     base: &Path,
     options: &EngineOptions,
     log: &LogSpan<'_>,
 ) -> Result<Opened, RecoveryError> {
-    let (damage, old) = match open_live_by(base, options, MvccStore::open_indexed)? {
+    let live = open_live_by(base, options, MvccStore::open_indexed)?;
+    choose(base, log, live, |from, damage| {
+        warn!(
+            path = %base.display(),
+            damage,
+            "rebuilding the storage by replaying the Raft log, from a checkpoint if one is usable"
+        );
+        rebuild(base, options, from, log)
+    })
+}
+
+/// The rule of the module. `live` is the live engine, or its damage. `rebuild` is given a checkpoint or none, and the
+/// damage. It returns the state that it makes of that, or why it cannot.
+pub(super) fn choose<T: Candidate>(
+    base: &Path,
+    log: &LogSpan<'_>,
+    live: Result<T, String>,
+    mut rebuild: impl FnMut(Option<&Checkpoint>, &str) -> Result<Result<T, String>, RecoveryError>,
+) -> Result<T, RecoveryError> {
+    let (damage, old) = match live {
         Ok(opened) => {
-            let (applied, _) = opened.machine.applied();
-            if applied.0 >= log.begins_after {
+            let applied = opened.outline()?.applied.index;
+            if applied >= log.begins_after {
                 return Ok(opened);
             }
             let damage = format!(
                 "{} has applied entry {applied} of the log, which begins only after entry {}",
-                opened.engines.engine_dir().display(),
+                opened.place().display(),
                 log.begins_after
             );
             (damage, Some(opened))
@@ -110,17 +185,10 @@ pub(super) fn open(
         Found::Contradiction(reason) => return lost(reason, true),
     };
     let from_beginning = (log.begins_after == 0).then_some(None);
-    if checkpoint.is_some() || from_beginning.is_some() {
-        warn!(
-            path = %base.display(),
-            damage,
-            "rebuilding the storage by replaying the Raft log, from a checkpoint if one is usable"
-        );
-    }
     for from in checkpoint.map(Some).into_iter().chain(from_beginning) {
-        match rebuild(base, options, from.as_ref(), log)? {
+        match rebuild(from.as_ref(), &damage)? {
             Ok(rebuilt) => {
-                close(old);
+                old.into_iter().for_each(T::close);
                 return Ok(rebuilt);
             }
             Err(reason) => reasons.push(reason),
@@ -200,7 +268,7 @@ fn open_live_by(
     options: &EngineOptions,
     open_store: OpenStore,
 ) -> Result<Result<Opened, String>, RecoveryError> {
-    let engines = match EngineDir::open(base, options) {
+    let engines = match EngineDir::open_untidied(base, options) {
         Err(error) if error.is_rebuild() => return Ok(Err(error.to_string())),
         engines => engines?,
     };
@@ -233,11 +301,50 @@ fn read_by(
         let store = open_store(engine.clone(), MvccOptions::default())?;
         StateMachine::open(store)
     });
+    damage_of(read)
+}
+
+/// Sorts the outcome of a [`caught`] read: damage is the inner error, and any other failure the outer one.
+pub(super) fn damage_of<T>(
+    read: Result<Result<T, StateError>, String>,
+) -> Result<Result<T, String>, RecoveryError> {
     match read {
         Ok(Err(error)) if error.is_damage() => Ok(Err(error.to_string())),
-        Ok(machine) => Ok(Ok(machine?)),
+        Ok(found) => Ok(Ok(found?)),
         Err(panic) => Ok(Err(panic)),
     }
+}
+
+/// Why a checkpoint whose content has applied this entry is not the one that `CHECKPOINT` describes.
+pub(super) fn misplaced(checkpoint: &Checkpoint, applied: u64) -> Option<String> {
+    let (name, index) = (checkpoint.name(), checkpoint.index);
+    (index != applied)
+        .then(|| format!("{name} should end at entry {index} but ends at entry {applied}"))
+}
+
+/// Verifies the checksums and the position of a checkpoint, without restoring it. What is wrong is the inner error.
+pub(super) fn verify(
+    base: &Path,
+    checkpoint: &Checkpoint,
+) -> Result<Result<Inspected, String>, RecoveryError> {
+    const REPORT_BYTES: u64 = 1 << 30;
+    let mut bytes = 0;
+    let verified = checkpoint.verify(base, &mut |more| {
+        bytes += more;
+        if bytes % REPORT_BYTES < more {
+            info!(
+                checkpoint = checkpoint.name(),
+                bytes, "verifying the checkpoint"
+            );
+        }
+        true
+    });
+    let outline = match verified {
+        Err(error) if error.is_rebuild() => return Ok(Err(error.to_string())),
+        outline => outline?,
+    };
+    let applied = outline.outline()?.applied.index;
+    Ok(misplaced(checkpoint, applied).map_or(Ok(outline), Err))
 }
 
 /// Puts another engine in the place of the damaged one: one made of the checkpoint, or an empty one. Why that cannot be
@@ -262,13 +369,9 @@ fn rebuild(
         }
     };
     let (applied, _) = machine.applied();
-    if let Some(checkpoint) = from.filter(|checkpoint| checkpoint.index != applied.0) {
+    if let Some(reason) = from.and_then(|checkpoint| misplaced(checkpoint, applied.0)) {
         replacement.abandon()?;
-        return Ok(Err(format!(
-            "{} should end at entry {} but ends at entry {applied}",
-            checkpoint.name(),
-            checkpoint.index
-        )));
+        return Ok(Err(reason));
     }
     let engines = switch(replacement)?;
     warn!(
@@ -288,12 +391,6 @@ pub(super) fn switch(replacement: Replacement) -> Result<EngineDir, EngineError>
         warn!(path = %path.display(), "moved the damaged storage aside; it is no longer used and can be deleted");
     }
     Ok(engines)
-}
-
-fn close(old: Option<Opened>) {
-    if let Some(Opened { engines, machine }) = old {
-        let _closed = caught(move || (engines.engine().close(), drop(machine)));
-    }
 }
 
 #[cfg(test)]

@@ -3,18 +3,20 @@
 //! Its log begins behind the state, as that of a member which was sent one. So there are no entries from which another
 //! member could come to the data, and each that joins is sent the state in turn.
 
-use super::DataDir;
 use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED};
 use super::offline::{Offline, OfflineError};
 use super::plan::Part;
+use super::{DataDir, identity};
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{self, Engine, EngineDir, EngineKind, EngineOptions, replace_file};
+use rusd_storage::engine::{
+    self, Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file,
+};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,12 +50,24 @@ fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
 
 /// The cluster whose archive this member was restored from, and which it may therefore continue.
 pub(crate) fn restored_from(dir: &DataDir) -> Option<u64> {
-    let text = fs::read_to_string(dir.store.join(ORIGIN)).ok()?;
-    u64::from_str_radix(text.trim(), 16).ok()
+    let copies = origin(&dir.store).read().ok()?;
+    u64::from_str_radix(copies.texts().next()?.trim(), 16).ok()
+}
+
+pub(super) fn origin(store: &Path) -> SmallFile<'_> {
+    SmallFile::new(store, ORIGIN)
+}
+
+/// Whether the storage was restored, and no member has started on it.
+pub(super) fn is_unstarted(store: &Path) -> bool {
+    store.join(UNSTARTED).exists()
 }
 
 /// From now on the member keeps its engine.
 pub(super) fn note_started(store: &Path) {
+    if let Some(text) = origin(store).read().unwrap_or_default().texts().next() {
+        origin(store).repair(text);
+    }
     // Usually it is not there. If it stays, another `--storage-engine` converts the data instead of being refused.
     let _absent = fs::remove_file(store.join(UNSTARTED));
 }
@@ -91,6 +105,8 @@ impl Restoring {
                 LOCK_FILE,
                 FORMAT_FILE,
                 "FORMAT.tmp",
+                "FORMAT.crc",
+                "FORMAT.crc.tmp",
                 "RESTORING.tmp",
                 "snap",
                 "wal",
@@ -136,7 +152,7 @@ impl Restoring {
         kind: EngineKind,
     ) -> Result<(), OfflineError> {
         let store = Layout::new(path, log_dir).place(Part::Store);
-        if store.join(UNSTARTED).exists() && EngineDir::kind_of(&store)? != Some(kind) {
+        if is_unstarted(&store) && EngineDir::kind_of(&store)? != Some(kind) {
             tracing::info!(
                 to = kind.name(),
                 "converting the restored data to another storage engine"
@@ -149,7 +165,7 @@ impl Restoring {
     /// Records that the data comes from the archive of this cluster.
     pub fn note_origin(&self, cluster: u64) -> Result<(), OfflineError> {
         let (store, text) = (&self.dir.store, format!("{cluster:x}\n"));
-        replace_file(store, ORIGIN, text.as_bytes()).map_err(OfflineError::at(store))
+        origin(store).write(&text).map_err(OfflineError::at(store))
     }
 
     /// Takes directories that are empty, or not there.
@@ -204,6 +220,11 @@ impl Restoring {
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
         log.bootstrap(&Bootstrap { identity, members })?;
         log.reset(Truncated { index, term })?;
+        if let Some(text) = identity::text(&log) {
+            let store = &self.dir.store;
+            let written = identity::file(store).write(&text);
+            written.map_err(OfflineError::at(store))?;
+        }
         let sync = |dir: &Path| File::open(dir)?.sync_all();
         sync(&self.path)
             .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))

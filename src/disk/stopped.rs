@@ -16,7 +16,7 @@ use super::recovery::{self, Opened};
 use super::{DataDir, DataDirError, force, open_storage};
 use rusd_raft::LogConfig;
 use rusd_state::StateMachine;
-use rusd_storage::engine::{Engine, EngineDir, EngineOptions, Replacement};
+use rusd_storage::engine::{Engine, EngineDir, EngineOptions, Replacement, check_room};
 use std::error::Error;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -111,6 +111,9 @@ impl Stopped {
     /// The state after the last entry of the log. It lives in `scratch`, an empty directory.
     pub fn read(&self, scratch: &Path) -> Result<StateMachine, OfflineError> {
         let copy = DataDir::unlocked(scratch.join("log"), scratch.join("store"));
+        let log_bytes = self.has_log.then(|| tree_bytes(&self.log, DEPTH_MAX));
+        let bytes = tree_bytes(&self.store, DEPTH_MAX) + log_bytes.unwrap_or(0);
+        check_room(scratch, bytes)?;
         if self.has_log {
             copy_tree(&self.log, &copy.log, DEPTH_MAX)?;
         }
@@ -191,16 +194,33 @@ fn lock_shared(path: &Path, root: &Path) -> Result<Option<HeldLock>, OfflineErro
     }
 }
 
-/// Copies directories and regular files, except what was moved aside. The copies are writable.
-pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
-    fs::create_dir(to).map_err(OfflineError::at(to))?;
+fn names_to_copy(from: &Path) -> Result<Vec<String>, DataDirError> {
     let mut names = layout::names(from)?;
     names.retain(|name| {
         !(name.starts_with("damaged-")
             || name.starts_with("etcd-kept-")
             || name.ends_with(".reverted"))
     });
-    for name in names {
+    Ok(names)
+}
+
+/// What [`copy_tree`] writes.
+fn tree_bytes(dir: &Path, depth: usize) -> u64 {
+    let bytes = |name| {
+        let path = dir.join(name);
+        match path.metadata() {
+            Ok(found) if found.is_file() => found.len(),
+            Ok(found) if found.is_dir() && depth > 0 => tree_bytes(&path, depth - 1),
+            _ => 0,
+        }
+    };
+    names_to_copy(dir).into_iter().flatten().map(bytes).sum()
+}
+
+/// Copies directories and regular files, except what was moved aside. The copies are writable.
+pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), OfflineError> {
+    fs::create_dir(to).map_err(OfflineError::at(to))?;
+    for name in names_to_copy(from)? {
         let (from, to) = (from.join(&name), to.join(&name));
         if from.is_dir() && depth > 0 {
             copy_tree(&from, &to, depth - 1)?;

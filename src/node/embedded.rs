@@ -50,6 +50,8 @@ impl Node {
             let parts = Parts::of(config.clone());
             let tls = Endpoints::load(&parts.tls, &parts.listen)
                 .map_err(|error| ConfigError::Rule(error.to_string()))?;
+            crate::disk::rehearse(data_dir, &parts.node.disk)
+                .map_err(|error| flatten(error.into()))?;
             let runtime = Builder::new_multi_thread()
                 .thread_name("member")
                 .worker_threads(1)
@@ -77,6 +79,7 @@ fn flatten(error: NodeError) -> NodeError {
         NodeError::Disk(DiskError::Engine(error)) => error.into(),
         NodeError::Disk(DiskError::Recovery(error)) => NodeError::Store(error.into()),
         NodeError::Disk(DiskError::Config(error)) => error.into(),
+        NodeError::Disk(DiskError::Start(error)) => error.into(),
         other => other,
     }
 }

@@ -49,7 +49,7 @@ pub(crate) struct Parts {
 pub(crate) struct NodeParts {
     pub(super) log: config::RaftLog,
     pub(super) bootstrap: BootstrapParts,
-    pub(super) disk: disk::Settings,
+    pub(crate) disk: disk::Settings,
     pub(super) actors: ActorParts,
     pub(super) requests: RequestParts,
     pub(super) auth: config::Auth,

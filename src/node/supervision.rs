@@ -4,6 +4,7 @@
 use super::graph::Unlinked;
 use super::parts::RequestParts;
 use super::peering::dial_timeout;
+use crate::api::DiskBudget;
 use crate::disk::Disk;
 use crate::peer::{ModeGate, PolicyGate};
 use rusd_members::participation::{Participation, ParticipationConfig};
@@ -50,18 +51,19 @@ pub fn link(
     actors: &Unlinked,
     participation: Participation,
     requests: &RequestParts,
+    disk: &Arc<DiskBudget>,
 ) -> (PeerEnds, Pending<()>) {
     let (poll, polls) = Port::to_thread("poll_former_peer", POLLS_QUEUE);
     let (removed_reply, removed) = Reply::channel();
     let (exit_reply, exit) = Reply::channel();
     let views = actors.publications.views.clone();
-    let tunable = requests.limits.tunable.clone();
+    let (tunable, disk) = (requests.limits.tunable.clone(), disk.clone());
     let space = move || {
         let limits = tunable.load();
         Space {
             used_bytes: views.peek().sizes().used_bytes(),
             quota_bytes: limits.quota_bytes,
-            clear_percent: limits.nospace_clear_percent,
+            clear_percent: limits.nospace_clear_percent.filter(|_| disk.has_room()),
         }
     };
     let ParticipationConfig {

@@ -2,6 +2,7 @@
 
 mod accept;
 mod bind;
+mod directory;
 mod disk_waits;
 mod dispatch;
 mod error;
@@ -24,6 +25,7 @@ use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::{Connector, Endpoints};
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
+use directory::Directory;
 use runtimes::{Runtimes, runtime};
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -52,11 +54,10 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     api::usage::init(config.usage());
     let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
     let claim_id = restore::if_empty(&config)?;
-    restore::convert_if_asked(&config)?;
     let mut parts = Parts::of(config);
     parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
-    let locked = Locked::open(&parts.data_dir, parts.wal_dir.as_deref(), adopts)?;
+    let locked = Directory::lock(&parts, adopts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
     let runtimes = Runtimes::start()?;
@@ -104,7 +105,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 async fn serve(
     parts: Parts,
     has_console: bool,
-    locked: Locked,
+    locked: Directory,
     held: &mut Option<DataDir>,
     clients: Placement,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
@@ -171,11 +172,11 @@ async fn serve(
 /// Adopts etcd's directory if there is one, and starts the node.
 async fn launch(
     parts: NodeParts,
-    locked: Locked,
+    locked: Directory,
     held: &mut Option<DataDir>,
     connector: Connector,
 ) -> Result<Node, ServeError> {
-    let data_dir = match locked {
+    let data_dir = match locked.open(&parts)? {
         Locked::Rusd(data_dir) => data_dir,
         Locked::Etcd(etcd) => node::adopt(etcd, &parts, &connector).await?,
     };

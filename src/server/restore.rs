@@ -1,7 +1,7 @@
 //! Restores before a start: `--restore-if-empty`, and the conversion of restored data to another engine.
 
 use super::ServeError;
-use crate::config::{Backup, Config, InitialClusterState};
+use crate::config::{Backup, Config, InitialClusterState, StorageEngine};
 use crate::disk::Restoring;
 use rusd_archive::{Access, Archive, Claim, Identities, Point, Restored, Store, Target, Tip, time};
 use rusd_backup::refound;
@@ -12,6 +12,7 @@ use rusd_storage::engine::{EngineKind, EngineOptions};
 use std::collections::BTreeSet;
 use std::io;
 use std::num::NonZeroU64;
+use std::path::Path;
 use tracing::{info, warn};
 
 /// Raises the revision beyond any that the lost member may have returned, so that every watcher starts again.
@@ -31,10 +32,13 @@ pub(super) fn if_empty(config: &Config) -> std::result::Result<Option<u64>, Serv
 }
 
 /// Converts a restored member that has never started to the engine that `--storage-engine` names.
-pub(super) fn convert_if_asked(config: &Config) -> std::result::Result<(), ServeError> {
-    let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+pub(super) fn convert_if_asked(
+    path: &Path,
+    wal_dir: Option<&Path>,
+    engine: StorageEngine,
+) -> std::result::Result<(), ServeError> {
     let converted =
-        named_engine(config).map_or(Ok(()), |kind| Restoring::convert(path, wal_dir, kind));
+        named_engine(engine).map_or(Ok(()), |kind| Restoring::convert(path, wal_dir, kind));
     converted.map_err(|error| ServeError::System {
         doing: "convert the restored data to the engine of --storage-engine",
         source: io::Error::other(error),
@@ -42,8 +46,8 @@ pub(super) fn convert_if_asked(config: &Config) -> std::result::Result<(), Serve
 }
 
 /// None for `auto`.
-fn named_engine(config: &Config) -> Option<EngineKind> {
-    config.storage.engine.as_str().parse().ok()
+fn named_engine(engine: StorageEngine) -> Option<EngineKind> {
+    engine.as_str().parse().ok()
 }
 
 fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
@@ -61,7 +65,7 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
         return Ok(None);
     }
     info!(url = %backup.location, "restoring the newest point of the archive");
-    let engine = named_engine(config).unwrap_or(EngineKind::FOR_NEW_DATA);
+    let engine = named_engine(config.storage.engine).unwrap_or(EngineKind::FOR_NEW_DATA);
     let dir = Restoring::begin_unattended(path, wal_dir, &EngineOptions::new(engine))?;
     let member = MemberId(own.id);
     let cluster = derived_ids::cluster_id(&[member]);

@@ -442,8 +442,10 @@ async fn switching_checkpoints_off_removes_the_one_there_is() {
     assert_eq!(client.get("", Some(all)).await.unwrap().count(), 50);
     server.stop();
     assert!(!store(data_dir).join("CHECKPOINT").exists());
-    let names = fs::read_dir(store(data_dir)).unwrap();
-    assert_eq!(names.count(), 2, "CURRENT and the live engine");
+    for entry in fs::read_dir(store(data_dir)).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(!name.to_lowercase().starts_with("checkpoint"), "{name}");
+    }
 }
 
 /// Compaction, deletes, leases and transactions are replayed as they were.

@@ -13,4 +13,5 @@ mod fairness;
 mod process;
 #[path = "../support/mod.rs"]
 mod support;
+mod untouched;
 mod usage;

@@ -112,6 +112,8 @@ pub(super) fn steps(found: &Found) -> Vec<Step> {
     if !found.is_committed {
         // An earlier revert has left these.
         steps.extend(found.removals(REVERTED));
+        // The copy would outlive the marker, and could overrule a damaged one.
+        steps.push(Step::Remove(Member, format!("{FORMAT_FILE}.crc")));
         steps.extend(sync_all());
         steps.push(install(Member, FORMAT_FILE));
     }

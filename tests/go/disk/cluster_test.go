@@ -14,9 +14,9 @@ import (
 	"rusd/tests/namespace"
 )
 
-// TestFullDiskInCluster fills the disk of a follower, then of the leader: that
-// member ends and says why, the others go on, and with space again it has what
-// they have.
+// TestFullDiskInCluster takes away all free space of a follower, then of the
+// leader: that member ends and says why, the others go on, and with space again
+// it has what they have.
 func TestFullDiskInCluster(t *testing.T) {
 	namespace.Run(t, 0, fullDiskInCluster)
 }
@@ -35,11 +35,10 @@ func fullDiskInCluster(t *testing.T) {
 	t.Cleanup(c.Close)
 	victim, other := c.Members[0], c.Members[1]
 	for _, leader := range []*harness.Member{other, victim} {
-		v.Resize(v.Used() + small)
 		if err := c.Lead(leader); err != nil {
 			t.Fatal(err)
 		}
-		written := fillBeside(t, victim, other)
+		exhaust(t, v, other.Server, victim.Server)
 		endedOf(t, victim.Server, dir, "no space", "free space")
 		put(t, other, "after", harness.Patience)
 		v.Resize(v.Used() + large)
@@ -47,23 +46,9 @@ func fullDiskInCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := harness.Until(harness.Patience, func() error { return same(victim, other) }); err != nil {
-			t.Errorf("after %d writes: %v\n%s", written, err, victim.LogTail(20))
+			t.Errorf("%v\n%s", err, victim.LogTail(20))
 		}
 	}
-}
-
-// fillBeside writes to one member until another one has ended.
-func fillBeside(t *testing.T, victim, other *harness.Member) (written int) {
-	t.Helper()
-	began := time.Now()
-	for victim.Alive() {
-		if time.Since(began) > 2*time.Minute {
-			t.Fatalf("the disk does not fill up\n%s", victim.LogTail(20))
-		}
-		put(t, other, fmt.Sprintf("k%d", written%100), harness.Patience)
-		written++
-	}
-	return written
 }
 
 // put repeats a write of 64 KiB until it is acknowledged.

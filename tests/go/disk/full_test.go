@@ -27,9 +27,9 @@ const mib = 1 << 20
 // endTimeout is how long a server whose disk is full may take to end.
 const endTimeout = 20 * time.Second
 
-// TestFullDisk fills the disk of the log, of the engine, or of both: the
-// process ends and says why in one line; with space it goes on, and everything
-// that it acknowledged is there.
+// TestFullDisk takes away all free space of the log, of the engine, or of both,
+// as another program would: the process ends and says why in one line; with
+// space it goes on, and everything that it acknowledged is there.
 func TestFullDisk(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		for i, engine := range engines {
@@ -57,7 +57,8 @@ func fullDisk(t *testing.T, engine, full string) {
 	}
 	v := namespace.Mount(t, small, 16*mib)
 	srv := start(t, dir, flags)
-	acknowledged := fill(t, srv)
+	acknowledged := write(t, srv)
+	exhaust(t, v, srv, srv)
 	endedOf(t, srv, small, "no space", "free space")
 
 	// A start without any space may get as far as to serve reads, or says as
@@ -97,8 +98,8 @@ func TestDefragmentWithoutSpace(t *testing.T) {
 }
 
 func defragmentWithoutSpace(t *testing.T, engine string) {
-	// What a rewrite leaves free, and a part of the copy.
-	const room = (32 + 4) * mib
+	// Half of the copy.
+	const room = 8 * mib
 	dir := t.TempDir()
 	v := namespace.Mount(t, filepath.Join(dir, "data"), 256*mib)
 	srv := start(t, dir, []string{"--storage-engine=" + engine, "--engine-persist-interval=100ms"})
@@ -180,11 +181,31 @@ func maintenance(t *testing.T, srv *harness.Server) pb.MaintenanceClient {
 // compress, so that it takes its space in every engine.
 func value(key string) []byte { return sha3.SumSHAKE128([]byte(key), 8192) }
 
-// fill writes until the server ends, and returns what it acknowledged: keys
-// and their revisions.
-func fill(t *testing.T, srv *harness.Server) map[string]int64 {
+// exhaust keeps the victim's volume full, and adds roles through one member
+// until the victim has ended. A role takes space in the log and in the engine,
+// and is not refused for lack of it.
+func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server) {
 	t.Helper()
-	const writers, enough = 16, 100_000
+	conn := harness.Need(harness.Dial(through.Addr))(t)
+	defer conn.Close()
+	for began := time.Now(); victim.Alive(); {
+		if time.Since(began) > 2*time.Minute {
+			t.Fatalf("the disk does not fill up\n%s", victim.LogTail(20))
+		}
+		v.Fill()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		name := fmt.Sprintf("%x", sha3.SumSHAKE128([]byte(time.Now().String()), 64<<10))
+		// It fails when the victim ends.
+		_, _ = pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})
+		cancel()
+	}
+}
+
+// write writes a few megabytes, and returns what was acknowledged: keys and
+// their revisions.
+func write(t *testing.T, srv *harness.Server) map[string]int64 {
+	t.Helper()
+	const writers, enough = 16, 20
 	client := kv(t, srv)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -207,10 +228,10 @@ func fill(t *testing.T, srv *harness.Server) map[string]int64 {
 	}
 	wg.Wait()
 	if err := ctx.Err(); err != nil {
-		t.Fatalf("the disk does not fill up: %v\n%s", err, srv.LogTail(20))
+		t.Fatalf("the writes do not end: %v\n%s", err, srv.LogTail(20))
 	}
-	if len(acknowledged) < 100 {
-		t.Fatalf("hardly anything was written: %d\n%s", len(acknowledged), srv.LogTail(20))
+	if len(acknowledged) != writers*enough {
+		t.Fatalf("not everything was written: %d\n%s", len(acknowledged), srv.LogTail(20))
 	}
 	return acknowledged
 }

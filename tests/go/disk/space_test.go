@@ -1,0 +1,164 @@
+package disk
+
+import (
+	"crypto/sha3"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	h "rusd/tests/harness"
+	"rusd/tests/namespace"
+)
+
+const largeBytes = 100_000
+
+// putLarge writes a value that does not compress, and differs for each n.
+func putLarge(t *testing.T, client pb.KVClient, key, n int) (*pb.PutResponse, error) {
+	value := sha3.SumSHAKE128(fmt.Append(nil, n), largeBytes)
+	for began := time.Now(); ; {
+		put, err := client.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "k%05d", key), Value: value})
+		// A write waits a few seconds for the engine to catch up. On a busy machine it is then refused, and not proposed.
+		if err == nil || !strings.Contains(err.Error(), "too many requests") || time.Since(began) > h.Patience {
+			return put, err
+		}
+	}
+}
+
+// fillUntilAlarm writes new keys until one is refused, and returns how many were not.
+func fillUntilAlarm(t *testing.T, srv *h.Server, diskBytes int) int {
+	t.Helper()
+	client := kv(t, srv)
+	for n := range diskBytes / largeBytes {
+		if _, err := putLarge(t, client, n, n); err != nil {
+			if !strings.Contains(err.Error(), "database space exceeded") {
+				t.Fatalf("write %d: %v\n%s", n, err, srv.LogTail(20))
+			}
+			return n
+		}
+	}
+	t.Fatal("more was written than the disk holds")
+	return 0
+}
+
+// deleteAndDisarm follows the remedy for NOSPACE, and returns the alarms that were raised.
+func deleteAndDisarm(t *testing.T, srv *h.Server) []*pb.AlarmMember {
+	t.Helper()
+	client, alarms := kv(t, srv), maintenance(t, srv)
+	raised := h.Need(alarms.Alarm(t.Context(), &pb.AlarmRequest{}))(t).Alarms
+	all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+	revision := h.Need(client.DeleteRange(t.Context(), all))(t).Header.Revision
+	h.Need(client.Compact(t.Context(), &pb.CompactionRequest{Revision: revision, Physical: true}))(t)
+	for _, alarm := range raised {
+		disarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarm.MemberID, Alarm: alarm.Alarm}
+		h.Need(alarms.Alarm(t.Context(), disarm))(t)
+	}
+	return raised
+}
+
+// TestCheckpointGivesWay overwrites data of 43% of the disk, with default
+// flags. Neither a checkpoint nor its log fits beside that.
+func TestCheckpointGivesWay(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		const diskBytes = 64 * mib
+		const keys = diskBytes * 43 / 100 / largeBytes
+		dir := t.TempDir()
+		namespace.Mount(t, filepath.Join(dir, "data"), diskBytes)
+		srv := start(t, dir, nil)
+		client := kv(t, srv)
+		for n := range 4 * keys {
+			put, err := putLarge(t, client, n%keys, n)
+			if err != nil {
+				t.Fatalf("write %d: %v\n%s", n, err, srv.LogTail(20))
+			}
+			if n%20 == 19 {
+				h.Need(client.Compact(t.Context(), &pb.CompactionRequest{Revision: put.Header.Revision, Physical: true}))(t)
+			}
+		}
+		if log := srv.LogTail(1 << 20); !strings.Contains(log, "giving up the checkpoint") {
+			t.Errorf("no warning:\n%s", log)
+		}
+		scraped := h.Need(http.Get("http://" + srv.Addr + "/metrics"))(t)
+		defer scraped.Body.Close()
+		metrics := string(h.Need(io.ReadAll(scraped.Body))(t))
+		for _, series := range []string{"rusd_checkpoint_missing 1", `rusd_disk_used_bytes{part="checkpoint"} 0`} {
+			if !strings.Contains(metrics, series) {
+				t.Errorf("the metrics lack %s", series)
+			}
+		}
+	})
+}
+
+// TestDataDoesNotFit writes until the data fills the disk. The member raises
+// NOSPACE and stays up, also after a restart, and the usual remedy works.
+func TestDataDoesNotFit(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		for _, engine := range engines {
+			t.Run(engine, func(t *testing.T) { dataDoesNotFit(t, engine) })
+		}
+	})
+}
+
+func dataDoesNotFit(t *testing.T, engine string) {
+	// The reserve of this disk is 32 MiB. Another file leaves 48 MiB for the data and the log.
+	const diskBytes, freeBytes = 256 * mib, 80 * mib
+	dir := t.TempDir()
+	v := namespace.Mount(t, filepath.Join(dir, "data"), diskBytes)
+	h.Check(t, os.WriteFile(filepath.Join(v.Dir, "other"), make([]byte, diskBytes-freeBytes), 0o600))
+	srv := start(t, dir, []string{"--storage-engine=" + engine})
+	written := fillUntilAlarm(t, srv, diskBytes)
+	if written*largeBytes < 10*mib {
+		t.Fatalf("NOSPACE after only %d writes\n%s", written, srv.LogTail(20))
+	}
+	h.Check(t, srv.Terminate(endTimeout))
+	h.Check(t, srv.Respawn())
+	client := kv(t, srv)
+	count := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true}
+	if found := h.Need(client.Range(t.Context(), count))(t).Count; found != int64(written) {
+		t.Errorf("%d of %d keys", found, written)
+	}
+	if raised := deleteAndDisarm(t, srv); len(raised) != 1 {
+		t.Errorf("alarms: %v", raised)
+	}
+	if engine == "sled" {
+		h.Need(maintenance(t, srv).Defragment(t.Context(), &pb.DefragmentRequest{}))(t)
+	}
+	for n := range written / 2 {
+		if _, err := putLarge(t, client, n, n); err != nil {
+			t.Fatalf("write %d after the remedy: %v\n%s", n, err, srv.LogTail(20))
+		}
+	}
+}
+
+// TestFollowerWithoutSpace writes to a leader whose follower has a small disk.
+// The follower gives up the log that it retains, and then raises NOSPACE.
+func TestFollowerWithoutSpace(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		const diskBytes = 96 * mib
+		dir := filepath.Join(t.TempDir(), "data")
+		namespace.Mount(t, dir, diskBytes)
+		kind := h.Options{Bin: h.SubjectBin()}
+		small := kind
+		small.Flags = []string{"--data-dir=" + dir}
+		c := h.Need(h.StartCluster([]h.Options{kind, small}))(t)
+		t.Cleanup(c.Close)
+		leader, follower := c.Members[0], c.Members[1]
+		h.Check(t, c.Lead(leader))
+		written := fillUntilAlarm(t, leader.Server, diskBytes)
+		// The retained log alone is as large as the data.
+		if written*largeBytes < diskBytes*6/10 {
+			t.Errorf("NOSPACE after only %d writes\n%s", written, follower.LogTail(20))
+		}
+		own := h.Need(maintenance(t, follower.Server).Status(t.Context(), &pb.StatusRequest{}))(t).Header.MemberId
+		if raised := deleteAndDisarm(t, follower.Server); len(raised) != 1 || raised[0].MemberID != own {
+			t.Errorf("alarms: %v", raised)
+		}
+		h.Need(putLarge(t, kv(t, follower.Server), 0, 0))(t)
+	})
+}
