@@ -28,3 +28,26 @@ groups:
         annotations:
           summary: A member cannot load a TLS file. It uses the previous version, and would not start again.
           description: '{{ $labels.instance }} cannot load its {{ $labels.endpoint }} {{ $labels.file }} file. Its log has the error.'
+      - alert: rusdDiskShort
+        expr: rusd_disk_short > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member is short of disk space.
+          description: '{{ $labels.instance }} keeps no checkpoint, and no Raft log for slow members or the backup.'
+      - alert: rusdDiskFull
+        expr: rusd_disk_full > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The data of a member does not fit on its disk.
+          description: 'Writes are refused because the disk of {{ $labels.instance }} is full.'
+      - alert: rusdCheckpointMissing
+        expr: rusd_checkpoint_missing > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A single member has no usable checkpoint.
+          description: 'Damaged storage on {{ $labels.instance }} could be recovered only from a backup.'

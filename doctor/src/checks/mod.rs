@@ -7,6 +7,7 @@ mod data;
 mod exposure;
 mod resources;
 mod settings;
+mod space;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -52,7 +53,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 15] = [
+const CHECKS: [(&str, Check); 16] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -65,6 +66,7 @@ const CHECKS: [(&str, Check); 15] = [
     ("quota", resources::quota),
     ("etcd-quota", adoption::quota),
     ("disk", resources::disk),
+    ("space", space::disk_space),
     ("network", resources::network),
     ("backup", backup::continuous),
     ("exposure", exposure::gateway),

@@ -5,6 +5,8 @@ use crate::report::Level::{self, Blocker, Unchecked, Warning};
 use rusd_proto::etcdserverpb as pb;
 
 const METRICS: &str = r#"rusd_port_depth 0
+rusd_disk_free_bytes{part="storage"} 1000
+rusd_disk_size_bytes{part="storage"} 9000
 etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 9
 etcd_network_peer_round_trip_time_seconds_bucket{To="1",le="0.001"} 9
 etcd_network_active_peers{Remote="1"} 1
@@ -170,6 +172,10 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),
     (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
     (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
+    (|c| add_metric(c, 2, "rusd_disk_short 1"), Warning, "space", "m2 is short of space", "yyy"),
+    (|c| add_metric(c, 2, "rusd_disk_full 1"), Blocker, "space", "m2 does not fit", "yyy"),
+    (|c| add_metric(c, 2, "rusd_checkpoint_missing 1"), Warning, "space", "m2 has no usable checkpoint", "yyy"),
+    (|c| probe(c, 2).metrics = Ok(Metrics("rusd_port_depth 0".into())), Unchecked, "space", "m2", "nnn"),
     (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyy"),
     (|c| add_certificate(c, true, &[86_400]), Warning, "certificates", "expires at 1970-01-02", "yyy"),
     (|c| add_certificate(c, true, &[-1]), Blocker, "certificates", "expired", "nnn"),

@@ -1,0 +1,73 @@
+//! Free disk space and the checkpoint. Only rusd reports them, so there is no finding for a cluster of etcd.
+
+use super::{Findings, names};
+use crate::observed::{Cluster, Member};
+use crate::report::Level;
+use crate::units::bytes;
+
+/// The free bytes and the size of the fuller one of a member's file systems.
+fn fullest(member: &Member) -> Option<(f64, f64)> {
+    let metrics = member.metrics()?;
+    let of = |name, part| {
+        let mut samples = metrics.samples(name);
+        Some(samples.find(|it| it.label("part") == Some(part))?.value)
+    };
+    let volume = |part| of("rusd_disk_free_bytes", part).zip(of("rusd_disk_size_bytes", part));
+    let volumes = ["storage", "log"].into_iter().filter_map(volume);
+    volumes.min_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)))
+}
+
+pub fn disk_space(cluster: &Cluster, found: &mut Findings) {
+    let (mut least, mut unknown) = (None::<f64>, Vec::new());
+    for (member, _) in cluster.reachable() {
+        let name = member.name();
+        let Some((metrics, (free, size))) = member.metrics().zip(fullest(member)) else {
+            unknown.extend((member.kind() == Some("rusd")).then_some(member));
+            continue;
+        };
+        least = Some(least.map_or(free, |least| least.min(free)));
+        let is_set = |name| metrics.value(name).is_some_and(|value| value > 0.0);
+        let amounts = format!("{} of {} are free", bytes(free as i64), bytes(size as i64));
+        if is_set("rusd_disk_full") {
+            found.add(
+                Level::Blocker,
+                format!("The data of {name} does not fit on its disk, so writes are refused: {amounts}."),
+                "Free space, enlarge the volume, or delete keys, compact and defragment. Then run `etcdctl alarm \
+                 disarm`.",
+            );
+        } else if is_set("rusd_disk_short") {
+            found.add(
+                Level::Warning,
+                format!(
+                    "The disk of {name} is short of space: {amounts}. It keeps no checkpoint, and no Raft log for slow \
+                     members or the backup."
+                ),
+                "Free space or enlarge the volume.",
+            );
+        }
+        if is_set("rusd_checkpoint_missing") {
+            found.add(
+                Level::Warning,
+                format!(
+                    "{name} has no usable checkpoint, so damaged storage could be recovered only from a backup. On its \
+                     disk, {amounts}."
+                ),
+                "Make room on the disk for a compressed copy of the data. The member's log has the cause, and the \
+                 member tries again within 10 minutes.",
+            );
+        }
+    }
+    if !unknown.is_empty() {
+        found.add(
+            Level::Unchecked,
+            format!("The free disk space of {} is unknown.", names(unknown)),
+            "Make /metrics available on the member's client URL, and upgrade an older rusd.",
+        );
+    }
+    if let Some(least) = least {
+        let least = bytes(least as i64);
+        found.otherwise_ok(format!(
+            "Each rusd member has at least {least} of free disk space."
+        ));
+    }
+}
