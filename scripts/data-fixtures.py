@@ -7,6 +7,8 @@ Each engine gives two archives: data-ENGINE-stopped.tar.gz and data-ENGINE-kille
 `data`, and `expected.txt` with what that binary answered before it ended. The directory has a checkpoint, a compaction,
 history, leases, and users and roles if the binary supports them. In a killed one, the last writes are only in the log.
 
+With LARGE=1, the history has 34 MiB more. The directory then has a stored key index and a checkpoint in parts.
+
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
 listens on PORT + 2 and PORT + 3.
 
@@ -173,6 +175,9 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
         with member.running("--checkpoint-interval=1s"):
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")
+            for n in range(34 if os.environ.get("LARGE") else 0):
+                member.ctl("put", "history", stdin=bytes([65 + n]) * (1 << 20))
+            member.ctl("del", "history")
             write_auth(member)
             logged = len(member.log.read_text())
             member.ctl("put", "a/before-checkpoint", "v")

@@ -115,6 +115,7 @@ async fn open(archive: &Path, logged: &[&str]) {
         // A rebuild from the checkpoint and the log would hide an engine that this build cannot read.
         let log = server.rest_of_log().join("\n");
         assert!(!log.contains("rebuilding the storage"), "{log}");
+        assert!(!log.contains("repaired a file"), "{log}");
         assert!(logged.iter().all(|text| log.contains(text)), "{log}");
     }
 }
@@ -146,6 +147,23 @@ async fn directories_of_d290ad7_open_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_format_2_open_whole() {
     open_all("format-2", &["redb", "sled", "store"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_2ff4538_open_whole() {
+    open_all("2ff4538", &["redb", "sled", "store"]).await;
+}
+
+/// They have a stored key index, and a checkpoint in parts.
+#[tokio::test(flavor = "multi_thread")]
+async fn large_directories_of_2ff4538_open_whole() {
+    open_all_logging("2ff4538/large", &["store"], &["loaded the key index"]).await;
+}
+
+/// The first build with `IDENTITY`, and with checksummed copies of the small files.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_checksummed_files_open_whole() {
+    open_all("small-files-1", &["store"]).await;
 }
 
 /// A member that has replaced etcd 3.6.5 keeps that version and its apply mode.
