@@ -20,6 +20,7 @@ mod alt_name;
 mod asn1;
 mod authorities;
 mod certificate;
+mod crl_file;
 mod extensions;
 mod host;
 mod name;

@@ -8,8 +8,6 @@ use crate::certificate::Certificate;
 use crate::name::{Folded, Name};
 use crate::signature::Signed;
 use der::Tag;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
 use std::collections::HashSet;
 
 /// The lists of one file.
@@ -27,14 +25,10 @@ struct List {
 impl Revocations {
     /// Reads one list or several, in PEM or in DER.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let mut decoded = Vec::new();
-        for block in CertificateRevocationListDer::pem_slice_iter(bytes) {
-            decoded.extend_from_slice(&block.map_err(|_| "its PEM is damaged or cut short")?);
-        }
-        let der = if decoded.is_empty() { bytes } else { &decoded };
-        match asn1::items(der, |file| List::parse(file.encoded()?)) {
+        let der = crate::crl_file::decode(bytes)?;
+        match asn1::items(&der, |file| List::parse(file.encoded()?)) {
             Ok(lists) if !lists.is_empty() => Ok(Self(lists)),
-            Ok(_) => Err("it is empty, and has no revocation list".to_owned()),
+            Ok(_) => Err("it is empty, or has no revocation list in PEM or DER".to_owned()),
             Err(fault) => Err(format!("it is no revocation list in PEM or DER: {fault}")),
         }
     }

@@ -1,6 +1,8 @@
 //! Which certificates a revocation list removes.
 
 use crate::build::{Draft, NULL, attribute, sequence, tlv, verdict};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rusd_x509::Revocations;
 
 const ACCEPTED: &str = "accepted";
@@ -79,5 +81,36 @@ fn t_03_a_damaged_list_is_not_read_in_part() {
         Vec::new(),
     ] {
         assert!(Revocations::parse(&damaged).is_err());
+    }
+}
+
+#[test]
+fn t_03_every_list_of_a_file_is_read_or_the_file_is_refused() {
+    let (root, stranger) = (Draft::ca("root", 1), Draft::ca("stranger", 1));
+    let (top, leaf) = (root.by(&root), Draft::leaf("client", 2).by(&root));
+    let pem = |der: &[u8]| {
+        let body = STANDARD.encode(der);
+        format!("-----BEGIN X509 CRL-----\n{body}\n-----END X509 CRL-----")
+    };
+    let forms = |der: Vec<u8>| {
+        let text = pem(&der);
+        [
+            format!("{text}\n").into_bytes(),
+            format!("\u{feff}{}\r\n", text.replace('\n', "\r\n")).into_bytes(),
+            format!("0 is a comment\n  {}\n", text.replace('\n', "\n  ")).into_bytes(),
+            text.into_bytes(),
+            [&der[..], b"\n"].concat(),
+            der,
+        ]
+    };
+    for own in forms(root.revoke(2)) {
+        for other in forms(stranger.revoke(3)) {
+            for file in [[&own[..], &other].concat(), [&other[..], &own].concat()] {
+                assert_eq!(verdict(&[&top], &[&leaf], &[&file]), REVOKED);
+            }
+            for part in [&own[..own.len() / 2], &own[own.len() / 2..]] {
+                assert!(Revocations::parse(&[&other, part].concat()).is_err());
+            }
+        }
     }
 }
