@@ -67,15 +67,26 @@ pub fn quota(cluster: &Cluster, found: &mut Findings) {
         let most = etcd_size::upper_bound(size, records as u64);
         let size = etcd_size::estimate(size, records as u64);
         let quota = member.quota()?;
-        (!etcd_size::fits(size, u64::try_from(quota).ok()?)).then_some((most, size, quota))
+        let limit = u64::try_from(quota).ok()?;
+        let is_likely = !etcd_size::fits(size, limit);
+        (!etcd_size::fits(most, limit)).then_some((is_likely, most, size, quota))
     };
-    let Some((most, size, quota)) = cluster.members.iter().filter_map(excess).max() else {
+    let Some((is_likely, most, size, quota)) = cluster.members.iter().filter_map(excess).max()
+    else {
         return;
     };
+    let text = |size: u64| bytes(i64::try_from(size).unwrap_or(i64::MAX));
+    let (level, takes, raises) = match is_likely {
+        true => (Level::Warning, format!("about {}", text(size)), "would"),
+        false => (
+            Level::Unchecked,
+            format!("up to {}, depending on the mix of value sizes", text(most)),
+            "might",
+        ),
+    };
     let message = format!(
-        "In etcd's format the data takes about {}, and the quota is {}. An etcd member with that quota would raise \
+        "In etcd's format the data takes {takes}, and the quota is {}. An etcd member with that quota {raises} raise \
          NOSPACE for the whole cluster.",
-        bytes(i64::try_from(size).unwrap_or(i64::MAX)),
         bytes(quota)
     );
     let remedy = format!(
@@ -83,7 +94,7 @@ pub fn quota(cluster: &Cluster, found: &mut Findings) {
          --quota-backend-bytes={}. That suffices for any mix of value sizes.",
         etcd_size::quota_for(most)
     );
-    found.add(Level::Warning, message, remedy);
+    found.add(level, message, remedy);
 }
 
 /// Whether the member can be restarted with `--adopt-etcd-data` now, and why.

@@ -118,7 +118,7 @@ fn fill(cluster: &mut Cluster, bytes: i64, records: u64) {
 
 #[test]
 fn data_that_fits_the_quota_in_etcd_has_no_finding() {
-    for (bytes, records) in [(4096, 0), (4 << 20, 70_000), (6 << 20, 60)] {
+    for (bytes, records) in [(4096, 0), (1 << 20, 17_000), (6 << 20, 60)] {
         let mut cluster = healthy(3);
         fill(&mut cluster, bytes, records);
         let findings = diagnose(&cluster).findings;
@@ -163,6 +163,7 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).status.db_size = 80, Warning, "quota", "m2 uses 80%", "yyy"),
     (|c| probe(c, 2).status.db_size = i64::MAX, Blocker, "quota", "m2 uses", "yyy"),
     (|c| fill(c, 6 << 20, 105_000), Warning, "etcd-quota", "the quota is 8", "yyy"),
+    (|c| fill(c, 4 << 20, 70_000), Unchecked, "etcd-quota", "up to", "yyy"),
     (|c| fill(c, 4 << 20, 2_000), Warning, "etcd-quota", "NOSPACE", "yyy"),
     (|c| probe(c, 2).status.db_size_quota = 0, Unchecked, "quota", "m2", "yyy"),
     (|c| probe(c, 2).status.db_size_quota = -1, Warning, "settings", "none on m2", "yyy"),
@@ -175,7 +176,7 @@ const CASES: &[Case] = &[
     (|c| add_metric(c, 2, "rusd_disk_short 1"), Warning, "space", "m2 is short of space", "yyy"),
     (|c| add_metric(c, 2, "rusd_disk_full 1"), Blocker, "space", "m2 does not fit", "yyy"),
     (|c| add_metric(c, 2, "rusd_checkpoint_missing 1"), Warning, "space", "m2 has no usable checkpoint", "yyy"),
-    (|c| probe(c, 2).metrics = Ok(Metrics("rusd_port_depth 0".into())), Unchecked, "space", "m2", "nnn"),
+    (|c| probe(c, 2).metrics = Ok(Metrics(METRICS.replace("rusd_disk", "other"))), Unchecked, "space", "m2", "yyy"),
     (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyy"),
     (|c| add_certificate(c, true, &[86_400]), Warning, "certificates", "expires at 1970-01-02", "yyy"),
     (|c| add_certificate(c, true, &[-1]), Blocker, "certificates", "expired", "nnn"),
@@ -259,7 +260,9 @@ fn of_kinds(kinds: &[&str]) -> Cluster {
         if *kind == "stopped" {
             stop(&mut cluster, id as u64);
         } else if *kind != "rusd" {
-            let metrics = METRICS.replace("rusd_port_depth", "etcd_server_go_version");
+            let metrics = METRICS
+                .replace("rusd_port_depth", "etcd_server_go_version")
+                .replace("rusd_", "other_");
             probe(&mut cluster, id).metrics = Ok(Metrics(metrics));
             probe(&mut cluster, id).status.version = (*kind).into();
         }

@@ -5,16 +5,18 @@ use rusd_doctor::etcd_size::{self, DEFAULT_QUOTA_BYTES};
 
 /// What etcd needs for a backend that rusd has written.
 pub struct Need {
+    /// Its size now or once etcd has rewritten it in its own layout, whichever is larger.
     backend_bytes: u64,
-    /// A quota that also holds once etcd has rewritten the backend in its own layout.
+    /// A quota that suffices.
     pub quota_bytes: u64,
 }
 
 impl Need {
     pub fn of(backend_bytes: u64, rewritten_bytes: u64) -> Self {
+        let backend_bytes = backend_bytes.max(rewritten_bytes);
         Self {
             backend_bytes,
-            quota_bytes: etcd_size::quota_for(backend_bytes.max(rewritten_bytes)),
+            quota_bytes: etcd_size::quota_for(backend_bytes),
         }
     }
 

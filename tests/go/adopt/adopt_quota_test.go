@@ -27,7 +27,7 @@ func TestTheQuotaThatEtcdNeedsIsNamedAndSuffices(t *testing.T) {
 			var advised string
 			h.Check(t, h.Until(h.Patience, func() error {
 				report := doctor()
-				if advised = named.FindString(report); advised == "" {
+				if advised = named.FindString(report); advised == "" || !strings.Contains(report, "about") {
 					return fmt.Errorf("no quota in %s", report)
 				}
 				return nil
@@ -35,17 +35,11 @@ func TestTheQuotaThatEtcdNeedsIsNamedAndSuffices(t *testing.T) {
 			m.stop(t)
 
 			revert := []string{"revert", "--data-dir", m.DataDir()}
-			if valueBytes == 0 {
-				before := tree(t, m.DataDir()+"/member/snap/db")
-				refused := fails(t, h.RusdutlBin(), revert...)
-				contains(t, refused, "NOSPACE")
-				equal(t, "files", tree(t, m.DataDir()+"/member/snap/db"), before)
-				advised = named.FindString(refused)
-			} else {
-				// The packed backend fits. The advice is for the time after etcd has rewritten it.
-				said := h.Need(exec.Command(h.RusdutlBin(), revert...).Output())(t)
-				advised = "--quota-backend-bytes=" + string(regexp.MustCompile(`at least (\d+)`).FindSubmatch(said)[1])
-			}
+			before := tree(t, m.DataDir()+"/member/snap/db")
+			refused := fails(t, h.RusdutlBin(), revert...)
+			contains(t, refused, "NOSPACE")
+			equal(t, "files", tree(t, m.DataDir()+"/member/snap/db"), before)
+			advised = named.FindString(refused)
 			run(t, h.RusdutlBin(), append(revert, advised)...)
 			m = start(t, etcds["3.7"], m.Dir, advised)
 			m.Put(t, 10, valueBytes)
