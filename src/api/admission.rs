@@ -3,6 +3,7 @@
 
 use super::auth::Authorizer;
 use super::consensus::Consensus;
+use super::disk_budget::Admitted;
 use super::{Api, Caller, DiskBudget};
 use arc_swap::ArcSwap;
 use rusd_messages::members::RaiseAlarm;
@@ -73,19 +74,22 @@ handles! {
 impl Quota<'_> {
     /// Whether `cost_bytes` more fit the quota and the disk; if not, the alarm is raised before the caller is told
     /// (KV-P07). That stops everybody's writes, so it takes a caller whom `rule` allows this one.
-    pub(super) async fn admit(
+    pub(super) async fn admit<'d>(
         self,
-        disk: &DiskBudget,
+        disk: &'d DiskBudget,
         cost_bytes: u64,
         caller: &Caller,
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
-    ) -> Result<(), EtcdError> {
+    ) -> Result<Admitted<'d>, EtcdError> {
         let quota = self.consensus().limits().tunable.load().quota_bytes;
         let used_bytes = self.consensus().views().peek().sizes().used_bytes();
-        if quota.is_none_or(|quota| quota::fits(cost_bytes, used_bytes, quota))
-            && (disk.take(cost_bytes) || Box::pin(self.await_disk(disk, cost_bytes)).await?)
-        {
-            return Ok(());
+        if quota.is_none_or(|quota| quota::fits(cost_bytes, used_bytes, quota)) {
+            if let Some(admitted) = disk.take(cost_bytes) {
+                return Ok(admitted);
+            }
+            if let Some(admitted) = Box::pin(self.await_disk(disk, cost_bytes)).await? {
+                return Ok(admitted);
+            }
         }
         if self.auth().authorize(caller, rule).await.is_ok() {
             Box::pin(self.raise(pb::AlarmType::Nospace)).await;
@@ -93,8 +97,12 @@ impl Quota<'_> {
         Err(EtcdError::NoSpace)
     }
 
-    /// Waits while housekeeping gives way. False if the data itself does not fit.
-    async fn await_disk(self, disk: &DiskBudget, cost_bytes: u64) -> Result<bool, EtcdError> {
+    /// Waits while housekeeping gives way. None if the data itself does not fit.
+    async fn await_disk(
+        self,
+        disk: &DiskBudget,
+        cost_bytes: u64,
+    ) -> Result<Option<Admitted<'_>>, EtcdError> {
         if self.published().load().has_alarm(pb::AlarmType::Nospace) {
             return Err(EtcdError::NoSpace);
         }

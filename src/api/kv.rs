@@ -93,7 +93,8 @@ impl Api {
             let admitted = quota
                 .admit(&self.disk, cost, caller, |may| may.put(&request))
                 .await;
-            admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.put(&request), count))?;
+            let _in_flight = admitted
+                .inspect_err(|_| auth.if_allowed(caller, |may| may.put(&request), count))?;
             validate::put(&request)?;
             let who = auth.authorize(caller, |may| may.put(&request)).await?;
             count();
@@ -139,7 +140,8 @@ impl Api {
                 .admit(&self.disk, cost, caller, |may| may.txn(&request))
                 .await;
             let count = || drop(self.usage.txn(&request));
-            admitted.inspect_err(|_| auth.if_allowed(caller, |may| may.txn(&request), count))?;
+            let _in_flight = admitted
+                .inspect_err(|_| auth.if_allowed(caller, |may| may.txn(&request), count))?;
             validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
             if txn::is_read_only(&request) {
                 return Kv::of(&self.context)

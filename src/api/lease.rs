@@ -39,7 +39,7 @@ impl Api {
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
         self.unary(Rpc::LeaseGrant, caller, request, async {
             let (quota, cost) = (Quota::of(&self.context), quota::LEASE_COST_BYTES);
-            quota
+            let _in_flight = quota
                 .admit(&self.disk, cost, caller, |may| may.authenticated())
                 .await?;
             let auth = Authorizer::of(&self.context);

@@ -93,6 +93,8 @@ struct Capacity {
 struct Spare {
     /// Unused pages of the engine.
     reusable: u64,
+    /// Free space that must stay free, because only a rewrite of the engine gives space back.
+    for_rewrite: u64,
     /// Copies that were asked for. They do not give way before the floor.
     copies: u64,
     /// It gives way at once.
@@ -104,8 +106,10 @@ struct Spare {
 fn capacity(volume: Volume, spare: Spare) -> Capacity {
     // The log cannot use the engine's unused pages.
     let for_log = |free: u64| free.saturating_sub(volume.floor_bytes());
-    let for_data =
-        |free: u64| (free + spare.copies + spare.reusable).saturating_sub(volume.reserve_bytes());
+    let for_data = |free: u64| {
+        (free + spare.copies + spare.reusable)
+            .saturating_sub(volume.reserve_bytes() + spare.for_rewrite)
+    };
     let (free, freed) = (volume.free_bytes, volume.free_bytes + spare.housekeeping);
     Capacity {
         now: for_data(free).min(for_log(free)),
@@ -165,6 +169,11 @@ impl Space {
         let shared = usage.log.map_or(in_log, |_| Spare::default());
         let in_storage = Spare {
             reusable,
+            for_rewrite: if usage.reuses_space {
+                0
+            } else {
+                usage.logical_bytes
+            },
             copies: usage.copies_bytes,
             housekeeping: usage.checkpoint_bytes + shared.housekeeping,
             ..shared
@@ -173,8 +182,9 @@ impl Space {
         let of_log = usage.log.map_or(of_storage, |log| capacity(log, in_log));
         // Space must come back by a whole reserve, so that the state does not flap.
         let extra = u64::from(self.is_short);
-        let is_short = |it: Volume| it.free_bytes < it.margin_bytes() + extra * it.reserve_bytes();
-        self.is_short = is_short(storage) || is_short(log);
+        let wanted = |it: Volume| it.margin_bytes() + extra * it.reserve_bytes();
+        self.is_short = storage.free_bytes < wanted(storage) + in_storage.for_rewrite
+            || log.free_bytes < wanted(log);
         // A file that is being removed is neither free nor counted, so one measurement proves nothing.
         let is_tight = of_storage.eventually.min(of_log.eventually) == 0;
         let was_tight = std::mem::replace(&mut self.was_tight, is_tight);
@@ -285,6 +295,17 @@ mod tests {
             };
             assert_eq!(settle(&mut Space::new(10 * MB), behind), expected);
         }
+    }
+
+    #[test]
+    fn an_engine_that_reuses_no_space_keeps_room_for_its_rewrite() {
+        let sled = |free, engine| Usage {
+            reuses_space: false,
+            ..usage(free, engine, 0, 30)
+        };
+        let space = &mut Space::new(10 * MB);
+        assert_eq!(settle(space, sled(470, 300)), (true, false, true));
+        assert_eq!(settle(space, sled(430, 340)), (true, true, false));
     }
 
     #[test]

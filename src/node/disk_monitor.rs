@@ -196,6 +196,7 @@ impl Monitor {
 
     /// Measures and acts. Returns the pause until the next turn.
     fn turn(&mut self) -> Duration {
+        let admitted = (self.budget.left_bytes(), self.budget.in_flight_bytes());
         let usage = match self.measure() {
             Ok(usage) => usage,
             Err(error) => {
@@ -213,7 +214,7 @@ impl Monitor {
         let before = self.last.replace((usage, verdict));
         self.report(&usage, verdict, before.map(|(_, verdict)| verdict));
         let logical_before = before.map_or(usage.logical_bytes, |(it, _)| it.logical_bytes);
-        let is_wanted = self.grant(verdict)
+        let is_wanted = self.grant(verdict, admitted)
             || usage.logical_bytes != logical_before
             || usage.unwritten_bytes > 0;
         self.limit_housekeeping(verdict, is_wanted);
@@ -234,11 +235,15 @@ impl Monitor {
     }
 
     /// True if writes were admitted since the last grant, or may be waiting.
-    fn grant(&mut self, verdict: Verdict) -> bool {
-        // Those writes may not be on the disk yet.
-        let spent = self.granted_bytes.saturating_sub(self.budget.left_bytes());
+    /// The pair is the budget and the bytes in flight before the measurement, which may have missed those writes.
+    fn grant(&mut self, verdict: Verdict, (left_before, in_flight): (i64, u64)) -> bool {
+        let left = self.budget.left_bytes();
+        let spent = self.granted_bytes.saturating_sub(left);
+        let unseen = left_before
+            .saturating_sub(left)
+            .saturating_add_unsigned(in_flight);
         let bytes = verdict.budget_bytes.min(BUDGET_BYTES_MAX) as i64;
-        self.granted_bytes = bytes.saturating_sub(spent);
+        self.granted_bytes = bytes.saturating_sub(unseen.max(spent));
         self.budget
             .grant(self.granted_bytes, verdict.is_full, verdict.has_room);
         spent > 0 || self.granted_bytes <= 0 && !verdict.is_full

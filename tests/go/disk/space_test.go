@@ -113,7 +113,8 @@ func dataDoesNotFit(t *testing.T, engine string) {
 	h.Check(t, os.WriteFile(filepath.Join(v.Dir, "other"), make([]byte, diskBytes-freeBytes), 0o600))
 	srv := start(t, dir, []string{"--storage-engine=" + engine})
 	written := fillUntilAlarm(t, srv, diskBytes)
-	if written*largeBytes < 10*mib {
+	// sled also keeps room for a copy of its data.
+	if written*largeBytes < 10*mib && (engine != "sled" || written*largeBytes < 5*mib) {
 		t.Fatalf("NOSPACE after only %d writes\n%s", written, srv.LogTail(20))
 	}
 	h.Check(t, srv.Terminate(endTimeout))
