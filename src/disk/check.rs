@@ -3,7 +3,7 @@
 use super::offline::{Finding, OfflineError};
 use super::recovery::{self, Found, LogSpan, RecoveryError};
 use super::{DataDir, DiskError, identity, judge, others, restore};
-use rusd_raft::{Log, WAY_OUT};
+use rusd_raft::{Log, LogError, WAY_OUT};
 use rusd_state::StateMachine;
 use rusd_storage::engine::{Checkpoint, EngineDir, EngineError, EngineOptions, Inspected};
 use std::path::Path;
@@ -44,6 +44,10 @@ pub(super) fn run(
     let log = match open_log(dir, inspected, options) {
         Ok(Some(log)) => log,
         Ok(None) => return Err(OfflineError::NoData(dir.store.clone())),
+        // That proves no damage.
+        Err(DiskError::Log(error @ (LogError::Io { .. } | LogError::InUse { .. }))) => {
+            return Err(error.into());
+        }
         // Without it the rest is of no use.
         Err(error) => return Ok(vec![("log", Err(error.to_string()))]),
     };

@@ -15,6 +15,9 @@ use rusd_state::Members;
 use rusd_storage::engine::{EngineError, SmallFile};
 use std::path::Path;
 
+const TWIN: &str =
+    "was written from another log with the same IDs, such as that of a cluster with the same flags";
+
 pub(super) fn file(store: &Path) -> SmallFile<'_> {
     SmallFile::new(store, "IDENTITY")
 }
@@ -52,15 +55,17 @@ pub(super) fn check(dir: &DataDir, log: &Log) -> Result<(), DiskError> {
     }
     let is_other = |(id, _): &(MemberId, _)| *id == identity.member;
     let storage = match copies.checked {
-        Some(named) if named.starts_with(&ids(identity)) => {
-            "was written from another log with the same IDs, such as that of a cluster with the same flags".to_owned()
-        }
+        Some(named) if named.starts_with(&ids(identity)) => TWIN.to_owned(),
         Some(named) => {
             let ids = named.split(" log ").next().unwrap_or_default();
             format!("belongs to {ids}")
         }
         None if others::read(&dir.store).iter().any(is_other) => {
-            "belongs to another member of that cluster".to_owned()
+            let path = others::file(&dir.store).path();
+            format!(
+                "belongs to another member of that cluster, as {} shows",
+                path.display()
+            )
         }
         None => return Ok(()),
     };
@@ -90,6 +95,20 @@ pub(super) fn check_members(dir: &DataDir, log: &Log, members: &Members) -> Resu
     let listed = listed.collect::<Vec<_>>().join(", ");
     let storage = format!("holds the data of a cluster with the members {listed}");
     Err(foreign(dir, identity, storage))
+}
+
+/// Refuses a sole member's state that has seen a start which the log has not. A member with peers is refused by those.
+pub(super) fn check_starts(dir: &DataDir, log: &Log, members: &Members) -> Result<(), DiskError> {
+    let is_alone = members.list().len() == 1 && log.former_peers().is_empty() && !log.is_forcing();
+    let Some(identity) = log.identity().filter(|_| is_alone) else {
+        return Ok(());
+    };
+    match members.incarnations().get(&identity.member) {
+        Some(known) if log.incarnation().has_lost(*known) => {
+            Err(foreign(dir, identity, TWIN.to_owned()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Records the log with the storage, if the storage is empty or has the log's member. Both checks must have passed.

@@ -155,8 +155,14 @@ impl Disk {
         if applied.0 >= log.truncated().index {
             engines.tidy()?;
         }
-        let checkpoints = checkpoints(checkpoint_interval, &engines, &log)?;
+        let is_full = [&data_dir.store, &data_dir.log]
+            .into_iter()
+            .any(|it| is_full(it));
+        discard_checkpoint(checkpoint_interval, &engines, &log, is_full)?;
         let incarnation = log.begin_incarnation(rand::random())?;
+        if is_full {
+            shed_log(&mut log, &engines, applied);
+        }
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);
         data_dir.note_started();
@@ -175,7 +181,7 @@ impl Disk {
             incarnation,
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),
             setup: EngineSetup {
-                checkpoints,
+                checkpoints: checkpoint_policy(checkpoint_interval, &log),
                 engines: Arc::new(engines),
                 progress: Progress::of(&machine),
                 persist: persist_policy(persist_bytes, persist_interval, &data_dir.store),
@@ -275,7 +281,11 @@ fn judge<T: Candidate>(
             last,
         }),
         Recovery::ResetLog { index, term } => Ok((found?, Some(Truncated { index, term }))),
-        Recovery::Resume | Recovery::Lost => Ok((found?, None)),
+        Recovery::Resume | Recovery::Lost => {
+            let found = found?;
+            identity::check_starts(data_dir, log, &found.outline()?.members)?;
+            Ok((found, None))
+        }
     }
 }
 
@@ -338,13 +348,25 @@ fn has_grown(threshold_bytes: Option<u64>, reclaimable_bytes: u64) -> bool {
     true
 }
 
-/// How checkpoints are kept. The one there is goes if none are to be kept, if the log does not continue from it, or if
-/// the disk has no room for the start.
-fn checkpoints(
+fn is_full(dir: &Path) -> bool {
+    Volume::of(dir).is_ok_and(|volume| volume.free_bytes < volume.reserve_bytes())
+}
+
+/// Gives up the log that the storage has applied. Otherwise the replay could fail before housekeeping gives way.
+fn shed_log(log: &mut Log, engines: &EngineDir, applied: Index) {
+    let durable = engines.engine().persist().map_err(DiskError::from);
+    if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0)?)) {
+        warn!(%error, "the disk is full, and the Raft log could not be truncated");
+    }
+}
+
+/// Removes the checkpoint if none are to be kept, if the log does not continue from it, or if the disk is full.
+fn discard_checkpoint(
     interval: Option<Duration>,
     engines: &EngineDir,
     log: &Log,
-) -> Result<CheckpointPolicy, EngineError> {
+    is_full: bool,
+) -> Result<(), EngineError> {
     if interval.is_none() {
         if let Some(removed) = engines.remove_checkpoint()? {
             info!(
@@ -362,21 +384,21 @@ fn checkpoints(
             "the Raft log does not continue from the checkpoint; creating a new checkpoint"
         );
         engines.remove_checkpoint()?;
-    } else if let Ok(volume) = Volume::of(engines.base())
-        && volume.free_bytes < volume.floor_bytes()
-        && let Some(removed) = engines.remove_checkpoint()?
-    {
+    } else if is_full && let Some(removed) = engines.remove_checkpoint()? {
         warn!(
             checkpoint = removed.name(),
-            free_bytes = volume.free_bytes,
             "removed the checkpoint, because the disk is full"
         );
     }
-    Ok(CheckpointPolicy {
+    Ok(())
+}
+
+fn checkpoint_policy(interval: Option<Duration>, log: &Log) -> CheckpointPolicy {
+    CheckpointPolicy {
         interval,
         log_is_whole: log.truncated().index == 0,
         kept_bytes: log.kept_bytes(),
-    })
+    }
 }
 
 #[cfg(test)]

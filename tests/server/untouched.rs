@@ -234,6 +234,7 @@ async fn the_log_of_another_cluster_is_refused_on_every_path() {
 
     member.make_old();
     is_refused(&other.wal());
+    is_refused(&twin.wal());
     assert_eq!(member.keys().await, 5);
     is_refused(&twin.wal());
 

@@ -31,6 +31,7 @@ mod inherited;
 mod read_only;
 pub mod reader;
 pub mod segment;
+mod shed;
 pub mod state;
 pub mod tail;
 mod torn;

@@ -1,0 +1,20 @@
+//! Frees disk space at a start, before the replay needs it.
+
+use super::{Append, Log, LogError, Truncated};
+
+impl Log {
+    /// Removes the entries through `applied`, which the storage must hold durably.
+    pub fn shed(&mut self, applied: u64) -> Result<(), LogError> {
+        let index = applied.min(self.vote.commit);
+        let term = self.term(index)?.filter(|_| index > self.truncated.index);
+        if let Some(term) = term {
+            self.writer().write(&Append {
+                truncate: Some(Truncated { index, term }),
+                must_sync: true,
+                ..Append::default()
+            })?;
+            self.load()?;
+        }
+        self.writer().purge()
+    }
+}
