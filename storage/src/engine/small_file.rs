@@ -45,7 +45,9 @@ impl Copies {
     /// unless it differs from the copy in a single bit.
     pub fn format_mark(&self, is_mark: impl Fn(&str) -> bool) -> Option<&str> {
         match (&self.checked, &self.plain) {
-            (Some(checked), Some(plain)) if is_mark(plain) && !is_one_bit_apart(checked, plain) => {
+            (Some(checked), Some(plain))
+                if plain.is_ascii() && is_mark(plain) && !is_one_bit_apart(checked, plain) =>
+            {
                 Some(plain)
             }
             _ => self.texts().next(),
