@@ -119,14 +119,14 @@ impl Original {
         self.base.path().join(name)
     }
 
-    /// One accident, and what becomes of it.
-    fn trial(&self, seed: u64) -> Outcome {
+    /// One accident to a file whose path ends in `suffix`, and what becomes of it.
+    fn trial(&self, seed: u64, suffix: &str) -> Outcome {
         let mut random = StdRng::seed_from_u64(seed);
         let (state, puts) = STATES[random.random_range(1..3)];
         let trial = tempfile::tempdir().unwrap();
         let dir = trial.path().join("data");
         copy(&self.dir(state), &dir);
-        let (path, how) = damage(&dir, &self.dir("earlier"), &mut random);
+        let (path, how) = damage(&dir, &self.dir("earlier"), suffix, &mut random);
         let what = format!("seed {seed}, {state}, {}: {how}", path.display());
 
         let mut server = Server::spawn(&dir, &self.options);
@@ -207,9 +207,10 @@ fn files(base: &Path, below: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Changes one file; returns its path from the directory, and how.
-fn damage(dir: &Path, earlier: &Path, random: &mut StdRng) -> (PathBuf, String) {
+fn damage(dir: &Path, earlier: &Path, suffix: &str, random: &mut StdRng) -> (PathBuf, String) {
     let mut all = Vec::new();
     files(dir, Path::new(""), &mut all);
+    all.retain(|path| path.to_string_lossy().ends_with(suffix));
     all.sort();
     let name = all.swap_remove(random.random_range(0..all.len()));
     let path = dir.join(&name);
@@ -282,8 +283,13 @@ fn no_accident_goes_unnoticed(engine: &str) {
                     if seed >= first + trials {
                         return;
                     }
-                    let outcome = original.trial(seed);
-                    outcomes.lock().unwrap().push(outcome);
+                    let mut found = vec![original.trial(seed, "")];
+                    // Most files are small ones that a start repairs. The log cannot be repaired.
+                    found.extend(
+                        seed.is_multiple_of(2)
+                            .then(|| original.trial(seed, ".raftlog")),
+                    );
+                    outcomes.lock().unwrap().extend(found);
                 }
             });
         }
@@ -292,7 +298,8 @@ fn no_accident_goes_unnoticed(engine: &str) {
     let count = |wanted| outcomes.iter().filter(|found| **found == wanted).count();
     let (right, refused) = (count(Outcome::Right), count(Outcome::Refused));
     println!(
-        "{engine}: of {trials}, {right} right, {refused} refused, {} went on from an earlier state",
+        "{engine}: of {}, {right} right, {refused} refused, {} went on from an earlier state",
+        outcomes.len(),
         count(Outcome::Earlier)
     );
     assert!(right > 0 && refused > 0, "one-sided");

@@ -54,7 +54,8 @@ fn checkpoint(dir: &EngineDir, parts: &mut Parts, index: u64) -> Result<(), Engi
     }
     let tally = parts.tally_with(Tally::default());
     assert_eq!(Some(tally), live.tally());
-    let mut sealed = parts.seal(&file).unwrap();
+    let disturbed = || EngineError::fatal("checkpoint", dir.base(), "a part was disturbed");
+    let mut sealed = parts.seal(&file).ok_or_else(disturbed)?;
     let proven = sealed.prove(&|| true);
     parts.proven(sealed);
     proven?;
