@@ -48,7 +48,8 @@ impl Drop for Sharing {
 pub(super) fn share(layout: &Layout) {
     let log = layout.wal_dir.clone();
     let log = log.unwrap_or_else(|| layout.place(Part::Log));
-    let roots: [(&Path, fn(&CStr) -> bool); 2] = [(&layout.member, |_| true), (&log, is_of_log)];
+    let any: fn(&CStr) -> bool = |_| true;
+    let roots = [(layout.member.as_path(), any), (&log, is_of_log)];
     for (root, is_ours) in roots.into_iter().filter(|(root, _)| is_shared(root)) {
         let shared = File::open(root)
             .and_then(|dir| share_below(&dir, dir.metadata()?.gid(), is_ours, DEPTH_MAX));
