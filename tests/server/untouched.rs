@@ -20,8 +20,8 @@ struct Member {
 }
 
 impl Member {
-    /// It has `keys` keys and a checkpoint, and was killed. Members with the same `peer_port` have the same IDs.
-    async fn killed(engine: &str, keys: usize, peer_port: u16) -> Self {
+    /// Members with the same `peer_port` have the same IDs.
+    fn new(engine: &str, peer_port: u16) -> Self {
         let peer_url = format!("http://127.0.0.1:{peer_port}");
         let args = vec![
             format!("--storage-engine={engine}"),
@@ -32,13 +32,23 @@ impl Member {
             "--raft-log-segment-bytes=1048576".to_owned(),
         ];
         let root = tempfile::tempdir().unwrap();
-        let member = Self { root, args };
-        let mut server = member.spawn(&member.wal(), &["--checkpoint-interval=100ms"]);
+        Self { root, args }
+    }
+
+    async fn fill(&self, keys: usize, flags: &[&str]) -> Server {
+        let mut server = self.spawn(&self.wal(), flags);
         assert!(server.becomes_ready());
         let mut client = server.client().await;
         for key in 0..keys {
             client.put(format!("k{key}"), "v", None).await.unwrap();
         }
+        server
+    }
+
+    /// It has `keys` keys and a checkpoint, and was killed.
+    async fn killed(engine: &str, keys: usize, peer_port: u16) -> Self {
+        let member = Self::new(engine, peer_port);
+        let mut server = member.fill(keys, &["--checkpoint-interval=100ms"]).await;
         server.wait_for_log("finished a checkpoint");
         server.stop();
         let mut server = member.spawn(&member.wal(), &[]);
@@ -234,13 +244,25 @@ async fn the_log_of_another_cluster_is_refused_on_every_path() {
 
     member.make_old();
     is_refused(&other.wal());
-    is_refused(&twin.wal());
     assert_eq!(member.keys().await, 5);
     is_refused(&twin.wal());
 
     // A damaged engine is not rebuilt from the other log either.
     fs::remove_file(data_file(&live(&member.data()))).unwrap();
     is_refused(&other.wal());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_storage_of_an_earlier_release_refuses_a_longer_log_with_the_same_ids() {
+    let port = free_port();
+    let [member, twin] = [Member::new("store", port), Member::new("store", port)];
+    for (member, keys) in [(&member, 5), (&twin, 30)] {
+        member.fill(keys, &[]).await.stop();
+    }
+    member.make_old();
+    let said = member.refusal(&twin.wal(), &[]);
+    assert!(said.contains("another log with the same IDs"), "{said}");
+    assert_eq!(member.keys().await, 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
