@@ -7,6 +7,8 @@ use rusd_storage::engine::Volume;
 
 /// Housekeeping that has not given way after this long cannot, and counts as data.
 const GIVE_WAY_MS: u64 = 30_000;
+/// A removed file takes its space until it is closed. That is expected within this time.
+const RELEASE_MS: u64 = 10_000;
 
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +60,33 @@ pub(crate) struct Space {
     blocked_since_ms: Option<u64>,
     /// The engine's size on disk, and the largest logical size since it last shrank.
     peak: (u64, u64),
+    removals: Removals,
+}
+
+/// Engines and checkpoints that were removed, and whose space is not free yet.
+#[derive(Debug, Default)]
+struct Removals {
+    /// The size of the storage's files and the free space, at the last measurement.
+    last: (u64, u64),
+    bytes: u64,
+    until_ms: u64,
+}
+
+impl Removals {
+    fn pending_bytes(&mut self, now_ms: u64, usage: &Usage) -> u64 {
+        let files = usage.engine_bytes + usage.copies_bytes + usage.checkpoint_bytes;
+        let free = usage.storage.free_bytes;
+        let (files_before, free_before) = std::mem::replace(&mut self.last, (files, free));
+        if now_ms >= self.until_ms {
+            self.bytes = 0;
+        }
+        let removed = files_before.saturating_sub(files);
+        if removed > usage.storage.floor_bytes() {
+            (self.bytes, self.until_ms) = (self.bytes + removed, now_ms + RELEASE_MS);
+        }
+        self.bytes = self.bytes.saturating_sub(free.saturating_sub(free_before));
+        self.bytes
+    }
 }
 
 /// The size of the log's segments. On a small file system, the log must stay within half of the reserve.
@@ -126,6 +155,7 @@ impl Space {
             was_tight: false,
             blocked_since_ms: None,
             peak: (0, 0),
+            removals: Removals::default(),
         }
     }
 
@@ -175,7 +205,9 @@ impl Space {
                 usage.logical_bytes
             },
             copies: usage.copies_bytes,
-            housekeeping: usage.checkpoint_bytes + shared.housekeeping,
+            housekeeping: usage.checkpoint_bytes
+                + shared.housekeeping
+                + self.removals.pending_bytes(now_ms, usage),
             ..shared
         };
         let of_storage = capacity(storage, in_storage);
@@ -185,7 +217,7 @@ impl Space {
         let wanted = |it: Volume| it.margin_bytes() + extra * it.reserve_bytes();
         self.is_short = storage.free_bytes < wanted(storage) + in_storage.for_rewrite
             || log.free_bytes < wanted(log);
-        // A file that is being removed is neither free nor counted, so one measurement proves nothing.
+        // Files change while they are measured, so one measurement proves nothing.
         let is_tight = of_storage.eventually.min(of_log.eventually) == 0;
         let was_tight = std::mem::replace(&mut self.was_tight, is_tight);
         let is_blocked = of_storage.now.min(of_log.now) == 0 && usage.unwritten_bytes == 0;
@@ -306,6 +338,20 @@ mod tests {
         let space = &mut Space::new(10 * MB);
         assert_eq!(settle(space, sled(470, 300)), (true, false, true));
         assert_eq!(settle(space, sled(430, 340)), (true, true, false));
+    }
+
+    #[test]
+    fn an_engine_that_is_removed_and_still_open_raises_no_alarm() {
+        let space = &mut Space::new(10 * MB);
+        let rewritten = Usage {
+            copies_bytes: 600 * MB,
+            ..usage(70, 100, 0, 30)
+        };
+        assert_eq!(settle(space, rewritten), (true, false, true));
+        assert_eq!(settle(space, usage(70, 100, 0, 30)), (true, false, false));
+        // If the space does not come back, something else has taken it.
+        space.measured(RELEASE_MS, &usage(70, 100, 0, 30));
+        assert!(space.measured(RELEASE_MS, &usage(70, 100, 0, 30)).is_full);
     }
 
     #[test]
