@@ -188,15 +188,20 @@ func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server)
 	t.Helper()
 	conn := harness.Need(harness.Dial(through.Addr))(t)
 	defer conn.Close()
-	for began := time.Now(); victim.Alive(); {
+	// Small writes can go on for ever in the log's recycled segments, so the bursts grow.
+	for began, burst := time.Now(), 1; victim.Alive(); burst = min(burst+1, 16) {
 		if time.Since(began) > 2*time.Minute {
 			t.Fatalf("the disk does not fill up\n%s", victim.LogTail(20))
 		}
 		v.Fill()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		name := fmt.Sprintf("%x", sha3.SumSHAKE128([]byte(time.Now().String()), 64<<10))
-		// It fails when the victim ends.
-		_, _ = pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})
+		var wg sync.WaitGroup
+		for n := range burst {
+			name := fmt.Sprintf("%x", sha3.SumSHAKE128(fmt.Append(nil, time.Now(), n), 256<<10))
+			// It fails when the victim ends.
+			wg.Go(func() { _, _ = pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}) })
+		}
+		wg.Wait()
 		cancel()
 	}
 }
