@@ -155,14 +155,7 @@ impl Disk {
         if applied.0 >= log.truncated().index {
             engines.tidy()?;
         }
-        let is_full = [&data_dir.store, &data_dir.log]
-            .into_iter()
-            .any(|it| is_full(it));
-        discard_checkpoint(checkpoint_interval, &engines, &log, is_full)?;
-        let incarnation = log.begin_incarnation(rand::random())?;
-        if is_full {
-            shed_log(&mut log, &engines, applied);
-        }
+        let incarnation = begin(data_dir, &engines, &mut log, applied, checkpoint_interval)?;
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);
         data_dir.note_started();
@@ -348,16 +341,26 @@ fn has_grown(threshold_bytes: Option<u64>, reclaimable_bytes: u64) -> bool {
     true
 }
 
-fn is_full(dir: &Path) -> bool {
-    Volume::of(dir).is_ok_and(|volume| volume.free_bytes < volume.reserve_bytes())
-}
-
-/// Gives up the log that the storage has applied. Otherwise the replay could fail before housekeeping gives way.
-fn shed_log(log: &mut Log, engines: &EngineDir, applied: Index) {
-    let durable = engines.engine().persist().map_err(DiskError::from);
-    if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0)?)) {
-        warn!(%error, "the disk is full, and the Raft log could not be truncated");
+/// Records the start in the log. On a full disk it gives up the checkpoint and the applied log, because the replay
+/// could otherwise fail before housekeeping gives way.
+fn begin(
+    data_dir: &DataDir,
+    engines: &EngineDir,
+    log: &mut Log,
+    applied: Index,
+    checkpoint_interval: Option<Duration>,
+) -> Result<Incarnation, DiskError> {
+    let is_full = |dir: &Path| Volume::of(dir).is_ok_and(|it| it.free_bytes < it.reserve_bytes());
+    let is_full = is_full(&data_dir.store) || is_full(&data_dir.log);
+    discard_checkpoint(checkpoint_interval, engines, log, is_full)?;
+    let incarnation = log.begin_incarnation(rand::random())?;
+    if is_full {
+        let durable = engines.engine().persist().map_err(DiskError::from);
+        if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0)?)) {
+            warn!(%error, "the disk is full, and the Raft log could not be truncated");
+        }
     }
+    Ok(incarnation)
 }
 
 /// Removes the checkpoint if none are to be kept, if the log does not continue from it, or if the disk is full.

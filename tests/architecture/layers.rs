@@ -122,6 +122,7 @@ const ROOMS: &[Room] = &[
         name: "rusd-x509",
         ours: &[],
         foreign: &[
+            "base64",
             "der",
             "jiff",
             "rustls",

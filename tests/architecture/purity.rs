@@ -108,6 +108,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/reader.rs",
     "actors/raft/src/log/segment.rs",
     "actors/raft/src/log/segment/",
+    "actors/raft/src/log/shed.rs",
     "actors/raft/src/log/state.rs",
     "actors/raft/src/log/torn.rs",
     "actors/raft/src/log/verify.rs",

@@ -1,6 +1,6 @@
 //! Splits a CRL file into its lists. Files are made with `cat`, so PEM and DER may follow each other in any order.
 //!
-//! A list that is passed over would let revoked clients in. So anything but a list, another PEM block or text is an error.
+//! A skipped list would let revoked clients in. So anything but a list, another PEM block or text is an error.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
