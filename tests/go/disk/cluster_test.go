@@ -40,6 +40,9 @@ func fullDiskInCluster(t *testing.T) {
 		}
 		exhaust(t, v, other.Server, victim.Server)
 		endedOf(t, victim.Server, dir, "no space", "free space")
+		// The victim may have raised NOSPACE. Disarming needs a leader.
+		harness.Check(t, harness.Until(harness.Patience, func() error { return linearizable(t, other) }))
+		disarm(t, other.Server)
 		put(t, other, "after", harness.Patience)
 		v.Resize(v.Used() + large)
 		if err := victim.Restart(); err != nil {
@@ -87,4 +90,12 @@ func same(one, other *harness.Member) error {
 		return fmt.Errorf("at revision %d the members differ: %v", newest.Header.Revision, hashes)
 	}
 	return nil
+}
+
+// linearizable reads through the leader.
+func linearizable(t *testing.T, m *harness.Member) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	_, err := pb.NewKVClient(m.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("after")})
+	return err
 }

@@ -78,6 +78,8 @@ func fullDisk(t *testing.T, engine, full string) {
 		t.Fatal(err)
 	}
 	expect(t, srv, acknowledged)
+	// The member may have raised NOSPACE before it ended.
+	disarm(t, srv)
 	if _, err := kv(t, srv).Put(context.Background(), &pb.PutRequest{Key: []byte("after"), Value: []byte("v")}); err != nil {
 		t.Fatal("no write with space again: ", err)
 	}
@@ -181,9 +183,8 @@ func maintenance(t *testing.T, srv *harness.Server) pb.MaintenanceClient {
 // compress, so that it takes its space in every engine.
 func value(key string) []byte { return sha3.SumSHAKE128([]byte(key), 8192) }
 
-// exhaust keeps the victim's volume full, and adds roles through one member
-// until the victim has ended. A role takes space in the log and in the engine,
-// and is not refused for lack of it.
+// exhaust keeps the victim's volume full, and adds roles and deletes keys through
+// one member until the victim has ended. Neither is refused for lack of space.
 func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server) {
 	t.Helper()
 	conn := harness.Need(harness.Dial(through.Addr))(t)
@@ -197,9 +198,12 @@ func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		var wg sync.WaitGroup
 		for n := range burst {
-			name := fmt.Sprintf("%x", sha3.SumSHAKE128(fmt.Append(nil, time.Now(), n), 256<<10))
-			// It fails when the victim ends.
-			wg.Go(func() { _, _ = pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}) })
+			noise := sha3.SumSHAKE128(fmt.Append(nil, time.Now(), n), 256<<10)
+			// The role grows the engine, and the key the log. Both fail when the victim ends.
+			wg.Go(func() {
+				_, _ = pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: fmt.Sprintf("%x", noise[:8<<10])})
+				_, _ = pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: noise})
+			})
 		}
 		wg.Wait()
 		cancel()

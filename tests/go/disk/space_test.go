@@ -50,14 +50,21 @@ func fillUntilAlarm(t *testing.T, srv *h.Server, diskBytes int) int {
 // deleteAndDisarm follows the remedy for NOSPACE, and returns the alarms that were raised.
 func deleteAndDisarm(t *testing.T, srv *h.Server) []*pb.AlarmMember {
 	t.Helper()
-	client, alarms := kv(t, srv), maintenance(t, srv)
-	raised := h.Need(alarms.Alarm(t.Context(), &pb.AlarmRequest{}))(t).Alarms
+	client := kv(t, srv)
 	all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
 	revision := h.Need(client.DeleteRange(t.Context(), all))(t).Header.Revision
 	h.Need(client.Compact(t.Context(), &pb.CompactionRequest{Revision: revision, Physical: true}))(t)
+	return disarm(t, srv)
+}
+
+// disarm clears all alarms, and returns them.
+func disarm(t *testing.T, srv *h.Server) []*pb.AlarmMember {
+	t.Helper()
+	alarms := maintenance(t, srv)
+	raised := h.Need(alarms.Alarm(t.Context(), &pb.AlarmRequest{}))(t).Alarms
 	for _, alarm := range raised {
-		disarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarm.MemberID, Alarm: alarm.Alarm}
-		h.Need(alarms.Alarm(t.Context(), disarm))(t)
+		request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarm.MemberID, Alarm: alarm.Alarm}
+		h.Need(alarms.Alarm(t.Context(), request))(t)
 	}
 	return raised
 }
