@@ -99,6 +99,6 @@ exec unshare --mount sh -ec 'mkdir -p $1; mount -t tmpfs -o size=$0 none $1; cp 
 		t.Skip("it needs a mount namespace")
 	}
 	h.Check(t, os.MkdirAll(dir+"/data/member", 0o700))
-	contains(t, refusal(t, onTmpfs("2m"), dir, adopt), "its data is unchanged", "bytes free, and it needs")
+	contains(t, refusal(t, onTmpfs("2m"), dir, adopt), "its data is unchanged", "more bytes and must leave", "bytes are free")
 	equal(t, "state", start(t, onTmpfs("200m"), dir, adopt).state(t), want)
 }
