@@ -156,15 +156,30 @@ func (w *world) fillDisk(m *h.Member) func() {
 		// etcd has 64 MB allocated for its log, and may find room for all keys in its file.
 		padding := &pb.DeleteRangeRequest{Key: make([]byte, 512<<10)}
 		pb.NewKVClient(w.without(m)[0].Conn).DeleteRange(within(w.t, time.Second), padding)
-		return errors.Join(w.traffic.ballast(w.without(m)[0]), fmt.Errorf("%s outlives its disk", m.Name))
+		return errors.Join(w.disarm(w.without(m)[0]), w.traffic.ballast(w.without(m)[0]), fmt.Errorf("%s outlives its disk", m.Name))
 	}))
 	if w.logged(m, reason) == before {
 		w.t.Fatalf("%s exited without naming the full disk:\n%s", m.Name, m.LogTail(3))
 	}
+	h.Check(w.t, h.Until(h.Patience, func() error { return w.disarm(w.without(m)[0]) }))
 	return func() {
 		w.volumes[m].Resize(volumeBytes)
 		restart(w.t, m)
 	}
+}
+
+// disarm clears NOSPACE, which rusd raises for the whole cluster when its disk is full.
+func (w *world) disarm(through *h.Member) error {
+	ctx, client := within(w.t, 2*time.Second), pb.NewMaintenanceClient(through.Conn)
+	raised, err := client.Alarm(ctx, &pb.AlarmRequest{})
+	for _, alarm := range raised.GetAlarms() {
+		if alarm.Alarm == pb.AlarmType_NOSPACE {
+			request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarm.MemberID, Alarm: alarm.Alarm}
+			_, failed := client.Alarm(ctx, request)
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
 }
 
 // restart starts members at once, as etcd answers nothing without a quorum.
