@@ -242,6 +242,9 @@ func (s *Server) Alive() bool {
 	}
 }
 
+// Configure replaces the options for the next start. The addresses stay.
+func (s *Server) Configure(opts Options) { s.opts = opts }
+
 // Relaunch starts the ended server again on the same data and the same ports,
 // without waiting for it.
 func (s *Server) Relaunch() error { return s.spawn() }

@@ -82,40 +82,12 @@ func (c *client) step() {
 }
 
 // ask makes a call and records it.
-func (c *client) ask(r *request) (*call, error) {
+func (c *client) ask(r *request) (*h.Call, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), c.patience)
 	defer cancel()
-	made := &call{member: c.at.name, request: r, startUs: c.nowUs()}
-	kv, leases := pb.NewKVClient(c.at.conn), pb.NewLeaseClient(c.at.conn)
-	var answer interface{ GetHeader() *pb.ResponseHeader }
-	var err error
-	reply := &pb.ResponseOp{}
-	switch {
-	case r.Range != nil:
-		answer, err = kv.Range(ctx, r.Range)
-		reply.Response = &pb.ResponseOp_ResponseRange{ResponseRange: answer.(*pb.RangeResponse)}
-	case r.Put != nil:
-		answer, err = kv.Put(ctx, r.Put)
-		reply.Response = &pb.ResponseOp_ResponsePut{ResponsePut: answer.(*pb.PutResponse)}
-	case r.DeleteRange != nil:
-		answer, err = kv.DeleteRange(ctx, r.DeleteRange)
-		reply.Response = &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: answer.(*pb.DeleteRangeResponse)}
-	case r.Txn != nil:
-		answer, err = kv.Txn(ctx, r.Txn)
-		reply.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: answer.(*pb.TxnResponse)}
-	case r.Compaction != nil:
-		answer, err = kv.Compact(ctx, r.Compaction)
-	case r.LeaseGrant != nil:
-		answer, err = leases.LeaseGrant(ctx, r.LeaseGrant)
-	default:
-		answer, err = leases.LeaseRevoke(ctx, r.LeaseRevoke)
-	}
-	if err == nil {
-		header := answer.GetHeader()
-		header.ClusterId, header.MemberId, header.RaftTerm = 0, 0, 0
-		made.endUs, made.revision, made.reply = c.nowUs(), header.Revision, reply
-	}
-	c.locked(func() { c.record.calls = append(c.record.calls, made) })
+	made := &h.Call{Member: c.at.name, Request: r}
+	err := made.Make(ctx, c.at.conn, c.nowUs)
+	c.locked(func() { c.record.Calls = append(c.record.Calls, made) })
 	return made, err
 }
 
@@ -162,7 +134,7 @@ func (c *client) compareAndSwap() error {
 		return err
 	}
 	seen := &pb.Compare_ModRevision{}
-	for _, kv := range read.reply.GetResponseRange().Kvs {
+	for _, kv := range read.Reply.GetResponseRange().Kvs {
 		seen.ModRevision = kv.ModRevision
 	}
 	return c.do(&request{Txn: &pb.TxnRequest{

@@ -20,15 +20,15 @@ func TestLiesAreFound(t *testing.T) {
 	t.Parallel()
 	truth := shortRecord(t)
 	const put, read, grant, revoke, lastPut = 0, 1, 2, 4, 5
-	e := truth.history
+	e := truth.History
 	// Revision 2 is a put, 3 attaches two keys, 4 revokes them, 5 is a put.
 	events := func(events ...*mvccpb.Event) *pb.WatchResponse { return &pb.WatchResponse{Events: events} }
 	progress := func(revision int64) *pb.WatchResponse {
 		return &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: revision}}
 	}
-	shows := func(responses ...*pb.WatchResponse) func(*record) {
-		return func(r *record) {
-			r.watches = []*watch{{request: truth.watches[0].request, responses: responses, receivedUs: make([]int64, len(responses))}}
+	shows := func(responses ...*pb.WatchResponse) func(*h.Record) {
+		return func(r *h.Record) {
+			r.Watches = []*h.Watch{{Request: truth.Watches[0].Request, Responses: responses, ReceivedUs: make([]int64, len(responses))}}
 		}
 	}
 	before := func(kv *mvccpb.KeyValue) *mvccpb.Event {
@@ -36,24 +36,24 @@ func TestLiesAreFound(t *testing.T) {
 	}
 	for _, lie := range []struct {
 		title, breaks string
-		tell          func(*record)
+		tell          func(*h.Record)
 	}{
-		{"the truth", "", func(*record) {}},
+		{"the truth", "", func(*h.Record) {}},
 		{"the truth in parts", "", shows(events(e[0]), progress(2), events(e[1:]...), progress(5))},
-		{"answers that never came", "", func(r *record) { r.calls[put].reply, r.calls[revoke].reply = nil, nil }},
-		{"a write that nobody made", "Asked", func(r *record) { r.calls = r.calls[:lastPut] }},
-		{"a doubled write", "Asked", func(r *record) {
+		{"answers that never came", "", func(r *h.Record) { r.Calls[put].Reply, r.Calls[revoke].Reply = nil, nil }},
+		{"a write that nobody made", "Asked", func(r *h.Record) { r.Calls = r.Calls[:lastPut] }},
+		{"a doubled write", "Asked", func(r *h.Record) {
 			again := proto.CloneOf(e[5])
 			again.Kv.ModRevision++
 			again.Kv.Version++
-			r.calls[lastPut].reply, r.history = nil, append(r.history, again)
+			r.Calls[lastPut].Reply, r.History = nil, append(r.History, again)
 		}},
-		{"a key that outlives its lease", "Asked", func(r *record) { r.history = slices.Delete(r.history, 3, 4) }},
-		{"a lost write", "Answered", func(r *record) { r.history = e[:5] }},
-		{"a wrong value", "Answered", func(r *record) { r.calls[read].reply.GetResponseRange().Kvs[0].Value = nil }},
-		{"a stale read", "RealTime", func(r *record) { r.calls[read].startUs, r.calls[read].endUs = 1e12, 1e12 }},
-		{"a lease that ends early", "RealTime", func(r *record) { r.calls = slices.Delete(r.calls, revoke, revoke+1) }},
-		{"a lease that was never granted", "Asked", func(r *record) { r.calls = slices.Delete(r.calls, grant, grant+1) }},
+		{"a key that outlives its lease", "Asked", func(r *h.Record) { r.History = slices.Delete(r.History, 3, 4) }},
+		{"a lost write", "Answered", func(r *h.Record) { r.History = e[:5] }},
+		{"a wrong value", "Answered", func(r *h.Record) { r.Calls[read].Reply.GetResponseRange().Kvs[0].Value = nil }},
+		{"a stale read", "RealTime", func(r *h.Record) { r.Calls[read].StartUs, r.Calls[read].EndUs = 1e12, 1e12 }},
+		{"a lease that ends early", "RealTime", func(r *h.Record) { r.Calls = slices.Delete(r.Calls, revoke, revoke+1) }},
+		{"a lease that was never granted", "Asked", func(r *h.Record) { r.Calls = slices.Delete(r.Calls, grant, grant+1) }},
 		{"events out of order", "Ordered", shows(events(e[1], e[2], e[0]))},
 		{"an event twice", "Unique", shows(events(e[0]), events(e...))},
 		{"half a revision", "Atomic", shows(events(e[:2]...), events(e[2:]...))},
@@ -66,20 +66,20 @@ func TestLiesAreFound(t *testing.T) {
 		{"progress backwards", "Progress", shows(events(e...), progress(4))},
 		{"progress beyond the store", "Progress", shows(events(e...), progress(6))},
 	} {
-		told := &record{watches: truth.watches, history: slices.Clone(e)}
-		for _, c := range truth.calls {
+		told := &h.Record{Watches: truth.Watches, History: slices.Clone(e)}
+		for _, c := range truth.Calls {
 			own := *c
-			own.reply = proto.CloneOf(c.reply)
-			told.calls = append(told.calls, &own)
+			own.Reply = proto.CloneOf(c.Reply)
+			told.Calls = append(told.Calls, &own)
 		}
 		lie.tell(told)
-		if err := told.check(); (err == nil) != (lie.breaks == "") || !strings.HasPrefix(fmt.Sprint(err), lie.breaks) {
+		if err := told.Check(); (err == nil) != (lie.breaks == "") || !strings.HasPrefix(fmt.Sprint(err), lie.breaks) {
 			t.Errorf("%s breaks %q, but the verdict is: %v", lie.title, lie.breaks, err)
 		}
 	}
 }
 
-func shortRecord(t *testing.T) *record {
+func shortRecord(t *testing.T) *h.Record {
 	cluster := h.Need(h.StartCluster([]h.Options{etcd37.options()}))(t)
 	defer cluster.Close()
 	tr := newTraffic(t)

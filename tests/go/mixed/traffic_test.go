@@ -34,7 +34,7 @@ type traffic struct {
 
 	mu      sync.Mutex
 	targets []*target
-	record  record
+	record  h.Record
 	// hashes are by revision and compacted revision.
 	hashes map[[2]int64]uint32
 	// tally counts what succeeded at a rusd by its name, and what failed by its error.
@@ -143,11 +143,11 @@ func (tr *traffic) finish() {
 	tr.watchers.stop()
 	h.Check(tr.t, tr.chronicler.await(tr.lastWord(tr.anyTarget())))
 	tr.chronicle.stop()
-	tr.t.Logf("%d calls, %d watches, %d events: %v", len(tr.record.calls), len(tr.record.watches), len(tr.record.history), tr.tally)
-	if err := tr.record.check(); err != nil {
+	tr.t.Logf("%d calls, %d watches, %d events: %v", len(tr.record.Calls), len(tr.record.Watches), len(tr.record.History), tr.tally)
+	if err := tr.record.Check(); err != nil {
 		file := h.Need(os.CreateTemp("", "rusd-record-"))(tr.t)
 		defer file.Close()
-		h.Need(file.Write(tr.record.encode()))(tr.t)
+		h.Need(file.Write(tr.record.Encode()))(tr.t)
 		tr.t.Fatalf("%s, begun at %v: %v", file.Name(), tr.began, err)
 	}
 }
@@ -161,7 +161,7 @@ func (tr *traffic) lastWord(at *target) (revision int64) {
 			return fmt.Errorf("%s does not write: %w", at.name, err)
 		}
 		read, err := c.ask(&request{Range: everything(0)})
-		revision = read.revision
+		revision = read.Revision
 		return err
 	}))
 	return revision

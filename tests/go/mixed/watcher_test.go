@@ -67,8 +67,8 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 	}
 	progress := &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}
 	go every(ctx, 250*time.Millisecond, func() { stream.Send(&pb.WatchRequest{RequestUnion: progress}) })
-	seen := &watch{member: at.name, request: create}
-	w.locked(func() { w.record.watches = append(w.record.watches, seen) })
+	seen := &h.Watch{Member: at.name, Request: create}
+	w.locked(func() { w.record.Watches = append(w.record.Watches, seen) })
 	for {
 		response, err := stream.Recv()
 		if err != nil {
@@ -80,12 +80,12 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 			continue
 		}
 		// etcd starts a watch before it notes prev_kv, so its first events can lack them. The next watch reads them again.
-		if len(seen.responses) == 0 && !at.isRusd.Load() && lacksAllPrevKvs(response) {
+		if len(seen.Responses) == 0 && !at.isRusd.Load() && lacksAllPrevKvs(response) {
 			return
 		}
-		seen.responses, seen.receivedUs = append(seen.responses, response), append(seen.receivedUs, w.nowUs())
+		seen.Responses, seen.ReceivedUs = append(seen.Responses, response), append(seen.ReceivedUs, w.nowUs())
 		if w == w.chronicler {
-			w.record.history = append(w.record.history, response.Events...)
+			w.record.History = append(w.record.History, response.Events...)
 		}
 		switch {
 		case response.Canceled:
