@@ -33,7 +33,12 @@ step_request_cost() {
     scripts/request-cost.sh release
 }
 
-step_faults() { scripts/faults.sh 300; }
+step_faults() { scripts/faults.sh relay 300; }
+
+step_explore() {
+    prepare_go_suites
+    scripts/faults.sh 3600
+}
 
 # Fails without the git history, because no release may go out without this step.
 step_upgrade() {
@@ -90,6 +95,6 @@ step_kubernetes() {
 }
 
 run_steps "
-    tools! go-tools! build! release! request-cost test faults upgrade simulation go store-soak soak packaging analysis
-    macos musl kubernetes-build! kubernetes
+    tools! go-tools! build! release! request-cost test faults explore upgrade simulation go store-soak soak packaging
+    analysis macos musl kubernetes-build! kubernetes
 " "$@"

@@ -1,0 +1,111 @@
+// Package explorer runs real members through seeded plans of client work,
+// operator commands and faults, and checks general rules against a model.
+// scripts/faults.sh runs it with new seeds, and CONTRIBUTING.md says how to
+// extend it. It needs scripts/older-etcd.sh and the program of tests/history.
+package explorer
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	h "rusd/tests/harness"
+	"rusd/tests/namespace"
+)
+
+// fixedSeeds run unless scripts/faults.sh names a seed or a plan.
+var fixedSeeds = []uint64{62621, 78570, 335166, 291875}
+
+// racy are the settings and steps whose outcome depends on timing. The fixed seeds have none of them.
+var racy = regexp.MustCompile(`\b(operator=|(quota|memory|disk)-mib=|housekeeping=|damage|lose-|replace|prefix-quota|setting/|` +
+	`partition/link|disk/(full|nearly-full|hung|failing)|store/(slow|loses-objects|web-page))`)
+
+var (
+	chosenSeed, chosenPlan = os.Getenv("RUSD_EXPLORE_SEED"), os.Getenv("RUSD_EXPLORE_PLAN")
+	// out is the directory of scripts/faults.sh for the failures so far, and for the logs of their members.
+	out = os.Getenv("RUSD_EXPLORE_OUT")
+	// patience is how long a cluster without faults may take to recover.
+	patience = seconds("RUSD_EXPLORE_PATIENCE", 300, 60)
+	// notice is how long doctor may overlook a fault.
+	notice = patience / 3
+	// attempt is how long a request or a command may take while a fault lasts.
+	attempt = patience / 6
+	// slack is how far a restored point may be from the time that it claims. The manual allows a second.
+	slack = seconds("RUSD_EXPLORE_SLACK", 3600, 2)
+	// shortening is how long the plan of one seed is shortened.
+	shortening = seconds("RUSD_EXPLORE_SHORTEN", 120, 300)
+)
+
+// seconds reads a time limit. The fixed seeds get one that an overloaded machine keeps too.
+func seconds(variable string, forFixedSeeds, forOthers int) time.Duration {
+	if text := os.Getenv(variable); text != "" {
+		return time.Duration(h.Must(strconv.Atoi(text))) * time.Second
+	}
+	if chosenSeed+chosenPlan == "" {
+		return time.Duration(forFixedSeeds) * time.Second
+	}
+	return time.Duration(forOthers) * time.Second
+}
+
+func TestMain(m *testing.M) {
+	flag.Set("test.parallel", "2")
+	// With static keys and no proxy, no program asks anything but the mock store.
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		if strings.HasPrefix(name, "AWS_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+			os.Unsetenv(name)
+		}
+	}
+	os.Setenv("AWS_ACCESS_KEY_ID", "test-access-key")
+	os.Setenv("AWS_SECRET_ACCESS_KEY", "test-secret-key")
+	os.Exit(m.Run())
+}
+
+func TestExplore(t *testing.T) {
+	if chosenPlan != "" {
+		explore(t, "plan", h.Need(parsePlan(chosenPlan))(t))
+		return
+	}
+	seeds := fixedSeeds
+	if chosenSeed != "" {
+		seeds = []uint64{h.Need(strconv.ParseUint(chosenSeed, 10, 64))(t)}
+	}
+	for _, seed := range seeds {
+		explore(t, fmt.Sprint("seed-", seed), drawPlan(seed))
+	}
+}
+
+func TestTheFixedSeedsDoNotDependOnTiming(t *testing.T) {
+	for _, seed := range fixedSeeds {
+		if p := drawPlan(seed).String(); racy.MatchString(p) {
+			t.Errorf("seed %d now has %q, so choose another: %s", seed, racy.FindString(p), p)
+		}
+	}
+}
+
+func explore(t *testing.T, name string, p plan) {
+	t.Run(name, func(t *testing.T) {
+		namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
+			l := newLab(t, name)
+			t.Logf("%s: %s", name, p)
+			found := l.play(t, p, true)
+			// A run of many seeds shortens each kind of violation only once.
+			earlier, _ := os.ReadFile(filepath.Join(out, "failures"))
+			deadline := time.Now().Add(shortening)
+			for _, v := range found {
+				short := p.through(v.step)
+				if !strings.Contains(string(earlier), v.title()) {
+					short = shorten(short, deadline, func(candidate plan) bool { return l.play(t, candidate, false).has(v.rule, v.kind) })
+				}
+				t.Errorf("BROKEN %s: %s\nREPEAT scripts/faults.sh plan '%s'", name, v, short)
+			}
+		})
+	})
+}

@@ -1,0 +1,212 @@
+package explorer
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	h "rusd/tests/harness"
+)
+
+// model is what the store must contain at each revision. Its events come from a watch, and the history checker proves
+// that they follow from the clients' calls. Long values are replaced by digests.
+type model struct {
+	began time.Time
+	// events are complete through the revision reached.
+	events  []*mvccpb.Event
+	reached int64
+	// bumps are the revisions that restores have skipped.
+	bumps []bump
+	// moments are times at which all clocks were right.
+	moments []time.Time
+	// compacted is the last compaction that was acknowledged.
+	compacted int64
+	// mostRetained is the most bytes of keys and history that the store has had to hold.
+	mostRetained int
+
+	mu    sync.Mutex
+	calls []*h.Call
+	// refused are the values of puts that were refused before they were proposed.
+	refused map[string]bool
+	serial  int64
+}
+
+type bump struct{ to, by int64 }
+
+func newModel() *model { return &model{began: time.Now(), reached: 1, refused: map[string]bool{}} }
+
+func (m *model) nowUs() int64 { return time.Since(m.began).Microseconds() }
+
+// unique numbers values and leases.
+func (m *model) unique() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.serial++
+	return m.serial
+}
+
+func (m *model) record(c *h.Call) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.calls = append(m.calls, c)
+}
+
+// acknowledged is the highest revision that a client was told before a time.
+func (m *model) acknowledged(before time.Time) int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	revision := int64(1)
+	for _, c := range m.calls {
+		if c.Reply != nil && c.EndUs < before.Sub(m.began).Microseconds() {
+			revision = max(revision, c.Revision)
+		}
+	}
+	return revision
+}
+
+// possible is the highest revision that can have existed at a time.
+func (m *model) possible(at time.Time) int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	revision := int64(math.MaxInt64)
+	for _, c := range m.calls {
+		if c.Reply != nil && c.Request.Put != nil && c.StartUs > at.Sub(m.began).Microseconds() {
+			revision = min(revision, c.Revision-1)
+		}
+	}
+	return revision
+}
+
+// state has the keys at one revision.
+type state map[string]*mvccpb.KeyValue
+
+func (m *model) at(revision int64, prefix string) state {
+	keys := state{}
+	for _, e := range m.events {
+		switch key := string(e.Kv.Key); {
+		case e.Kv.ModRevision > revision || !strings.HasPrefix(key, prefix):
+		case e.Type == mvccpb.Event_PUT:
+			keys[key] = e.Kv
+		default:
+			delete(keys, key)
+		}
+	}
+	return keys
+}
+
+// retained is the size of the keys at the last compaction and of all changes since.
+func (m *model) retained() (bytes int) {
+	for _, kv := range m.at(m.compacted, "") {
+		bytes += sizeOf(kv)
+	}
+	for _, e := range m.events {
+		if e.Kv.ModRevision > m.compacted {
+			bytes += sizeOf(e.Kv)
+		}
+	}
+	return bytes
+}
+
+// compare describes the first difference from the wanted state.
+func (got state) compare(want state) error {
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		if !proto.Equal(got[key], want[key]) {
+			return fmt.Errorf("%d keys instead of %d; %s is {%v} instead of {%v}", len(got), len(want), key, got[key], want[key])
+		}
+	}
+	for key := range got {
+		if want[key] == nil {
+			return fmt.Errorf("%d keys instead of %d; %s should not exist", len(got), len(want), key)
+		}
+	}
+	return nil
+}
+
+// rewind forgets all after a revision, from which a restored cluster continues at another.
+func (m *model) rewind(revision, continues int64) {
+	m.events = slices.DeleteFunc(m.events, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > revision })
+	m.calls = slices.DeleteFunc(m.calls, func(c *h.Call) bool { return c.Revision > revision })
+	m.bumps = slices.DeleteFunc(m.bumps, func(b bump) bool { return b.to > revision })
+	m.reached, m.moments, m.compacted = continues, nil, 0
+	if continues > revision {
+		m.bumps, m.compacted = append(m.bumps, bump{continues, continues - revision}), continues
+	}
+}
+
+// check gives the calls through the revision reached to the history checker, without the gaps that bumps have left.
+func (m *model) check() error {
+	renumber := func(revision int64) int64 {
+		gaps := int64(0)
+		for _, b := range m.bumps {
+			if revision >= b.to {
+				gaps += b.by
+			}
+		}
+		return revision - gaps
+	}
+	visit := func(name string, value protoreflect.Value) protoreflect.Value {
+		if strings.HasSuffix(name, "revision") {
+			return protoreflect.ValueOfInt64(renumber(value.Int()))
+		}
+		return value
+	}
+	var record h.Record
+	for _, c := range m.calls {
+		own := &h.Call{Member: c.Member, Request: rewrite(proto.CloneOf(c.Request), visit), StartUs: c.StartUs}
+		if c.Reply != nil && c.Revision <= m.reached {
+			own.EndUs, own.Revision, own.Reply = c.EndUs, renumber(c.Revision), rewrite(proto.CloneOf(c.Reply), visit)
+		}
+		record.Calls = append(record.Calls, own)
+	}
+	for _, e := range m.events {
+		record.History = append(record.History, rewrite(proto.CloneOf(e), visit))
+	}
+	return record.Check()
+}
+
+// digest replaces each long value in a message by its length and its hash.
+func digest[M proto.Message](message M) M {
+	return rewrite(message, func(name string, value protoreflect.Value) protoreflect.Value {
+		if name == "value" && len(value.Bytes()) > 32 {
+			return protoreflect.ValueOfBytes(fmt.Appendf(nil, "#%d %.8x", len(value.Bytes()), sha256.Sum256(value.Bytes())))
+		}
+		return value
+	})
+}
+
+// sizeOf is the size of a record before its value was digested.
+func sizeOf(kv *mvccpb.KeyValue) int {
+	size := len(kv.Value)
+	if size > 0 && kv.Value[0] == '#' {
+		fmt.Sscanf(string(kv.Value), "#%d", &size)
+	}
+	return size + len(kv.Key) + 64
+}
+
+// rewrite changes the scalar fields of a message and of all messages in it.
+func rewrite[M proto.Message](message M, change func(string, protoreflect.Value) protoreflect.Value) M {
+	fields := message.ProtoReflect()
+	fields.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		switch {
+		case field.Message() == nil:
+			fields.Set(field, change(string(field.Name()), value))
+		case field.IsList():
+			for i := range value.List().Len() {
+				rewrite(value.List().Get(i).Message().Interface(), change)
+			}
+		default:
+			rewrite(value.Message().Interface(), change)
+		}
+		return true
+	})
+	return message
+}
