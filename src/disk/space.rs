@@ -102,10 +102,20 @@ pub(crate) fn persist_bytes(configured: u64, volume: Volume) -> u64 {
     }
 }
 
+impl Usage {
+    /// The size of the data that the engine has, before compression.
+    fn written_bytes(&self) -> u64 {
+        self.logical_bytes.saturating_sub(self.unwritten_bytes)
+    }
+}
+
 /// What the unwritten data will take on the disk, if it is stored as densely as the rest.
-fn incoming_bytes(usage: &Usage) -> u64 {
-    let written = usage.logical_bytes.saturating_sub(usage.unwritten_bytes);
-    let stored = u128::from(usage.engine_bytes.min(2 * written));
+fn incoming_bytes(usage: &Usage, reusable: u64) -> u64 {
+    let (written, in_use) = (
+        usage.written_bytes(),
+        usage.engine_bytes.saturating_sub(reusable),
+    );
+    let stored = u128::from(in_use.min(2 * written));
     (u128::from(usage.unwritten_bytes) * stored / u128::from(written.max(1))) as u64
 }
 
@@ -165,7 +175,7 @@ impl Space {
         if !usage.reuses_space {
             return 0;
         }
-        let (disk, logical) = (usage.engine_bytes, usage.logical_bytes);
+        let (disk, logical) = (usage.engine_bytes, usage.written_bytes());
         let was_rewritten = disk < self.peak.0 - self.peak.0 / 8;
         self.peak = match was_rewritten {
             true => (disk, logical),
@@ -179,7 +189,8 @@ impl Space {
 
     /// Takes the next measurement.
     pub(crate) fn measured(&mut self, now_ms: u64, usage: &Usage) -> Verdict {
-        let (reusable, incoming) = (self.reusable_bytes(usage), incoming_bytes(usage));
+        let reusable = self.reusable_bytes(usage);
+        let incoming = incoming_bytes(usage, reusable);
         let growth = incoming.saturating_sub(reusable);
         let storage = Volume {
             free_bytes: usage.storage.free_bytes.saturating_sub(growth),
@@ -327,6 +338,18 @@ mod tests {
             };
             assert_eq!(settle(&mut Space::new(10 * MB), behind), expected);
         }
+    }
+
+    #[test]
+    fn unwritten_data_counts_once_against_the_space_that_a_compaction_has_freed() {
+        let space = &mut Space::new(10 * MB);
+        assert_eq!(settle(space, usage(95, 120, 0, 30)), (true, true, false));
+        let refilled = Usage {
+            logical_bytes: 41 * MB,
+            unwritten_bytes: 40 * MB,
+            ..usage(90, 120, 0, 35)
+        };
+        assert_eq!(settle(space, refilled), (true, false, true));
     }
 
     #[test]
