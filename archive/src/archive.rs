@@ -1,24 +1,22 @@
-//! Reads an archive: restores a state, verifies all windows, and lists the changes of keys.
+//! Reads an archive: restores a state, and lists the changes of keys.
 
 use crate::catalog::no_base;
 use crate::replay::{Checks, Observer, Replay};
+use crate::scratch::{Guard, Scratch};
 use crate::{
-    ArchiveError, Base, Catalog, Claim, Identities, Kind, Objects, Point, Result, Target, Window,
-    base, segment,
+    ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Objects, Point, Result,
+    Target, Window, base, segment,
 };
 use prost::Message;
 use rusd_backup::Progress;
 use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb::KeyValue;
 use rusd_state::StateMachine;
-use rusd_storage::engine::{self, Engine, EngineKind, EngineOptions};
+use rusd_storage::engine::Engine;
 use rusd_storage::{At, Change, ChangeKind, KeyRange, ReadAt, ReadView, StorageResult};
-use std::fs::Permissions;
 use std::ops::ControlFlow;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
-use tempfile::TempDir;
 
 /// A running cluster merges and deletes objects during a replay. The archive is listed again this often in a row.
 const RELISTS_MAX: usize = 3;
@@ -28,9 +26,8 @@ const HISTORY_PAGE_BYTES: usize = 4 << 20;
 pub struct Archive<'a> {
     objects: &'a dyn Objects,
     keys: Identities,
-    catalog: Catalog,
-    /// Temporary files go below it.
-    scratch: &'a Path,
+    inventory: Inventory,
+    pub(crate) scratch: Scratch<'a>,
     checks: Checks,
 }
 
@@ -44,11 +41,11 @@ pub struct Restored {
     pub point: Point,
 }
 
-/// A restored state whose files are deleted with it.
+/// A restored state in a file that has no name.
 pub struct Temporary {
     /// The state.
     pub restored: Restored,
-    _directory: TempDir,
+    _private: (),
 }
 
 /// A window that has passed verification.
@@ -79,8 +76,8 @@ impl<'a> Archive<'a> {
         Ok(Self {
             objects,
             keys,
-            catalog: Catalog::new(objects.list(None)?),
-            scratch,
+            inventory: Inventory::new(objects.list(None)?),
+            scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
         })
     }
@@ -90,14 +87,27 @@ impl<'a> Archive<'a> {
         self.checks = Checks::None;
     }
 
+    /// Has `guard` called during a replay, which it ends by failing.
+    pub fn set_guard(&mut self, guard: Guard) {
+        self.scratch.guard = guard;
+    }
+
+    pub(crate) fn list_again(&mut self) -> Result<()> {
+        self.inventory = Inventory::new(self.objects.list(None)?);
+        Ok(())
+    }
+
     /// Its objects.
     pub fn catalog(&self) -> &Catalog {
-        &self.catalog
+        &self.inventory.catalog
     }
 
     /// Whether no cluster has had data here: there are at most claims of empty clusters.
     pub fn is_empty(&self) -> Result<bool> {
-        for (&number, timeline) in &self.catalog.timelines {
+        if self.inventory.has_had_base() {
+            return Ok(false);
+        }
+        for (&number, timeline) in &self.catalog().timelines {
             if timeline.has_data() || Claim::read(self.objects, number)?.start.point.revision > 1 {
                 return Ok(false);
             }
@@ -106,17 +116,21 @@ impl<'a> Archive<'a> {
     }
 
     /// As [`Catalog::select`], but the newest point does not pass over a lone claim that stands for newer data.
-    fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
+    pub(crate) fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
         if (target, only) == (Target::Newest, None) {
-            let timelines = self.catalog.timelines.iter().rev();
+            let timelines = self.catalog().timelines.iter().rev();
             for (&number, _) in timelines.take_while(|(_, it)| !it.has_data()) {
                 let claim = Claim::read(self.objects, number)?;
                 if !claim.is_restored && claim.start.point.revision > 1 {
-                    return Err(no_base(number, self.catalog.windows().last()));
+                    return Err(no_base(number, self.catalog().windows().last()));
                 }
             }
         }
-        self.catalog.select(target, only)
+        let (window, base) = self.catalog().select(target, only)?;
+        if let (Target::Time(time_ms), None) = (target, only) {
+            self.inventory.check_overlap(window.timeline, time_ms)?;
+        }
+        Ok((window, base))
     }
 
     /// The most bytes that a restore reads.
@@ -124,7 +138,7 @@ impl<'a> Archive<'a> {
         let (window, base) = self.select(target, timeline)?;
         let mut bytes = base.bytes;
         for object in self
-            .catalog
+            .catalog()
             .timeline(window.timeline)
             .chain(base.point.index)
         {
@@ -162,6 +176,9 @@ impl<'a> Archive<'a> {
             );
             return Err(ArchiveError::new(Kind::Target, text));
         }
+        if let Target::Time(time_ms) = target {
+            replay.check_dated(time_ms)?;
+        }
         replay.write()?;
         Ok(Restored {
             claim: replay.claim,
@@ -176,89 +193,45 @@ impl<'a> Archive<'a> {
         target: (Target, Option<u32>),
         progress: Progress<'_>,
     ) -> Result<Temporary> {
-        let (directory, engine) = self.temporary_engine()?;
+        let restored = self.restore(target, self.scratch.engine()?, progress)?;
         Ok(Temporary {
-            restored: self.restore(target, engine, progress)?,
-            _directory: directory,
+            restored,
+            _private: (),
         })
     }
 
-    fn temporary_engine(&self) -> Result<(TempDir, Arc<dyn Engine>)> {
-        let mut builder = tempfile::Builder::new();
-        let builder = builder
-            .prefix("rusd-replay-")
-            .permissions(Permissions::from_mode(0o700));
-        let directory = builder
-            .tempdir_in(self.scratch)
-            .map_err(ArchiveError::local)?;
-        let engine = engine::open(
-            directory.path(),
-            &EngineOptions::new(EngineKind::FOR_NEW_DATA),
-        );
-        Ok((directory, engine.map_err(ArchiveError::local)?))
-    }
-
-    fn with_engine<T>(
-        &mut self,
-        work: impl FnOnce(&mut Self, Arc<dyn Engine>) -> Result<T>,
-    ) -> Result<T> {
-        let (_directory, engine) = self.temporary_engine()?;
-        work(self, engine)
+    /// The highest revision that the names of the objects and the claims show. A cluster has served at least that.
+    pub fn revision_reached(&self) -> Result<i64> {
+        let mut reached = 0;
+        for (&number, timeline) in &self.catalog().timelines {
+            let logs = timeline.logs.iter().map(|it| it.tip.point);
+            let points = logs.chain(timeline.bases.iter().map(|it| it.point));
+            reached = points.map(|it| it.revision).fold(reached, i64::max);
+            if !timeline.has_data() {
+                reached = reached.max(Claim::read(self.objects, number)?.start.point.revision);
+            }
+        }
+        Ok(reached)
     }
 
     /// The claim of the newest timeline, if it is readable.
     pub fn newest_claim(&self) -> Option<Claim> {
-        Claim::read(self.objects, *self.catalog.timelines.last_key_value()?.0).ok()
+        Claim::read(self.objects, *self.catalog().timelines.last_key_value()?.0).ok()
     }
 
     /// The windows of one timeline or all, each with its bases. Fails if there are none.
-    fn windows(&self, only: Option<u32>) -> Result<Vec<(Window, Vec<Base>)>> {
-        let mut windows = self.catalog.windows();
+    pub(crate) fn windows(&self, only: Option<u32>) -> Result<Vec<(Window, Vec<Base>)>> {
+        let mut windows = self.catalog().windows();
         windows.retain(|window| only.is_none_or(|only| only == window.timeline));
         if windows.is_empty() {
             self.select(Target::Newest, only)?;
         }
         let with_bases = |window: Window| {
-            let mut bases = self.catalog.timeline(window.timeline).bases.clone();
+            let mut bases = self.catalog().timeline(window.timeline).bases.clone();
             bases.retain(|it| (window.start.index..=window.end.index).contains(&it.point.index));
             (window, bases)
         };
         Ok(windows.into_iter().map(with_bases).collect())
-    }
-
-    /// Replays every window from its first base, and compares it with the later bases and the recorded hashes.
-    pub fn verify(&mut self, only: Option<u32>, progress: Progress<'_>) -> Result<Vec<Verified>> {
-        let mut verified = Vec::new();
-        for (window, bases) in self.windows(only)? {
-            let hashes = self.with_engine(|archive, engine| {
-                let first = bases
-                    .first()
-                    .ok_or_else(|| no_base(window.timeline, None))?;
-                let mut replay = archive.start(first, engine, Checks::Hashes, progress)?;
-                for base in bases.iter().skip(1) {
-                    let to_base = (Target::Newest, base.point.index);
-                    archive.advance(&mut replay, to_base, progress, &mut |_, _| {})?;
-                    let read = archive.read_base(&replay.claim, base, progress);
-                    read.and_then(|(info, _)| replay.compare_base(base, &info))
-                        .map_err(|error| {
-                            error.and(format!("The log is intact through {}", replay.good))
-                        })?;
-                }
-                let to_end = (Target::Newest, window.end.index);
-                archive.advance(&mut replay, to_end, progress, &mut |_, _| {})?;
-                Ok(replay.hashes)
-            })?;
-            verified.push(Verified { window, hashes });
-        }
-        Ok(verified)
-    }
-
-    /// Fails if an object is missing in one timeline or any, or if the newest point is not restorable.
-    pub fn check_complete(&self, only: Option<u32>) -> Result<()> {
-        for (window, _) in self.windows(only)? {
-            self.catalog.timeline(window.timeline).check_end(&window)?;
-        }
-        self.select(Target::Newest, only).map(drop)
     }
 
     /// Reports the changes of a range of keys in all windows, oldest first.
@@ -280,38 +253,36 @@ impl<'a> Archive<'a> {
                     kv,
                 });
             };
-            self.with_engine(|archive, engine| {
-                let first = bases
-                    .first()
-                    .ok_or_else(|| no_base(window.timeline, None))?;
-                let mut replay = archive.start(first, engine, Checks::Cheap, progress)?;
-                let view = replay.machine.views().load();
-                retained_history(&view, range, &mut |is_delete, record| {
-                    tell(None, is_delete, record)
-                })
-                .map_err(ArchiveError::local)?;
-                drop(view);
-                let mut observe = |changes: &[Change], time_ms| {
-                    for change in changes.iter().filter(|change| range.contains(&change.key)) {
-                        tell(
-                            Some(time_ms),
-                            change.kind == ChangeKind::Delete,
-                            &change.record,
-                        );
-                    }
-                };
-                archive.advance(
-                    &mut replay,
-                    (Target::Newest, window.end.index),
-                    progress,
-                    &mut observe,
-                )
-            })?;
+            let first = bases
+                .first()
+                .ok_or_else(|| no_base(window.timeline, None))?;
+            let mut replay = self.start(first, self.scratch.engine()?, Checks::Cheap, progress)?;
+            let view = replay.machine.views().load();
+            retained_history(&view, range, &mut |is_delete, record| {
+                tell(None, is_delete, record)
+            })
+            .map_err(ArchiveError::local)?;
+            drop(view);
+            let mut observe = |changes: &[Change], time_ms| {
+                for change in changes.iter().filter(|change| range.contains(&change.key)) {
+                    tell(
+                        Some(time_ms),
+                        change.kind == ChangeKind::Delete,
+                        &change.record,
+                    );
+                }
+            };
+            self.advance(
+                &mut replay,
+                (Target::Newest, window.end.index),
+                progress,
+                &mut observe,
+            )?;
         }
         Ok(())
     }
 
-    fn read_base(
+    pub(crate) fn read_base(
         &self,
         claim: &Claim,
         base: &Base,
@@ -321,12 +292,12 @@ impl<'a> Archive<'a> {
             self.objects,
             &self.keys,
             (claim, base),
-            self.scratch,
+            &self.scratch,
             progress,
         )
     }
 
-    fn start(
+    pub(crate) fn start(
         &self,
         base: &Base,
         engine: Arc<dyn Engine>,
@@ -342,7 +313,7 @@ impl<'a> Archive<'a> {
         let read = self.read_base(&claim, base, progress);
         let started = read.and_then(|read| Replay::start(claim, base, &read, engine, checks));
         started.map_err(|error| {
-            let bases = &self.catalog.timeline(base.timeline).bases;
+            let bases = &self.catalog().timeline(base.timeline).bases;
             match bases.iter().rfind(|earlier| earlier.point < base.point) {
                 _ if error.kind != Kind::Damaged => error,
                 Some(Base { point, .. }) => error.and(format!(
@@ -354,7 +325,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Replays to a target, and not beyond the given index.
-    fn advance(
+    pub(crate) fn advance(
         &mut self,
         replay: &mut Replay,
         goal: (Target, u64),
@@ -379,7 +350,7 @@ impl<'a> Archive<'a> {
             if error.kind != Kind::Missing || relists > RELISTS_MAX {
                 return Err(error.and(format!("The last good point is {}", replay.good)));
             }
-            self.catalog = Catalog::new(self.objects.list(None)?);
+            self.list_again()?;
         }
     }
 
@@ -394,12 +365,25 @@ impl<'a> Archive<'a> {
             return Ok(());
         }
         let timeline = replay.claim.timeline;
-        for object in self.catalog.timeline(timeline).chain(replay.index()) {
+        for object in self.catalog().timeline(timeline).chain(replay.index()) {
             let name = object.name();
+            (self.scratch.guard)()?;
+            replay.plausible_ms = self.inventory.plausible_until(&name);
+            // A pack may begin with segments that the base contains, encrypted to earlier recipients.
+            let mut unreadable = None;
             for segment in segment::read(self.objects, &self.keys, replay.claim, object)? {
-                if replay.apply(&name, &segment?, (target, through), observe)? {
-                    return Ok(());
+                match segment {
+                    Err(error) if error.kind == Kind::Settings => unreadable = Some(error),
+                    Ok(segment) if segment.after > replay.index() && unreadable.is_some() => break,
+                    segment => {
+                        if replay.apply(&name, &segment?, (target, through), observe)? {
+                            return Ok(());
+                        }
+                    }
                 }
+            }
+            if let Some(error) = unreadable.filter(|_| replay.index() < object.last()) {
+                return Err(error);
             }
             progress(object.bytes);
         }

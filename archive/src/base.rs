@@ -5,13 +5,16 @@
 //!   .db.zst.age  := age(the same)
 //!
 //!   header  := 0x184d2a50 u32 le | length of the rest u32 le | CRC-32C of info u32 | info     zstd skips this frame
-//!   info    := protobuf { 1 id of the claim, 2 timeline, 3 index, 4 time, 5 HashKV, 6 digest, 7 record*, 8 claim }
+//!   info    := protobuf { 1 id of the claim, 2 timeline, 3 index, 4 time, 5 HashKV, 6 digest, 7 record*, 8 claim,
+//!                         9 the time is in doubt }
 //!   record  := { 1 key, 2 value }       the member tree, of which etcd's snapshot lacks a part
 //!   claim   := a copy of timeline.json, which is used if that is missing; may be absent
 //! ```
 
+use crate::notes::{Note, Remark, Sum};
+use crate::scratch::Scratch;
 use crate::sealing::compress;
-use crate::{ArchiveError, Base, Claim, Identities, Kind, Objects, Point, Recipients, Result};
+use crate::{ArchiveError, Base, Claim, Identities, Objects, Point, Recipients, Result};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use rusd_backup::{Checksum, Export, Progress};
@@ -21,7 +24,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::Path;
 
 const SKIPPABLE_FRAME: u32 = 0x184d_2a50;
 const INFO_BYTES_MAX: u32 = 64 << 20;
@@ -55,6 +57,8 @@ pub(crate) struct Info {
     pub members: Vec<Record>,
     #[prost(bytes = "vec", tag = "8")]
     claim: Vec<u8>,
+    #[prost(bool, tag = "9")]
+    pub is_undated: bool,
 }
 
 /// A pinned state of the live member.
@@ -67,31 +71,49 @@ pub struct Source {
     pub time_ms: u64,
 }
 
-/// Uploads a base snapshot without a temporary file. `check` is called between steps, and aborts it by failing.
-pub fn write(
-    objects: &dyn Objects,
-    recipients: &Recipients,
-    claim: &Claim,
-    source: Source,
-    check: &dyn Fn() -> Result<()>,
-) -> Result<Base> {
-    let standing = source.snapshot.standing();
-    let point = Point {
-        index: standing.applied.index,
-        time_ms: source.time_ms,
-        revision: standing.revision.0,
-    };
-    let record = |(key, value): (&[u8], &[u8])| Record {
-        key: key.to_vec(),
-        value: value.to_vec(),
-    };
-    let members = source
-        .snapshot
-        .small_tree(Tree::Member)
-        .map(record)
-        .collect();
-    let mut export = Export::new(source.snapshot).map_err(ArchiveError::local)?;
-    // The export's first pass computes HashKV, and ends with the first piece that is not empty.
+/// What identifies a state of the live member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    pub(crate) index: u64,
+    pub(crate) revision: i64,
+    pub(crate) hash: u32,
+    pub(crate) digest: BTreeMap<String, String>,
+}
+
+/// A base snapshot whose hash is known, and whose state is still pinned.
+pub struct Prepared {
+    base: Base,
+    info: Info,
+    recipients: Recipients,
+    first: Bytes,
+    export: Export,
+}
+
+/// A base snapshot that was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written {
+    /// It.
+    pub base: Base,
+    /// Its size and checksum.
+    pub sum: Sum,
+}
+
+impl Written {
+    /// The note that records its sum.
+    pub fn note(&self) -> Note {
+        let (index, sum) = (self.base.point.index, self.sum);
+        Note {
+            timeline: self.base.timeline,
+            time_ms: self.base.point.time_ms,
+            remark: Remark::Sum { index, sum },
+        }
+    }
+}
+
+/// Runs an export's first pass, which computes HashKV. Returns the export and its first piece that is not empty.
+fn measure(snapshot: Snapshot, check: &dyn Fn() -> Result<()>) -> Result<(Export, Bytes)> {
+    let mut export = Export::new(snapshot).map_err(ArchiveError::local)?;
     let mut first = Bytes::new();
     while export.total_bytes().is_none() {
         check()?;
@@ -100,30 +122,136 @@ pub fn write(
             .ok_or_else(|| ArchiveError::local("the snapshot is empty"))?;
         first = piece.map_err(ArchiveError::local)?;
     }
-    let info = Info {
-        claim_id: claim.id,
-        timeline: claim.timeline,
-        index: point.index,
-        time_ms: point.time_ms,
-        hash: export.hash_kv(),
-        digest: source.digest,
-        members,
-        claim: claim.encode()?,
-    };
-    let base = Base {
-        timeline: claim.timeline,
-        point,
-        is_encrypted: !recipients.is_empty(),
-        bytes: 0,
-    };
-    let mut pieces = std::iter::once(Ok(first)).chain(export).map(|piece| {
-        check().map_err(io::Error::other)?;
-        piece.map_err(io::Error::other)
-    });
-    objects.stream(&base.name(), &mut |output| {
-        seal(output, recipients, &info, &mut pieces).map_err(ArchiveError::local)
-    })?;
-    Ok(base)
+    Ok((export, first))
+}
+
+impl Source {
+    /// Reads the state once, and releases it. `check` is called between steps, and aborts it by failing.
+    pub fn fingerprint(self, check: &dyn Fn() -> Result<()>) -> Result<Fingerprint> {
+        let standing = self.snapshot.standing();
+        let hash = measure(self.snapshot, check)?.0.hash_kv();
+        Ok(Fingerprint {
+            index: standing.applied.index,
+            revision: standing.revision.0,
+            hash: hash.ok_or_else(|| ArchiveError::local("the snapshot has no hash"))?,
+            digest: self.digest,
+        })
+    }
+
+    /// Reads the state once. `is_undated` says that its time is in doubt.
+    pub fn prepare(
+        self,
+        (claim, recipients): (&Claim, &Recipients),
+        is_undated: bool,
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<Prepared> {
+        let standing = self.snapshot.standing();
+        let point = Point {
+            index: standing.applied.index,
+            time_ms: self.time_ms,
+            revision: standing.revision.0,
+        };
+        let record = |(key, value): (&[u8], &[u8])| Record {
+            key: key.to_vec(),
+            value: value.to_vec(),
+        };
+        let members = self.snapshot.small_tree(Tree::Member).map(record).collect();
+        let (export, first) = measure(self.snapshot, check)?;
+        Ok(Prepared {
+            base: Base {
+                timeline: claim.timeline,
+                point,
+                is_encrypted: !recipients.is_empty(),
+                bytes: 0,
+            },
+            info: Info {
+                claim_id: claim.id,
+                timeline: claim.timeline,
+                index: point.index,
+                time_ms: point.time_ms,
+                hash: export.hash_kv(),
+                digest: self.digest,
+                members,
+                claim: claim.encode()?,
+                is_undated,
+            },
+            recipients: recipients.clone(),
+            first,
+            export,
+        })
+    }
+}
+
+/// A writer that sums what passes.
+struct Summing<'a>(&'a mut dyn Write, Sum);
+
+impl Write for Summing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.0.write(bytes)?;
+        self.1.add(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Prepared {
+    pub(crate) fn name(&self) -> String {
+        self.base.name()
+    }
+
+    /// Writes the object, and releases the state.
+    pub(crate) fn seal(
+        self,
+        output: &mut dyn Write,
+        check: &dyn Fn() -> Result<()>,
+    ) -> Result<Written> {
+        let mut pieces = std::iter::once(Ok(self.first))
+            .chain(self.export)
+            .map(|piece| {
+                check().map_err(io::Error::other)?;
+                piece.map_err(io::Error::other)
+            });
+        let mut output = Summing(output, Sum::default());
+        seal(&mut output, &self.recipients, &self.info, &mut pieces)
+            .map_err(ArchiveError::local)?;
+        let (sum, bytes) = (output.1, output.1.bytes);
+        let base = Base { bytes, ..self.base };
+        Ok(Written { base, sum })
+    }
+}
+
+/// Uploads a base snapshot without a temporary file. `check` is called between steps, and aborts it by failing.
+pub fn write(
+    objects: &dyn Objects,
+    recipients: &Recipients,
+    claim: &Claim,
+    source: Source,
+    check: &dyn Fn() -> Result<()>,
+) -> Result<Base> {
+    let prepared = source.prepare((claim, recipients), false, check)?;
+    let unguarded: crate::Guard = std::sync::Arc::new(|| Ok(()));
+    Ok(prepared.upload(objects, &unguarded, check)?.base)
+}
+
+/// Reads a base snapshot back, and compares it with what was uploaded.
+pub(crate) fn check_sum(
+    objects: &dyn Objects,
+    base: &Base,
+    sum: Sum,
+    check: &dyn Fn() -> Result<()>,
+) -> Result<()> {
+    let (name, mut found) = (base.name(), Sum::default());
+    for start in (0..base.bytes).step_by(READ_BYTES as usize) {
+        check()?;
+        found.add(&objects.read(&name, Some(start..base.bytes.min(start + READ_BYTES)))?);
+    }
+    let reason = "it differs from what was uploaded";
+    (found == sum)
+        .then_some(())
+        .ok_or_else(|| ArchiveError::damaged(&name, reason))
 }
 
 fn seal(
@@ -215,7 +343,7 @@ pub(crate) fn read(
     objects: &dyn Objects,
     keys: &Identities,
     (claim, base): (&Claim, &Base),
-    scratch: &Path,
+    scratch: &Scratch<'_>,
     progress: Progress<'_>,
 ) -> Result<(Info, File)> {
     let name = base.name();
@@ -253,16 +381,14 @@ fn read_info(input: &mut dyn Read) -> io::Result<Info> {
         .ok_or_else(wrong)
 }
 
-fn unpack(name: &str, input: impl Read, scratch: &Path) -> Result<File> {
+fn unpack(name: &str, input: impl Read, scratch: &Scratch<'_>) -> Result<File> {
     let damaged = |error| ArchiveError::damaged(name, error);
-    let unwritable = |error| {
-        let text = format!("cannot unpack {name} in {}: {error}", scratch.display());
-        ArchiveError::new(Kind::Local, text)
-    };
-    let mut file = tempfile::tempfile_in(scratch).map_err(unwritable)?;
+    let unwritable = |error| scratch.unwritable(error);
+    let mut file = scratch.file()?;
     let mut decoder = zstd::Decoder::new(input).map_err(damaged)?;
     let mut buffer = vec![0; 256 << 10];
     loop {
+        (scratch.guard)()?;
         match decoder.read(&mut buffer).map_err(damaged)? {
             0 => break,
             count => file.write_all(&buffer[..count]).map_err(unwritable)?,

@@ -201,6 +201,12 @@ impl Catalog {
         };
         let mut windows = self.windows();
         windows.retain(|window| is_wanted(window.timeline));
+        if let Target::Time(time_ms) = target {
+            // An earlier timeline that reaches beyond the start of a later one was stamped by a wrong clock.
+            let started = windows.iter().filter(|it| it.start.time_ms <= time_ms);
+            let current = started.map(|window| window.timeline).max();
+            windows.retain(|window| Some(window.timeline) >= current);
+        }
         let mut matching = windows.iter().filter(|window| window.contains(target));
         let window = matching.next_back();
         if target == Target::Newest {

@@ -9,7 +9,10 @@
 //!   claim      the first object of a timeline                       segment  log entries
 //!   base       base snapshots                                       sealing  compression and encryption
 //!   location   URLs                                                 objects  the store as a trait; store implements it
-//!   replay     applies segments to a base                           archive  restore, verify and history
+//!   replay     applies segments to a base                           archive  restore and history
+//!   notes      what members tell each other                         verify   checksums and proofs
+//!   inventory  a catalog with its notes                             spool    uploads of base snapshots
+//!   dating     whether the state at a time is known                 scratch  temporary space
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -20,25 +23,36 @@ mod archive;
 pub mod base;
 mod catalog;
 mod claim;
+mod dating;
 mod error;
+mod inventory;
 mod location;
 mod names;
+mod notes;
 mod objects;
 pub mod plan;
 mod replay;
+mod scratch;
 mod sealing;
 pub mod segment;
+mod spool;
 mod store;
 pub mod time;
+mod verify;
 mod write_behind;
 
 pub use archive::{Archive, KeyChange, Restored, Temporary, Verified};
 pub use catalog::{Catalog, Target, Timeline, Window};
 pub use claim::Claim;
 pub use error::{ArchiveError, Kind, Result};
+pub use inventory::Inventory;
 pub use location::Location;
 pub use names::{Anchor, Base, LogObject, Point, Shape, Tip, log_name_prefix};
+pub use notes::{Note, Remark, Sum};
 pub use objects::{Fill, Listed, Objects};
 pub use rusd_storage::KeyRange;
+pub use scratch::Guard;
 pub use sealing::{Identities, Recipients};
-pub use store::{Access, Store};
+pub use spool::Spooled;
+pub use store::{Access, Notice, Store};
+pub use verify::Piece;

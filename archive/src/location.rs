@@ -40,6 +40,16 @@ impl fmt::Display for Location {
 }
 
 /// An error does not repeat the URL, which may contain credentials by mistake.
+impl Location {
+    /// The directory, if the archive is one.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        match &self.place {
+            Place::Directory(path) => Some(path),
+            Place::Bucket(_) => None,
+        }
+    }
+}
+
 impl FromStr for Location {
     type Err = ArchiveError;
 

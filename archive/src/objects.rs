@@ -36,6 +36,16 @@ pub trait Objects {
     /// Deletes objects. Those that do not exist are ignored.
     fn delete(&self, names: &[String]) -> Result<()>;
 
+    /// The present time by the store's clock, within about a second. Call it directly after a request.
+    fn clock(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether it is a directory, which a mount can replace at any time.
+    fn is_directory(&self) -> bool {
+        false
+    }
+
     /// As [`create`](Self::create), but succeeds if an earlier attempt has written the same bytes.
     fn create_once(&self, name: &str, bytes: Bytes) -> Result<()> {
         match self.create(name, bytes.clone()) {

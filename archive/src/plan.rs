@@ -55,18 +55,24 @@ impl Policy {
         is_old || log_bytes >= BASE_LOG_BYTES_MIN.max(base.bytes.saturating_mul(2))
     }
 
+    /// The time before which points have expired. Both clocks must agree on that.
+    pub(crate) fn cutoff_ms(&self, catalog: &Catalog, now_ms: u64) -> Option<u64> {
+        now_ms
+            .min(catalog.stored_ms)
+            .checked_sub(self.retention_ms?)
+    }
+
     /// Plans the work that is due.
     pub fn plan(&self, catalog: &Catalog, now_ms: u64) -> Plan {
-        // Both clocks must agree that an object has expired.
-        let earlier_ms = now_ms.min(catalog.stored_ms);
-        let cutoff_ms = self.retention_ms.and_then(|it| earlier_ms.checked_sub(it));
+        let cutoff_ms = self.cutoff_ms(catalog, now_ms);
         let timelines = catalog.timelines.iter();
         let restorable: Vec<_> = timelines.filter(|(_, it)| it.is_restorable()).collect();
         let mut plan = Plan::default();
         for (&number, timeline) in &catalog.timelines {
             // A timeline is the newest backup until a successor is restorable, however old its own objects are.
-            let successor = restorable.iter().find(|(later, _)| **later > number);
-            let ended_ms = successor.map(|(_, it)| start_ms(it).max(end_ms(timeline)));
+            let successors = restorable.iter().filter(|(later, _)| **later > number);
+            let succeeded_ms = successors.map(|(_, it)| start_ms(it)).min();
+            let ended_ms = succeeded_ms.map(|it| it.max(end_ms(timeline, now_ms)));
             if ended_ms.is_some_and(|ended_ms| Some(ended_ms) < cutoff_ms) {
                 plan.bases.extend(timeline.bases.iter().map(Base::name));
                 plan.logs.extend(timeline.logs.iter().map(LogObject::name));
@@ -120,12 +126,15 @@ fn start_ms(timeline: &Timeline) -> u64 {
     first_ms.max(timeline.claimed_ms).unwrap_or(0)
 }
 
-/// The time of a timeline's newest object.
-fn end_ms(timeline: &Timeline) -> u64 {
+/// The time of a timeline's newest object. Times in the future were stamped by a wrong clock, and do not count.
+fn end_ms(timeline: &Timeline, now_ms: u64) -> u64 {
     let logs = timeline.logs.iter().map(|object| object.tip.point.time_ms);
     let bases = timeline.bases.iter().map(|base| base.point.time_ms);
-    let newest = logs.chain(bases).max();
-    newest.or(timeline.claimed_ms).unwrap_or(0)
+    let times = logs.chain(bases).chain(timeline.claimed_ms);
+    times
+        .filter(|time_ms| *time_ms <= now_ms)
+        .max()
+        .unwrap_or(0)
 }
 
 /// Keeps the base that a restore to the cutoff needs, and all later ones. Returns its index, or 0.
@@ -143,14 +152,23 @@ fn expire_logs(timeline: &Timeline, floor: u64, plan: &mut Plan) -> Vec<LogObjec
     let tip = timeline.tip();
     let mut kept: Vec<LogObject> = Vec::new();
     for object in &timeline.logs {
-        let is_contained = kept.last().is_some_and(|it| it.rank() > object.rank());
-        let is_needed = object.shape != Shape::Idle && object.last() > floor && !is_contained;
-        if is_needed {
+        let container = kept.last().filter(|it| it.rank() > object.rank());
+        let is_wanted = object.shape != Shape::Idle && object.last() > floor;
+        let tells_more =
+            is_wanted && container.is_some_and(|it| has_last_revision(timeline, object, it));
+        if is_wanted && container.is_none() {
             kept.push(*object);
-        } else if Some(object.tip) != tip {
+        } else if Some(object.tip) != tip && !tells_more {
             // The next upload continues from the tip.
             plan.logs.push(object.name());
         }
     }
     kept
+}
+
+/// Whether only the name of `object` shows its revision. A container that ends between two marks names a lower one.
+fn has_last_revision(timeline: &Timeline, object: &LogObject, container: &LogObject) -> bool {
+    let revision = |it: &LogObject| it.tip.point.revision;
+    revision(container) < revision(object)
+        && (timeline.chain(container.last()).iter()).all(|it| revision(it) < revision(object))
 }

@@ -1,9 +1,10 @@
 //! Loads a base snapshot and applies segments to it. Every step is compared with what the live member recorded.
 
-use crate::base::Info;
+use crate::base::{Fingerprint, Info};
+use crate::dating::{Doubt, changes_data};
 use crate::segment::{Compaction, Mark, Segment};
 use crate::write_behind::WriteBehind;
-use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target, time};
+use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target};
 use rusd_backup::{BackupError, Image};
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Effect, Entry, EntryKind, StateMachine};
@@ -24,8 +25,6 @@ const PUBLISH_BYTES: usize = 64 << 20;
 const COMPACT_RECORDS: usize = 10_000;
 /// The live member records the hash of a compaction within a few segments.
 const COMPACTIONS_KEPT: usize = 64;
-/// A restore to a time is refused if it may lack writes that are older than this.
-const UNDATED_MS_MAX: u64 = 1_000;
 
 /// Receives the changes of each entry, with the time by which the live member had applied it.
 pub(crate) type Observer<'a> = &'a mut dyn FnMut(&[Change], u64);
@@ -49,6 +48,9 @@ pub(crate) struct Replay {
     pub good: Point,
     /// How many values of HashKV have been compared.
     pub hashes: u64,
+    /// The latest time that a mark of release 2ff4538 can have in the present object.
+    pub plausible_ms: Option<u64>,
+    doubt: Option<Doubt>,
     checks: Checks,
     /// Unknown until the first segment.
     anchor: Option<Anchor>,
@@ -85,6 +87,12 @@ impl Replay {
             point: base.point,
             good: base.point,
             hashes: 0,
+            plausible_ms: None,
+            doubt: info.is_undated.then_some(Doubt {
+                since_ms: base.point.time_ms,
+                revision: base.point.revision,
+                has_changes: true,
+            }),
             checks,
             anchor: None,
             compactions: VecDeque::new(),
@@ -124,6 +132,24 @@ impl Replay {
             self.compare_hash(&name, recorded, hash.map_err(ArchiveError::local)?.hash)?;
         }
         Ok(())
+    }
+
+    /// Compares the state with that of the live member at the same index.
+    pub fn compare_live(&mut self, live: &Fingerprint) -> Result<()> {
+        let name = format!("with log entry {}", live.index);
+        if (self.index(), self.revision()) != (live.index, live.revision) {
+            return Err(differs(&name, "revision", live.revision, self.revision()));
+        }
+        self.compare_digest(&name, &live.digest)?;
+        self.write()?;
+        let hash = self.machine.views().hash_kv(At::Newest);
+        self.compare_hash(&name, live.hash, hash.map_err(ArchiveError::local)?.hash)
+    }
+
+    /// Fails if the replay has ended after undated writes, which may be later than `time_ms`.
+    pub fn check_dated(&self, time_ms: u64) -> Result<()> {
+        self.doubt
+            .map_or(Ok(()), |doubt| doubt.check(time_ms, None))
     }
 
     fn compare_hash(&mut self, name: &str, recorded: u32, found: u32) -> Result<()> {
@@ -201,10 +227,12 @@ impl Replay {
             if mark.index <= self.index() {
                 continue;
             }
-            if let Target::Time(time_ms) = target
-                && mark.time_ms > time_ms
-            {
-                return self.check_dated(mark, time_ms).map(|()| true);
+            let mut reached_ms = mark.time_ms;
+            if let Target::Time(time_ms) = target {
+                if self.stops_before(segment, mark, time_ms)? {
+                    return Ok(true);
+                }
+                reached_ms = reached_ms.min(time_ms);
             }
             while self.index() < mark.index && !self.has_reached(target, through) {
                 self.apply_next(name, segment, mark.time_ms, observe)?;
@@ -214,7 +242,7 @@ impl Replay {
             }
             self.point = Point {
                 index: self.index(),
-                time_ms: self.point.time_ms.max(mark.time_ms),
+                time_ms: self.point.time_ms.max(reached_ms),
                 revision: self.revision(),
             };
             if self.has_reached(target, through) {
@@ -224,21 +252,41 @@ impl Replay {
         Ok(false)
     }
 
-    /// Fails if the writes of the first mark after a time may have been made well before that time.
-    fn check_dated(&self, mark: &Mark, time_ms: u64) -> Result<()> {
-        let undated_ms = time_ms.saturating_sub(mark.since_ms);
-        if mark.since_ms == 0 || undated_ms <= UNDATED_MS_MAX || mark.revision == self.revision() {
-            return Ok(());
+    /// Whether a restore to a time ends before a mark. Fails if the state at that time is unknown.
+    fn stops_before(&mut self, segment: &Segment, mark: &Mark, time_ms: u64) -> Result<bool> {
+        let is_ahead =
+            !segment.is_clock_checked && self.plausible_ms.is_some_and(|it| mark.time_ms > it);
+        let is_undated = is_ahead || segment.undated.binary_search(&mark.index).is_ok();
+        if !is_undated && mark.time_ms <= time_ms {
+            self.doubt = None;
+            return Ok(false);
         }
-        // The end of a full segment is stamped 1 ms before the observed mark.
-        let until_ms = mark.time_ms.saturating_add(u64::from(mark.revision == 0));
-        let [wanted, from, to] = [time_ms, mark.since_ms, until_ms].map(time::show);
-        let text = format!(
-            "the state at {wanted} is unknown: the writes after revision {} were made between {from} and {to}, and \
-             the archive lacks their times. Give one of those two times, or --to-revision",
-            self.revision()
-        );
-        Err(ArchiveError::new(Kind::Target, text))
+        let offset =
+            |index: u64| usize::try_from(index.saturating_sub(segment.after)).unwrap_or(usize::MAX);
+        let entries = segment
+            .entries
+            .get(offset(self.index())..offset(mark.index));
+        let has_changes =
+            entries.is_none_or(|it| changes_data(it, mark.revision != self.revision()));
+        let since_ms = match mark.since_ms {
+            _ if is_ahead => self.point.time_ms,
+            0 => mark.time_ms,
+            since_ms => since_ms,
+        };
+        let mut doubt = self.doubt.unwrap_or(Doubt {
+            since_ms,
+            revision: self.revision(),
+            has_changes: false,
+        });
+        // Undated entries that change no data are passed, because those after them may be older than the time.
+        if !is_undated || has_changes && mark.time_ms > time_ms {
+            return doubt
+                .check(time_ms, has_changes.then_some((mark, is_undated)))
+                .map(|()| true);
+        }
+        doubt.has_changes |= has_changes;
+        self.doubt = Some(doubt);
+        Ok(false)
     }
 
     fn compare_mark(&self, name: &str, mark: &Mark) -> Result<()> {

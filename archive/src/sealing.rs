@@ -3,12 +3,14 @@
 use crate::{ArchiveError, Kind, Result};
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// zstd's fastest regular level.
 const LEVEL: i32 = 1;
+const IDENTITY_BYTES_MAX: u64 = 1 << 20;
 /// The first bytes of an age file.
 pub(crate) const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 
@@ -57,6 +59,17 @@ impl Recipients {
     /// Whether objects are left unencrypted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Tells sets of keys apart, in any order. It is 0 exactly if there are none.
+    pub fn fingerprint(&self) -> u32 {
+        let text = |recipient: &Recipient| match recipient {
+            Recipient::Classic(key) => key.to_string(),
+            Recipient::PostQuantum(key) => key.to_string(),
+        };
+        let keys: BTreeSet<String> = self.0.iter().map(text).collect();
+        let crc = crc32c::crc32c(String::from_iter(keys).as_bytes());
+        crc.max(u32::from(!self.is_empty()))
     }
 
     pub(crate) fn encrypt<W: Write>(&self, output: W) -> io::Result<Encrypting<W>> {
@@ -115,14 +128,25 @@ impl Identities {
             let path = path.display();
             ArchiveError::settings(format!("cannot read --backup-identity {path}: {reason}"))
         };
-        let file =
-            File::open(path).and_then(|file| IdentityFile::from_buffer(BufReader::new(file)));
+        let text =
+            File::open(path).and_then(|file| io::read_to_string(file.take(IDENTITY_BYTES_MAX)));
+        // A pasted key may be indented, or have trailing spaces or a byte order mark.
+        let file = text.and_then(|text| {
+            let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+            IdentityFile::from_buffer(Vec::from_iter(lines).join("\n").as_bytes())
+        });
         let file = file.map_err(|error| failed(error.to_string()))?;
         let keys = file.into_identities();
         match keys.map_err(|error| failed(error.to_string()))? {
             keys if keys.is_empty() => Err(failed("it contains no private key".to_owned())),
             keys => Ok(Self(keys)),
         }
+    }
+
+    /// Whether they decrypt what is encrypted to these recipients.
+    pub fn can_read(&self, recipients: &Recipients) -> bool {
+        let sealed = recipients.encrypt(Vec::new()).and_then(Encrypting::finish);
+        sealed.is_ok_and(|it| self.decrypt("", !recipients.is_empty(), &it[..]).is_ok())
     }
 
     /// The plaintext of the object `name`.

@@ -6,11 +6,13 @@
 //!   sealed   := zstd(segment), or age(zstd(segment))
 //!
 //!   segment  := protobuf { 1 id of the claim, 2 timeline, 3 after, 4 anchor index, 5 anchor request ID,
-//!                          6 entry*, 7 mark*, 8 digest, 9 compaction*, 10 maximum of learners, 11 minimum lease TTL }
+//!                          6 entry*, 7 mark*, 8 digest, 9 compaction*, 10 maximum of learners, 11 minimum lease TTL,
+//!                          12 index of an undated mark*, 13 the uploader checks its clock }
 //!   entry    := { 1 term, 2 is a membership change, 3 data }
 //!   mark     := { 1 index, 2 time, 3 revision (0: unknown), 4 number of keys, 5 since }      the last entry has one
 //!   since    := the entries after the previous mark were applied at unknown times between this and the time;
 //!               0: they were applied just before the time
+//!   undated  := they were committed at unknown times after since, and the mark's time only orders it
 //!   digest   := map from the name of a part of the state to its sum, after the last entry; may be empty
 //!   compaction := { 1 revision, 2 previous compacted revision, 3 HashKV }
 //! ```
@@ -30,6 +32,9 @@ use std::io::{self, Read, Write};
 
 /// No segment is larger, compressed or not. It is the limit of a protobuf message.
 const BYTES_MAX: u64 = 1 << 31;
+
+/// A mark whose time must be raised by more than this, so that times never go back, is undated.
+const RAISED_MS_MAX: u64 = 1_000;
 
 /// A committed entry.
 #[derive(Clone, PartialEq, Message)]
@@ -109,6 +114,17 @@ pub struct Segment {
     /// The member's minimum lease TTL, likewise.
     #[prost(int64, tag = "11")]
     pub lease_ttl_min_s: i64,
+    /// The indexes of the undated marks, ascending.
+    #[prost(uint64, repeated, tag = "12")]
+    pub(crate) undated: Vec<u64>,
+    /// False in the segments of release 2ff4538, which knew no undated marks.
+    #[prost(bool, tag = "13")]
+    pub(crate) is_clock_checked: bool,
+}
+
+impl Mark {
+    /// As `since_ms`, it tells [`Segment::new`] that the member does not know when the entries were committed.
+    pub const UNDATED: u64 = u64::MAX;
 }
 
 impl Entry {
@@ -156,12 +172,18 @@ impl Segment {
         let after = from.point.index;
         let last = after + entries.len() as u64;
         let mut floor_ms = from.point.time_ms;
-        let mut kept: Vec<Mark> = Vec::new();
+        let (mut kept, mut undated) = (Vec::<Mark>::new(), Vec::new());
         for mark in marks.iter().filter(|mark| mark.index > after) {
+            let is_undated = mark.since_ms == Mark::UNDATED
+                || floor_ms.saturating_sub(mark.time_ms) > RAISED_MS_MAX;
             let since_ms = match mark.since_ms {
+                _ if is_undated => floor_ms,
                 0 => 0,
                 since_ms => since_ms.max(floor_ms),
             };
+            if is_undated && kept.last().is_none_or(|it| it.index < last) {
+                undated.push(mark.index.min(last));
+            }
             if mark.index <= last {
                 // Times never go back, whatever the clocks of successive uploaders say.
                 floor_ms = floor_ms.max(mark.time_ms);
@@ -188,6 +210,8 @@ impl Segment {
             anchor_request: from.anchor.request,
             entries: entries.into_iter().map(Entry::without_secrets).collect(),
             marks: kept,
+            undated,
+            is_clock_checked: true,
             ..Self::default()
         }
     }
@@ -281,7 +305,7 @@ pub fn write_idle(
 }
 
 /// The sealed segments of an object, after a check of its CRC.
-fn fetch(objects: &dyn Objects, object: &LogObject) -> Result<Vec<Bytes>> {
+pub(crate) fn fetch(objects: &dyn Objects, object: &LogObject) -> Result<Vec<Bytes>> {
     let name = object.name();
     if object.bytes > BYTES_MAX {
         return Err(ArchiveError::damaged(&name, "it is too large"));

@@ -1,6 +1,6 @@
 //! Times, in milliseconds since 1970.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// The wall clock.
 pub fn now_ms() -> u64 {
@@ -16,17 +16,21 @@ pub fn show(time_ms: u64) -> String {
 
 /// Parses a time in RFC 3339, or a negative duration that counts back from `now_ms`.
 pub fn parse(text: &str, now_ms: u64) -> Result<u64, String> {
-    let time_ms = match text.strip_prefix('-') {
-        Some(ago) => ago.parse::<SignedDuration>().ok().and_then(|ago| {
-            let ago_ms = u64::try_from(ago.as_millis()).ok()?;
-            now_ms.checked_sub(ago_ms)
-        }),
+    let time_ms = match text.trim().strip_prefix('-') {
+        Some(ago) => duration_ms(ago).and_then(|ago_ms| now_ms.checked_sub(ago_ms)),
         None => {
-            let time = text.parse::<Timestamp>().ok();
+            let time = text.trim().parse::<Timestamp>().ok();
             time.and_then(|time| u64::try_from(time.as_millisecond()).ok())
         }
     };
     time_ms.ok_or_else(|| {
-        format!("{text:?} is not a time: give one like 2026-01-31T12:00:00Z, or like -10m for ten minutes ago")
+        format!("{text:?} is not a time: give one like 2026-01-31T12:00:00Z, or one before now like -10m or -2d")
     })
+}
+
+/// A day has 24 hours. Months and years have no fixed length, and are refused.
+fn duration_ms(text: &str) -> Option<u64> {
+    let span: Span = text.parse().ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    u64::try_from(duration.as_millis()).ok()
 }

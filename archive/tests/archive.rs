@@ -63,6 +63,7 @@ fn times_are_absolute_with_a_zone_or_count_back() {
         Ok(now_ms - 250)
     );
     assert_eq!(time::parse("-1m30s", now_ms), Ok(now_ms - 90_000));
+    assert_eq!(time::parse("-2d", now_ms), Ok(now_ms - 2 * 86_400_000));
     for text in ["2026-01-31T12:00:00", "10m", "--5s", "-999999h", ""] {
         assert!(time::parse(text, now_ms).is_err(), "{text}");
     }
@@ -168,6 +169,44 @@ fn an_error_has_no_credentials_even_if_the_server_quotes_them() {
         error.text.starts_with("AWS_SESSION_TOKEN contains"),
         "{error}"
     );
+}
+
+#[test]
+fn only_a_complete_listing_shows_an_empty_archive() {
+    let answers: [fn(&str) -> (u16, String); 5] = [
+        |_| (200, "<!doctype html><html>Maintenance</html>".to_owned()),
+        |_| (200, String::new()),
+        |_| (200, "<Status>ok</Status>".to_owned()),
+        |_| (200, "<ListBucketResult><Name>b</Name>".to_owned()),
+        |_| {
+            let page = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
+            (200, page.to_owned())
+        },
+    ];
+    let keys = [("AWS_ACCESS_KEY_ID", "i"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    for answer in answers {
+        let (s3, requests) = mock(answer);
+        let store = open(&format!("s3://b/p?endpoint={s3}"), &keys).unwrap();
+        assert!(store.list(None).is_err(), "{}", answer("").1);
+        assert_eq!(requests.try_iter().count(), 1, "{}", answer("").1);
+    }
+}
+
+#[test]
+fn foreign_names_in_a_directory_are_ignored() {
+    use std::os::unix::ffi::OsStrExt;
+    let directory = tempfile::tempdir().unwrap();
+    let store = directory_store(&directory);
+    let claim = "00000001/timeline.json";
+    store.create(claim, "{}".into()).unwrap();
+    for parent in ["new archive", "new archive/00000001"] {
+        let parent = directory.path().join(parent);
+        std::fs::write(parent.join(std::ffi::OsStr::from_bytes(b"\xff\n")), "").unwrap();
+        std::os::unix::fs::symlink("loop", parent.join("loop")).unwrap();
+        std::os::unix::fs::symlink("absent", parent.join("lost+found")).unwrap();
+    }
+    let names = store.list(None).unwrap().into_iter().map(|it| it.name);
+    assert_eq!(names.collect::<Vec<_>>(), [claim]);
 }
 
 #[test]

@@ -117,6 +117,7 @@ const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
 /// File, a part of the finding, why.
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("archive/src/store/transfer.rs", "http", "the client of S3 watches the progress of each request"),
     ("archive/src/lib.rs", "store::", "its own module, not the crate"),
     ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
     ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),

@@ -2,6 +2,8 @@
 //!
 //! `object_store` cannot give its own client a verifier, so this one applies the same [`ClientOptions`].
 
+use super::Access;
+use super::transfer::{Contact, Transfer};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey as Key, ClientOptions};
 use rand::seq::SliceRandom;
@@ -31,7 +33,11 @@ const DURATIONS: [(Key, Setter); 6] = [
 
 /// Makes clients that trust these CAs, and also the system's unless the options exclude them.
 #[derive(Debug)]
-pub(super) struct Connector(pub(super) Vec<CertificateDer<'static>>);
+pub(super) struct Connector {
+    pub trusted: Vec<CertificateDer<'static>>,
+    pub contact: Arc<Contact>,
+    pub access: Access,
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
@@ -39,7 +45,11 @@ impl HttpConnector for Connector {
             store: "HTTP client",
             source,
         };
-        self.client(options).map(HttpClient::new).map_err(failed)
+        Ok(HttpClient::new(Transfer {
+            client: self.client(options).map_err(failed)?,
+            contact: self.contact.clone(),
+            access: self.access,
+        }))
     }
 }
 
@@ -83,7 +93,7 @@ impl Connector {
     }
 
     fn tls(&self, options: &ClientOptions) -> Result<ClientConfig> {
-        let mut trusted = self.0.clone();
+        let mut trusted = self.trusted.clone();
         if !is_on(options, Key::NoSystemCertificates)? {
             trusted.extend(Authorities::system().iter().cloned());
         }

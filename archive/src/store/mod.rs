@@ -1,7 +1,10 @@
 //! A directory or an S3 bucket as [`Objects`], through the `object_store` crate.
 
+mod answer;
+mod directory;
 mod https;
 mod s3;
+mod transfer;
 
 use crate::location::Place;
 use crate::{ArchiveError, Fill, Kind, Listed, Location, Objects, Result};
@@ -12,7 +15,10 @@ use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use std::io::{self, Write};
 use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
+use transfer::Contact;
 
 /// The size of a part of a multipart upload. S3 accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
@@ -26,15 +32,21 @@ const ERROR_CHARS_MAX: usize = 600;
 pub enum Access {
     /// A running member. It creates a missing directory, and retries little, because it tries again later anyway.
     Upload,
-    /// A restore. The directory must exist, and requests are retried for a minute.
+    /// A restore. The directory must exist, and requests are retried for five minutes.
     Restore,
 }
+
+/// Shows the operator a line about a request that is retried.
+pub type Notice = fn(&str);
 
 /// An open store. Drop it outside any async runtime.
 pub struct Store {
     inner: Box<dyn ObjectStore>,
     /// Texts that no error may contain.
     secrets: Vec<String>,
+    /// The directory, if it is one.
+    root: Option<PathBuf>,
+    contact: Arc<Contact>,
     runtime: Runtime,
 }
 
@@ -52,9 +64,13 @@ impl Store {
         access: Access,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self> {
-        let (inner, secrets) = match &location.place {
-            Place::Directory(path) => (directory(path, access)?, Vec::new()),
-            Place::Bucket(bucket) => s3::open(bucket, access, variables)?,
+        let contact = Arc::<Contact>::default();
+        let ((inner, secrets), root) = match &location.place {
+            Place::Directory(path) => ((directory(path, access)?, Vec::new()), Some(path.clone())),
+            Place::Bucket(bucket) => (
+                s3::open(bucket, (access, contact.clone()), variables)?,
+                None,
+            ),
         };
         let mut runtime = Builder::new_multi_thread();
         let runtime = runtime.thread_name("backup-io").worker_threads(1);
@@ -62,7 +78,36 @@ impl Store {
         Ok(Self {
             inner,
             secrets,
+            root,
+            contact,
             runtime,
+        })
+    }
+
+    /// Has a restore report its retries.
+    #[must_use]
+    pub fn with_notice(self, notice: Notice) -> Self {
+        self.contact.notice.get_or_init(|| notice);
+        self
+    }
+
+    fn list_bucket(&self, after: Option<&str>) -> Result<Vec<Listed>> {
+        self.run("list", "the archive", async {
+            let mut stream = match after {
+                Some(after) => self.inner.list_with_offset(None, &Path::from(after)),
+                None => self.inner.list(None),
+            };
+            let mut listing = Vec::new();
+            while listing.len() <= OBJECTS_MAX
+                && let Some(object) = stream.next().await.transpose()?
+            {
+                listing.push(Listed {
+                    name: object.location.to_string(),
+                    bytes: object.size,
+                    stored_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
+                });
+            }
+            Ok(listing)
         })
     }
 
@@ -134,28 +179,26 @@ fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> St
 
 impl Objects for Store {
     fn list(&self, after: Option<&str>) -> Result<Vec<Listed>> {
-        let listing = self.run("list", "the archive", async {
-            let mut stream = match after {
-                Some(after) => self.inner.list_with_offset(None, &Path::from(after)),
-                None => self.inner.list(None),
-            };
-            let mut listing = Vec::new();
-            while listing.len() <= OBJECTS_MAX
-                && let Some(object) = stream.next().await.transpose()?
-            {
-                listing.push(Listed {
-                    name: object.location.to_string(),
-                    bytes: object.size,
-                    stored_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
-                });
-            }
-            Ok(listing)
-        })?;
+        let listing = match &self.root {
+            Some(root) => directory::list(root, after, OBJECTS_MAX)?,
+            None => self.list_bucket(after)?,
+        };
         match listing.len() <= OBJECTS_MAX {
             true => Ok(listing),
             false => Err(ArchiveError::settings(format!(
                 "the archive has more than {OBJECTS_MAX} objects: give it a prefix of its own"
             ))),
+        }
+    }
+
+    fn is_directory(&self) -> bool {
+        self.root.is_some()
+    }
+
+    fn clock(&self) -> Option<u64> {
+        match &self.root {
+            Some(root) => directory::clock(root),
+            None => self.contact.clock(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::Access;
 use super::https::Connector;
+use super::transfer::Contact;
 use crate::location::{self, Bucket, is_word};
 use crate::{ArchiveError, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
@@ -11,6 +12,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const SECRETS: [&str; 4] = [
@@ -25,7 +27,7 @@ type Variables = BTreeMap<String, String>;
 /// The client, and the secrets that it was given.
 pub(super) fn open(
     bucket: &Bucket,
-    access: Access,
+    (access, contact): (Access, Arc<Contact>),
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<(Box<dyn ObjectStore>, Vec<String>)> {
     // A value that was read from a file often ends with a newline.
@@ -51,11 +53,17 @@ pub(super) fn open(
     let ca_file = bucket.ca_file.clone().or_else(|| get(&["AWS_CA_BUNDLE"]));
     // A web identity is exchanged at a public service, which the CA file may not cover.
     let skips_system_cas = (is_plain || ca_file.is_some()) && get(&["AWS_ROLE_ARN"]).is_none();
-    let options = ClientOptions::new().with_allow_http(is_plain);
+    // Requests time out on a lack of progress instead.
+    let options = ClientOptions::new().with_timeout_disabled();
+    let options = options.with_allow_http(is_plain);
     let options = options.with_no_system_certificates(skips_system_cas);
     let mut builder = AmazonS3Builder::new()
         .with_client_options(options)
-        .with_http_connector(Connector(trusted(ca_file)?));
+        .with_http_connector(Connector {
+            trusted: trusted(ca_file)?,
+            contact,
+            access,
+        });
     for (name, value) in &variables {
         if let Ok(key) = name.to_ascii_lowercase().parse::<Key>() {
             builder = builder.with_config(key, value);
@@ -132,15 +140,16 @@ fn trusted(ca_file: Option<String>) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 fn retries(access: Access) -> RetryConfig {
+    let (max_retries, seconds) = match access {
+        Access::Upload => (4, 60),
+        Access::Restore => (3_000, 300),
+    };
     RetryConfig {
         backoff: BackoffConfig {
             max_backoff: Duration::from_secs(2),
             ..BackoffConfig::default()
         },
-        max_retries: match access {
-            Access::Upload => 4,
-            Access::Restore => 10,
-        },
-        retry_timeout: Duration::from_secs(60),
+        max_retries,
+        retry_timeout: Duration::from_secs(seconds),
     }
 }

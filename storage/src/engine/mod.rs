@@ -342,6 +342,14 @@ pub fn open_with(
     Ok(engine)
 }
 
+/// Opens a new engine for temporary data. It has one file, which it keeps open, so `dir` may be removed at once.
+/// Only [`Engine::stats`] fails then.
+pub fn open_scratch(dir: &Path, cache_bytes: u64) -> Result<Arc<dyn Engine>, EngineError> {
+    let kind = EngineKind::Store;
+    let options = EngineOptions { kind, cache_bytes };
+    Ok(Arc::new(store::Store::open_quietly(dir, &options, false)?))
+}
+
 /// Opens the engine that has to be in `dir`; if it is not, it is to be rebuilt.
 pub fn open_existing(dir: &Path, options: &EngineOptions) -> Result<Arc<dyn Engine>, EngineError> {
     check_existing(dir, options.kind)?;

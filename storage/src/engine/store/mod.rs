@@ -111,14 +111,23 @@ fn wait_to_read<T>(read: impl Future<Output = T>) -> Result<T, EngineError> {
 impl Store {
     /// Opens the partition in `dir`; `exists` says that there has to be one.
     pub fn open(dir: &Path, options: &EngineOptions, exists: bool) -> Result<Self, EngineError> {
-        let open = |path: &Path| FileBlockDevice::open_at_most(path, 0, DeviceKind::Buffered);
-        let engine = Self::open_on(dir, options, exists, open)?;
+        let engine = Self::open_quietly(dir, options, exists)?;
         let path = dir.display();
         tracing::info!(%path, "opened the storage engine");
         if engine.partition.recovery().fell_back {
             tracing::warn!(%path, "one of the two storage roots is torn or damaged; recovering from the other");
         }
         Ok(engine)
+    }
+
+    /// As [`open`](Self::open), without a log line.
+    pub(super) fn open_quietly(
+        dir: &Path,
+        options: &EngineOptions,
+        exists: bool,
+    ) -> Result<Self, EngineError> {
+        let open = |path: &Path| FileBlockDevice::open_at_most(path, 0, DeviceKind::Buffered);
+        Self::open_on(dir, options, exists, open)
     }
 
     /// Opens the partition in `dir` without a change to its file.

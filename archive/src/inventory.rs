@@ -1,0 +1,230 @@
+//! A [`Catalog`] with the notes and the store's times: which objects can be trusted, and how they are encrypted.
+
+use crate::names::Named;
+use crate::notes::{Note, Remark, Sum};
+use crate::plan::{Plan, Policy};
+use crate::{ArchiveError, Kind, Result, Window, time};
+use crate::{Base, Catalog, Listed, LogObject, Shape};
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
+/// An object cannot be dated later than it was stored. This much is put down to the skew of two clocks.
+const AHEAD_MS_MAX: u64 = 10_000;
+
+/// All that a listing says.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Inventory {
+    /// The claims, base snapshots and log objects.
+    pub catalog: Catalog,
+    /// Ascending.
+    notes: Vec<Note>,
+    /// The log objects that are dated later than they were stored, with the latest plausible time.
+    ahead: BTreeMap<String, u64>,
+}
+
+impl From<Catalog> for Inventory {
+    fn from(catalog: Catalog) -> Self {
+        Self {
+            catalog,
+            ..Self::default()
+        }
+    }
+}
+
+impl Inventory {
+    /// Sorts a listing.
+    pub fn new(listing: Vec<Listed>) -> Self {
+        let mut notes: Vec<Note> = listing
+            .iter()
+            .filter_map(|it| Note::parse(&it.name))
+            .collect();
+        notes.sort();
+        let ahead = |listed: &Listed| {
+            let Named::Log(object) = Named::parse(&listed.name, listed.bytes)? else {
+                return None;
+            };
+            let latest_ms = listed.stored_ms.saturating_add(AHEAD_MS_MAX);
+            // Some archivers reset the times of files to 1970.
+            let is_ahead = listed.stored_ms > AHEAD_MS_MAX && object.tip.point.time_ms > latest_ms;
+            is_ahead.then(|| (listed.name.clone(), latest_ms))
+        };
+        Self {
+            notes,
+            ahead: listing.iter().filter_map(ahead).collect(),
+            catalog: Catalog::new(listing),
+        }
+    }
+
+    /// The notes of a timeline, oldest first.
+    pub fn notes(&self, timeline: u32) -> impl DoubleEndedIterator<Item = Note> + '_ {
+        let notes = self.notes.iter().copied();
+        notes.filter(move |note| note.timeline == timeline)
+    }
+
+    /// The newest note on the recipients of a timeline.
+    pub fn keys(&self, timeline: u32) -> Option<Note> {
+        let is_keys = |note: &Note| matches!(note.remark, Remark::Keys { .. });
+        self.notes(timeline).rfind(is_keys)
+    }
+
+    /// Whether the newest data in the archive is encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        let mut timelines = self.catalog.timelines.iter().rev();
+        let found = timelines.find_map(|(&number, timeline)| {
+            let base = timeline.bases.last();
+            let noted = self.keys(number).map(|note| {
+                let has_ended = matches!(note.remark, Remark::Keys { fingerprint: 0, .. });
+                let is_later = |it: &Base| it.is_encrypted && it.point.time_ms > note.time_ms;
+                !has_ended || base.is_some_and(is_later)
+            });
+            noted.or(base.map(|base| base.is_encrypted))
+        });
+        found.unwrap_or(false)
+    }
+
+    /// What was uploaded as this base snapshot. Release 2ff4538 did not record it.
+    pub fn sum(&self, base: &Base) -> Option<Sum> {
+        self.notes(base.timeline)
+            .find_map(|note| match note.remark {
+                Remark::Sum { sum, .. } if is_about(&note, base) => Some(sum),
+                _ => None,
+            })
+    }
+
+    /// The latest time that a mark in this object can have, if its name has a later one.
+    pub(crate) fn plausible_until(&self, name: &str) -> Option<u64> {
+        self.ahead.get(name).copied()
+    }
+
+    /// Fails if an earlier timeline has this time too, and nothing shows that its clock was the wrong one.
+    pub(crate) fn check_overlap(&self, number: u32, time_ms: u64) -> Result<()> {
+        let own = self.catalog.timeline(number).windows();
+        let Some((first, last)) = own.first().zip(own.last()) else {
+            return Ok(());
+        };
+        let is_ahead = |timeline| {
+            let logs = &self.catalog.timeline(timeline).logs;
+            let covering = logs.iter().find(|it| it.tip.point.time_ms >= time_ms);
+            covering.is_some_and(|it| self.ahead.contains_key(&it.name()))
+        };
+        let overlaps = |it: &Window| {
+            it.timeline < number
+                && (it.start.time_ms..=it.end.time_ms).contains(&time_ms)
+                && (first.start.time_ms + AHEAD_MS_MAX..=last.end.time_ms).contains(&it.end.time_ms)
+                && !is_ahead(it.timeline)
+        };
+        let Some(other) = self.catalog.windows().into_iter().rfind(overlaps) else {
+            return Ok(());
+        };
+        let text = format!(
+            "{} is in timelines {} and {number}, because the clock of one was wrong: choose one with --timeline. \
+             `rusdutl backup list` shows their times",
+            time::show(time_ms),
+            other.timeline
+        );
+        Err(ArchiveError::new(Kind::Target, text))
+    }
+
+    /// Whether a note tells of a base snapshot, which may be lost.
+    pub(crate) fn has_had_base(&self) -> bool {
+        (self.notes.iter()).any(|it| !matches!(it.remark, Remark::Keys { .. }))
+    }
+
+    fn is_damaged(&self, base: &Base) -> bool {
+        let is_damage =
+            |note: Note| matches!(note.remark, Remark::Damage { .. }) && is_about(&note, base);
+        self.notes(base.timeline).any(is_damage)
+            || self.sum(base).is_some_and(|sum| sum.bytes != base.bytes)
+    }
+
+    fn without_damaged_bases(&self) -> Catalog {
+        let mut catalog = self.catalog.clone();
+        for timeline in catalog.timelines.values_mut() {
+            timeline.bases.retain(|base| !self.is_damaged(base));
+        }
+        catalog
+    }
+
+    /// The catalog without the objects that are known to be damaged, and without the bases that need them.
+    pub fn trusted(&self) -> Catalog {
+        let mut catalog = self.without_damaged_bases();
+        for (&number, timeline) in &mut catalog.timelines {
+            let damaged = self.notes(number).filter_map(|note| match note.remark {
+                Remark::Damage { index } => Some(index),
+                _ => None,
+            });
+            // A restore does not fall back to an earlier base by itself.
+            let newest = self.catalog.timeline(number).bases.last();
+            if newest.is_some_and(|base| self.is_damaged(base)) {
+                timeline.bases.clear();
+            }
+            let through = damaged.max().unwrap_or(0);
+            timeline.bases.retain(|base| base.point.index >= through);
+            timeline
+                .logs
+                .retain(|it| it.bytes > 0 || it.shape == Shape::Idle);
+        }
+        catalog
+    }
+
+    /// As [`Policy::plan`], which then also deletes obsolete notes. Nothing expires by a time after `trusted_ms`.
+    pub fn plan(&self, policy: &Policy, now_ms: u64, trusted_ms: u64) -> Plan {
+        let mut catalog = self.without_damaged_bases();
+        catalog.stored_ms = catalog.stored_ms.min(trusted_ms);
+        let mut plan = policy.plan(&catalog, now_ms);
+        let newest = catalog.timelines.keys().next_back().copied();
+        // A pack would hide that its parts were dated ahead.
+        let hides =
+            |it: &LogObject| Some(it.timeline) != newest && self.ahead.contains_key(&it.name());
+        plan.merges.retain(|parts| !parts.iter().any(hides));
+        let cutoff_ms = policy.cutoff_ms(&catalog, now_ms);
+        for (&number, timeline) in &self.catalog.timelines {
+            let replaces = |it: &Base, base: &Base| {
+                it.point > base.point && Some(it.point.time_ms) <= cutoff_ms
+            };
+            let is_replaced = |base| {
+                catalog
+                    .timeline(number)
+                    .bases
+                    .iter()
+                    .any(|it| replaces(it, base))
+            };
+            let has_expired = catalog.timeline(number).bases.is_empty()
+                && plan.claims.contains(&crate::names::claim_name(number));
+            let damaged = timeline.bases.iter().filter(|it| self.is_damaged(it));
+            let expired = damaged.filter(|base| has_expired || is_replaced(base));
+            plan.bases.extend(expired.map(Base::name));
+        }
+        let obsolete = self.notes.iter().filter(|note| self.is_obsolete(note));
+        plan.logs.extend(obsolete.map(Note::name));
+        plan
+    }
+
+    fn is_obsolete(&self, note: &Note) -> bool {
+        let newest = self.catalog.timelines.keys().next_back();
+        let Some(timeline) = self.catalog.timelines.get(&note.timeline) else {
+            return Some(&note.timeline) < newest;
+        };
+        let is_later =
+            |it: Note| it > *note && discriminant(&it.remark) == discriminant(&note.remark);
+        match note.remark {
+            // A listing may have the note and not yet its base.
+            Remark::Sum { index, .. } | Remark::Damage { index } => {
+                let first = timeline
+                    .bases
+                    .first()
+                    .map(|it| (it.point.index, it.point.time_ms));
+                first.is_some_and(|first| first > (index, note.time_ms))
+            }
+            _ => self.notes(note.timeline).any(is_later),
+        }
+    }
+}
+
+fn is_about(note: &Note, base: &Base) -> bool {
+    let (Remark::Sum { index, .. } | Remark::Damage { index }) = note.remark else {
+        return false;
+    };
+    (index, note.time_ms) == (base.point.index, base.point.time_ms)
+}
