@@ -8,8 +8,12 @@ use crate::tree::{Name, Source, Violation, names};
 /// A file, or a folder with everything below it.
 const CORES: &[&str] = &[
     "actors/backup/src/core/",
+    "actors/backup/src/brief.rs",
     "actors/backup/src/job.rs",
+    "actors/backup/src/lineage.rs",
     "archive/src/catalog.rs",
+    "archive/src/dating.rs",
+    "archive/src/inventory.rs",
     "archive/src/names.rs",
     "archive/src/plan.rs",
     "doctor/src/checks/",
@@ -92,7 +96,7 @@ const SHELLS: &[&str] = &[
     "actors/backup/src/lib.rs",
     "actors/backup/src/metrics.rs",
     "actors/backup/src/start.rs",
-    "actors/backup/src/worker.rs",
+    "actors/backup/src/worker/",
     "actors/raft/src/actor.rs",
     "actors/raft/src/deferring.rs",
     "actors/raft/src/inbox.rs",

@@ -1,13 +1,17 @@
 //! The shell: samples the member at each tick, and passes jobs and outcomes between the core and the workers.
 
+use crate::brief::{Brief, Facts};
 use crate::core::{Core, Effect};
-use crate::job::{Job, Outcome};
+use crate::job::{Job, Outcome, Proof, Proved};
 use crate::metrics::Report;
 use crate::worker::Member;
 use actix::{Actor, ActorContext, Context};
+use rusd_messages::backup::BackUp;
 use rusd_messages::{Reply, Stop, Tick, receive};
 use std::sync::Arc;
 
+/// A sample that took longer than this is taken again, because the delay would look like a step of the wall clock.
+const SAMPLE_MS_MAX: u64 = 100;
 /// How long a stopping member waits for its last upload.
 const STOP_TIMEOUT_MS: u64 = 3_000;
 
@@ -15,11 +19,18 @@ pub(crate) struct Backup {
     pub core: Core,
     pub member: Arc<dyn Member + Send + Sync>,
     /// The queues of the worker threads. The core has at most one job in each. Dropping them ends the threads.
-    pub quick: flume::Sender<Job>,
-    pub slow: flume::Sender<Job>,
+    pub quick: flume::Sender<(Job, Brief)>,
+    pub slow: flume::Sender<(Job, Brief)>,
+    pub proofs: flume::Sender<Proof>,
     pub report: Report,
     /// The reply to `Stop`, and its deadline.
     pub stopping: Option<(Reply<()>, u64)>,
+}
+
+/// What a worker thread has done.
+pub(crate) enum Done {
+    Job(Box<(Outcome, Facts)>),
+    Proof(rusd_archive::Result<Proved>),
 }
 
 impl Actor for Backup {
@@ -28,12 +39,22 @@ impl Actor for Backup {
 
 impl Backup {
     fn tick(&mut self) {
-        let sample = self.member.sample();
-        self.core.tick(self.member.now_ms(), sample);
-        self.report.publish(self.core.status(), sample.mark.time_ms);
+        for _ in 0..3 {
+            let (before_ms, sample) = (self.member.now_ms(), self.member.sample());
+            let now_ms = self.member.now_ms();
+            if now_ms <= before_ms + SAMPLE_MS_MAX {
+                return self
+                    .core
+                    .tick_with(now_ms, sample, self.member.surroundings());
+            }
+        }
     }
 
     fn perform(&mut self, context: &mut Context<Self>) {
+        self.report.publish(self.core.status(), self.core.health());
+        if let Some(proof) = self.core.proof() {
+            let _ended = self.proofs.try_send(proof);
+        }
         for effect in self.core.effects() {
             match effect {
                 Effect::Hold(index) => self.member.hold(index),
@@ -44,7 +65,7 @@ impl Backup {
                         &self.quick
                     };
                     // A worker ends early only by a panic, which ends the process.
-                    let _ended = queue.try_send(job);
+                    let _ended = queue.try_send((job, self.core.brief()));
                 }
             }
         }
@@ -63,9 +84,17 @@ receive! { Backup:
         actor.tick();
         actor.perform(context);
     };
-    Outcome => |actor, outcome, context| {
+    Done => |actor, done, context| {
         actor.tick();
-        actor.core.done(outcome);
+        match done {
+            Done::Job(done) => actor.core.report(done.0, done.1),
+            Done::Proof(result) => actor.core.proved(result),
+        }
+        actor.perform(context);
+    };
+    BackUp => |actor, asked, context| {
+        actor.tick();
+        asked.reply.send(actor.core.order(asked.order));
         actor.perform(context);
     };
     Stop => |actor, stop, context| {

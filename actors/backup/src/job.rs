@@ -1,5 +1,6 @@
 //! What the core asks of the workers, and what they report.
 
+use crate::core::Belief;
 use rusd_archive::plan::Plan;
 use rusd_archive::segment::Mark;
 use rusd_archive::{ArchiveError, Base, Catalog, Claim, LogObject, Result, Tip};
@@ -130,4 +131,35 @@ pub struct Maintained {
     pub damaged_through: u64,
     /// The first error. The other steps were still tried.
     pub error: Option<ArchiveError>,
+}
+
+/// The task of proving that the newest point is restorable.
+#[derive(Clone, Copy, Debug)]
+pub struct Proof {
+    pub(crate) timeline: u32,
+    /// Identifies the attempt among the members.
+    pub(crate) attempt_ms: u64,
+    pub(crate) belief: Belief,
+    /// False if the member cannot decrypt the archive.
+    pub(crate) replays: bool,
+    /// The time between uploads.
+    pub(crate) interval_ms: u64,
+}
+
+/// The result of a [`Proof`] that has not failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Proved {
+    /// Another member has begun it.
+    ByAnother,
+    /// A restore matches the member.
+    Replayed {
+        /// How long it took.
+        took_ms: u64,
+    },
+    /// All objects match their checksums.
+    Checksums {
+        /// Why there was no restore.
+        reason: String,
+    },
 }

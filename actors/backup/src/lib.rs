@@ -1,12 +1,12 @@
 //! The backup actor: keeps an archive up to date with the Raft log.
 //!
 //! ```text
-//!   Tick: a sample of the member --> +--------+ --Job--> backup-log:  surveys, claims, segments
-//!                                    | Backup |
-//!                        Outcome --> +--------+ --Job--> backup-base: base snapshots, merging, retention
+//!   Tick: a sample of the member --> +--------+ --Job----> backup-log:   surveys, claims, segments
+//!       BackUp: an operator asks --> | Backup | --Job----> backup-base:  base snapshots, merging, retention
+//!                        Outcome --> +--------+ --Proof--> backup-proof: restores and compares
 //! ```
 //!
-//! Nothing on the write path knows of it. It samples the published state, and its two threads read committed entries
+//! Nothing on the write path knows of it. It samples the published state, and its threads read committed entries
 //! back from the Raft log, which retains them within a bound.
 //!
 //! `core` decides. `worker` performs a job on the member and the store. `actor` and `start` are the shell.
@@ -15,13 +15,17 @@
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
+mod brief;
 mod core;
 mod job;
+mod lineage;
 mod metrics;
 mod start;
 mod worker;
 
-pub use self::core::{Config, Core, Effect, Sample, Status};
-pub use job::{Head, Job, Maintained, Outcome, Uploaded, Verdict};
-pub use start::{Ports, Settings, start};
+pub use self::core::{Config, Core, Effect, Health, Options, Sample, Status, Surroundings};
+pub use brief::{Brief, Facts, Reading};
+pub use job::{Head, Job, Maintained, Outcome, Proof, Proved, Uploaded, Verdict};
+pub use lineage::Lineage;
+pub use start::{Ports, Settings, start, start_with};
 pub use worker::{Member, Worker};

@@ -1,6 +1,6 @@
 //! The metrics of the backup. They exist only on a member with `--backup-url`.
 
-use crate::core::Status;
+use crate::core::{Health, Options, Status};
 use prometheus::{Gauge, IntCounter, IntGauge, IntGaugeVec};
 use rusd_archive::Kind;
 use rusd_messages::metrics::{counter, float_gauge, gauge, gauges};
@@ -27,6 +27,58 @@ struct Metrics {
     bases: IntCounter,
     claims: IntCounter,
 }
+
+/// The metrics of the member's [`Health`] and [`Options`].
+struct Trust {
+    clock_wrong: IntGauge,
+    encrypted: IntGauge,
+    recipients: IntGauge,
+    verify_interval: Gauge,
+    proof_time: Gauge,
+    proof_duration: Gauge,
+    check_time: Gauge,
+    unproven: Gauge,
+    proof_failed: IntGauge,
+}
+
+static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
+    clock_wrong: gauge(
+        "rusd_backup_clock_in_doubt",
+        "1 while the wall clock has just stepped, or disagrees with the store or the other members.",
+    ),
+    encrypted: gauge(
+        "rusd_backup_encrypted",
+        "1 if the newest data in the archive is encrypted.",
+    ),
+    recipients: gauge(
+        "rusd_backup_recipients_fingerprint",
+        "A checksum of --backup-recipient; 0 without recipients.",
+    ),
+    verify_interval: float_gauge(
+        "rusd_backup_verify_interval_seconds",
+        "The value of --backup-verify-interval.",
+    ),
+    proof_time: float_gauge(
+        "rusd_backup_proof_timestamp_seconds",
+        "When a restore of the newest timeline last matched the live cluster; 0 if none has.",
+    ),
+    proof_duration: float_gauge(
+        "rusd_backup_proof_duration_seconds",
+        "How long that restore took.",
+    ),
+    check_time: float_gauge(
+        "rusd_backup_checksums_timestamp_seconds",
+        "When a proof could only verify the checksums of the newest point's objects; 0 if that never happened.",
+    ),
+    unproven: float_gauge(
+        "rusd_backup_unproven_seconds",
+        "Time since a proof of either kind succeeded, or since the start of the newest timeline.",
+    ),
+    proof_failed: gauge(
+        "rusd_backup_proof_failed",
+        "1 if a proof on this member has failed since the last one that succeeded.",
+    ),
+});
 
 static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     age: float_gauge(
@@ -70,24 +122,31 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
 
 /// Publishes the core's status.
 pub(crate) struct Report {
-    started_ms: u64,
     published: Status,
 }
 
 impl Report {
-    pub fn new(interval_ms: u64, now_ms: u64) -> Self {
+    pub fn new(interval_ms: u64, options: Options) -> Self {
         METRICS.interval.set(seconds(interval_ms));
+        TRUST.recipients.set(options.recipients.into());
+        (TRUST.verify_interval).set(seconds(options.verify_interval_ms.unwrap_or(0)));
         set_failure(None);
         Self {
-            started_ms: now_ms,
             published: Status::default(),
         }
     }
 
-    pub fn publish(&mut self, status: Status, now_ms: u64) {
+    pub fn publish(&mut self, status: Status, health: Health) {
         let (metrics, before) = (&*METRICS, std::mem::replace(&mut self.published, status));
-        let age_ms = now_ms.saturating_sub(status.newest_ms.unwrap_or(self.started_ms));
-        metrics.age.set(seconds(age_ms));
+        let (trust, (proof_ms, took_ms)) = (&*TRUST, health.proof.unwrap_or_default());
+        trust.clock_wrong.set(health.is_clock_wrong.into());
+        trust.encrypted.set(health.is_encrypted.into());
+        trust.proof_time.set(seconds(proof_ms));
+        trust.proof_duration.set(seconds(took_ms));
+        trust.check_time.set(seconds(health.check_ms.unwrap_or(0)));
+        trust.unproven.set(seconds(health.unproven_ms));
+        trust.proof_failed.set(health.has_proof_failed.into());
+        metrics.age.set(seconds(health.age_ms));
         metrics.newest.set(seconds(status.newest_ms.unwrap_or(0)));
         metrics.is_uploader.set(status.is_uploading.into());
         metrics.timeline.set(status.timeline.into());

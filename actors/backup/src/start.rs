@@ -1,15 +1,18 @@
-//! Starts the actor and its two worker threads.
+//! Starts the actor and its worker threads.
 #![allow(clippy::disallowed_methods)]
 
-use crate::actor::Backup;
-use crate::core::{Config, Core};
-use crate::job::{Job, Outcome};
+use crate::actor::{Backup, Done};
+use crate::brief::{Brief, Facts};
+use crate::core::{Config, Core, Options};
+use crate::job::{Job, Outcome, Proof};
 use crate::metrics::Report;
 use crate::worker::{Member, Worker};
 use actix::{Actor, ArbiterHandle};
-use rusd_archive::{Access, ArchiveError, Location, Objects, Recipients, Store};
+use rusd_archive::{Access, ArchiveError, Identities, Location, Recipients, Store};
+use rusd_messages::backup::BackUp;
 use rusd_messages::{Port, Stop, Tick};
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// What the actor is started with.
@@ -39,7 +42,8 @@ struct Shared {
     member: Arc<dyn Member + Send + Sync>,
     /// Opened by the first job that can: a directory or a CA file may appear later.
     store: Mutex<Option<Arc<Store>>>,
-    done: Port<Outcome>,
+    done: Port<Done>,
+    identity: Option<PathBuf>,
 }
 
 /// Starts the actor on an arbiter, which it may share. Call it before Raft can truncate its log.
@@ -48,15 +52,29 @@ pub fn start(
     settings: Settings,
     member: Arc<dyn Member + Send + Sync>,
 ) -> io::Result<Ports> {
+    start_with(arbiter, settings, (Options::default(), None), member).map(|(ports, _)| ports)
+}
+
+/// As [`start`], with all options and the file of the private key. Also returns the port for an operator's orders.
+pub fn start_with(
+    arbiter: &ArbiterHandle,
+    settings: Settings,
+    (mut options, identity): (Options, Option<PathBuf>),
+    member: Arc<dyn Member + Send + Sync>,
+) -> io::Result<(Ports, Port<BackUp>)> {
+    options.recipients = settings.recipients.fingerprint();
+    options.has_identity = identity.is_some();
     let sample = member.sample();
     member.hold(sample.log_begins_after);
     let ((quick, quick_jobs), (slow, slow_jobs)) = (flume::bounded(1), flume::bounded(1));
+    let (proofs, proof_jobs) = flume::bounded(1);
     let actor = Backup {
-        core: Core::new(settings.config, sample.log_begins_after),
+        core: Core::with_options(settings.config, options, sample.log_begins_after),
         member: member.clone(),
         quick,
         slow,
-        report: Report::new(settings.config.policy.interval_ms, sample.mark.time_ms),
+        proofs,
+        report: Report::new(settings.config.policy.interval_ms, options),
         stopping: None,
     };
     let address = Backup::start_in_arbiter(arbiter, move |_| actor);
@@ -65,19 +83,25 @@ pub fn start(
         settings,
         member,
         store: Mutex::default(),
-        done: Port::new("backup_done", 2, &address),
+        done: Port::new("backup_done", 3, &address),
+        identity,
     });
     let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
-    let for_quick = shared.clone();
+    let (for_quick, for_proofs) = (shared.clone(), shared.clone());
     thread("backup-log").spawn(move || for_quick.work(&quick_jobs))?;
     thread("backup-base").spawn(move || {
         lower_priority();
         shared.work(&slow_jobs);
     })?;
-    Ok(Ports {
+    thread("backup-proof").spawn(move || {
+        lower_priority();
+        for_proofs.prove(&proof_jobs);
+    })?;
+    let ports = Ports {
         tick: Port::new("backup_tick", 1, &address),
         stop: Port::new("backup_stop", 1, &address),
-    })
+    };
+    Ok((ports, Port::new("backup_order", 16, &address)))
 }
 
 impl Shared {
@@ -90,25 +114,38 @@ impl Shared {
         Ok(store.insert(opened).clone())
     }
 
-    fn work(&self, jobs: &flume::Receiver<Job>) {
-        for job in jobs {
-            let outcome = match self.store() {
-                Ok(store) => self.perform(job, &*store, &|| jobs.is_disconnected()),
-                // Until a survey has succeeded, every job is a survey.
-                Err(error) => Outcome::Surveyed(Err(error)),
-            };
-            let _stopped = self.done.deliver(outcome);
+    fn work(&self, jobs: &flume::Receiver<(Job, Brief)>) {
+        for (job, brief) in jobs {
+            let done = self.with_worker(&|| jobs.is_disconnected(), |it| {
+                it.perform_with(job, &brief)
+            });
+            // Until a survey has succeeded, every job is a survey.
+            let done =
+                done.unwrap_or_else(|error| (Outcome::Surveyed(Err(error)), Facts::default()));
+            let _stopped = self.done.deliver(Done::Job(Box::new(done)));
         }
     }
 
-    fn perform(&self, job: Job, objects: &dyn Objects, is_canceled: &dyn Fn() -> bool) -> Outcome {
-        let worker = Worker {
+    fn prove(&self, proofs: &flume::Receiver<Proof>) {
+        for proof in proofs {
+            let keys = Identities::read(self.identity.as_deref());
+            let result =
+                self.with_worker(&|| proofs.is_disconnected(), |it| it.prove(&proof, keys));
+            let _stopped = self.done.deliver(Done::Proof(result.flatten()));
+        }
+    }
+
+    fn with_worker<T>(
+        &self,
+        is_canceled: &dyn Fn() -> bool,
+        work: impl FnOnce(&Worker<'_>) -> T,
+    ) -> Result<T, ArchiveError> {
+        Ok(work(&Worker {
             id: self.settings.config.member,
             member: &*self.member,
-            objects,
+            objects: &*self.store()?,
             recipients: &self.settings.recipients,
             is_canceled,
-        };
-        worker.perform(job)
+        }))
     }
 }

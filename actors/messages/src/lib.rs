@@ -6,7 +6,8 @@
 //! ```text
 //!   transport/   port, deferred, reply, receive, probe: how a message travels
 //!   cells/       what is published instead of asked for, and who writes it
-//!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers: messages to each; common: to several
+//!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers, backup: messages to each
+//!   common       messages to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
 //!   memory       the memory limit, by which bounds shrink
 //!   clock, metrics, seldom, fatal: the time, the counters, lines for the log that could be too many, and the end of a
@@ -16,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod auth;
+pub mod backup;
 pub mod cells;
 pub mod clock;
 mod common;

@@ -1,6 +1,6 @@
 //! Tracks what fails now, and logs each failure at a bounded rate.
 
-use rusd_archive::{Kind, Result};
+use rusd_archive::{ArchiveError, Kind, Result};
 use std::collections::BTreeMap;
 use tracing::{info, warn};
 
@@ -11,14 +11,23 @@ const REPEAT_MS: u64 = 60_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     Ownership,
+    Encryption,
     Survey,
     Upload,
+    /// The store acknowledges objects, and does not keep them.
+    Keeping,
     Maintenance,
 }
 
-/// For each failing activity, the kind of its error and when that was last logged.
+struct Failure {
+    error: ArchiveError,
+    noted_ms: u64,
+    logged_ms: u64,
+}
+
+/// The last error of each failing activity.
 #[derive(Default)]
-pub(super) struct Failures(BTreeMap<Activity, (Kind, u64)>);
+pub(super) struct Failures(BTreeMap<Activity, Failure>);
 
 impl Failures {
     /// Records a result, and returns its value.
@@ -32,12 +41,22 @@ impl Failures {
             }
             Err(error) => error,
         };
-        let is_recent =
-            |(kind, logged_ms): &(Kind, u64)| *kind == error.kind && now_ms < logged_ms + REPEAT_MS;
-        if !self.0.get(&activity).is_some_and(is_recent) {
+        let same = self
+            .0
+            .get(&activity)
+            .filter(|it| it.error.kind == error.kind);
+        let recent_ms = same
+            .map(|it| it.logged_ms)
+            .filter(|it| now_ms < it + REPEAT_MS);
+        if recent_ms.is_none() {
             warn!(%error, reason = error.kind.label(), "continuous backup failed");
-            self.0.insert(activity, (error.kind, now_ms));
         }
+        let failure = Failure {
+            error,
+            noted_ms: now_ms,
+            logged_ms: recent_ms.unwrap_or(now_ms),
+        };
+        self.0.insert(activity, failure);
         None
     }
 
@@ -50,6 +69,12 @@ impl Failures {
     }
 
     pub fn current(&self) -> Option<Kind> {
-        self.0.values().next().map(|(kind, _)| *kind)
+        self.0.values().next().map(|it| it.error.kind)
+    }
+
+    /// The most serious error that has occurred after this time.
+    pub fn since(&self, since_ms: u64) -> Option<&ArchiveError> {
+        let failure = self.0.values().find(|it| it.noted_ms > since_ms);
+        failure.map(|it| &it.error)
     }
 }

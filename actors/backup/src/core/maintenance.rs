@@ -1,29 +1,70 @@
-//! Base snapshots, merging and retention. Only the uploader does them.
+//! Base snapshots, reading back, merging and retention. Only an uploader does them.
 
 use super::{Activity, Core, Role, SURVEY_INTERVALS};
+use crate::brief::Facts;
 use crate::job::{Job, Maintained};
 use rusd_archive::plan::MERGE_INTERVALS;
-use rusd_archive::{Catalog, Result};
+use rusd_archive::{Catalog, Inventory, Piece, Result};
 use tracing::info;
 
 /// The longest pause between two runs.
 const PAUSE_MS_MAX: u64 = 600_000;
+/// A run reads back at most so many objects, and on average so many bytes.
+const PIECES_MAX: usize = 8;
+const CREDIT_BYTES: u64 = 512 << 10;
+/// Larger objects are read back only after their upload, and by a proof.
+const CREDIT_BYTES_MAX: u64 = 32 << 20;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
     pub due_ms: u64,
     is_running: bool,
+    /// When the running `Maintain` began.
+    begun_ms: u64,
     /// Runs in a row that have failed.
     failures: u32,
     /// A timeline, and the index through which its log has a damaged object.
     damaged: (u32, u64),
+    /// What the running `Maintain` reads back.
+    pub pieces: Vec<Piece>,
+    /// The index through which this round has read back, and that at which it ends.
+    round: (u64, u64),
+    credit_bytes: u64,
+}
+
+impl Maintenance {
+    /// Chooses the next objects of the newest point's chain, which are in log order.
+    fn choose(&mut self, mut pieces: Vec<Piece>) {
+        self.credit_bytes = (self.credit_bytes + CREDIT_BYTES).min(CREDIT_BYTES_MAX);
+        pieces.retain(|it| it.bytes() <= CREDIT_BYTES_MAX);
+        let (read, end) = self.round;
+        if !pieces
+            .iter()
+            .any(|it| (read + 1..=end).contains(&it.index()))
+        {
+            self.round = (0, pieces.last().map_or(0, Piece::index));
+        }
+        pieces.retain(|it| it.index() > self.round.0);
+        self.pieces.clear();
+        for piece in pieces.into_iter().take(PIECES_MAX) {
+            let Some(left) = self.credit_bytes.checked_sub(piece.bytes()) else {
+                return;
+            };
+            (self.credit_bytes, self.round.0) = (left, piece.index());
+            self.pieces.push(piece);
+        }
+    }
 }
 
 impl Core {
+    fn may_maintain(&self) -> bool {
+        self.role == Role::Uploading && !self.is_stopping && self.announcement().is_none()
+    }
+
     pub(super) fn maintain(&mut self) {
         // A base snapshot reads the whole store, which is wasted while the archive is unreachable.
         let is_reachable = !self.failures.has(Activity::Survey);
-        let may_start = self.role == Role::Uploading && is_reachable && !self.is_stopping;
+        let may_start = self.may_maintain() && is_reachable && !self.marks.is_behind();
         if may_start && !self.maintenance.is_running && self.now_ms >= self.maintenance.due_ms {
             self.maintenance.is_running = true;
             self.maintenance.due_ms =
@@ -32,38 +73,69 @@ impl Core {
         }
     }
 
-    pub(super) fn take_catalog(&mut self, catalog: Result<Catalog>) {
-        let catalog = match catalog {
-            Ok(catalog) => catalog,
+    /// Brings the next run forward if a base snapshot is missing, unless runs fail.
+    pub(super) fn maintain_soon_if_needed(&mut self) {
+        let is_needed = self.head.is_some_and(|it| !it.is_restorable) || self.is_base_requested();
+        if is_needed && self.maintenance.failures == 0 {
+            let soon_ms = self.now_ms + self.paces_ms(1);
+            self.maintenance.due_ms = self.maintenance.due_ms.min(soon_ms);
+        }
+    }
+
+    pub(super) fn take_catalog(&mut self, catalog: Result<Catalog>, facts: Facts) {
+        let has_notes = facts.inventory.is_some();
+        let mut inventory = match catalog {
+            Ok(catalog) => facts.inventory.unwrap_or_else(|| Inventory::from(catalog)),
             Err(error) => return self.end_maintenance(Err(error)),
         };
-        let newest = catalog.timelines.keys().next_back().copied();
-        let claim = self.head.and_then(|head| head.claim);
-        let may_write = self.role == Role::Uploading && !self.is_stopping;
-        let Some(claim) = claim.filter(|claim| may_write && Some(claim.timeline) == newest) else {
+        // Points also expire while the store is too full for a new object.
+        let store_ms =
+            (self.clock.store).map(|it| self.now_ms.saturating_add_signed(it.offset_ms()));
+        inventory.catalog.stored_ms = inventory.catalog.stored_ms.max(store_ms.unwrap_or(0));
+        let newest = inventory.catalog.timelines.keys().next_back().copied();
+        let head = (self.head).filter(|head| self.may_maintain() && Some(head.timeline) == newest);
+        let Some((head, claim)) = head.and_then(|head| Some((head, head.claim?))) else {
             self.maintenance.is_running = false;
             return;
         };
-        let (policy, now_ms) = (self.config.policy, self.sample.mark.time_ms);
-        let timeline = catalog.timeline(claim.timeline);
-        let base_index = timeline.bases.last().map_or(0, |base| base.point.index);
-        let is_due = policy.is_base_due(timeline, now_ms)
-            || self.maintenance.damaged > (claim.timeline, base_index);
-        if let Some(head) = &mut self.head {
-            head.is_restorable = timeline.is_restorable();
+        let (policy, time_ms, trusted) = (self.config.policy, self.time_ms(), inventory.trusted());
+        let timeline = trusted.timeline(claim.timeline);
+        let base = timeline.bases.last();
+        let rekeying = self.rekeying(timeline);
+        let is_due = policy.is_base_due(timeline, time_ms)
+            || self.maintenance.damaged > (claim.timeline, base.map_or(0, |it| it.point.index))
+            || has_notes && base.is_some_and(|it| inventory.sum(it).is_none())
+            || rekeying.is_some_and(|(due_ms, _)| due_ms <= self.now_ms)
+            || self.is_base_requested();
+        if let Some((due_ms, _)) = rekeying.filter(|_| !is_due) {
+            self.maintenance.due_ms = self.maintenance.due_ms.min(due_ms);
         }
+        if head.is_restorable != timeline.is_restorable() {
+            self.survey_all();
+        }
+        // A new base snapshot gets a name of its own, also if the member has applied nothing since the last one.
+        let bases = inventory.catalog.timeline(claim.timeline).bases.iter();
+        let times = bases.map(|it| it.point.time_ms + 1);
+        let times = times.chain(rekeying.map(|(_, time_ms)| time_ms));
+        let retention_ms = policy.retention_ms.unwrap_or(0);
+        self.maintenance.choose(match is_due {
+            true => Vec::new(),
+            false => Piece::of_newest(&inventory, claim.timeline),
+        });
+        self.maintenance.begun_ms = self.now_ms;
         self.run(Job::Maintain {
             claim,
-            base_from_ms: self
-                .head
-                .filter(|_| is_due)
-                .map(|head| head.tip.point.time_ms),
-            plan: policy.plan(&catalog, now_ms),
+            base_from_ms: is_due.then(|| times.fold(head.tip.point.time_ms, u64::max)),
+            plan: inventory.plan(
+                &policy,
+                time_ms,
+                self.clock.expiry_ms(self.now_ms, retention_ms),
+            ),
         });
         self.maintenance.damaged = (claim.timeline, 0);
     }
 
-    pub(super) fn take_maintained(&mut self, maintained: Maintained) {
+    pub(super) fn take_maintained(&mut self, maintained: Maintained, facts: &Facts) {
         self.maintenance.damaged.1 = maintained.damaged_through;
         if let Some(base) = maintained.base {
             info!(
@@ -72,33 +144,33 @@ impl Core {
                 "uploaded a base snapshot"
             );
             self.status.bases += 1;
-            if let Some(head) = self
-                .head
-                .as_mut()
-                .filter(|head| head.timeline == base.timeline)
-            {
+            self.overview.base_ms = self.overview.base_ms.max(base.point.time_ms);
+            if let Some(head) = (self.head.as_mut()).filter(|it| it.timeline == base.timeline) {
                 head.is_restorable = true;
                 head.newest_ms = Some(head.tip.point.time_ms.max(base.point.time_ms));
                 self.status.newest_ms = head.newest_ms;
             }
+            if facts.is_read_back {
+                self.serve_request(base, self.maintenance.begun_ms);
+            }
         }
-        if self.head.is_some_and(|head| !head.is_restorable) {
-            self.maintenance.due_ms = self.now_ms + self.intervals_ms(SURVEY_INTERVALS);
+        if maintained.damaged_through > 0 {
+            self.survey_all();
         }
         self.end_maintenance(maintained.error.map_or(Ok(()), Err));
     }
 
     fn end_maintenance(&mut self, result: Result<()>) {
         self.maintenance.is_running = false;
-        if self
+        if (self
             .failures
-            .note(Activity::Maintenance, result, self.now_ms)
-            .is_some()
+            .note(Activity::Maintenance, result, self.now_ms))
+        .is_some()
         {
             self.maintenance.failures = 0;
-            return;
+            return self.maintain_soon_if_needed();
         }
-        let pause_ms = self.intervals_ms(SURVEY_INTERVALS << self.maintenance.failures.min(7));
+        let pause_ms = self.paces_ms(SURVEY_INTERVALS << self.maintenance.failures.min(7));
         self.maintenance.due_ms = self.now_ms + pause_ms.min(PAUSE_MS_MAX);
         self.maintenance.failures = self.maintenance.failures.saturating_add(1);
     }

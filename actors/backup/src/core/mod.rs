@@ -12,30 +12,48 @@
 //! # Timelines
 //!
 //! A member continues a timeline only if its log contains the timeline's anchor. Otherwise it claims the next number,
-//! once the tip has stalled for long enough that no other member will continue it. That one rule covers a gap, a
-//! restore and `--force-new-cluster`. A timeline that may be of another running cluster must also have missed two
-//! heartbeats. A process whose timeline is superseded by another log stops uploading for good.
+//! once the tip has stalled for long enough that no other member will continue it. That needs a [`Lineage`] which
+//! links its data to the archive, or an operator's command. A timeline that may be of another running cluster must
+//! also have missed two heartbeats.
 
+mod clock;
+mod encryption;
 mod failures;
+mod health;
 mod maintenance;
+mod marks;
 mod ownership;
+mod proofs;
+mod request;
+mod sampling;
 
+pub(crate) use clock::Belief;
+pub use health::Health;
+pub use sampling::Surroundings;
+
+use crate::brief::{Brief, Facts, News, Overview};
 use crate::job::{Head, Job, Outcome, Uploaded};
+use crate::lineage::{Lineage, history};
+use clock::Clock;
 use failures::{Activity, Failures};
 use maintenance::Maintenance;
+use marks::Marks;
+use proofs::Proofs;
+use request::Request;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::Mark;
 use rusd_archive::{Kind, Result, Shape, Tip};
-use std::collections::VecDeque;
-use tracing::warn;
 
 /// An active member surveys the archive once in this many upload intervals.
 const SURVEY_INTERVALS: u64 = 5;
 /// An idle cluster records that it is alive once in this many upload intervals, and at least once a minute.
 const HEARTBEAT_INTERVALS: u64 = 60;
 const HEARTBEAT_MS_MAX: u64 = 60_000;
-/// Marks that wait for an upload. At the bound they are thinned to half as many.
-const MARKS_MAX: usize = 1 << 15;
+/// A survey lists the whole archive after this many upload intervals for each page of the listing.
+const FULL_SURVEY_INTERVALS: u64 = 15;
+const PAGE_OBJECTS: u64 = 1_000;
+/// Waits that need not last an upload interval are counted in *paces*: an interval, but at most this.
+const PACE_MS_MAX: u64 = 1_000;
 /// The anchor of a new timeline is searched among this many entries, so the log retains them.
 pub(crate) const ANCHOR_ENTRIES: u64 = 64;
 
@@ -52,6 +70,20 @@ pub struct Config {
     pub restored_from: Option<u64>,
     /// The interval and the retention period.
     pub policy: Policy,
+}
+
+/// The settings that [`Config`] lacks.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The fingerprint of the recipients. 0: none.
+    pub recipients: u32,
+    /// Whether the member has a private key for them.
+    pub has_identity: bool,
+    /// The time between proofs. None: never.
+    pub verify_interval_ms: Option<u64>,
+    /// What the member has stored. None if it has stored nothing.
+    pub lineage: Option<Lineage>,
 }
 
 /// An observation of the member.
@@ -101,20 +133,36 @@ pub struct Status {
 enum Role {
     Following,
     Uploading,
-    /// Another log has taken over the archive.
-    Fenced,
 }
 
 /// See the module.
 pub struct Core {
     config: Config,
+    options: Options,
+    lineage: Lineage,
     role: Role,
     now_ms: u64,
     sample: Sample,
-    /// The wall clock's time at the first sample. This process cannot date what was applied before it.
+    /// The monotonic clock's time at the first sample.
     started_ms: Option<u64>,
-    /// Ascending. The newest one stays.
-    marks: VecDeque<Mark>,
+    clock: Clock,
+    marks: Marks,
+    /// The last entry of the member's log, and the time when it appeared.
+    appended: (u64, u64),
+    news: News,
+    overview: Overview,
+    /// When to list the whole archive again.
+    full_due_ms: u64,
+    /// When the last survey that succeeded had started.
+    surveyed_ms: Option<u64>,
+    /// When another member was last seen to upload, or this one began to.
+    rival_ms: u64,
+    /// The time of the newest restorable point, and when that changed.
+    newest: (Option<u64>, u64),
+    /// When a sign of life may follow, if the interval is longer than a heartbeat.
+    alive_due_ms: u64,
+    request: Option<Request>,
+    proofs: Proofs,
     /// As of the last survey and the uploads after it.
     head: Option<Head>,
     /// The timeline and the tip that the last survey found.
@@ -156,13 +204,35 @@ pub struct Core {
 impl Core {
     /// A core that retains the whole log until its first survey.
     pub fn new(config: Config, log_begins_after: u64) -> Self {
+        Self::with_options(config, Options::default(), log_begins_after)
+    }
+
+    /// As [`new`](Self::new), with all settings.
+    pub fn with_options(config: Config, options: Options, log_begins_after: u64) -> Self {
+        // Release 2ff4538 stored no lineage.
+        let lineage = options
+            .lineage
+            .or(config.restored_from.map(|_| Lineage::Restored));
         Self {
             config,
+            options,
+            lineage: lineage.unwrap_or_default(),
             role: Role::Following,
             now_ms: 0,
             sample: Sample::default(),
             started_ms: None,
-            marks: VecDeque::new(),
+            clock: Clock::new(heartbeat_ms(config.policy)),
+            marks: Marks::new(),
+            appended: (0, 0),
+            news: News::default(),
+            overview: Overview::default(),
+            full_due_ms: 0,
+            surveyed_ms: None,
+            rival_ms: 0,
+            newest: (None, 0),
+            alive_due_ms: 0,
+            request: None,
+            proofs: Proofs::default(),
             head: None,
             surveyed: None,
             own_timeline: None,
@@ -187,48 +257,46 @@ impl Core {
         }
     }
 
-    /// Takes the time of a monotonic clock, and a sample.
-    pub fn tick(&mut self, now_ms: u64, sample: Sample) {
-        self.now_ms = self.now_ms.max(now_ms);
-        if sample.leader != self.sample.leader && sample.leader.is_some() {
-            // A new leader takes over at once, and the former uploader notices that soon.
-            let is_own = sample.leader == Some(self.config.member);
-            self.survey_in(if is_own { 0 } else { 2 });
+    /// What goes with the jobs of the last [`effects`](Self::effects).
+    pub fn brief(&self) -> Brief {
+        Brief {
+            belief: Some(self.clock.belief),
+            claim: self.head.and_then(|head| head.claim),
+            lineage: Some(self.lineage),
+            asks_commit: self.marks.needs_end() && self.sample.leader.is_some(),
+            announces: self.announcement(),
+            news: self.news,
+            pieces: self.maintenance.pieces.clone(),
         }
-        self.sample = sample;
-        self.started_ms.get_or_insert(sample.mark.time_ms);
-        if sample.mark.index > self.applied() && !self.is_stopping {
-            if self.marks.len() == MARKS_MAX {
-                thin(&mut self.marks);
-            }
-            self.marks.push_back(sample.mark);
-        }
-        if self
-            .hold
-            .take_if(|hold| *hold < sample.log_begins_after)
-            .is_some()
-            && self.failures.current().is_some()
-        {
-            warn!(
-                log_begins_after = sample.log_begins_after,
-                "the backup is too far behind, and the Raft log no longer retains entries for it; unless another \
-                 member has them, it resumes with a new base snapshot and a gap"
-            );
-        }
-        self.drive();
+    }
+
+    /// Takes the outcome of a job that was performed without a brief.
+    pub fn done(&mut self, outcome: Outcome) {
+        let facts = Facts {
+            commit: Some((self.now_ms, self.applied())),
+            ..Facts::default()
+        };
+        self.report(outcome, facts);
     }
 
     /// Takes the outcome of a job.
-    pub fn done(&mut self, outcome: Outcome) {
+    pub fn report(&mut self, outcome: Outcome, facts: Facts) {
         let is_slow = matches!(outcome, Outcome::Listed(_) | Outcome::Maintained(_));
         self.is_busy &= is_slow;
+        if let Some(reading) = facts.store_clock {
+            self.clock.store = Some(reading);
+            self.vote();
+        }
+        if let Some((asked_ms, index)) = facts.commit {
+            self.marks.learn_end(asked_ms, index);
+        }
         match outcome {
-            Outcome::Surveyed(head) => self.take_survey(head),
+            Outcome::Surveyed(head) => self.take_survey(head, &facts),
             Outcome::Compared(verdict) => self.take_verdict(verdict),
             Outcome::Claimed(claim) => self.take_claim(claim),
             Outcome::Uploaded(uploaded) => self.take_upload(uploaded),
-            Outcome::Listed(catalog) => self.take_catalog(catalog),
-            Outcome::Maintained(maintained) => self.take_maintained(maintained),
+            Outcome::Listed(catalog) => self.take_catalog(catalog, facts),
+            Outcome::Maintained(maintained) => self.take_maintained(maintained, &facts),
         }
         self.drive();
     }
@@ -260,21 +328,30 @@ impl Core {
     }
 
     fn applied(&self) -> u64 {
-        self.marks.back().map_or(0, |mark| mark.index)
+        self.marks.applied()
     }
 
     fn intervals_ms(&self, count: u64) -> u64 {
         self.config.policy.interval_ms.saturating_mul(count)
     }
 
-    fn heartbeat_ms(&self) -> u64 {
-        let usual_ms = self.intervals_ms(HEARTBEAT_INTERVALS).min(HEARTBEAT_MS_MAX);
-        usual_ms.max(self.intervals_ms(1))
+    fn paces_ms(&self, count: u64) -> u64 {
+        self.intervals_ms(count).min(PACE_MS_MAX * count)
     }
 
-    fn survey_in(&mut self, intervals: u64) {
-        let due_ms = self.now_ms + self.intervals_ms(intervals);
+    fn heartbeat_ms(&self) -> u64 {
+        heartbeat_ms(self.config.policy)
+    }
+
+    fn survey_in(&mut self, paces: u64) {
+        let due_ms = self.now_ms + self.paces_ms(paces);
         self.survey_due_ms = Some(self.survey_due_ms.map_or(due_ms, |it| it.min(due_ms)));
+    }
+
+    /// Lists the whole archive at once.
+    fn survey_all(&mut self) {
+        self.full_due_ms = 0;
+        self.survey_in(0);
     }
 
     fn run(&mut self, job: Job) {
@@ -289,10 +366,14 @@ impl Core {
         {
             self.behind_ms.get_or_insert(self.now_ms);
         }
-        if !self.is_busy && self.role != Role::Fenced {
+        if self.newest.0 != self.status.newest_ms {
+            self.newest = (self.status.newest_ms, self.now_ms);
+        }
+        self.plan_proof();
+        if !self.is_busy {
             if self.is_survey_due() && !self.is_stopping {
                 self.survey();
-            } else if self.role == Role::Uploading {
+            } else if self.role == Role::Uploading && self.announcement().is_none() {
                 self.upload();
             }
         }
@@ -320,11 +401,17 @@ impl Core {
     }
 
     fn survey(&mut self) {
-        self.survey_due_ms = None;
+        self.survey_due_ms.take_if(|due_ms| *due_ms <= self.now_ms);
         self.survey_started = (self.now_ms, self.applied());
+        let is_full =
+            self.now_ms >= self.full_due_ms || !self.head.is_some_and(|head| head.is_restorable);
+        if is_full {
+            let pages = 1 + self.overview.objects / PAGE_OBJECTS;
+            self.full_due_ms = self.now_ms + self.intervals_ms(FULL_SURVEY_INTERVALS * pages);
+        }
         self.run(Job::Survey {
             since: self.surveyed,
-            is_full: !self.head.is_some_and(|head| head.is_restorable),
+            is_full,
         });
     }
 
@@ -332,22 +419,17 @@ impl Core {
         let Some((head, claim)) = self.head.and_then(|head| Some((head, head.claim?))) else {
             return;
         };
-        if self.now_ms < self.upload_due_ms && !self.is_stopping {
-            return;
-        }
         let (timeline, tip) = (head.timeline, head.tip);
+        if self.now_ms < self.upload_due_ms && !self.is_stopping {
+            return self.show_life(timeline, tip);
+        }
         let is_heartbeat = (self.needs_heartbeat
             || self.now_ms >= self.changed_ms + self.heartbeat_ms())
             && self.sample.leader.is_some()
             && !self.is_stopping;
         self.upload_goal = self.applied();
         if self.applied() > tip.point.index {
-            let (from, mut marks) = (tip, Vec::from_iter(self.marks.iter().copied()));
-            if Some(tip.point.time_ms) < self.started_ms
-                && let Some(first) = marks.iter_mut().find(|it| it.index > tip.point.index)
-            {
-                first.since_ms = tip.point.time_ms;
-            }
+            let (from, marks) = (tip, self.marks.pending(self.time_ms(), PACE_MS_MAX));
             self.run(Job::Upload { claim, from, marks });
         } else if is_heartbeat || self.needs_idle {
             let is_heartbeat = !self.needs_idle;
@@ -362,6 +444,22 @@ impl Core {
         self.upload_due_ms = self.now_ms + self.intervals_ms(1);
     }
 
+    /// Between two uploads that are far apart, tells a restored copy that this cluster still runs.
+    fn show_life(&mut self, timeline: u32, mut tip: Tip) {
+        let due_ms = self.alive_due_ms.max(self.changed_ms + self.heartbeat_ms());
+        let is_needed = self.intervals_ms(1) > self.heartbeat_ms() && self.sample.leader.is_some();
+        if is_needed && self.now_ms >= due_ms {
+            self.alive_due_ms = self.now_ms + self.paces_ms(SURVEY_INTERVALS);
+            let is_heartbeat = self.applied() == tip.point.index;
+            tip.point.time_ms += 1;
+            self.run(Job::Idle {
+                timeline,
+                tip,
+                is_heartbeat,
+            });
+        }
+    }
+
     fn take_upload(&mut self, uploaded: Result<Uploaded>) {
         match self.failures.note(Activity::Upload, uploaded, self.now_ms) {
             Some(Uploaded::Object(object)) => {
@@ -373,7 +471,7 @@ impl Core {
                 }
                 if let Some(mut head) = self.head {
                     head.tip = object.tip;
-                    if head.is_restorable {
+                    if head.is_restorable && !self.failures.has(Activity::Keeping) {
                         head.newest_ms = head.newest_ms.max(Some(object.tip.point.time_ms));
                     }
                     self.set_head(head, self.applied());
@@ -412,31 +510,20 @@ impl Core {
         self.own_timeline = Some(head.timeline);
         self.status.newest_ms = head.newest_ms;
         self.failures.clear(Activity::Ownership);
-        let archived = self
-            .marks
-            .partition_point(|mark| mark.index <= head.tip.point.index);
-        self.marks
-            .drain(..archived.min(self.marks.len().saturating_sub(1)));
+        self.marks.forget_through(head.tip.point.index);
+        if let Some(claim) = head.claim {
+            self.set_lineage(Lineage::Own(history(&claim)));
+        }
+    }
+
+    fn set_lineage(&mut self, lineage: Lineage) {
+        // The next survey has the member store it.
+        if std::mem::replace(&mut self.lineage, lineage) != lineage {
+            self.survey_in(0);
+        }
     }
 }
 
-/// Keeps the last mark of each period. All periods have the shortest length that frees half of the room.
-fn thin(marks: &mut VecDeque<Mark>) {
-    for shift in 0..u64::BITS {
-        if marks.len() <= MARKS_MAX / 2 {
-            return;
-        }
-        for mut mark in std::mem::take(marks) {
-            if let Some(&last) = marks.back()
-                && last.time_ms >> shift == mark.time_ms >> shift
-            {
-                mark.since_ms = match last.since_ms {
-                    0 => last.time_ms,
-                    since_ms => since_ms,
-                };
-                marks.pop_back();
-            }
-            marks.push_back(mark);
-        }
-    }
+fn heartbeat_ms(policy: Policy) -> u64 {
+    (policy.interval_ms.saturating_mul(HEARTBEAT_INTERVALS)).min(HEARTBEAT_MS_MAX)
 }

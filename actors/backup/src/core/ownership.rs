@@ -1,48 +1,73 @@
 //! Taking over a timeline, giving it up, and starting a new one.
 
 use super::{Activity, Core, Role, SURVEY_INTERVALS};
+use crate::brief::{Facts, News, Overview};
 use crate::job::{Head, Job, Verdict};
+use crate::lineage::{Lineage, history};
 use rusd_archive::{ArchiveError, Claim, Kind, Point, Result, Tip};
 use tracing::{info, warn};
 
-/// A clock that is behind the archive by more than this is reported.
-const SKEW_MS_MAX: u64 = 10_000;
+/// The part of a claim's ID that identifies the process. The rest identifies the history.
+const PROCESS_BITS: u64 = u32::MAX as u64;
+
+const TAKE_OVER: &str =
+    "To replace that backup by this cluster's data, run `rusdctl backup now --take-over`";
 
 impl Core {
-    fn leads(&self) -> bool {
+    pub(super) fn leads(&self) -> bool {
         self.sample.leader == Some(self.config.member)
     }
 
-    /// Whether the last survey found the tip overdue by this member's delay and `surveys` more survey periods.
-    fn has_stalled(&self, surveys: u64) -> bool {
+    /// Whether the last survey found the tip overdue by this member's delay and `more_ms`.
+    fn has_stalled(&self, more_ms: u64) -> bool {
         let period_ms = self.intervals_ms(SURVEY_INTERVALS);
         let heartbeat_due_ms = self.changed_ms + self.heartbeat_ms() + period_ms;
         let since_ms = self
             .behind_ms
             .map_or(heartbeat_due_ms, |it| it.min(heartbeat_due_ms));
-        let since_ms = since_ms.max(if surveys > 0 { self.outage_ms } else { 0 });
+        let since_ms = since_ms.max(if more_ms > 0 { self.outage_ms } else { 0 });
         let delay = if self.leads() {
             0
         } else {
             2 + self.sample.rank
         };
         let (surveyed_ms, _) = self.survey_started;
-        surveyed_ms.saturating_sub(since_ms) >= period_ms.saturating_mul(delay + surveys)
+        surveyed_ms.saturating_sub(since_ms) >= period_ms.saturating_mul(delay) + more_ms
     }
 
     /// Whether the head may be that of another running cluster. If that is idle, it uploads only heartbeats.
     fn may_have_owner(&self, head: &Head) -> bool {
         let (surveyed_ms, _) = self.survey_started;
         let watched_ms = surveyed_ms.saturating_sub(self.changed_ms.max(self.outage_ms));
-        let wall_ms = self.sample.mark.time_ms;
-        let age_ms = wall_ms.saturating_sub(head.tip.point.time_ms + (self.now_ms - surveyed_ms));
-        let silence_ms = 2 * self.heartbeat_ms() + self.intervals_ms(SURVEY_INTERVALS);
+        let last_ms = head.tip.point.time_ms.max(self.news.stored_ms);
+        let age_ms = match self.clock.belief.is_certain {
+            true => self
+                .clock
+                .belief
+                .time_ms(surveyed_ms)
+                .saturating_sub(last_ms),
+            false => 0,
+        };
+        let silence_ms = 2 * self.heartbeat_ms() + self.paces_ms(SURVEY_INTERVALS);
         let is_own = self.own_timeline == Some(head.timeline);
         head.claim.is_some() && !is_own && watched_ms.max(age_ms) < silence_ms
     }
 
     fn wants_to_upload(&self) -> bool {
-        self.role == Role::Uploading || self.has_stalled(0)
+        self.role == Role::Uploading || self.has_stalled(0) || self.request().is_some()
+    }
+
+    fn takes_over(&self) -> bool {
+        self.request().is_some_and(|it| it.takes_over)
+    }
+
+    /// Whether a wrong clock has dated the tip so far ahead that later times would stay unknown for long.
+    fn is_dated_ahead(&self, head: &Head) -> bool {
+        // A machine may boot with a clock that is behind, until NTP sets it.
+        let is_booting = self.now_ms < self.started_ms.unwrap_or(0) + self.heartbeat_ms();
+        let has_settled = !is_booting && !self.clock.has_stepped_recently(self.now_ms);
+        let is_sure = self.clock.belief.is_certain && has_settled;
+        is_sure && head.tip.point.time_ms > self.time_ms() + self.heartbeat_ms().max(10_000)
     }
 
     pub(super) fn follow(&mut self) {
@@ -52,13 +77,33 @@ impl Core {
         }
     }
 
-    pub(super) fn take_survey(&mut self, head: Result<Head>) {
+    pub(super) fn take_survey(&mut self, head: Result<Head>, facts: &Facts) {
         let Some(head) = self.failures.note(Activity::Survey, head, self.now_ms) else {
             self.outage_ms = self.now_ms;
+            if self.request().is_some() {
+                self.survey_in(2);
+            }
             return;
         };
+        if self.is_replaced(&head) {
+            return self.forget_archive();
+        }
+        if self.head.is_none() && head.timeline > 0 {
+            self.clock.resume(self.now_ms, head.tip.point.time_ms);
+        }
+        self.surveyed_ms = Some(self.survey_started.0);
+        self.news = facts.news.unwrap_or_default();
+        match (facts.overview, facts.news) {
+            (Some(overview), _) => self.overview = overview,
+            (None, None) => self.overview.has_data = head.timeline > 0,
+            (None, Some(_)) => {}
+        }
+        self.check_encryption();
         self.needs_heartbeat = head.has_rival && self.leads();
-        if head.has_rival && !self.leads() {
+        if head.has_rival {
+            self.rival_ms = self.now_ms;
+        }
+        if head.has_rival && !self.leads() && self.request().is_none() {
             self.follow();
             self.failures.clear(Activity::Upload);
             self.failures.clear(Activity::Maintenance);
@@ -66,18 +111,69 @@ impl Core {
         let is_known = self
             .head
             .is_some_and(|it| (it.claim, it.tip) == (head.claim, head.tip));
+        self.check_kept(&head);
         self.surveyed = Some((head.timeline, head.tip));
         self.set_head(head, self.survey_started.1);
+        self.status.newest_ms = self.status.newest_ms.min(head.newest_ms);
+        if facts.overview.is_some() {
+            self.confirm_request();
+        }
+        self.maintain_soon_if_needed();
+        self.judge(&head, is_known);
+        if self.marks.needs_end() && self.role == Role::Uploading {
+            self.survey_in(2);
+        }
+    }
+
+    /// Whether the URL now leads to another archive, as after a volume was mounted there.
+    fn is_replaced(&self, head: &Head) -> bool {
+        self.head.is_some_and(|known| {
+            let is_other = known.claim.zip(head.claim).is_some_and(|it| it.0 != it.1);
+            head.timeline < known.timeline || head.timeline == known.timeline && is_other
+        })
+    }
+
+    fn forget_archive(&mut self) {
+        warn!("the archive has been replaced, or has lost its newest timeline");
+        self.follow();
+        (self.head, self.surveyed, self.status.newest_ms) = (None, None, None);
+        (self.own_timeline, self.other_timeline) = (None, None);
+        (self.news, self.overview) = Default::default();
+        self.survey_all();
+    }
+
+    /// Notes a failure if the surveyed head ends before an object that the store has acknowledged or listed.
+    fn check_kept(&mut self, head: &Head) {
+        let known = (self.head)
+            .filter(|it| it.timeline == head.timeline && self.own_timeline == Some(head.timeline));
+        let kept = match known {
+            Some(known) if head.tip < known.tip => {
+                let text = format!(
+                    "the store has lost objects that it had acknowledged: timeline {} had reached {}, and ends at {}. \
+                     Check the store, and any proxy or lifecycle rule",
+                    head.timeline, known.tip.point, head.tip.point
+                );
+                Err(ArchiveError::new(Kind::Damaged, text))
+            }
+            Some(_) if self.surveyed == Some((head.timeline, head.tip)) => return,
+            _ => Ok(()),
+        };
+        self.failures.note(Activity::Keeping, kept, self.now_ms);
+    }
+
+    /// Decides what the surveyed head is to this member, or has it compared with the log.
+    fn judge(&mut self, head: &Head, is_known: bool) {
+        let is_claimed_here = |claim: Claim| {
+            (claim.id ^ self.config.claim_id) & PROCESS_BITS == 0
+                && claim.member == self.config.member
+        };
         match head.claim {
             _ if self.is_stopping && !is_known => self.follow(),
-            None => {
-                self.follow();
-                self.claim_after(0);
-            }
+            None => self.succeed(false, 0),
             Some(claim) if claim.cluster != self.config.cluster => self.meet_other_cluster(claim),
-            Some(_) if is_known && self.role == Role::Uploading => self.accept_head(),
+            Some(_) if is_known && self.role == Role::Uploading => self.continue_timeline(),
             // An anchor would prove no more.
-            Some(claim) if claim.id == self.config.claim_id && head.tip == claim.start => {
+            Some(claim) if is_claimed_here(claim) && head.tip == claim.start => {
                 self.take_verdict(Verdict::Same);
             }
             Some(_) => self.run(Job::Compare {
@@ -89,21 +185,26 @@ impl Core {
     }
 
     fn meet_other_cluster(&mut self, claim: Claim) {
-        if self.config.restored_from == Some(claim.cluster) && self.own_timeline.is_none() {
+        let is_origin = self.config.restored_from == Some(claim.cluster);
+        if is_origin && self.lineage == Lineage::Restored || self.takes_over() {
             return self.take_verdict(Verdict::Differs);
         }
-        self.follow();
-        self.hold = None;
         self.refuse(format!(
             "the archive belongs to cluster {:x}, and this is cluster {:x}: give this cluster a --backup-url of its \
-             own",
+             own. {TAKE_OVER}",
             claim.cluster, self.config.cluster
         ));
     }
 
+    /// The archive has no backup of this cluster, and gets none.
     fn refuse(&mut self, text: String) {
-        let error = Err::<(), _>(ArchiveError::new(Kind::Foreign, text));
-        self.failures.note(Activity::Ownership, error, self.now_ms);
+        self.follow();
+        (self.hold, self.own_timeline, self.status.newest_ms) = (None, None, None);
+        // A survey that was under way when the operator asked does not decide.
+        if !self.takes_over() {
+            let error = Err::<(), _>(ArchiveError::new(Kind::Foreign, text));
+            self.failures.note(Activity::Ownership, error, self.now_ms);
+        }
     }
 
     pub(super) fn take_verdict(&mut self, verdict: Verdict) {
@@ -111,61 +212,88 @@ impl Core {
             return;
         };
         let wants_to_upload = self.wants_to_upload();
-        if verdict != Verdict::Same {
-            self.follow();
-        }
-        let is_superseded = self.own_timeline.is_some_and(|own| own < claim.timeline);
-        let is_of_twin = claim.member == self.config.member && claim.id != self.config.claim_id;
+        let period_ms = self.paces_ms(SURVEY_INTERVALS);
         match verdict {
-            Verdict::Same if wants_to_upload => self.start_uploading(),
+            Verdict::Same if wants_to_upload => self.continue_timeline(),
             Verdict::Same => self.accept_head(),
-            Verdict::Behind if wants_to_upload => self.survey_in(1),
-            Verdict::Behind => {}
-            Verdict::Gone if !(is_superseded && is_of_twin) => {
+            Verdict::Behind => {
+                self.follow();
+                if wants_to_upload {
+                    self.survey_in(1);
+                }
+            }
+            Verdict::Gone => {
                 // Every other member gets its turn first. It may still have the entries.
                 let others = self.sample.members.saturating_sub(1);
-                self.claim_after(if others == 0 { 1 } else { 4 + others });
+                let wait_ms = match others == 0 || self.lineage == Lineage::Restored {
+                    true => period_ms,
+                    false => self.intervals_ms(SURVEY_INTERVALS * (4 + others)),
+                };
+                self.succeed(false, wait_ms);
             }
-            _ if is_superseded => {
-                (self.role, self.hold) = (Role::Fenced, None);
-                self.refuse(format!(
-                    "a restored or second cluster has started timeline {} in the archive, so this member has stopped \
-                     its backup: stop one of the two clusters, or restart this one with another --backup-url",
-                    claim.timeline
-                ));
-            }
-            _ => {
+            Verdict::Differs => {
+                self.succeed(true, period_ms);
                 let has_moved = self.changed_ms >= self.survey_started.0;
-                if self.other_timeline.replace(claim.timeline) == Some(claim.timeline) && has_moved
-                {
+                let is_known = self.other_timeline.replace(claim.timeline) == Some(claim.timeline);
+                if is_known && has_moved && !self.failures.has(Activity::Ownership) {
                     self.refuse(format!(
                         "another running cluster uploads to timeline {} of the archive: stop it, or give this \
                          cluster a --backup-url of its own",
                         claim.timeline
                     ));
                 }
-                self.claim_after(1);
             }
         }
     }
 
-    /// Claims the next timeline if the tip has stalled for this many more survey periods.
-    fn claim_after(&mut self, surveys: u64) {
-        let (Some(head), Some(mark)) = (self.head, self.marks.back()) else {
+    /// The member cannot continue the head. It starts a timeline if it may, once the tip has stalled for `wait_ms`.
+    fn succeed(&mut self, differs: bool, wait_ms: u64) {
+        self.follow();
+        let Some(head) = self.head else { return };
+        if self.takes_over() {
+            return self.claim(&head, None);
+        }
+        if self.overview.has_data && !self.lineage.may_succeed(head.claim.as_ref(), differs) {
+            if differs {
+                // The log that proves it may be truncated later.
+                self.set_lineage(Lineage::Unknown);
+            }
+            // A member that has just joined cannot compare its log yet.
+            if differs || self.has_stalled(wait_ms) || self.failures.has(Activity::Ownership) {
+                return self.refuse(format!(
+                    "this cluster has no backup: its data does not continue the archive, whose timeline {} ends at {}. \
+                     If the cluster has lost its data, stop it and run `rusdutl backup restore`. {TAKE_OVER}",
+                    head.timeline, head.tip.point
+                ));
+            }
+        } else if self.has_stalled(wait_ms) && !self.may_have_owner(&head) {
+            let is_gap = |claim: &Claim| self.lineage == Lineage::Own(history(claim));
+            return self.claim(&head, head.claim.filter(is_gap));
+        }
+        if self.leads() {
+            self.survey_in(SURVEY_INTERVALS);
+        }
+    }
+
+    /// Claims the timeline after the head. It continues the history of `previous`, if that is given.
+    fn claim(&mut self, head: &Head, previous: Option<Claim>) {
+        let is_able = self.sample.leader.is_some() && !self.is_stopping && !self.lacks_recipients();
+        let Some(mark) = self.marks.last().filter(|_| is_able) else {
             return;
         };
-        let is_abandoned = self.has_stalled(surveys) && !self.may_have_owner(&head);
-        if !is_abandoned || self.sample.leader.is_none() || self.is_stopping {
-            return;
-        }
+        let floor_ms = match self.is_dated_ahead(head) {
+            true => 0,
+            false => head.tip.point.time_ms + 1,
+        };
         let point = Point {
             index: mark.index,
-            time_ms: self.sample.mark.time_ms.max(head.tip.point.time_ms + 1),
+            time_ms: self.time_ms().max(floor_ms),
             revision: mark.revision,
         };
+        let own = self.config.claim_id;
         self.run(Job::Claim(Claim {
             timeline: head.timeline + 1,
-            id: self.config.claim_id,
+            id: previous.map_or(own, |it| it.id & !PROCESS_BITS | own & PROCESS_BITS),
             cluster: self.config.cluster,
             member: self.config.member,
             is_restored: false,
@@ -189,6 +317,10 @@ impl Core {
         let previous = self.head.filter(|head| head.timeline > 0);
         match previous.map(|head| head.tip.point) {
             None => info!(timeline, %start, "started a backup timeline"),
+            Some(previous_end) if previous_end.time_ms > start.time_ms => warn!(
+                timeline, %start, %previous_end,
+                "started a new backup timeline: a wrong clock has dated the previous one ahead"
+            ),
             Some(previous_end) => warn!(
                 timeline, %start, %previous_end,
                 "started a new backup timeline: the Raft log does not continue the previous one"
@@ -202,28 +334,33 @@ impl Core {
             newest_ms: self.status.newest_ms,
             ..Head::default()
         };
+        self.news = News::default();
+        self.overview = Overview {
+            base_ms: 0,
+            ..self.overview
+        };
         self.set_head(head, start.index);
-        self.start_uploading();
+        self.maintenance.due_ms = self.now_ms;
+        self.continue_timeline();
     }
 
-    fn start_uploading(&mut self) {
+    /// The head is of this member's log, and it is this member's turn to upload.
+    fn continue_timeline(&mut self) {
         self.accept_head();
-        if std::mem::replace(&mut self.role, Role::Uploading) == Role::Uploading {
+        let Some(head) = self.head.filter(|_| !self.lacks_recipients()) else {
             return;
+        };
+        if std::mem::replace(&mut self.role, Role::Uploading) != Role::Uploading {
+            let (timeline, after_index) = (head.timeline, head.tip.point.index);
+            info!(timeline, after_index, "this member now uploads the backup");
+            (self.maintenance.due_ms, self.rival_ms) = (self.now_ms, self.now_ms);
+        } else if self.is_dated_ahead(&head) && self.applied() >= head.tip.point.index {
+            return self.claim(&head, head.claim);
         }
-        let Head { timeline, tip, .. } = self.head.unwrap_or_default();
-        info!(
-            timeline,
-            after_index = tip.point.index,
-            "this member now uploads the backup"
-        );
-        let behind_ms = tip.point.time_ms.saturating_sub(self.sample.mark.time_ms);
-        if behind_ms > SKEW_MS_MAX {
-            warn!(
-                behind_ms,
-                "the clock is behind the archive; changes are stamped with the archive's last time"
-            );
+        if self.announcement().is_some() {
+            // The next survey writes it. Two uploaders with different recipients take turns at a bounded rate.
+            self.survey_in(u64::from(head.has_rival));
+            self.maintenance.due_ms = self.now_ms;
         }
-        self.maintenance.due_ms = self.now_ms;
     }
 }

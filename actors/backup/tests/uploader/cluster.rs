@@ -3,15 +3,22 @@
 use crate::store::{EPOCH_MS, Store};
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{Archive, Identities, KeyRange, Recipients, Restored, Result, Target, base};
+use rusd_archive::{
+    Archive, ArchiveError, Guard, Identities, KeyRange, Recipients, Restored, Result, Target, base,
+};
 use rusd_model::{Model, request};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::ids::{Index, RequestId, Term};
 use rusd_state::{EntryKind, StateMachine};
 use rusd_storage::engine::Memory;
 use rusd_storage::{MvccOptions, MvccStore, ReadAt};
-use rusd_uploader::{Config, Core, Effect, Job, Member, Outcome, Sample, Worker};
+use rusd_uploader::{
+    Brief, Config, Core, Effect, Facts, Job, Lineage, Member, Options, Outcome, Reading, Sample,
+    Surroundings, Worker,
+};
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The upload interval, and the length of a step.
@@ -37,19 +44,32 @@ pub struct Node {
     /// The leader that it knows of.
     pub leader: Option<u64>,
     pub is_cut_off: bool,
-    pub skew_ms: u64,
+    /// By how much its wall clock is ahead.
+    pub skew_ms: i64,
+    /// The entries that it applies in a step.
+    pub pace: u64,
+    pub lineage: Cell<Option<Lineage>>,
+    /// Replaces the cluster's.
+    pub recipients: Option<Recipients>,
     pub begins_after: u64,
     hold: u64,
     started_ms: u64,
     /// With the time at which each is performed, and whether the process that asked for it still runs.
-    jobs: Vec<(u64, Job, bool)>,
-    outcomes: Vec<(u64, Outcome)>,
+    jobs: Vec<(u64, Job, bool, Brief)>,
+    outcomes: Vec<(u64, (Outcome, Facts))>,
 }
 
 pub struct Cluster<'a> {
     pub store: &'a Store,
     pub config: Config,
     pub recipients: Recipients,
+    /// The file of the members' private key.
+    pub identity: Option<PathBuf>,
+    pub verify_interval_ms: Option<u64>,
+    /// Whether the members' disks have room for temporary files.
+    pub has_room: bool,
+    /// The members that have begun a proof.
+    pub provers: Vec<u64>,
     pub log: Vec<Committed>,
     pub model: Model,
     pub nodes: Vec<Node>,
@@ -141,6 +161,9 @@ impl<'a> Cluster<'a> {
             leader: Some(1),
             is_cut_off: false,
             skew_ms: 0,
+            pace: u64::MAX,
+            lineage: Cell::new(None),
+            recipients: None,
             begins_after: 0,
             hold: 0,
             started_ms: 0,
@@ -151,6 +174,10 @@ impl<'a> Cluster<'a> {
             store,
             config,
             recipients: Recipients::default(),
+            identity: None,
+            verify_interval_ms: None,
+            has_room: true,
+            provers: Vec::new(),
             log: Vec::new(),
             model: Model::new(),
             nodes: (1..=size).map(node).collect(),
@@ -158,7 +185,7 @@ impl<'a> Cluster<'a> {
             held_max: u64::MAX,
             tamper: |_, _| {},
         };
-        (0..cluster.nodes.len()).for_each(|at| cluster.restart(at));
+        cluster.restart_all();
         cluster.commit(Some(put(0, 0, 0)));
         cluster
     }
@@ -171,10 +198,32 @@ impl<'a> Cluster<'a> {
             claim_id: self.store.below(u64::MAX),
             ..self.config
         };
-        node.core = Core::new(config, node.begins_after);
+        let mut options = Options::default();
+        options.lineage = node.lineage.get();
+        options.recipients = node
+            .recipients
+            .as_ref()
+            .unwrap_or(&self.recipients)
+            .fingerprint();
+        options.has_identity = self.identity.is_some();
+        options.verify_interval_ms = self.verify_interval_ms;
+        node.core = Core::with_options(config, options, node.begins_after);
         (node.hold, node.started_ms) = (node.begins_after, self.store.now_ms.get());
         node.jobs.iter_mut().for_each(|job| job.2 = false);
         node.outcomes.clear();
+    }
+
+    pub fn restart_all(&mut self) {
+        (0..self.nodes.len()).for_each(|at| self.restart(at));
+    }
+
+    /// Makes it a cluster that an operator has restored.
+    pub fn restored(mut self) -> Self {
+        self.nodes
+            .iter()
+            .for_each(|node| node.lineage.set(Some(Lineage::Restored)));
+        self.restart_all();
+        self
     }
 
     pub fn elect(&mut self, leader: u64) {
@@ -239,17 +288,21 @@ impl<'a> Cluster<'a> {
     pub fn step(&mut self) {
         for at in 0..self.nodes.len() {
             let node = &mut self.nodes[at];
-            while !node.is_cut_off && node.applied() < self.log.len() as u64 {
+            let through = node
+                .applied()
+                .saturating_add(node.pace)
+                .min(self.log.len() as u64);
+            while !node.is_cut_off && node.applied() < through {
                 let next = &self.log[node.applied() as usize];
                 apply(&mut node.machine, &next.entry);
             }
             let held = node.hold.max(node.applied().saturating_sub(self.held_max));
             node.begins_after = node.begins_after.max(held.min(node.applied()));
             let view = View(self, &self.nodes[at]);
-            let (now_ms, sample) = (view.now_ms(), view.sample());
-            self.nodes[at].core.tick(now_ms, sample);
+            let (now_ms, sample, around) = (view.now_ms(), view.sample(), view.surroundings());
+            self.nodes[at].core.tick_with(now_ms, sample, around);
             // A job leads to at most a few others before the core waits for a tick.
-            for _ in 0..6 {
+            for _ in 0..10 {
                 self.work(at);
             }
         }
@@ -264,10 +317,11 @@ impl<'a> Cluster<'a> {
             match effect {
                 Effect::Hold(index) => node.hold = index,
                 Effect::Run(job) => {
-                    let is_rival =
-                        |other: &(u64, Job, bool)| other.2 && other.1.is_slow() == job.is_slow();
+                    let is_rival = |other: &(u64, Job, bool, Brief)| {
+                        other.2 && other.1.is_slow() == job.is_slow()
+                    };
                     assert!(!node.jobs.iter().any(is_rival), "two jobs for one worker");
-                    node.jobs.push((due_ms, job, true));
+                    node.jobs.push((due_ms, job, true, node.core.brief()));
                 }
             }
         }
@@ -275,15 +329,8 @@ impl<'a> Cluster<'a> {
             .jobs
             .extract_if(.., |job| job.0 <= now_ms)
             .collect();
-        for (_, job, is_awaited) in due {
-            let worker = Worker {
-                id: self.nodes[at].id,
-                member: &View(self, &self.nodes[at]),
-                objects: self.store,
-                recipients: &self.recipients,
-                is_canceled: &|| false,
-            };
-            let outcome = worker.perform(job);
+        for (_, job, is_awaited, brief) in due {
+            let outcome = self.with_worker(at, |worker| worker.perform_with(job, &brief));
             let due_ms = self.due_ms();
             self.nodes[at]
                 .outcomes
@@ -291,8 +338,41 @@ impl<'a> Cluster<'a> {
         }
         let node = &mut self.nodes[at];
         for (_, outcome) in node.outcomes.extract_if(.., |outcome| outcome.0 <= now_ms) {
-            node.core.done(outcome);
+            node.core.report(outcome.0, outcome.1);
         }
+        // A proof cannot wait for an upload here, because nothing runs beside it.
+        let applied = node.applied();
+        let is_archived = || {
+            self.store
+                .catalog()
+                .windows()
+                .last()
+                .is_some_and(|it| it.end.index >= applied)
+        };
+        let requests = self.store.other_requests.get();
+        let may_prove = self.verify_interval_ms.is_some() && is_archived();
+        self.store.other_requests.set(requests);
+        if let Some(proof) = may_prove.then(|| self.nodes[at].core.proof()).flatten() {
+            let keys = Identities::read(self.identity.as_deref());
+            let result = self.with_worker(at, |worker| worker.prove(&proof, keys));
+            self.provers.push(self.nodes[at].id);
+            self.nodes[at].core.proved(result);
+        }
+    }
+
+    fn with_worker<T>(&self, at: usize, work: impl FnOnce(&Worker<'_>) -> T) -> T {
+        let node = &self.nodes[at];
+        work(&Worker {
+            id: node.id,
+            member: &View(self, node),
+            objects: self.store,
+            recipients: node.recipients.as_ref().unwrap_or(&self.recipients),
+            is_canceled: &|| false,
+        })
+    }
+
+    fn wall_ms(&self, node: &Node) -> u64 {
+        (EPOCH_MS + self.store.now_ms.get()).saturating_add_signed(node.skew_ms)
     }
 
     pub fn uploaders(&self) -> Vec<u64> {
@@ -349,7 +429,7 @@ impl Member for View<'_> {
         Sample {
             mark: Mark {
                 index: node.applied(),
-                time_ms: EPOCH_MS + cluster.store.now_ms.get() + node.skew_ms,
+                time_ms: cluster.wall_ms(node),
                 revision: node.machine.keys().revision().0,
                 keys: node.machine.sizes().keys,
                 since_ms: 0,
@@ -402,5 +482,35 @@ impl Member for View<'_> {
 
     fn now_ms(&self) -> u64 {
         self.0.store.now_ms.get() - self.1.started_ms
+    }
+
+    fn surroundings(&self) -> Surroundings {
+        let Self(cluster, node) = self;
+        let mut around = Surroundings::default();
+        if !node.is_cut_off {
+            around.last_index = cluster.log.len() as u64;
+            let peers = cluster
+                .nodes
+                .iter()
+                .filter(|it| it.id != node.id && !it.is_cut_off);
+            around.clocks = peers
+                .map(|it| Reading::new(self.now_ms(), cluster.wall_ms(it)))
+                .collect();
+        }
+        around
+    }
+
+    fn remember(&self, lineage: Lineage) {
+        self.1.lineage.set(Some(lineage));
+    }
+
+    fn scratch(&self) -> Option<(PathBuf, Guard)> {
+        let has_room = self.0.has_room;
+        let guard = move || {
+            has_room
+                .then_some(())
+                .ok_or_else(|| ArchiveError::local("no room"))
+        };
+        Some((std::env::temp_dir(), Arc::new(guard)))
     }
 }

@@ -25,6 +25,7 @@ fn filled<'a>(store: &'a Store, identity: Option<&Identity>) -> (Cluster<'a>, Ve
     let mut cluster = Cluster::new(store, 1, config);
     let recipients = Vec::from_iter(identity.map(|it| it.to_public().to_string()));
     cluster.recipients = Recipients::parse(&recipients).unwrap();
+    cluster.restart_all();
     cluster.run(500, 3);
     cluster.run(12_000, 0);
     cluster.run(500, 3);

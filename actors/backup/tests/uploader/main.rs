@@ -5,14 +5,18 @@
 //! cluster     a committed log with a model, and members that apply and truncate it. Raft itself is not run.
 //! simulation  seeded runs with faults, their invariants, and injected bugs that they must find
 //! scenarios   one situation at a time
+//! clocks      steps and skews of the clocks, and members that catch up
+//! trust       who may write to an archive, its encryption, its age, its proofs, and `backup now`
 //! damage      missing, altered and foreign objects
 //! shell       the actor and its threads, with a mocked member
 //! ```
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod clocks;
 mod cluster;
 mod damage;
 mod scenarios;
 mod shell;
 mod simulation;
 mod store;
+mod trust;

@@ -5,17 +5,17 @@ use crate::store::{EPOCH_MS, Store};
 use rusd_archive::{Claim, Identities, Kind, Target, time};
 use rusd_uploader::{Config, Core, Effect, Head, Job, Outcome, Sample};
 
-fn started(store: &Store, size: u64) -> Cluster<'_> {
+pub fn started(store: &Store, size: u64) -> Cluster<'_> {
     let mut cluster = Cluster::new(store, size, config());
     cluster.run(2_000, 1);
     cluster
 }
 
-fn timelines(store: &Store) -> Vec<u32> {
+pub fn timelines(store: &Store) -> Vec<u32> {
     store.catalog().timelines.into_keys().collect()
 }
 
-fn failure(cluster: &Cluster<'_>) -> Option<Kind> {
+pub fn failure(cluster: &Cluster<'_>) -> Option<Kind> {
     cluster.nodes[0].core.status().failure
 }
 
@@ -121,7 +121,7 @@ fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
     let writes = store.writes.get();
     cluster.run(600 * INTERVAL_MS, 0);
     assert_eq!(store.writes.get() - writes, 10);
-    assert!(store.objects.borrow().len() <= 4);
+    assert!(store.objects.borrow().len() - store.names("/note/sum").len() <= 4);
     for node in &cluster.nodes {
         let age_ms = EPOCH_MS + store.now_ms.get() - node.core.status().newest_ms.unwrap();
         assert!(age_ms <= 120 * INTERVAL_MS, "{age_ms}");
@@ -171,7 +171,7 @@ fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
     );
     assert_eq!(other.nodes[0].core.status().newest_ms, None);
     other.config.restored_from = Some(config().cluster);
-    other.restart(0);
+    other = other.restored();
     other.run(9_000, 1);
     assert_eq!((failure(&other), timelines(&store)), (None, vec![1, 2]));
     other.check_newest();
@@ -180,10 +180,10 @@ fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
 }
 
 #[test]
-fn a_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
+fn a_restored_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
     let store = Store::new(0);
     let mut first = started(&store, 1);
-    let mut second = Cluster::new(&store, 1, config());
+    let mut second = Cluster::new(&store, 1, config()).restored();
     run_both(&mut first, &mut second, 3_000, 1);
     assert_eq!(
         (failure(&second), timelines(&store)),
@@ -210,7 +210,7 @@ fn a_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
 fn a_copy_without_a_log_does_not_take_the_archive_of_an_idle_cluster() {
     let store = Store::new(0);
     let mut first = started(&store, 1);
-    let mut copy = Cluster::new(&store, 1, config());
+    let mut copy = Cluster::new(&store, 1, config()).restored();
     (0..50).for_each(|_| copy.write());
     copy.held_max = 0;
     run_both(&mut first, &mut copy, 30_000, 0);
@@ -222,7 +222,7 @@ fn an_old_timeline_is_kept_for_the_retention_period_after_its_successor_starts()
     let store = Store::new(0);
     let lost = started(&store, 1);
     store.advance(3 * RETENTION_MS);
-    let mut empty = Cluster::new(&store, 1, config());
+    let mut empty = Cluster::new(&store, 1, config()).restored();
     empty.run(RETENTION_MS, 1);
     assert_eq!(timelines(&store), [1, 2]);
     let restored = restore(&store, Identities::default(), Target::Newest, Some(1)).unwrap();

@@ -113,7 +113,7 @@ fn run(seed: u64, prepare: impl FnOnce(&mut Cluster<'_>)) -> u32 {
     cluster.held_max = if loses_entries { 100 } else { u64::MAX };
     prepare(&mut cluster);
     for at in 0..3 {
-        cluster.nodes[at].skew_ms = store.below(SKEW_MS_MAX);
+        cluster.nodes[at].skew_ms = store.below(SKEW_MS_MAX).cast_signed();
         cluster.restart(at);
     }
     let mut seen = Vec::new();

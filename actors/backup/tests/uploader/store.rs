@@ -20,6 +20,15 @@ pub struct Store {
     pub now_ms: Cell<u64>,
     pub failing_percent: Cell<u64>,
     pub writes: Cell<u64>,
+    /// Listings, reads and deletions.
+    pub other_requests: Cell<u64>,
+    /// By how much its clock is ahead.
+    pub skew_ms: Cell<i64>,
+    /// Requests for names that contain this are denied.
+    pub denied: Cell<Option<&'static str>>,
+    /// Writes of names that contain this succeed, and have no effect.
+    pub swallowed: Cell<Option<&'static str>>,
+    pub is_directory: Cell<bool>,
     late: RefCell<Vec<(u64, Write)>>,
     random: RefCell<SmallRng>,
 }
@@ -31,6 +40,11 @@ impl Store {
             now_ms: Cell::new(0),
             failing_percent: Cell::new(0),
             writes: Cell::new(0),
+            other_requests: Cell::new(0),
+            skew_ms: Cell::new(0),
+            denied: Cell::new(None),
+            swallowed: Cell::new(None),
+            is_directory: Cell::new(false),
             late: RefCell::default(),
             random: RefCell::new(SmallRng::seed_from_u64(seed)),
         }
@@ -62,6 +76,24 @@ impl Store {
         Catalog::new(self.reliably(|| self.list(None)).unwrap())
     }
 
+    fn time_ms(&self) -> u64 {
+        (EPOCH_MS + self.now_ms.get()).saturating_add_signed(self.skew_ms.get())
+    }
+
+    /// The names that contain a text.
+    pub fn names(&self, part: &str) -> Vec<String> {
+        let objects = self.objects.borrow();
+        objects
+            .keys()
+            .filter(|it| it.contains(part))
+            .cloned()
+            .collect()
+    }
+
+    fn count(&self) {
+        self.other_requests.set(self.other_requests.get() + 1);
+    }
+
     fn roll(&self) -> Result<()> {
         match self.below(100) < self.failing_percent.get() {
             true => Err(ArchiveError::new(Kind::Unavailable, "injected")),
@@ -77,7 +109,7 @@ impl Store {
             }
             Some(bytes) => {
                 self.writes.set(self.writes.get() + 1);
-                objects.insert(name, (bytes, EPOCH_MS + self.now_ms.get()))
+                objects.insert(name, (bytes, self.time_ms()))
             }
             None => objects.remove(&name),
         };
@@ -85,6 +117,14 @@ impl Store {
     }
 
     fn write(&self, write: Write) -> Result<()> {
+        let is_named =
+            |part: &Cell<Option<&str>>| part.get().is_some_and(|it| write.0.contains(it));
+        if is_named(&self.denied) {
+            return Err(ArchiveError::new(Kind::Denied, "injected"));
+        }
+        if is_named(&self.swallowed) {
+            return Ok(());
+        }
         let Err(error) = self.roll() else {
             return self.apply(write);
         };
@@ -102,7 +142,12 @@ impl Store {
 }
 
 impl Objects for Store {
+    fn is_directory(&self) -> bool {
+        self.is_directory.get()
+    }
+
     fn list(&self, after: Option<&str>) -> Result<Vec<Listed>> {
+        self.count();
         self.roll()?;
         let objects = self.objects.borrow();
         let listed = objects
@@ -117,12 +162,17 @@ impl Objects for Store {
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.count();
         self.roll()?;
         let objects = self.objects.borrow();
         let missing = || ArchiveError::new(Kind::Missing, format!("cannot read {name}"));
         let (bytes, _) = objects.get(name).ok_or_else(missing)?;
         let range = range.map_or(0..bytes.len(), |it| it.start as usize..it.end as usize);
         Ok(bytes.slice(range))
+    }
+
+    fn clock(&self) -> Option<u64> {
+        Some(self.time_ms())
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
@@ -137,6 +187,7 @@ impl Objects for Store {
 
     fn delete(&self, names: &[String]) -> Result<()> {
         // One roll decides on the batch. If it fails, each deletion has its own fate.
+        names.first().inspect(|_| self.count());
         let result = self.roll();
         for name in names {
             let write = (name.clone(), None);

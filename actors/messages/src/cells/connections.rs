@@ -22,6 +22,7 @@ pub struct Connection {
 pub struct Connections(
     RwLock<BTreeMap<MemberId, Connection>>,
     RwLock<BTreeMap<MemberId, Capabilities>>,
+    RwLock<BTreeMap<MemberId, (u64, u64)>>,
 );
 
 impl Connections {
@@ -34,6 +35,8 @@ impl Connections {
                 all.remove(&member);
                 let mut announced = self.1.write().unwrap_or_else(PoisonError::into_inner);
                 announced.remove(&member);
+                let mut clocks = self.2.write().unwrap_or_else(PoisonError::into_inner);
+                clocks.remove(&member);
             }
         }
     }
@@ -51,6 +54,18 @@ impl Connections {
         announced
             .get(&member)
             .is_some_and(|it| it.contains(capability))
+    }
+
+    /// Records that a member's wall clock showed `time_ms` when this member's [`Clock`](crate::Clock) showed `at_ms`.
+    pub fn note_clock(&self, member: MemberId, at_ms: u64, time_ms: u64) {
+        let mut clocks = self.2.write().unwrap_or_else(PoisonError::into_inner);
+        clocks.insert(member, (at_ms, time_ms));
+    }
+
+    /// The last such pair of each member.
+    pub fn clocks(&self) -> Vec<(u64, u64)> {
+        let clocks = self.2.read().unwrap_or_else(PoisonError::into_inner);
+        clocks.values().copied().collect()
     }
 
     /// The connection with a member, if there is one.

@@ -30,6 +30,11 @@ impl LogReader {
         Some(Index(first.saturating_sub(1)))
     }
 
+    /// The last entry, committed or not. None if the log has no entries.
+    pub fn last_index(&self) -> Option<Index> {
+        self.engine.upgrade()?.last_index(REGION).map(Index)
+    }
+
     /// The entries after `after` and through `through`, which must be applied: at least one, and about `bytes_max` at
     /// most. None if the first is truncated.
     pub fn entries(

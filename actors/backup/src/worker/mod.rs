@@ -1,21 +1,26 @@
 //! Performs jobs on the member and the store. It decides nothing about timing or ownership.
 
-use crate::core::{ANCHOR_ENTRIES, Sample};
-use crate::job::{Head, Job, Maintained, Outcome, Uploaded, Verdict};
-use rusd_archive::plan::Plan;
+mod proof;
+mod survey;
+mod upkeep;
+
+use crate::brief::{Brief, Facts};
+use crate::core::{ANCHOR_ENTRIES, Sample, Surroundings};
+use crate::job::{Job, Outcome, Uploaded, Verdict};
+use crate::lineage::Lineage;
 use rusd_archive::segment::{self, Entry, Mark, Segment, last_anchor};
 use rusd_archive::{
-    Anchor, ArchiveError, Base, Catalog, Claim, Kind, Objects, Recipients, Result, Shape, Tip,
-    base, log_name_prefix,
+    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, Objects, Recipients, Result, Tip, base,
 };
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The bounds of a segment before compression. A larger entry is a segment by itself.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 const SEGMENT_ENTRIES_MAX: u64 = 1 << 16;
-/// A base snapshot delays the removal of compacted history. It is aborted after this time plus 1 s for each MB.
-const BASE_TIMEOUT_MS: u64 = 600_000;
 
-/// The member that is backed up. Only `sample` and `hold` are called on the actor's thread, and must not block.
+/// The member that is backed up. Only `sample`, `surroundings` and `hold` are called on the actor's thread, and must
+/// not block.
 pub trait Member {
     /// Its present state.
     fn sample(&self) -> Sample;
@@ -38,6 +43,32 @@ pub trait Member {
 
     /// A monotonic clock.
     fn now_ms(&self) -> u64;
+
+    /// What it knows besides its sample.
+    fn surroundings(&self) -> Surroundings {
+        Surroundings::default()
+    }
+
+    /// Stores its lineage with its data, if that has changed.
+    fn remember(&self, _lineage: Lineage) {}
+
+    /// A directory for temporary files, and a guard that fails when the member needs that disk's space.
+    fn scratch(&self) -> Option<(PathBuf, Guard)> {
+        None
+    }
+
+    /// A guard that fails once a state that is pinned now delays a compaction.
+    fn pin_guard(&self) -> Guard {
+        Arc::new(|| Ok(()))
+    }
+
+    /// A guard that fails when the member needs the memory that a replay takes.
+    fn memory_guard(&self) -> Guard {
+        Arc::new(|| Ok(()))
+    }
+
+    /// Blocks the calling thread for a time.
+    fn pause(&self, _ms: u64) {}
 }
 
 /// Everything that a job needs.
@@ -55,10 +86,18 @@ pub struct Worker<'a> {
 }
 
 impl Worker<'_> {
-    /// Performs a job.
+    /// Performs a job without a brief.
     pub fn perform(&self, job: Job) -> Outcome {
-        match job {
-            Job::Survey { since, is_full } => Outcome::Surveyed(self.survey(since, is_full)),
+        self.perform_with(job, &Brief::default()).0
+    }
+
+    /// Performs a job.
+    pub fn perform_with(&self, job: Job, brief: &Brief) -> (Outcome, Facts) {
+        let mut facts = Facts::default();
+        let outcome = match job {
+            Job::Survey { since, is_full } => {
+                Outcome::Surveyed(self.survey((since, is_full), brief, &mut facts))
+            }
             Job::Compare {
                 tip,
                 applied,
@@ -66,54 +105,64 @@ impl Worker<'_> {
             } => Outcome::Compared(self.compare(tip, applied, asks_leader)),
             Job::Claim(claim) => Outcome::Claimed(self.claim(claim)),
             Job::Upload { claim, from, marks } => {
-                Outcome::Uploaded(self.upload(&claim, from, &marks))
+                Outcome::Uploaded(self.if_in_place(brief, || self.upload(&claim, from, &marks)))
             }
             Job::Idle {
                 timeline,
                 tip,
                 is_heartbeat,
-            } => Outcome::Uploaded(self.idle(timeline, tip, is_heartbeat)),
-            Job::List => Outcome::Listed(self.objects.list(None).map(Catalog::new)),
+            } => {
+                let time_ms = is_heartbeat.then(|| self.time_ms(brief));
+                Outcome::Uploaded(self.if_in_place(brief, || self.idle(timeline, tip, time_ms)))
+            }
+            Job::List => Outcome::Listed(self.objects.list(None).map(|listing| {
+                let inventory = facts.inventory.insert(Inventory::new(listing));
+                inventory.catalog.clone()
+            })),
             Job::Maintain {
                 claim,
                 base_from_ms,
                 plan,
-            } => Outcome::Maintained(self.maintain(&claim, base_from_ms, &plan)),
+            } => {
+                Outcome::Maintained(self.maintain((&claim, base_from_ms, &plan), brief, &mut facts))
+            }
+        };
+        (outcome, facts)
+    }
+
+    /// The present time. It does not follow a step of the wall clock.
+    fn time_ms(&self, brief: &Brief) -> u64 {
+        match brief.belief {
+            Some(belief) => belief.time_ms(self.member.now_ms()),
+            None => self.member.sample().mark.time_ms,
         }
     }
 
-    fn survey(&self, since: Option<(u32, Tip)>, is_full: bool) -> Result<Head> {
-        let mut tail = None;
-        if let Some((number, tip)) = since.filter(|_| !is_full) {
-            let after = log_name_prefix(number, tip.point.index);
-            let listed = Catalog::new(self.objects.list(Some(&after))?);
-            let continues =
-                listed.timelines.len() == 1 && listed.timeline(number).tip() >= Some(tip);
-            tail = continues.then_some(listed);
+    /// Whether the archive still has this claim. Otherwise it may be another archive, which must not be changed.
+    fn has_claim(&self, claim: &Claim) -> Result<bool> {
+        match Claim::read(self.objects, claim.timeline) {
+            Err(error) if error.kind == Kind::Missing => Ok(false),
+            found => Ok(found? == *claim),
         }
-        let is_tail = tail.is_some();
-        let catalog = tail.map_or_else(|| self.objects.list(None).map(Catalog::new), Ok)?;
-        let Some((&number, timeline)) = catalog.timelines.last_key_value() else {
-            return Ok(Head::default());
-        };
-        let claim = match Claim::read(self.objects, number) {
-            Err(error) if error.kind == Kind::Missing => None,
-            claim => Some(claim?),
-        };
-        let tip = timeline
-            .tip()
-            .max(claim.map(|it| it.start))
-            .unwrap_or_default();
-        let mut uploads = timeline.logs.iter().filter(|it| it.shape != Shape::Pack);
-        let window_end_ms = || catalog.windows().last().map(|window| window.end.time_ms);
-        Ok(Head {
-            timeline: number,
-            claim,
-            tip,
-            is_restorable: is_tail || timeline.is_restorable(),
-            newest_ms: is_tail.then_some(tip.point.time_ms).or_else(window_end_ms),
-            has_rival: uploads.any(|it| it.writer != self.id && Some((number, it.tip)) > since),
-        })
+    }
+
+    /// Uploads, unless a mount has replaced the archive since the last survey.
+    fn if_in_place(
+        &self,
+        brief: &Brief,
+        upload: impl FnOnce() -> Result<Uploaded>,
+    ) -> Result<Uploaded> {
+        match brief.claim.filter(|_| self.objects.is_directory()) {
+            Some(claim) if !self.has_claim(&claim)? => Ok(Uploaded::Gone),
+            _ => upload(),
+        }
+    }
+
+    fn check_running(&self) -> Result<()> {
+        match (self.is_canceled)() {
+            true => Err(ArchiveError::local("the member is stopping")),
+            false => Ok(()),
+        }
     }
 
     /// The last anchor among the entries after `after` and through `through`. The outer None: they are truncated.
@@ -177,64 +226,14 @@ impl Worker<'_> {
         written.map(Uploaded::Object)
     }
 
-    fn idle(&self, timeline: u32, mut tip: Tip, is_heartbeat: bool) -> Result<Uploaded> {
-        if is_heartbeat {
-            let now_ms = self.member.sample().mark.time_ms;
+    /// With a time, it records that nothing has changed until then.
+    fn idle(&self, timeline: u32, mut tip: Tip, time_ms: Option<u64>) -> Result<Uploaded> {
+        if let Some(time_ms) = time_ms {
             if self.member.commit_index() != Some(tip.point.index) {
                 return Ok(Uploaded::Unconfirmed);
             }
-            tip.point.time_ms = now_ms.max(tip.point.time_ms + 1);
+            tip.point.time_ms = time_ms.max(tip.point.time_ms + 1);
         }
         segment::write_idle(self.objects, timeline, tip, self.id).map(Uploaded::Object)
-    }
-
-    fn base(&self, claim: &Claim, from_ms: u64) -> Result<Base> {
-        let mut source = self.member.pin()?;
-        source.time_ms = source.time_ms.max(from_ms);
-        let timeout_ms = BASE_TIMEOUT_MS + source.snapshot.sizes().used_bytes() / 1_000;
-        let deadline_ms = self.member.now_ms() + timeout_ms;
-        let check = || match self.member.now_ms() {
-            _ if (self.is_canceled)() => Err(ArchiveError::local("the member is stopping")),
-            now_ms if now_ms > deadline_ms => Err(ArchiveError::new(
-                Kind::Unavailable,
-                format!(
-                    "the upload of a base snapshot took more than {} s",
-                    timeout_ms / 1_000
-                ),
-            )),
-            _ => Ok(()),
-        };
-        base::write(self.objects, self.recipients, claim, source, &check)
-    }
-
-    fn maintain(&self, claim: &Claim, base_from_ms: Option<u64>, plan: &Plan) -> Maintained {
-        let mut done = Maintained::default();
-        // A member that is cut off would stamp an old state with the present time.
-        let base_from_ms = base_from_ms.filter(|_| self.member.commit_index().is_some());
-        match base_from_ms
-            .map(|from_ms| self.base(claim, from_ms))
-            .transpose()
-        {
-            Ok(base) => done.base = base,
-            Err(error) => done.error = Some(error),
-        }
-        for parts in plan.merges.iter().take_while(|_| !(self.is_canceled)()) {
-            // A part is missing if another member has merged it.
-            let error = segment::merge(self.objects, parts).err();
-            let Some(error) = error.filter(|error| error.kind != Kind::Missing) else {
-                continue;
-            };
-            let is_damaged = error.kind == Kind::Damaged;
-            done.error.get_or_insert(error);
-            match parts.last() {
-                _ if !is_damaged => break,
-                Some(last) if last.timeline == claim.timeline => done.damaged_through = last.last(),
-                _ => {}
-            }
-        }
-        let mut deletions = [&plan.bases, &plan.logs, &plan.claims].into_iter();
-        let deleted = deletions.try_for_each(|names| self.objects.delete(names));
-        done.error = done.error.or(deleted.err());
-        done
     }
 }

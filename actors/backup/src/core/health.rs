@@ -1,0 +1,47 @@
+//! What the member reports about its backup, beyond [`Status`](super::Status).
+
+use super::Core;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// The age of the newest restorable point. Without one, the time since the member's start.
+    pub age_ms: u64,
+    /// Whether other clocks dispute the wall clock, or it has just stepped.
+    pub is_clock_wrong: bool,
+    /// Whether the archive's newest data is encrypted.
+    pub is_encrypted: bool,
+    /// The time and the duration of the last restore that matched the live cluster.
+    pub proof: Option<(u64, u64)>,
+    /// When only the checksums were last verified.
+    pub check_ms: Option<u64>,
+    /// The time since either succeeded, or since the timeline's start.
+    pub unproven_ms: u64,
+    /// Whether a proof of this member has failed since then.
+    pub has_proof_failed: bool,
+}
+
+impl Core {
+    /// See [`Health`].
+    pub fn health(&self) -> Health {
+        let (time_ms, (newest_ms, changed_ms)) = (self.time_ms(), self.newest);
+        let head = (self.head).filter(|it| self.own_timeline == Some(it.timeline));
+        let start_ms = head
+            .and_then(|it| it.claim)
+            .map(|it| it.start.point.time_ms);
+        let proved_ms = head.and(self.proved_ms());
+        Health {
+            // A point that is dated ahead still ages.
+            age_ms: newest_ms.map_or(self.now_ms - self.started_ms.unwrap_or(0), |newest_ms| {
+                (self.now_ms - changed_ms).max(time_ms.saturating_sub(newest_ms))
+            }),
+            is_clock_wrong: self.clock.is_wrong(),
+            is_encrypted: self.overview.is_encrypted,
+            proof: head.and(self.news.proof),
+            check_ms: head.and(self.news.check_ms),
+            unproven_ms: time_ms.saturating_sub(proved_ms.or(start_ms).unwrap_or(time_ms)),
+            has_proof_failed: self.proofs.failed_ms > self.proved_ms(),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! What a member knows about the origin of its data. It decides whether the member may start a timeline.
+//!
+//! A *history* is a run of timelines that differ only by gaps. Its ID is the upper half of the IDs of their claims.
+
+use rusd_archive::Claim;
+use std::fmt;
+
+/// See the module. The member stores it with its data, as the text that `Display` gives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Lineage {
+    /// Nothing links the data to an archive. A cluster that has bootstrapped begins like this.
+    #[default]
+    Unknown,
+    /// An operator has restored the data, and no timeline has it yet.
+    Restored,
+    /// The member's log has continued a timeline of this history.
+    Own(u32),
+    /// As `Own`, and then `--force-new-cluster` was run.
+    Forced(u32),
+}
+
+pub(crate) fn history(claim: &Claim) -> u32 {
+    (claim.id >> 32) as u32
+}
+
+impl Lineage {
+    /// Reads the stored text.
+    pub fn parse(text: &str) -> Self {
+        let (word, id) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
+        match (word, u32::from_str_radix(id, 16)) {
+            ("restored", _) => Self::Restored,
+            ("own", Ok(id)) => Self::Own(id),
+            ("forced", Ok(id)) => Self::Forced(id),
+            _ => Self::Unknown,
+        }
+    }
+
+    /// What `--force-new-cluster` makes of it.
+    #[must_use]
+    pub fn forced(self) -> Self {
+        match self {
+            Self::Own(id) => Self::Forced(id),
+            other => other,
+        }
+    }
+
+    /// Whether the member may start a timeline after one that it cannot continue. `differs` says that the two logs are
+    /// known to differ. `claim` is None if it is missing.
+    pub(crate) fn may_succeed(self, claim: Option<&Claim>, differs: bool) -> bool {
+        let is_of = |id| claim.is_none_or(|claim| history(claim) == id);
+        match self {
+            Self::Unknown => false,
+            Self::Restored => true,
+            Self::Own(id) => is_of(id) && !differs,
+            Self::Forced(id) => is_of(id),
+        }
+    }
+}
+
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => writeln!(f, "unknown"),
+            Self::Restored => writeln!(f, "restored"),
+            Self::Own(id) => writeln!(f, "own {id:08x}"),
+            Self::Forced(id) => writeln!(f, "forced {id:08x}"),
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Clocks that step or are wrong, and members that apply entries late. A restore to a time is exact, or is refused.
+
+use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
+use crate::scenarios::{started, timelines};
+use crate::store::{EPOCH_MS, Store};
+use rusd_archive::{Identities, Kind, Target};
+use std::ops::Range;
+
+const DAY_MS: i64 = 86_400_000;
+
+/// Restores to times in a range of the run. Each must have the writes until a second before it, and none after it.
+/// Returns the times that were refused.
+fn refusals(cluster: &Cluster<'_>, range: Range<u64>, step_ms: usize) -> Vec<u64> {
+    let is_refused = |ms: &u64| {
+        let time_ms = EPOCH_MS + ms;
+        match restore(
+            cluster.store,
+            Identities::default(),
+            Target::Time(time_ms),
+            None,
+        ) {
+            Ok(restored) => {
+                let revision_at = |time_ms| {
+                    let known = cluster.log.iter().rfind(|it| it.time_ms <= time_ms);
+                    known.map_or(1, |it| it.revision)
+                };
+                let revisions = revision_at(time_ms - 1_100)..=revision_at(time_ms + 1);
+                let revision = cluster.check(&restored).revision;
+                assert!(
+                    revisions.contains(&revision),
+                    "at {ms}: {revision}, not {revisions:?}"
+                );
+                false
+            }
+            Err(error) => {
+                assert_eq!(error.kind, Kind::Target, "at {ms}: {error}");
+                true
+            }
+        }
+    };
+    range.step_by(step_ms).filter(is_refused).collect()
+}
+
+fn keeping_all(store: &Store, size: u64) -> Cluster<'_> {
+    let mut config = config();
+    config.policy.retention_ms = None;
+    let mut cluster = Cluster::new(store, size, config);
+    cluster.run(2_000, 1);
+    cluster
+}
+
+/// Sets the clock of a single member, and that of a store on its own disk.
+fn set_machine(cluster: &mut Cluster<'_>, skew_ms: i64) {
+    cluster.nodes[0].skew_ms = skew_ms;
+    cluster.store.skew_ms.set(skew_ms);
+}
+
+#[test]
+fn a_step_of_the_uploader_alone_spoils_no_time() {
+    for (size, skew_ms) in [(1, DAY_MS), (1, -DAY_MS), (3, 5_000)] {
+        let store = Store::new(0);
+        let mut cluster = keeping_all(&store, size);
+        cluster.nodes[0].skew_ms = skew_ms;
+        cluster.run(9_000, 1);
+        assert!(cluster.nodes[0].core.health().is_clock_wrong);
+        cluster.nodes[0].skew_ms = 0;
+        cluster.run(2_000, 1);
+        let refused = refusals(&cluster, 500..13_000, 450);
+        assert!(
+            refused.iter().all(|ms| (2_000..2_300).contains(ms)),
+            "{refused:?}"
+        );
+        let health = cluster.nodes[0].core.health();
+        assert!(!health.is_clock_wrong && health.age_ms <= INTERVAL_MS);
+    }
+}
+
+#[test]
+fn a_brief_step_of_the_whole_machine_spoils_only_its_own_period() {
+    for skew_ms in [DAY_MS, -DAY_MS] {
+        let store = Store::new(0);
+        let mut cluster = keeping_all(&store, 1);
+        set_machine(&mut cluster, skew_ms);
+        cluster.run(3_000, 1);
+        set_machine(&mut cluster, 0);
+        cluster.run(9_000, 1);
+        let refused = refusals(&cluster, 500..14_000, 450);
+        assert!(
+            refused.contains(&4_100) && refused.iter().all(|ms| (2_000..5_200).contains(ms)),
+            "{refused:?}"
+        );
+        assert_eq!(timelines(&store), [1]);
+    }
+}
+
+#[test]
+fn after_a_lasting_step_of_the_whole_machine_is_undone_a_new_timeline_has_true_times() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    let start = store.catalog().windows()[0].start;
+    set_machine(&mut cluster, DAY_MS);
+    cluster.run(8_000, 1);
+    assert_eq!(
+        store.catalog().windows()[0].start,
+        start,
+        "the step has expired a point"
+    );
+    set_machine(&mut cluster, 0);
+    cluster.run(10_000, 1);
+    assert_eq!(timelines(&store), [1, 2]);
+    let refused = refusals(&cluster, 500..20_000, 650);
+    assert!(
+        refused.iter().all(|ms| (2_000..17_000).contains(ms)),
+        "{refused:?}"
+    );
+    cluster.nodes[0].is_cut_off = true;
+    cluster.run(3_000, 0);
+    assert!(cluster.nodes[0].core.health().age_ms >= 3_000);
+    cluster.nodes[0].is_cut_off = false;
+    cluster.run(3 * RETENTION_MS, 1);
+    cluster.check_newest();
+}
+
+#[test]
+fn a_member_that_starts_with_a_wrong_clock_is_outvoted_or_dates_nothing() {
+    for size in [1, 3] {
+        let store = Store::new(0);
+        let mut cluster = keeping_all(&store, size);
+        cluster.nodes[0].skew_ms = DAY_MS;
+        cluster.restart(0);
+        cluster.run(4_000, 1);
+        cluster.nodes[0].skew_ms = 0;
+        cluster.run(2_000, 1);
+        let refused = refusals(&cluster, 500..8_000, 450);
+        assert_eq!(refused.contains(&4_100), size == 1, "{refused:?}");
+        assert!(
+            refused.iter().all(|ms| (2_000..6_200).contains(ms)),
+            "{refused:?}"
+        );
+    }
+}
+
+#[test]
+fn the_times_of_a_member_that_catches_up_after_a_partition_are_refused() {
+    let store = Store::new(0);
+    let mut cluster = keeping_all(&store, 3);
+    store.failing_percent.set(100);
+    (cluster.nodes[2].is_cut_off, cluster.nodes[2].leader) = (true, None);
+    cluster.run(5_000, 2);
+    (
+        cluster.nodes[2].is_cut_off,
+        cluster.nodes[2].leader,
+        cluster.nodes[2].pace,
+    ) = (false, Some(1), 7);
+    cluster.run(4_000, 1);
+    // The others never reach the store again.
+    cluster.nodes.drain(..2);
+    store.failing_percent.set(0);
+    cluster.elect(3);
+    cluster.run(2_000, 1);
+    cluster.check_newest();
+    let refused = refusals(&cluster, 500..13_000, 450);
+    assert!(
+        refused.contains(&4_100) && refused.iter().all(|ms| (2_000..11_200).contains(ms)),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn an_election_makes_no_time_unknown() {
+    let store = Store::new(0);
+    let mut cluster = keeping_all(&store, 3);
+    for leader in [2, 3, 1] {
+        cluster.nodes.iter_mut().for_each(|node| node.leader = None);
+        cluster.run(2_000, 0);
+        cluster.elect(leader);
+        cluster.run(2_000, 1);
+    }
+    assert_eq!(refusals(&cluster, 500..14_000, 450), [0; 0]);
+}
+
+/// One clock of four is wrong at a time, or the store fails, while leaders change and members restart.
+#[test]
+fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
+    for seed in 0..rusd_kit::test_size(6, 200) {
+        println!("seed {seed}");
+        let store = Store::new(seed);
+        let mut cluster = keeping_all(&store, 3);
+        for _ in 0..20 {
+            let at = store.below(4) as usize;
+            match store.below(6) {
+                0 => cluster.elect(1 + store.below(3)),
+                1 => cluster.restart(at % 3),
+                2 => store.failing_percent.set([0, 30, 100][at % 3]),
+                _ => {
+                    let skew_ms = [0, DAY_MS, -DAY_MS, 20_000, -20_000][store.below(5) as usize];
+                    for (other, node) in cluster.nodes.iter_mut().enumerate() {
+                        node.skew_ms = skew_ms * i64::from(other == at);
+                    }
+                    store.skew_ms.set(skew_ms * i64::from(at == 3));
+                }
+            }
+            cluster.run(1_000, store.below(3));
+        }
+        store.failing_percent.set(0);
+        cluster.run(4_000, 1);
+        cluster.check_newest();
+        let refused = refusals(&cluster, 500..25_000, 1_250);
+        assert!(refused.len() <= 10, "{refused:?}");
+    }
+}
+
+#[test]
+fn a_machine_that_boots_behind_restores_no_later_write_to_an_earlier_time() {
+    for (wrong_ms, expected) in [(3_000, &[1][..]), (10_000, &[1, 2])] {
+        let store = Store::new(0);
+        let mut cluster = keeping_all(&store, 1);
+        set_machine(&mut cluster, -30 * DAY_MS);
+        cluster.restart(0);
+        cluster.run(wrong_ms, 1);
+        set_machine(&mut cluster, 0);
+        cluster.run(10_000, 0);
+        cluster.run(10_000, 1);
+        assert_eq!(timelines(&store), expected);
+        let refused = refusals(&cluster, 500..1_900, 450);
+        assert_eq!(refused.is_empty(), expected == [1], "{refused:?}");
+        let late = wrong_ms + 14_000..wrong_ms + 21_000;
+        assert_eq!(refusals(&cluster, late, 950), [0; 0]);
+    }
+}
+
+#[test]
+fn a_machine_that_boots_ahead_expires_no_point_early() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    let start = store.catalog().windows()[0].start;
+    cluster.run(RETENTION_MS / 3, 1);
+    set_machine(&mut cluster, 30 * DAY_MS);
+    cluster.restart(0);
+    cluster.run(RETENTION_MS / 2, 1);
+    assert_eq!(store.catalog().windows()[0].start, start);
+    cluster.run(2 * RETENTION_MS, 1);
+    assert_ne!(store.catalog().windows()[0].start, start);
+}

@@ -1,0 +1,422 @@
+//! Who may write to an archive, its encryption, its reported age, its proofs, and `rusdctl backup now`.
+
+use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
+use crate::scenarios::{failure, started, timelines};
+use crate::store::Store;
+use age::secrecy::ExposeSecret;
+use rusd_archive::{Archive, Identities, Kind, Recipients, Target};
+use rusd_messages::backup::{Order, Standing};
+use rusd_uploader::{Config, Lineage};
+use std::path::{Path, PathBuf};
+
+/// Gives a member an order, and runs the cluster until it has ended.
+fn order(cluster: &mut Cluster<'_>, at: usize, mut order: Order) -> Standing {
+    for _ in 0..100 {
+        match cluster.nodes[at].core.order(order) {
+            Standing::Running { ticket, .. } => order.ticket = ticket,
+            ended => return ended,
+        }
+        cluster.run(INTERVAL_MS, 0);
+    }
+    cluster.nodes[at].core.order(order)
+}
+
+#[allow(deprecated)] // `age-keygen` makes these keys.
+fn new_key(dir: &Path, name: &str) -> (Recipients, PathBuf) {
+    let (key, path) = (age::x25519::Identity::generate(), dir.join(name));
+    std::fs::write(&path, format!("{}  \n", key.to_string().expose_secret())).unwrap();
+    (
+        Recipients::parse(&[key.to_public().to_string()]).unwrap(),
+        path,
+    )
+}
+
+fn flip(store: &Store, name: &str) {
+    let mut objects = store.objects.borrow_mut();
+    let bytes = &mut objects.get_mut(name).unwrap().0;
+    let mut flipped = bytes.to_vec();
+    flipped[bytes.len() / 2] ^= 1;
+    *bytes = flipped.into();
+}
+
+fn with_interval(interval_ms: u64) -> Config {
+    let mut config = config();
+    (config.policy.interval_ms, config.policy.retention_ms) = (interval_ms, None);
+    config
+}
+
+#[test]
+fn a_cluster_that_has_bootstrapped_takes_an_archive_only_on_an_order() {
+    for (size, loses_claim) in [(1, false), (3, false), (1, true)] {
+        let store = Store::new(0);
+        let lost = started(&store, size);
+        if loses_claim {
+            store.objects.borrow_mut().remove("00000001/timeline.json");
+        }
+        let before = store.objects.borrow().clone();
+        let mut empty = Cluster::new(&store, size, config());
+        empty.run(RETENTION_MS, 1);
+        // Its log no longer proves that it differs.
+        empty.held_max = 0;
+        empty.restart_all();
+        empty.run(2 * RETENTION_MS, 1);
+        assert!(matches!(
+            order(&mut empty, 0, Order::default()),
+            Standing::Refused(_)
+        ));
+        assert_eq!(*store.objects.borrow(), before);
+        for status in empty.nodes.iter().map(|node| node.core.status()) {
+            assert_eq!(
+                (status.failure, status.newest_ms),
+                (Some(Kind::Foreign), None)
+            );
+        }
+        lost.check_newest();
+        empty.held_max = u64::MAX;
+        let takes_over = Order {
+            takes_over: true,
+            ..Order::default()
+        };
+        assert!(matches!(
+            order(&mut empty, 0, takes_over),
+            Standing::Done { timeline: 2, .. }
+        ));
+        empty.run(2_000, 1);
+        empty.check_newest();
+        assert!(
+            empty
+                .nodes
+                .iter()
+                .all(|node| node.core.status().failure.is_none())
+        );
+    }
+}
+
+#[test]
+fn an_old_copy_of_a_disk_takes_the_archive_only_if_it_was_forced() {
+    for is_forced in [false, true] {
+        let store = Store::new(0);
+        let own = started(&store, 1).nodes[0].lineage.get().unwrap();
+        let mut copy = Cluster::new(&store, 1, config());
+        let lineage = if is_forced { own.forced() } else { own };
+        copy.nodes[0]
+            .lineage
+            .set(Some(Lineage::parse(&lineage.to_string())));
+        copy.restart(0);
+        copy.run(1_000, 0);
+        copy.held_max = 0;
+        copy.run(RETENTION_MS / 2, 1);
+        copy.restart(0);
+        copy.run(RETENTION_MS, 1);
+        assert_eq!(timelines(&store).last(), Some(&(1 + u32::from(is_forced))));
+    }
+}
+
+#[test]
+fn with_a_long_interval_a_restored_cluster_waits_for_a_live_one_and_then_two_minutes() {
+    let (store, config) = (Store::new(0), with_interval(3_600_000));
+    let mut first = Cluster::new(&store, 1, config);
+    first.run(2_000, 1);
+    let mut second = Cluster::new(&store, 1, config).restored();
+    for step in 0..3_000 {
+        first.run(INTERVAL_MS, u64::from(step == 1_500));
+        second.step();
+    }
+    assert_eq!(timelines(&store), [1]);
+    second.run(132_000, 0);
+    second.check_newest();
+}
+
+#[test]
+fn every_member_reports_that_a_base_or_a_segment_is_lost() {
+    for part in ["/base/", ".seg"] {
+        let store = Store::new(0);
+        let mut cluster = started(&store, 3);
+        store.denied.set(Some("/base/"));
+        let lost = store.names(part).remove(0);
+        store.objects.borrow_mut().remove(&lost);
+        cluster.run(5_000, 1);
+        assert!(
+            cluster
+                .nodes
+                .iter()
+                .all(|node| node.core.health().age_ms > 6_000)
+        );
+        store.denied.set(None);
+        cluster.run(6_000, 1);
+        cluster.check_newest();
+        assert!(
+            cluster
+                .nodes
+                .iter()
+                .all(|node| node.core.health().age_ms < 1_000)
+        );
+    }
+}
+
+#[test]
+fn damage_is_found_without_a_key_and_starts_a_base() {
+    let keys = tempfile::tempdir().unwrap();
+    let (recipients, key) = new_key(keys.path(), "key");
+    for part in ["/base/", ".pack"] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, 1, with_interval(INTERVAL_MS));
+        cluster.recipients = recipients.clone();
+        cluster.restart_all();
+        cluster.run(2_000, 1);
+        cluster.run(12_000, 0);
+        flip(&store, &store.names(part)[0]);
+        let restore = || {
+            restore(
+                &store,
+                Identities::read(Some(&key)).unwrap(),
+                Target::Newest,
+                None,
+            )
+        };
+        assert_eq!(restore().err().unwrap().kind, Kind::Damaged);
+        cluster.run(14_000, 0);
+        assert_eq!(
+            cluster.check(&restore().unwrap()).revision,
+            cluster.model.revision
+        );
+        assert_eq!((store.names("/base/").len(), failure(&cluster)), (2, None));
+    }
+}
+
+#[test]
+fn encryption_ends_only_on_an_order_and_a_new_key_restores_alone() {
+    let (store, keys) = (Store::new(0), tempfile::tempdir().unwrap());
+    let ((old, _), (new, key)) = (new_key(keys.path(), "old"), new_key(keys.path(), "new"));
+    let mut cluster = Cluster::new(&store, 3, with_interval(INTERVAL_MS));
+    (cluster.recipients, cluster.nodes[2].recipients) = (old, Some(Recipients::default()));
+    cluster.restart_all();
+    cluster.run(2_000, 1);
+    cluster.elect(3);
+    cluster.run(5_000, 1);
+    assert_eq!(
+        (cluster.uploaders(), cluster.nodes[2].core.status().failure),
+        (vec![1], Some(Kind::Settings))
+    );
+    for name in store.names(".seg") {
+        assert!(
+            store.objects.borrow()[&name]
+                .0
+                .starts_with(b"age-encryption")
+        );
+    }
+
+    cluster.nodes[2].recipients = Some(new.clone());
+    cluster.restart(2);
+    cluster.run(9_000, 1);
+    let restored = restore(
+        &store,
+        Identities::read(Some(&key)).unwrap(),
+        Target::Newest,
+        None,
+    );
+    assert_eq!(
+        cluster.check(&restored.unwrap()).revision,
+        cluster.model.revision
+    );
+
+    let ends = Order {
+        ends_encryption: true,
+        ..Order::default()
+    };
+    assert!(matches!(order(&mut cluster, 2, ends), Standing::Refused(_)));
+    (cluster.recipients, cluster.nodes[2].recipients) = (Recipients::default(), None);
+    cluster.restart_all();
+    cluster.run(3_000, 1);
+    assert!(matches!(
+        order(&mut cluster, 0, Order::default()),
+        Standing::Refused(_)
+    ));
+    assert!(matches!(
+        order(&mut cluster, 0, ends),
+        Standing::Done { .. }
+    ));
+    cluster.run(3_000, 1);
+    cluster.check_newest();
+    assert!(
+        cluster
+            .nodes
+            .iter()
+            .all(|node| node.core.status().failure.is_none())
+    );
+}
+
+#[test]
+fn an_order_ends_when_all_is_restorable_and_not_before() {
+    let store = Store::new(0);
+    let mut cluster = Cluster::new(&store, 3, with_interval(3_600_000));
+    for at in [0, 2] {
+        cluster.run(3_000, 1);
+        let revision = cluster.model.revision;
+        assert_eq!(
+            order(&mut cluster, at, Order::default()),
+            Standing::Done {
+                timeline: 1,
+                revision
+            }
+        );
+        cluster.check_newest();
+    }
+    store.denied.set(Some("/base/"));
+    let Standing::Running {
+        ticket,
+        failure: Some(_),
+        ..
+    } = order(&mut cluster, 0, Order::default())
+    else {
+        panic!("the order has no failure");
+    };
+    cluster.run(11_000, 0);
+    assert_eq!(
+        cluster.nodes[0].core.order(Order {
+            ticket,
+            ..Order::default()
+        }),
+        Standing::Unknown
+    );
+}
+
+fn proving(store: &Store, size: u64) -> Cluster<'_> {
+    let mut cluster = Cluster::new(store, size, with_interval(INTERVAL_MS));
+    cluster.verify_interval_ms = Some(10_000);
+    cluster.restart_all();
+    cluster
+}
+
+#[test]
+fn one_follower_proves_the_backup_once_in_each_interval() {
+    let store = Store::new(0);
+    let mut cluster = proving(&store, 3);
+    cluster.run(39_000, 1);
+    assert_eq!(cluster.provers, [2, 2, 2]);
+    for health in cluster.nodes.iter().map(|node| node.core.health()) {
+        assert!(health.proof.is_some() && health.check_ms.is_none() && health.unproven_ms < 10_000);
+    }
+}
+
+#[test]
+fn without_a_key_or_without_room_a_proof_claims_only_the_checksums() {
+    let keys = tempfile::tempdir().unwrap();
+    let (recipients, key) = new_key(keys.path(), "key");
+    for (identity, has_room) in [(None, true), (Some(key.clone()), false), (Some(key), true)] {
+        let store = Store::new(0);
+        let (mut cluster, replays) = (proving(&store, 1), identity.is_some() && has_room);
+        (cluster.recipients, cluster.identity, cluster.has_room) =
+            (recipients.clone(), identity, has_room);
+        cluster.restart_all();
+        cluster.run(11_000, 1);
+        let health = cluster.nodes[0].core.health();
+        assert_eq!(
+            (health.proof.is_some(), health.check_ms.is_some()),
+            (replays, !replays)
+        );
+    }
+}
+
+#[test]
+fn a_proof_that_finds_damage_fails_and_the_next_one_passes() {
+    let store = Store::new(0);
+    let mut cluster = proving(&store, 1);
+    cluster.run(9_500, 1);
+    flip(&store, store.names(".seg").last().unwrap());
+    cluster.run(1_000, 1);
+    let health = cluster.nodes[0].core.health();
+    assert!(health.has_proof_failed && health.proof.is_none());
+    cluster.run(3_000, 1);
+    let health = cluster.nodes[0].core.health();
+    assert!(!health.has_proof_failed && health.proof.is_some());
+}
+
+/// The figures in docs/backup.md are these, for a day.
+#[test]
+fn the_requests_of_ten_minutes_are_as_documented() {
+    for (size, writes, puts, others) in [
+        (1, 0, 10, 80),
+        (3, 0, 10, 120),
+        (1, 1, 610, 950),
+        (3, 1, 610, 1_430),
+    ] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, size, with_interval(1_000));
+        let mut run = |seconds, writes| {
+            for _ in 0..seconds {
+                cluster.run(INTERVAL_MS, writes);
+                cluster.run(900, 0);
+            }
+        };
+        run(5, 1);
+        run(180, writes);
+        (store.writes.take(), store.other_requests.take());
+        run(600, writes);
+        assert_eq!(
+            (store.writes.get(), store.other_requests.get()),
+            (puts, others)
+        );
+    }
+}
+
+#[test]
+fn a_store_that_keeps_nothing_is_a_failure_and_the_age_grows() {
+    for (size, writes) in [(1, 1), (3, 1), (1, 0)] {
+        let store = Store::new(0);
+        let mut cluster = started(&store, size);
+        store.swallowed.set(Some("/"));
+        cluster.run(200 * INTERVAL_MS, writes);
+        for step in 0..100 {
+            cluster.run(INTERVAL_MS, writes);
+            assert!(failure(&cluster).is_some(), "{size} {writes} {step}");
+            let ages = cluster.nodes.iter().map(|it| it.core.health().age_ms);
+            assert!(
+                ages.min() >= Some(200 * INTERVAL_MS),
+                "{size} {writes} {step}"
+            );
+        }
+        store.swallowed.set(None);
+        cluster.run(1_500 * INTERVAL_MS, 1);
+        assert_eq!(failure(&cluster), None);
+        cluster.check_newest();
+    }
+}
+
+#[test]
+fn points_expire_while_the_store_takes_no_object() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.run(RETENTION_MS, 1);
+    assert!(store.names("/base/").len() > 1);
+    store.denied.set(Some("/"));
+    cluster.run(10 * RETENTION_MS, 1);
+    assert_eq!(store.names("/base/").len(), 1);
+}
+
+#[test]
+fn an_archive_that_has_lost_all_but_its_claim_and_notes_is_not_empty() {
+    let store = Store::new(0);
+    Cluster::new(&store, 1, config()).run(2_000, 0);
+    let is_left = |name: &String, _: &mut _| name.contains("/note/") || name.ends_with(".json");
+    store.objects.borrow_mut().retain(is_left);
+    let archive = Archive::open(&store, Identities::default(), Path::new("")).unwrap();
+    assert_eq!(archive.is_empty(), Ok(false));
+}
+
+#[test]
+fn an_archive_that_is_mounted_late_is_not_changed_by_an_empty_cluster() {
+    // The empty cluster's log is shorter than the archive's, or longer.
+    for (size, before_mount_ms) in [(1, 300), (1, 1_050), (1, 8_000), (3, 7_130)] {
+        let store = Store::new(0);
+        store.is_directory.set(true);
+        started(&store, size).run(3_000, 1);
+        let mounted = store.objects.take();
+        let mut empty = Cluster::new(&store, size, config());
+        empty.run(before_mount_ms, 1);
+        store.objects.replace(mounted.clone());
+        empty.run(3 * RETENTION_MS, 1);
+        assert_eq!(store.names(""), Vec::from_iter(mounted.into_keys()));
+        assert_eq!(failure(&empty), Some(Kind::Foreign));
+    }
+}
