@@ -7,13 +7,13 @@
 //!   raft         consensus, peer streams log-writer      raft-engine, fdatasync
 //!   mvcc         state machine           engine-writer, engine-persist
 //!   watch        hub                     history, reader-*
-//!   timers       lease, compactor, members, consistency, snapshot, backup     backup-log, backup-base
+//!   timers       lease, compactor, members, consistency, snapshot, backup     backup-log, -base, -proof
 //!   auth         logins, signing keys    password-*
 //! ```
 
 mod adoption;
 mod auth;
-mod backup;
+pub(crate) mod backup;
 mod bootstrap;
 mod clock;
 mod disk_monitor;
@@ -193,7 +193,8 @@ impl Node {
             clock,
             (data_dir, engines),
         );
-        let (api, joined) = api(requests, identity, graph, clock, &peering, &monitor)?;
+        let beside = (&monitor, &backup);
+        let (api, joined) = api(requests, identity, graph, clock, &peering, beside)?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
         data_dir.share();
         Ok(Self {
@@ -343,7 +344,7 @@ fn api(
     graph: Graph,
     clock: Clock,
     peering: &Peering,
-    monitor: &DiskMonitor,
+    (monitor, backup): (&DiskMonitor, &backup::Running),
 ) -> Result<(Arc<Api>, Pending<()>), NodeError> {
     let RequestParts {
         version,
@@ -397,7 +398,9 @@ fn api(
         applied: publications.applied,
         published: publications.published,
     };
-    let api = Api::new(context).with_modes(modes);
+    let api = Api::new(context)
+        .with_modes(modes)
+        .with_backup(backup.orders());
     let api = api.with_disk_budget(monitor.budget.clone());
     Ok((Arc::new(api.with_policies(policies)), graph.joined))
 }

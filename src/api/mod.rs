@@ -47,6 +47,7 @@ macro_rules! handles {
 
 mod admission;
 pub mod auth;
+mod backup;
 mod beside_etcd;
 pub mod call;
 pub mod caller;
@@ -112,6 +113,7 @@ pub struct Api {
     usage: usage::Usage,
     policies: policy::Enforcer,
     disk: Arc<DiskBudget>,
+    backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
 }
 
 impl Api {
@@ -130,6 +132,7 @@ impl Api {
             usage: usage::Usage::default(),
             policies: policy::Enforcer::default(),
             disk: Arc::new(DiskBudget::new().0),
+            backup: None,
         }
     }
 

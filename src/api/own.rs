@@ -17,6 +17,9 @@ use std::fmt::Debug;
 #[rustfmt::skip]
 macro_rules! own_rpcs {
     ($with:ident) => { $with! {
+        Backup = "rusdpb.Backup", backup_server::BackupServer {
+            BackupNow = "Now", "backup/now", Root, now as backup_now: BackupNowRequest -> BackupNowResponse;
+        }
         Insight = "rusdpb.Insight", insight_server::InsightServer {
             InsightMetrics = "Metrics", "insight/metrics", Root,
                 metrics as insight_metrics: MetricsRequest -> MetricsResponse;

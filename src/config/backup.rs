@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(3600);
+const VERIFY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Where and how the cluster is backed up.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,31 +24,38 @@ pub struct Backup {
     pub recipients: Recipients,
     /// Whether a member without data restores itself from the archive.
     pub restore_if_empty: bool,
-    /// The private key for that.
+    /// The private key for that, and for proofs.
     pub identity: Option<PathBuf>,
+    /// The time between proofs that the backup restores. None: never.
+    pub verify_interval: Option<Duration>,
 }
 
 pub(super) fn backup(settings: &Settings) -> Result<Option<Backup>, ConfigError> {
     let url: String = settings.get("backup-url")?;
     let interval: Duration = settings.get("backup-interval")?;
     let retention = settings.unless_zero("backup-retention")?;
+    let verify_interval: Option<Duration> = settings.unless_zero("backup-verify-interval")?;
     let keys: Vec<String> = settings.get("backup-recipient")?;
     let restore_if_empty: bool = settings.get("restore-if-empty")?;
     let identity: String = settings.get("backup-identity")?;
     let rule = |text: &str| Err(ConfigError::Rule(text.to_owned()));
-    if !identity.is_empty() && !restore_if_empty {
-        return rule(
-            "--backup-identity is only used with --restore-if-empty: remove it, so that the member cannot \
-                     read its backups",
-        );
-    }
     if url.is_empty() {
-        return match keys.is_empty() && !restore_if_empty {
+        return match keys.is_empty() && !restore_if_empty && identity.is_empty() {
             true => Ok(None),
             false => rule(
-                "--backup-recipient and --restore-if-empty need an archive: name one with --backup-url",
+                "--backup-recipient, --backup-identity and --restore-if-empty need an archive: name one with \
+                 --backup-url",
             ),
         };
+    }
+    if !identity.is_empty() && !restore_if_empty && verify_interval.is_none() {
+        return rule(
+            "--backup-identity is only used with --restore-if-empty or --backup-verify-interval: remove it, so that \
+             the member cannot read its backups",
+        );
+    }
+    if verify_interval.is_some_and(|it| it < VERIFY_INTERVAL_MIN) {
+        return Err(settings.bad("backup-verify-interval", "it must be 0, or at least 1s"));
     }
     if restore_if_empty && !keys.is_empty() && identity.is_empty() {
         return rule(
@@ -68,5 +76,6 @@ pub(super) fn backup(settings: &Settings) -> Result<Option<Backup>, ConfigError>
         recipients: Recipients::parse(&keys).map_err(invalid("backup-recipient"))?,
         restore_if_empty,
         identity: (!identity.is_empty()).then(|| identity.into()),
+        verify_interval,
     }))
 }

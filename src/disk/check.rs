@@ -144,6 +144,7 @@ fn damaged_files(dir: &DataDir) -> Option<String> {
         identity::file(store),
         others::file(store),
         restore::origin(store),
+        super::lineage::file(store),
     ];
     let own = own.into_iter().filter(|file| file.is_damaged());
     let paths = own.map(|file| file.path()).chain(dir.damaged_format());

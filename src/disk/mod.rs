@@ -24,6 +24,7 @@ mod identity;
 mod incarnation;
 pub(crate) mod inherited;
 mod layout;
+pub(crate) mod lineage;
 mod log;
 mod migration;
 mod note;

@@ -7,7 +7,7 @@ use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED};
 use super::offline::{Offline, OfflineError};
 use super::plan::Part;
-use super::{DataDir, identity};
+use super::{DataDir, identity, lineage};
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
@@ -65,8 +65,10 @@ pub(super) fn is_unstarted(store: &Path) -> bool {
 
 /// From now on the member keeps its engine.
 pub(super) fn note_started(store: &Path) {
-    if let Some(text) = origin(store).read().unwrap_or_default().texts().next() {
-        origin(store).repair(text);
+    for file in [origin(store), lineage::file(store)] {
+        if let Some(text) = file.read().unwrap_or_default().texts().next() {
+            file.repair(text);
+        }
     }
     // Usually it is not there. If it stays, another `--storage-engine` converts the data instead of being refused.
     let _absent = fs::remove_file(store.join(UNSTARTED));
@@ -216,6 +218,8 @@ impl Restoring {
     ) -> Result<(), OfflineError> {
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
+        let noted = lineage::write(&self.dir.store, rusd_uploader::Lineage::Restored);
+        noted.map_err(OfflineError::at(&self.dir.store))?;
         let (identity, LogPosition { index, term }) = (Identity { cluster, member }, applied);
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
         log.bootstrap(&Bootstrap { identity, members })?;

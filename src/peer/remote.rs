@@ -462,9 +462,17 @@ impl Remote {
                 metrics::send_failed(self.id);
             }
             if let Ok((_, body)) = answer {
-                let drift = clock_drift(&body).filter(|drift| *drift > DRIFT_MAX + asked.elapsed());
+                let theirs = clock_of(&body);
+                let time_ms = theirs.and_then(|it| u64::try_from(it.as_millisecond()).ok());
+                if let Some(time_ms) = time_ms.filter(|_| asked.elapsed() < DRIFT_MAX) {
+                    let now_ms = self.shared.clock.now_ms();
+                    self.shared.connections.note_clock(self.id, now_ms, time_ms);
+                }
+                let drift =
+                    theirs.map(|it| jiff::Timestamp::now().duration_since(it).unsigned_abs());
+                let drift = drift.filter(|drift| *drift > DRIFT_MAX + asked.elapsed());
                 if let Some(drift) = drift.filter(|_| !was_off) {
-                    // etcd's words. Only signed tokens and readers of logs depend on clocks that agree.
+                    // etcd's words. Signed tokens, the backup's times and readers of logs depend on clocks that agree.
                     warn!("remote-peer-id" = %self.id, "clock-drift" = ?drift, "prober found high clock drift");
                 }
                 was_off = drift.is_some();
@@ -600,8 +608,7 @@ impl Remote {
 }
 
 /// How far the time in the answer to a probe is from this member's.
-fn clock_drift(answer: &[u8]) -> Option<Duration> {
+fn clock_of(answer: &[u8]) -> Option<jiff::Timestamp> {
     let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
-    let theirs: jiff::Timestamp = answer["Now"].as_str()?.parse().ok()?;
-    Some(jiff::Timestamp::now().duration_since(theirs).unsigned_abs())
+    answer["Now"].as_str()?.parse().ok()
 }

@@ -54,6 +54,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     api::usage::init(config.usage());
     let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
     let claim_id = restore::if_empty(&config)?;
+    crate::node::backup::obstacles::report(&config);
     let mut parts = Parts::of(config);
     parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);

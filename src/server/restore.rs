@@ -3,7 +3,9 @@
 use super::ServeError;
 use crate::config::{Backup, Config, InitialClusterState, StorageEngine};
 use crate::disk::Restoring;
-use rusd_archive::{Access, Archive, Claim, Identities, Point, Restored, Store, Target, Tip, time};
+use rusd_archive::{
+    Access, Archive, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
+};
 use rusd_backup::refound;
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
@@ -16,7 +18,7 @@ use std::path::Path;
 use tracing::{info, warn};
 
 /// Raises the revision beyond any that the lost member may have returned, so that every watcher starts again.
-const BUMP: Option<NonZeroU64> = NonZeroU64::new(1_000_000_000);
+const BUMP: u64 = 1_000_000_000;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -50,6 +52,11 @@ fn named_engine(engine: StorageEngine) -> Option<EngineKind> {
     engine.as_str().parse().ok()
 }
 
+/// The time by the member's clock or by the store's, whichever is earlier.
+fn earlier_clock_ms(store: &Store) -> u64 {
+    store.clock().unwrap_or(u64::MAX).min(time::now_ms())
+}
+
 fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
     if !Restoring::clear_if_unused(path, wal_dir)? {
@@ -58,6 +65,7 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     let own = sole_member(config)?;
     let keys = Identities::read(backup.identity.as_deref())?;
     let store = Store::open(&backup.location, Access::Restore)?;
+    let store = store.with_notice(|text| warn!("{text}"));
     let scratch = path.join("member");
     let mut archive = Archive::open(&store, keys, &scratch)?;
     if archive.is_empty()? {
@@ -71,12 +79,11 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     let cluster = derived_ids::cluster_id(&[member]);
     let mut fill = || -> Result<_> {
         // The claim fails if another process starts a timeline after the listing.
-        let (&last, timeline) = archive
-            .catalog()
-            .timelines
-            .last_key_value()
-            .ok_or("the archive is empty")?;
+        let newest = archive.catalog().timelines.last_key_value();
+        let (&last, timeline) = newest.ok_or("the archive has notes, but no timeline")?;
+        // A tip that is dated after it was stored was stamped by a wrong clock.
         let end_ms = timeline.tip().map_or(0, |tip| tip.point.time_ms);
+        let end_ms = end_ms.min(archive.catalog().stored_ms);
         let Restored {
             machine,
             claim,
@@ -84,10 +91,12 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
         } = archive.restore((Target::Newest, None), dir.engine(), &|_| {})?;
         check_membership(&own, machine.members().list())?;
         dir.note_origin(claim.cluster)?;
-        let standing = refound(machine, vec![own.clone()], BUMP)?;
+        // An earlier restore may have served revisions of which the archive has only the first.
+        let skipped = u64::try_from(archive.revision_reached()? - point.revision).unwrap_or(0);
+        let standing = refound(machine, vec![own.clone()], NonZeroU64::new(skipped + BUMP))?;
         let start = Point {
             index: standing.applied.index,
-            time_ms: time::now_ms().max(end_ms + 1),
+            time_ms: earlier_clock_ms(&store).max(end_ms + 1),
             revision: standing.revision.0,
         };
         let claim = Claim {

@@ -55,6 +55,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/listen/window/mod.rs", 1, "timeouts of one connection"),
     ("src/net/connect.rs", 1, "staggers the addresses of one dial"),
     ("src/net/names.rs", 2, "retries a DNS lookup"),
+    ("src/node/backup/mod.rs", 1, "a proof waits until the archive has the member's state"),
     ("src/peer/join.rs", 1, "retries a peer whose name does not resolve, before the member exists"),
     ("src/peer/neighbours.rs", 1, "retries a request before the member exists"),
     ("src/peer/peers.rs", 1, "closes the connections to a removed member"),
@@ -69,6 +70,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
 /// Tests that `cargo test` ignores, and what runs them.
 #[rustfmt::skip]
 const IGNORED: &[(&str, &str, &str)] = &[
+    ("tests/cluster/backup.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
     ("tests/cluster/upgrade.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
 ];
 

@@ -143,9 +143,13 @@ const ROOMS: &[Room] = &[
         ],
         foreign: &[
             "age",
+            "async-trait",
             "bytes",
             "crc32c",
+            "flume",
             "futures-util",
+            "http",
+            "http-body-util",
             "humantime",
             "jiff",
             "object_store",

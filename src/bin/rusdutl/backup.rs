@@ -101,7 +101,7 @@ pub fn run(args: Args<'_>) -> Result {
     let (name, args) = args.0.subcommand().ok_or("a command is missing")?;
     let args = Args(args);
     let location: Location = args.get::<String>("URL")?.parse()?;
-    let store = Store::open(&location, Access::Restore)?;
+    let store = Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}"));
     match name {
         "restore" if args.path("output").is_some() => restore_file(args, &store),
         "restore" => restore_directory(args, &store, &location),
@@ -268,30 +268,43 @@ fn list(args: Args<'_>, store: &Store) -> Result {
 fn verify(args: Args<'_>, store: &Store) -> Result {
     let (scratch, is_json) = (temp_dir(), is_json(args)?);
     let mut archive = open(args, store, &scratch)?;
-    archive.check_complete(timeline(args))?;
     let mut timelines = archive.catalog().timelines.clone();
     timelines.retain(|number, _| timeline(args).is_none_or(|only| only == *number));
     let bytes = timelines.values().map(|it| it.bytes()).sum();
     let verified = with_progress("verifying", Some(bytes), |progress| {
-        archive.verify(timeline(args), progress)
+        archive.verify_each(timeline(args), progress)
     })?;
-    let (mut lines, mut windows) = (Vec::new(), Vec::new());
-    for it in verified {
-        lines.push(format!(
-            "{}: ok, {} hashes compared",
-            window_text(&it.window),
-            it.hashes
-        ));
-        let mut window = window_json(&it.window);
-        window["hashes"] = it.hashes.into();
-        windows.push(window);
+    let (mut lines, mut windows, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    for (window, result) in verified {
+        let (text, mut json) = (window_text(&window), window_json(&window));
+        match result {
+            Ok(hashes) => {
+                lines.push(format!("{text}: ok, {hashes} hashes compared"));
+                json["hashes"] = hashes.into();
+            }
+            Err(error) => {
+                lines.push(format!("{text}: failed"));
+                json["problem"] = error.text.clone().into();
+                faults.push(error.text);
+            }
+        }
+        windows.push(json);
     }
-    let text = if is_json {
-        json!({"windows": windows}).to_string()
-    } else {
-        lines.join("\n")
+    faults.extend(
+        archive
+            .check_complete(timeline(args))
+            .err()
+            .map(|error| error.text),
+    );
+    let text = match is_json {
+        true => json!({"windows": windows, "problems": faults}).to_string(),
+        false => lines.join("\n"),
     };
-    Ok(writeln!(stdout(), "{text}")?)
+    writeln!(stdout(), "{text}")?;
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(faults.join("\n").into()),
+    }
 }
 
 /// As `etcdctl -w json` prints it.

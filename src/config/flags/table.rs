@@ -290,7 +290,10 @@ pub(super) const TABLE: &[Flag] = sections! {
         "restore-if-empty", Bool, "false", Works,
             "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
              dead. An unreadable archive stops the start.";
-        "backup-identity", Text, "", Works, "Path to the age private key that --restore-if-empty decrypts with.";
+        "backup-identity", Text, "", Works,
+            "Path to the age private key for --restore-if-empty and --backup-verify-interval.";
+        "backup-verify-interval", Duration, "24h", Works,
+            "Interval at which one member restores the newest point and compares it with its own data. 0: never.";
         "enable-console", Bool, "true", Works, "Serve the web console at /ui/ wherever the JSON gateway is served.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \

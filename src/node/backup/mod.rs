@@ -1,5 +1,8 @@
 //! Starts the backup actor, and shows it this member: the log, the published state, and pins.
 
+mod guards;
+pub(crate) mod obstacles;
+
 use super::clock::{COARSE_TICK, unix_ms};
 use super::graph::Unlinked;
 use super::millis;
@@ -8,18 +11,23 @@ use crate::config;
 use crate::disk::{self, DataDir, Disk};
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{ArchiveError, Result, base};
+use rusd_archive::{ArchiveError, Guard, Result, base};
+use rusd_messages::backup::BackUp;
+use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{CommittedEntry, Digest, DigestAt, EntryKind, PinState};
 use rusd_messages::raft::ReadIndex;
 use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
 use rusd_mvcc::Publications;
 use rusd_raft::log::reader::LogReader;
 use rusd_storage::ReadAt;
-use rusd_uploader::{Config, Member, Ports, Sample, Settings};
+use rusd_uploader::{
+    Config, Lineage, Member, Options, Ports, Reading, Sample, Settings, Surroundings,
+};
 use std::io;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tracing::info;
+use tracing::{info, warn};
 
 /// A segment repeats the hashes of this many compactions. A hash is ready some time after its entry is applied.
 const COMPACTIONS_RECORDED: usize = 2;
@@ -34,10 +42,10 @@ pub(super) struct BackupParts {
 }
 
 /// The backup's part of the disk, taken before the actors get the rest. None without `--backup-url`.
-pub(super) struct Prepared(Option<(BackupParts, Config, LogReader)>);
+pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf)>);
 
-/// The running actor and the period of its ticks. None without `--backup-url`.
-pub(super) struct Running(Option<(Ports, Duration)>);
+/// The running actor, the period of its ticks, and its port for orders. None without `--backup-url`.
+pub(super) struct Running(Option<(Ports, Duration, Port<BackUp>)>);
 
 pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
     Prepared(parts.map(|parts| {
@@ -51,24 +59,32 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
                 retention_ms: parts.config.retention.map(millis),
             },
         };
-        (parts, config, disk.log.reader())
+        (parts, config, disk.log.reader(), data_dir.store.clone())
     }))
 }
 
 impl Prepared {
     /// Starts the actor. Raft is not linked yet, so it has truncated nothing that the backup needs.
     pub fn start(self, actors: &Unlinked, threads: &Threads, clock: Clock) -> io::Result<Running> {
-        let Some((parts, config, log)) = self.0 else {
+        let Some((parts, config, log, store)) = self.0 else {
             return Ok(Running(None));
         };
         let config::Backup {
             location,
             interval,
             recipients,
+            identity,
+            verify_interval,
             ..
         } = parts.config;
         info!(url = %location, encrypted = !recipients.is_empty(), "continuous backup is enabled");
+        let mut options = Options::default();
+        options.verify_interval_ms = verify_interval.map(millis);
+        options.lineage = disk::lineage::read(&store);
         let member = LiveMember {
+            store,
+            lineage: Mutex::new(options.lineage),
+            connections: actors.connections.clone(),
             id: config.member,
             log,
             status: actors.status.clone(),
@@ -85,12 +101,21 @@ impl Prepared {
             recipients,
             lower_priority: rusd_mvcc::readers::lower_priority,
         };
-        let ports = rusd_uploader::start(&threads.timers, settings, Arc::new(member))?;
-        Ok(Running(Some((ports, interval.min(COARSE_TICK)))))
+        let (ports, orders) = rusd_uploader::start_with(
+            &threads.timers,
+            settings,
+            (options, identity),
+            Arc::new(member),
+        )?;
+        Ok(Running(Some((ports, interval.min(COARSE_TICK), orders))))
     }
 }
 
 impl Running {
+    pub fn orders(&self) -> Option<Port<BackUp>> {
+        self.0.as_ref().map(|(.., orders)| orders.clone())
+    }
+
     /// Adds the actor to those that get ticks.
     pub fn with_ticks(
         &self,
@@ -99,20 +124,24 @@ impl Running {
         ticks.extend(
             self.0
                 .iter()
-                .map(|(ports, period)| (*period, ports.tick.clone())),
+                .map(|(ports, period, _)| (*period, ports.tick.clone())),
         );
         ticks
     }
 
     /// Makes the actor stop before the others, while the log is still open.
     pub fn with_stops(&self, stops: Vec<Port<Stop>>) -> Vec<Port<Stop>> {
-        let own = self.0.iter().map(|(ports, _)| ports.stop.clone());
+        let own = self.0.iter().map(|(ports, ..)| ports.stop.clone());
         own.chain(stops).collect()
     }
 }
 
 struct LiveMember {
     id: u64,
+    /// The storage directory, and the lineage that it has.
+    store: PathBuf,
+    lineage: Mutex<Option<Lineage>>,
+    connections: Arc<Connections>,
     log: LogReader,
     status: Arc<RaftStatus>,
     publications: Publications,
@@ -210,5 +239,43 @@ impl Member for LiveMember {
 
     fn now_ms(&self) -> u64 {
         self.clock.now_ms()
+    }
+
+    fn surroundings(&self) -> Surroundings {
+        let mut around = Surroundings::default();
+        around.last_index = self.log.last_index().map_or(0, |index| index.0);
+        let clocks = self.connections.clocks().into_iter();
+        around.clocks = clocks
+            .map(|(at_ms, time_ms)| Reading::new(at_ms, time_ms))
+            .collect();
+        around
+    }
+
+    fn remember(&self, lineage: Lineage) {
+        let mut stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
+        if *stored != Some(lineage) && (stored.is_some() || lineage != Lineage::Unknown) {
+            match disk::lineage::write(&self.store, lineage) {
+                Ok(()) => *stored = Some(lineage),
+                Err(error) => {
+                    warn!(%error, "cannot record which backup this member's data belongs to")
+                }
+            }
+        }
+    }
+
+    fn scratch(&self) -> Option<(PathBuf, Guard)> {
+        Some((self.store.clone(), guards::disk(self.store.clone())))
+    }
+
+    fn pin_guard(&self) -> Guard {
+        guards::compaction(self.publications.views.clone())
+    }
+
+    fn memory_guard(&self) -> Guard {
+        guards::memory()
+    }
+
+    fn pause(&self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
     }
 }

@@ -1,0 +1,55 @@
+//! The guards by which the backup gives way to the member: for disk space, for memory, and for compactions.
+
+use crate::process;
+use rusd_archive::{ArchiveError, Guard};
+use rusd_storage::engine::Volume;
+use rusd_storage::{ReadAt, Views};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A replay ends when the process has this share of its memory limit. Writes are slowed down at 90 %.
+const MEMORY_PERCENT_MAX: u64 = 80;
+/// What a replay may allocate between two calls of its guard: a pack, and a segment before and after decoding.
+const STEP_BYTES: u64 = 32 << 20;
+
+/// Fails before the disk is so full that the checkpoint or the log would have to give way.
+pub(super) fn disk(dir: PathBuf) -> Guard {
+    Arc::new(move || {
+        let volume = Volume::of(&dir).map_err(ArchiveError::local)?;
+        let (free, spare) = (
+            volume.free_bytes,
+            volume.margin_bytes() + volume.floor_bytes(),
+        );
+        match free >= spare {
+            true => Ok(()),
+            false => Err(ArchiveError::local(format!(
+                "temporary files must leave {spare} bytes free in {}, but {free} bytes are free",
+                dir.display()
+            ))),
+        }
+    })
+}
+
+pub(super) fn memory() -> Guard {
+    let limit = process::memory_limit();
+    Arc::new(move || match process::anonymous_bytes().zip(limit) {
+        Some((used, limit)) if used + STEP_BYTES > limit / 100 * MEMORY_PERCENT_MAX => {
+            Err(ArchiveError::local(format!(
+                "a replay does not fit in memory: the member uses {used} of {limit} bytes"
+            )))
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Fails at the next compaction.
+pub(super) fn compaction(views: Views) -> Guard {
+    let pinned = views.load().compacted_revision();
+    Arc::new(move || match views.load().compacted_revision() == pinned {
+        true => Ok(()),
+        false => Err(ArchiveError::local(
+            "a base snapshot gave way to a compaction, because the disk has no room for a local copy: free space or \
+             enlarge the volume",
+        )),
+    })
+}
