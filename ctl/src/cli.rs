@@ -68,6 +68,7 @@ pub fn command() -> Command {
                 .arg(skip_hash),
             crate::bench::command(),
             crate::console::command(),
+            crate::backup::command(),
             crate::undelete::command(),
             crate::usage::command(),
             crate::top::command(),

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod bench;
 mod cli;
 mod client;
@@ -49,6 +50,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
                 status = ExitCode::FAILURE;
             }
         }
+        Some(("backup", args)) => output = block_on(backup::run(args))?.into(),
         Some(("bench", args)) => (output, status) = bench::run(args)?,
         Some(("console", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;

@@ -26,6 +26,12 @@ use tokio::runtime::Runtime;
 
 /// The requests in flight.
 const BATCH_KEYS: usize = 32;
+/// What a member and its transport say of a request over their limits.
+const TOO_LARGE: [&str; 3] = [
+    "request is too large",
+    "larger than max",
+    "message length too large",
+];
 
 #[rustfmt::skip]
 pub fn command() -> Command {
@@ -218,9 +224,21 @@ impl<'a> Cluster<'a> {
         Ok(steps)
     }
 
+    /// The comparison makes a transaction larger than the put that once wrote the value.
+    async fn put(&self, put: pb::PutRequest, mod_revision: i64) -> Result<bool> {
+        let (client, to) = (&self.client, &self.connection);
+        match client.put_if_unchanged(to, put.clone(), mod_revision).await {
+            Err(error) if is_too_large(&error) => {
+                client.put_large_if_unchanged(to, put, mod_revision).await
+            }
+            written => written,
+        }
+    }
+
     fn write(&mut self, restored: &Restored, range: &KeyRange, report: &mut Report) -> Result<()> {
         self.log_in()?;
         let (mut steps, written) = (report.keys.iter_mut(), &mut report.written);
+        let mut too_large = Vec::new();
         let result = in_batches(restored, range, |batch| {
             let pairs = batch.iter().zip(steps.by_ref());
             let puts = pairs.filter(|(_, step)| step.writes()).map(|(kv, step)| {
@@ -230,15 +248,14 @@ impl<'a> Cluster<'a> {
                     lease: if step.lease_gone { 0 } else { kv.lease },
                     ..pb::PutRequest::default()
                 };
-                let put = self
-                    .client
-                    .put_if_unchanged(&self.connection, put, step.mod_revision);
+                let put = self.put(put, step.mod_revision);
                 async move { (put.await, step) }
             });
             let mut result = Ok(());
             for (put, step) in self.runtime.block_on(join_all(puts)) {
                 match put {
                     Ok(true) => *written += 1,
+                    Err(error) if is_too_large(&error) => too_large.push(step.key.clone()),
                     Err(error) if !error.contains("requested lease not found") => {
                         result = Err(format!("cannot write {}: {error}", step.key));
                     }
@@ -247,9 +264,20 @@ impl<'a> Cluster<'a> {
             }
             result
         });
+        let result = result.and_then(|()| match too_large.first() {
+            Some(first) => Err(format!(
+                "{} values are too large for this cluster, such as that of {first}: raise its --max-request-bytes",
+                too_large.len()
+            )),
+            None => Ok(()),
+        });
         let advice = how_to_repeat(restored);
         result.map_err(|error| format!("{error}. {written} keys were written. {advice}"))
     }
+}
+
+fn is_too_large(error: &str) -> bool {
+    TOO_LARGE.iter().any(|text| error.contains(text))
 }
 
 /// A relative time means a later point in each run, which may be after the deletion.
@@ -293,7 +321,7 @@ fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary> {
             .map(PathBuf::as_path),
     )?;
     let (store, scratch) = (
-        Store::open(&location, Access::Restore)?,
+        Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}")),
         std::env::temp_dir(),
     );
     let mut archive = Archive::open(&store, keys, &scratch)?;

@@ -19,6 +19,31 @@ groups:
         annotations:
           summary: The continuous backup fails on a member.
           description: 'The backup fails on {{ $labels.instance }} ({{ $labels.reason }}). Its log has the error.'
+      - alert: rusdBackupUnproven
+        expr: >-
+          min by (job) (rusd_backup_unproven_seconds) > 300 + 2 * (max by (job) (rusd_backup_verify_interval_seconds) > 0)
+          or max by (job) (rusd_backup_proof_failed) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The proof that the backup restores has failed, or is overdue.
+          description: '`rusdctl doctor` shows when the last proof of "{{ $labels.job }}" succeeded.'
+      - alert: rusdBackupOnlyChecksums
+        expr: max by (job) (rusd_backup_checksums_timestamp_seconds) > max by (job) (rusd_backup_proof_timestamp_seconds)
+        labels:
+          severity: info
+        annotations:
+          summary: Only the checksums of the backup could be verified. No restore was tried.
+          description: 'No member of "{{ $labels.job }}" had the private key, the disk space and the memory for a restore.'
+      - alert: rusdBackupAtRisk
+        expr: rusd_backup_restore_obstacle > 0 or rusd_backup_clock_in_doubt > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A setting or the clock of a member would make a restore fail.
+          description: '`rusdctl doctor` names the cause on {{ $labels.instance }}.'
       - alert: rusdTLSReloadFailing
         # A certificate and its key may not match for a moment while they are replaced.
         expr: rusd_tls_reload_failing > 0

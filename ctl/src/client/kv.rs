@@ -2,10 +2,12 @@
 
 use super::{Client, Connection};
 use crate::Result;
+use prost::Message;
 use rusd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::kv_client::KvClient;
 use rusd_proto::etcdserverpb::lease_client::LeaseClient;
 use rusd_proto::etcdserverpb::{self as pb, request_op};
+use rusd_proto::mvccpb::KeyValue;
 
 impl Client {
     /// A linearizable read.
@@ -43,6 +45,53 @@ impl Client {
             .call(client.txn(self.request(request)))
             .await?
             .succeeded)
+    }
+
+    /// As [`put_if_unchanged`](Self::put_if_unchanged), for a value that is too large for a transaction. If another
+    /// client writes the key between the check and the put, its value is written back.
+    pub async fn put_large_if_unchanged(
+        &self,
+        to: &Connection,
+        put: pb::PutRequest,
+        mod_revision: i64,
+    ) -> Result<bool> {
+        let key = put.key.clone();
+        let read = async |revision| -> Result<KeyValue> {
+            let request = pb::RangeRequest {
+                key: key.clone(),
+                revision,
+                ..pb::RangeRequest::default()
+            };
+            let record = self.range(to, request).await?.kvs.pop().unwrap_or_default();
+            KeyValue::decode(record).map_err(|error| error.to_string())
+        };
+        if read(0).await?.mod_revision != mod_revision {
+            return Ok(false);
+        }
+        let mut client = KvClient::new(to.channel.clone());
+        let written = self.call(client.put(self.request(put))).await?;
+        let revision = written.header.unwrap_or_default().revision;
+        let replaced = read(revision - 1).await?;
+        // A key that was deleted meanwhile is absent, and so may be written.
+        if [0, mod_revision].contains(&replaced.mod_revision) {
+            return Ok(true);
+        }
+        let back = pb::PutRequest {
+            key,
+            value: replaced.value,
+            lease: replaced.lease,
+            ..pb::PutRequest::default()
+        };
+        let failed = |error| {
+            format!(
+                "another client's value of revision {} was replaced: {error}",
+                replaced.mod_revision
+            )
+        };
+        self.put_if_unchanged(to, back, revision)
+            .await
+            .map(|_| false)
+            .map_err(failed)
     }
 
     pub async fn lease_exists(&self, to: &Connection, id: i64) -> Result<bool> {

@@ -6,6 +6,7 @@ use crate::report::Level;
 
 /// An idle cluster records a point each minute. The alert rule in packaging/prometheus has the same bound.
 const AGE_SECONDS_MAX: f64 = 300.0;
+const RECIPIENTS: &str = "rusd_backup_recipients_fingerprint";
 
 fn value(member: &Member, name: &str) -> Option<f64> {
     member.metrics()?.value(name)
@@ -15,7 +16,7 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
     match reason {
         "settings" => (
             "its settings are not usable",
-            "Check --backup-url and the AWS_* variables.",
+            "Check --backup-url, --backup-recipient and the AWS_* variables.",
         ),
         "denied" => (
             "the store denies access",
@@ -30,26 +31,86 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
             "Check the store and --backup-url.",
         ),
         "damaged" => (
-            "the archive has a damaged object",
+            "an object of the archive is damaged or lost",
             "Run `rusdutl backup verify`.",
         ),
         "foreign" => (
-            "another cluster uses the archive",
-            "Give each cluster a --backup-url of its own.",
+            "the archive has the backup of other data, so this cluster has no backup",
+            "If the cluster has lost its data, stop it and run `rusdutl backup restore`. Otherwise give it a \
+             --backup-url of its own, or replace that backup with `rusdctl backup now --take-over`.",
         ),
         _ => (
-            "the member cannot read its own data",
-            "Check the member's disk.",
+            "the member cannot read its own data, or has no room for a base snapshot",
+            "Check the member's disk and its free space.",
         ),
     }
 }
 
 /// The age of the newest restorable point.
 pub fn age(cluster: &Cluster) -> Option<f64> {
-    let values = |name| cluster.members.iter().filter_map(move |it| value(it, name));
-    let has_point = values("rusd_backup_newest_point_timestamp_seconds").any(|time| time != 0.0);
-    let age = values("rusd_backup_age_seconds").reduce(f64::min);
-    age.filter(|_| has_point)
+    let has_point = |it: &&Member| is_set(it, "rusd_backup_newest_point_timestamp_seconds");
+    let members = cluster.members.iter().filter(has_point);
+    members
+        .filter_map(|it| value(it, "rusd_backup_age_seconds"))
+        .reduce(f64::min)
+}
+
+fn is_set(member: &Member, name: &str) -> bool {
+    value(member, name).is_some_and(|it| it != 0.0)
+}
+
+/// The values of the label `reason` for which a gauge is set.
+fn reasons(member: &Member, name: &str) -> Vec<String> {
+    let samples = member.metrics().into_iter().flat_map(|it| it.samples(name));
+    let set = samples.filter(|it| it.value > 0.0);
+    set.map(|it| it.label("reason").unwrap_or_default().to_owned())
+        .collect()
+}
+
+/// What is wrong on one member.
+fn examine(member: &Member, found: &mut Findings) {
+    let name = member.name();
+    let is_plain =
+        value(member, RECIPIENTS) == Some(0.0) && is_set(member, "rusd_backup_encrypted");
+    for reason in reasons(member, "rusd_backup_failing") {
+        let (cause, remedy) = match reason.as_str() {
+            "settings" if is_plain => (
+                "the archive is encrypted, and the member has no --backup-recipient",
+                "Give it the recipients of the other members, or run `rusdctl backup now --end-encryption`.",
+            ),
+            reason => explain(reason),
+        };
+        let message = format!("The backup fails on {name}: {cause}.");
+        found.add(
+            Level::Warning,
+            message,
+            format!("{remedy} The member's log has the error."),
+        );
+    }
+    for reason in reasons(member, "rusd_backup_restore_obstacle") {
+        let cause = match reason.as_str() {
+            "identity" => "--backup-identity is unreadable, or does not match --backup-recipient",
+            "members" => "--restore-if-empty needs a new single-member cluster",
+            _ => "the archive is inside the data directory",
+        };
+        let message = format!("A restore from the backup would fail on {name}: {cause}.");
+        found.add(
+            Level::Warning,
+            message,
+            "Correct that setting, and restart the member.",
+        );
+    }
+    if is_set(member, "rusd_backup_clock_in_doubt") {
+        let message = format!(
+            "The clock of {name} has stepped, or disagrees with the backup's store or the other members. A restore to \
+             a time may be refused."
+        );
+        found.add(
+            Level::Warning,
+            message,
+            "Check NTP on the members and the store.",
+        );
+    }
 }
 
 pub fn continuous(cluster: &Cluster, found: &mut Findings) {
@@ -58,20 +119,14 @@ pub fn continuous(cluster: &Cluster, found: &mut Findings) {
     if values("rusd_backup_age_seconds").next().is_none() {
         return;
     }
-    for member in members() {
-        let samples = member
-            .metrics()
-            .into_iter()
-            .flat_map(|it| it.samples("rusd_backup_failing"));
-        for sample in samples.filter(|it| it.value > 0.0) {
-            let (cause, remedy) = explain(sample.label("reason").unwrap_or_default());
-            let message = format!("The backup fails on {}: {cause}.", member.name());
-            found.add(
-                Level::Warning,
-                message,
-                format!("{remedy} The member's log has the error."),
-            );
-        }
+    members().for_each(|member| examine(member, found));
+    if values(RECIPIENTS).reduce(f64::min) != values(RECIPIENTS).reduce(f64::max) {
+        let message = "The members encrypt the backup to different recipients, so a restore may need several keys.";
+        found.add(
+            Level::Warning,
+            message,
+            "Give all members the same --backup-recipient.",
+        );
     }
     let interval = values("rusd_backup_interval_seconds").fold(0.0, f64::max);
     let Some(age) = age(cluster) else {
@@ -86,6 +141,74 @@ pub fn continuous(cluster: &Cluster, found: &mut Findings) {
             message,
             "Check the store and the members' logs.",
         );
+    } else {
+        found.ok(message);
+    }
+}
+
+fn span(seconds: f64) -> String {
+    match seconds {
+        ..10.0 => format!("{seconds:.1} s"),
+        ..120.0 => format!("{seconds:.0} s"),
+        ..7_200.0 => format!("{:.0} min", seconds / 60.0),
+        _ => format!("{:.0} h", seconds / 3_600.0),
+    }
+}
+
+/// When the backup was last proven. There is no finding without a restorable point, or if no member has proofs.
+pub fn proof(cluster: &Cluster, found: &mut Findings) {
+    let of = |member, name| value(member, name).unwrap_or(0.0);
+    let times = |it| {
+        let replayed = of(it, "rusd_backup_proof_timestamp_seconds");
+        (replayed, of(it, "rusd_backup_checksums_timestamp_seconds"))
+    };
+    let knows = |it: &&Member| {
+        value(it, "rusd_backup_unproven_seconds").is_some()
+            && is_set(it, "rusd_backup_newest_point_timestamp_seconds")
+    };
+    let latest = |it| f64::max(times(it).0, times(it).1);
+    let members = || cluster.members.iter().filter(knows);
+    let Some(best) = members().max_by(|one, other| latest(one).total_cmp(&latest(other))) else {
+        return;
+    };
+    let intervals = members().map(|it| of(it, "rusd_backup_verify_interval_seconds"));
+    let (interval, unproven) = (
+        intervals.fold(0.0, f64::max),
+        of(best, "rusd_backup_unproven_seconds"),
+    );
+    let ago = span(unproven);
+    let message = match times(best) {
+        (0.0, 0.0) if interval == 0.0 => {
+            "Proofs are turned off, so no restore has been tried.".to_owned()
+        }
+        (0.0, 0.0) => format!("No restore has been tried yet. The timeline began {ago} ago."),
+        (replayed, checked) if checked > replayed => {
+            format!(
+                "Only the checksums of the objects were verified, {ago} ago. No restore was tried then."
+            )
+        }
+        _ => {
+            let took = span(of(best, "rusd_backup_proof_duration_seconds"));
+            format!("A restore matched the cluster {ago} ago, and took {took}.")
+        }
+    };
+    let remedy = "Run `rusdutl backup verify`. The member's log has the error.";
+    if let Some(member) = members().find(|it| is_set(it, "rusd_backup_proof_failed")) {
+        let message = format!("The last proof failed on {}. {message}", member.name());
+        found.add(Level::Warning, message, remedy);
+    } else if interval > 0.0 && unproven > 2.0 * interval + AGE_SECONDS_MAX {
+        found.add(
+            Level::Warning,
+            format!("A proof is overdue. {message}"),
+            remedy,
+        );
+    } else if times(best).1 > times(best).0 {
+        let remedy = "A restore needs free disk space and memory on a member, and --backup-identity if the archive is \
+                      encrypted. Or run `rusdutl backup verify` elsewhere.";
+        found.add(Level::Unchecked, message, remedy);
+    } else if latest(best) == 0.0 {
+        let remedy = "Run `rusdutl backup verify` to try one now.";
+        found.add(Level::Unchecked, message, remedy);
     } else {
         found.ok(message);
     }

@@ -53,7 +53,7 @@ impl Findings {
 
 type Check = fn(&Cluster, &mut Findings);
 
-const CHECKS: [(&str, Check); 16] = [
+const CHECKS: [(&str, Check); 17] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -69,6 +69,7 @@ const CHECKS: [(&str, Check); 16] = [
     ("space", space::disk_space),
     ("network", resources::network),
     ("backup", backup::continuous),
+    ("backup-proof", backup::proof),
     ("exposure", exposure::gateway),
 ];
 

@@ -318,6 +318,27 @@ fn a_member_is_adopted_only_among_supported_patches_that_agree() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
+    for (figures, level, text) in [
+        ("unproven_seconds 30", Unchecked, "No restore has been tried yet"),
+        ("unproven_seconds 9000", Warning, "overdue"),
+        ("unproven_seconds 30,proof_timestamp_seconds 9,proof_duration_seconds 2", Level::Ok, "ago, and took 2.0 s"),
+        ("unproven_seconds 9000,proof_timestamp_seconds 9", Warning, "overdue"),
+        ("unproven_seconds 30,proof_timestamp_seconds 9,checksums_timestamp_seconds 10", Unchecked, "the checksums"),
+        ("unproven_seconds 30,proof_timestamp_seconds 9,proof_failed 1", Warning, "failed on m2"),
+    ] {
+        let mut cluster = healthy(3);
+        let common = ["newest_point_timestamp_seconds 5", "verify_interval_seconds 3600"];
+        for figure in figures.split(',').chain(common) {
+            add_metric(&mut cluster, 2, &format!("rusd_backup_{figure}"));
+        }
+        let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup-proof").unwrap();
+        assert!(found.level == level && found.message.contains(text), "{found:?}");
+    }
+}
+
+#[test]
 fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
     let findings = |cluster: &Cluster| -> Vec<_> {
         let found = diagnose(cluster).findings.into_iter();
@@ -339,7 +360,14 @@ fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
             Warning,
             "900 s old",
         ),
-        (2, "rusd_backup_age_seconds 2", Level::Ok, "2 s old"),
+        // Without a point, this is the member's uptime.
+        (2, "rusd_backup_age_seconds 2", Warning, "900 s old"),
+        (
+            2,
+            "rusd_backup_newest_point_timestamp_seconds 903",
+            Level::Ok,
+            "2 s old",
+        ),
         (
             1,
             r#"rusd_backup_failing{reason="denied"} 1"#,

@@ -18,6 +18,11 @@ import { membersTable } from "./members.js";
 /** @import { Cluster } from "./cluster.js" */
 
 const COMPARE_TIMEOUT_MS = 600_000;
+/**
+ * By the level of the finding, whose message has the time and the duration.
+ * @type {Record<string, string>}
+ */
+const PROOF_STATES = { ok: "Passed", unchecked: "Not run", warning: "Failed or overdue" };
 
 /** @param {Finding} finding */
 const isProblem = ({ level }) => level === "blocker" || level === "warning";
@@ -63,11 +68,13 @@ function figures({ members, status, findings, backupAge, isChecked }, keys) {
   const leader = members.find(({ role }) => role === "leader");
   const hasBackup = findings.some((finding) => finding.check === "backup" && isProblem(finding));
   const backup = backupAge === undefined ? muted(hasBackup ? "None yet" : "Not set up") : `${duration(backupAge)} ago`;
+  const proof = findings.find((finding) => finding.check === "backup-proof");
   return facts([
     ["Leader", leader ? h("span", { class: "clipped" }, label(leader.name ?? leader.id)) : muted("None")],
     isChecked && ["Keys", keys ?? muted("–")],
     ["Revision", status ? integer(status.header.revision) : muted("–")],
     isChecked && ["Last backup", backup],
+    proof !== undefined && ["Restore test", PROOF_STATES[proof.level]],
   ]);
 }
 

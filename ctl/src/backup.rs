@@ -1,0 +1,106 @@
+//! `rusdctl backup now`: waits until every acknowledged write is restorable.
+
+use crate::cli::Settings;
+use crate::client::{Client, Connection};
+use crate::{Result, text};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use rusd_proto::rusdpb::backup_client::BackupClient;
+use rusd_proto::rusdpb::{BackupNowRequest, BackupNowResponse};
+use std::time::{Duration, Instant};
+use tonic::{Code, Status};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A line of progress is repeated after this time.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The command gives up when the member has reported failures for this long.
+const FAILING_MAX: Duration = Duration::from_secs(60);
+
+#[rustfmt::skip]
+pub fn command() -> Command {
+    let switch = |name, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
+    let now = Command::new("now")
+        .about("Uploads a base snapshot, and waits until all acknowledged writes are restorable")
+        .args([
+            switch("take-over", "Replace a backup of other data as the newest in the archive; it then expires"),
+            switch("end-encryption", "Continue an encrypted archive in plain text"),
+            Arg::new("timeout").long("timeout").value_name("DURATION").default_value("1h")
+                .value_parser(crate::cli::duration).help("How long to wait"),
+        ]);
+    Command::new("backup").about("Gives orders to the continuous backup").subcommand_required(true).subcommand(now)
+}
+
+async fn ask(
+    client: &Client,
+    to: &Connection,
+    request: BackupNowRequest,
+) -> Result<BackupNowResponse> {
+    let explain = |status: Status| match status.code() {
+        Code::Unimplemented => Status::unimplemented(format!(
+            "{} runs etcd or an earlier release of rusd, which lack this command: ask another member",
+            to.url
+        )),
+        _ => status,
+    };
+    let mut service = BackupClient::new(to.channel.clone());
+    client
+        .call(async { service.now(client.request(request)).await.map_err(explain) })
+        .await
+}
+
+fn progress(response: &BackupNowResponse) -> String {
+    match (response.failure.as_str(), response.uploading) {
+        ("", true) => "uploading a base snapshot".to_owned(),
+        ("", false) => "waiting until the member may upload to the archive".to_owned(),
+        (failure, _) => format!("retrying: {}", text::printable(failure)),
+    }
+}
+
+/// Returns the output.
+pub async fn run(args: &ArgMatches) -> Result<String> {
+    let args = args
+        .subcommand_matches("now")
+        .ok_or("a command is missing")?;
+    let settings = Settings::of(args)?;
+    let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
+    let mut client = Client::new(&settings)?;
+    let member = client.connect(&settings.endpoints[0]).await?;
+    if let Some((name, password)) = &settings.user {
+        client.log_in(&member, name, password).await?;
+    }
+    let mut request = BackupNowRequest {
+        ticket: 0,
+        take_over: args.get_flag("take-over"),
+        end_encryption: args.get_flag("end-encryption"),
+    };
+    let began = Instant::now();
+    let (mut shown, mut worked) = (began, began);
+    loop {
+        let response = ask(&client, &member, request).await?;
+        if response.done {
+            let (revision, timeline) = (response.revision, response.timeline);
+            return match settings.json {
+                true => {
+                    text::json(&serde_json::json!({"revision": revision, "timeline": timeline}))
+                }
+                false => Ok(format!(
+                    "Revision {revision} is restorable from timeline {timeline}.\n"
+                )),
+            };
+        }
+        if response.failure.is_empty() {
+            worked = Instant::now();
+        }
+        let (waited, state) = (began.elapsed().as_secs(), progress(&response));
+        if began.elapsed() >= timeout || worked.elapsed() >= FAILING_MAX {
+            return Err(format!(
+                "the backup is not complete after {waited} s. The member is {state}"
+            ));
+        }
+        if shown.elapsed() >= PROGRESS_INTERVAL {
+            shown = Instant::now();
+            eprintln!("{waited} s: {state}");
+        }
+        request.ticket = response.ticket;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
