@@ -13,7 +13,8 @@ If JOIN names an etcd binary, the member first replaces that etcd, and so keeps 
 listens on PORT + 2 and PORT + 3.
 
 With `backup` as the engine it writes backup.tar.gz instead: the archive of a continuous backup, with `expected.txt` and
-the private key `key.txt`. The archive has packs, and a plain and an encrypted part. That needs age-keygen.
+the private key `key.txt`, and the member's `BACKUP_LINEAGE`. The archive has packs, notes, and a plain and an encrypted
+part. That needs age-keygen.
 
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
 """
@@ -200,8 +201,9 @@ def make_backup(binary: str, archive: Path) -> None:
         subprocess.run(["age-keygen", "-o", key], check=True)
         recipient = subprocess.run(["age-keygen", "-y", key], stdout=subprocess.PIPE, text=True, check=True).stdout
         flags = [f"--backup-url=file://{directory}/archive", "--backup-interval=50ms"]
+        flags.append("--backup-verify-interval=1s")
         with member.running(*flags):
-            member.wait_for("uploaded a base snapshot")
+            member.wait_for("proved the backup")
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")
             write_auth(member)
@@ -210,8 +212,9 @@ def make_backup(binary: str, archive: Path) -> None:
             member.wait_for("uploaded a base snapshot")
             member.ctl("compaction", 7, "--physical")
             member.transaction(["del a/000", "put a/001 third"])
+            member.wait_for("verified only the checksums")
             (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
-        pack(archive, directory, "archive", "expected.txt", "key.txt")
+        pack(archive, directory, "archive", "data/member/snap/db/BACKUP_LINEAGE", "expected.txt", "key.txt")
 
 
 def pack(archive: Path, directory: Path, *names: str) -> None:

@@ -178,15 +178,45 @@ async fn after_kills_partitions_and_the_loss_of_all_disks_each_revision_is_resto
     assert_eq!(archived(&url, 1, states.last().unwrap().0), 1);
     writers.iter().for_each(|writer| writer.abort());
     drop(cluster);
+    assert_restores(&url, states).await;
+}
 
-    assert!(tool(&["verify", &url]).unwrap().contains(": ok"));
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release: run `.ci/run upgrade`"]
+async fn a_rolling_upgrade_continues_the_timeline() {
+    let old = std::env::var_os("RUSD_TEST_LAST_RELEASE").expect("set RUSD_TEST_LAST_RELEASE");
+    let directory = tempfile::tempdir().unwrap();
+    let url = url(directory.path());
+    let flag = format!("--backup-url={url}");
+    let flags = [&QUICK[..], &[&flag]].concat();
+    let mut cluster = Cluster::start_binary(Path::new(&old), false, 3, &flags);
+    archived(&url, 1, 1);
+    cluster.binary = crate::support::binary().into();
+    let mut states = Vec::new();
+    for (number, upgraded) in (4..).zip([None, Some(0), Some(1), Some(2)]) {
+        if let Some(member) = upgraded {
+            cluster.stop(member);
+            cluster.restart(member);
+        }
+        let (revision, state) = round(cluster.urls(), number).await;
+        assert_eq!(archived(&url, 1, revision), 1);
+        states.push((revision, state));
+    }
+    drop(cluster);
+    assert_restores(&url, states).await;
+}
+
+/// The archive verifies, and restores to the state that the cluster had at each of these revisions.
+async fn assert_restores(url: &str, states: Vec<(i64, String)>) {
+    assert!(tool(&["verify", url]).unwrap().contains(": ok"));
+    let directory = tempfile::tempdir().unwrap();
     for (revision, live) in states {
         let data = directory.path().join("data");
         let flags = [
             format!("--to-revision={revision}"),
             format!("--data-dir={}", data.display()),
         ];
-        tool(&["restore", &url, &flags[0], &flags[1]]).unwrap();
+        tool(&["restore", url, &flags[0], &flags[1]]).unwrap();
         let server = Server::start(&data, &Options::default());
         assert_eq!(
             state(server.client().await, 0).await.unwrap(),

@@ -176,9 +176,33 @@ async fn directories_with_an_apply_mode_open_whole() {
     open_all_logging("apply-modes", &["redb"], &logged).await;
 }
 
-/// Verification replays from the oldest base snapshot, so it also checks that old entries still have the same results.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_archive_of_format_1_is_restored_whole() {
+    restore_archive("archive-1").await;
+}
+
+/// The first build with notes, undated marks and `BACKUP_LINEAGE`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_with_notes_is_restored_whole() {
+    use rusd_archive::{Access, Inventory, Objects, Store};
+    use rusd_uploader::Lineage;
+    let directory = restore_archive("archive-notes-1").await;
+    let url = format!("file://{}/archive", directory.path().display());
+    let list = || Store::open(&url.parse().unwrap(), Access::Restore)?.list(None);
+    let listing = tokio::task::block_in_place(list).unwrap();
+    let notes = listing
+        .iter()
+        .filter(|it| it.name.contains("/note/"))
+        .count();
+    assert!(notes >= 5, "{notes} notes");
+    assert_eq!(Inventory::new(listing).notes(1).count(), notes);
+    let file = directory.path().join("data/member/snap/db/BACKUP_LINEAGE");
+    let lineage = Lineage::parse(&std::fs::read_to_string(file).unwrap());
+    assert!(matches!(lineage, Lineage::Own(_)), "{lineage}");
+}
+
+/// Verification replays from the oldest base snapshot, so it also checks that old entries still have the same results.
+async fn restore_archive(release: &str) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let run = |program: &str, args: &[&str]| {
         let status = Command::new(program)
@@ -189,16 +213,17 @@ async fn a_backup_archive_of_format_1_is_restored_whole() {
     };
     run(
         "tar",
-        &["-xzf", &format!("{RELEASES}/archive-1/backup.tar.gz")],
+        &["-xzf", &format!("{RELEASES}/{release}/backup.tar.gz")],
     );
     let url = format!("file://{}/archive", directory.path().display());
     let (tool, key) = (env!("CARGO_BIN_EXE_rusdutl"), "--backup-identity=key.txt");
     run(tool, &["backup", "verify", &url, key]);
-    run(tool, &["backup", "restore", &url, key, "--data-dir=data"]);
-    let server = Server::start(&directory.path().join("data"), &Options::default());
+    run(tool, &["backup", "restore", &url, key, "--data-dir=new"]);
+    let server = Server::start(&directory.path().join("new"), &Options::default());
     let (found, _) = contents(&mut login(&server, "root").await).await;
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
     // The first line has the IDs, which a restore changes.
     assert_eq!(found[1..], expected.lines().skip(1).collect::<Vec<_>>());
     check_access(&server).await;
+    directory
 }
