@@ -73,10 +73,16 @@ pub struct KeyChange {
 impl<'a> Archive<'a> {
     /// Lists the archive. Temporary files of the size of the data are made below `scratch`.
     pub fn open(objects: &'a dyn Objects, keys: Identities, scratch: &'a Path) -> Result<Self> {
+        let mut inventory = Inventory::new(objects.list(None)?);
+        // A listing is not atomic: it may have a new note and lack its base.
+        let newest = inventory.catalog.windows().pop();
+        if newest.is_some_and(|it| inventory.check_noted(&it).is_err()) {
+            inventory = Inventory::new(objects.list(None)?);
+        }
         Ok(Self {
             objects,
             keys,
-            inventory: Inventory::new(objects.list(None)?),
+            inventory,
             scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
         })
@@ -127,8 +133,12 @@ impl<'a> Archive<'a> {
             }
         }
         let (window, base) = self.catalog().select(target, only)?;
-        if let (Target::Time(time_ms), None) = (target, only) {
-            self.inventory.check_overlap(window.timeline, time_ms)?;
+        match (target, only) {
+            (Target::Time(time_ms), None) => {
+                self.inventory.check_overlap(window.timeline, time_ms)?
+            }
+            (Target::Newest, _) => self.inventory.check_noted(&window)?,
+            _ => {}
         }
         Ok((window, base))
     }

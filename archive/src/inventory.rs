@@ -126,6 +126,22 @@ impl Inventory {
         Err(ArchiveError::new(Kind::Target, text))
     }
 
+    /// Fails if a note shows that the timeline has had a base snapshot after its last window.
+    pub(crate) fn check_noted(&self, last: &Window) -> Result<()> {
+        let is_later =
+            |it: &Note| matches!(it.remark, Remark::Sum { index, .. } if index > last.end.index);
+        let Some(note) = self.notes(last.timeline).rfind(is_later) else {
+            return Ok(());
+        };
+        let text = format!(
+            "the newest objects are missing: {} tells of a later base snapshot. The last good point is {}: to \
+             restore that, give --to-revision",
+            note.name(),
+            last.end
+        );
+        Err(ArchiveError::new(Kind::Damaged, text))
+    }
+
     /// Whether a note tells of a base snapshot, which may be lost.
     pub(crate) fn has_had_base(&self) -> bool {
         (self.notes.iter()).any(|it| !matches!(it.remark, Remark::Keys { .. }))

@@ -141,10 +141,10 @@ fn end_ms(timeline: &Timeline, now_ms: u64) -> u64 {
 fn expire_bases(timeline: &Timeline, cutoff_ms: Option<u64>, plan: &mut Plan) -> u64 {
     let points = timeline.bases.iter().map(|base| base.point);
     let old = points.filter(|point| Some(point.time_ms) <= cutoff_ms);
-    let floor = old.map(|point| point.index).max().unwrap_or(0);
-    let expired = timeline.bases.iter().filter(|it| it.point.index < floor);
+    let floor = old.max();
+    let expired = timeline.bases.iter().filter(|it| Some(it.point) < floor);
     plan.bases.extend(expired.map(Base::name));
-    floor
+    floor.map_or(0, |point| point.index)
 }
 
 /// Deletes the objects through `floor`, and those that another contains. Returns the others that have entries.

@@ -63,7 +63,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
     let settings = Settings::of(args)?;
     let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
     let mut client = Client::new(&settings)?;
-    let member = client.connect(&settings.endpoints[0]).await?;
+    let member = client.connect_first(&settings.endpoints).await?;
     if let Some((name, password)) = &settings.user {
         client.log_in(&member, name, password).await?;
     }

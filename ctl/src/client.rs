@@ -194,6 +194,19 @@ impl Client {
         })
     }
 
+    /// Connects to the first endpoint that accepts.
+    pub async fn connect_first(&self, endpoints: &[Url]) -> Result<Connection> {
+        let mut errors = Vec::new();
+        for url in endpoints {
+            match self.connect(url).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => errors.push(format!("{url}: {error}")),
+            }
+        }
+        let errors = errors.join("; ");
+        Err(format!("cannot connect to --endpoints: {errors}"))
+    }
+
     /// An election interrupts a login, so that error is retried.
     async fn authenticate(
         &self,

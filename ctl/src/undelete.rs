@@ -140,24 +140,14 @@ impl<'a> Cluster<'a> {
             .enable_all()
             .build();
         let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-        let (client, mut errors) = (Client::new(settings)?, Vec::new());
-        for url in &settings.endpoints {
-            match runtime.block_on(client.connect(url)) {
-                Ok(connection) => {
-                    return Ok(Self {
-                        settings,
-                        client,
-                        connection,
-                        runtime,
-                    });
-                }
-                Err(error) => errors.push(format!("{url}: {error}")),
-            }
-        }
-        Err(format!(
-            "cannot connect to --endpoints: {}",
-            errors.join("; ")
-        ))
+        let client = Client::new(settings)?;
+        let connection = runtime.block_on(client.connect_first(&settings.endpoints))?;
+        Ok(Self {
+            settings,
+            client,
+            connection,
+            runtime,
+        })
     }
 
     /// A token may expire during the replay or the question, so each phase logs in.

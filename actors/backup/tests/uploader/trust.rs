@@ -420,3 +420,29 @@ fn an_archive_that_is_mounted_late_is_not_changed_by_an_empty_cluster() {
         assert_eq!(failure(&empty), Some(Kind::Foreign));
     }
 }
+
+#[test]
+fn the_newest_point_is_refused_if_a_note_tells_of_a_later_one() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    let before = store.objects.borrow().clone();
+    cluster.run(RETENTION_MS / 2, 1);
+    let mut objects = store.objects.take();
+    objects.retain(|name, _| name.contains("/note/"));
+    objects.extend(before);
+    store.objects.replace(objects);
+    let error = restore(&store, Identities::default(), Target::Newest, None).err();
+    assert_eq!(error.map(|it| it.kind), Some(Kind::Damaged));
+}
+
+#[test]
+fn base_snapshots_of_the_same_state_expire() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    for _ in 0..3 {
+        let ended = order(&mut cluster, 0, Order::default());
+        assert!(matches!(ended, Standing::Done { .. }));
+    }
+    cluster.run(3 * RETENTION_MS, 0);
+    assert_eq!(store.names("/base/").len(), 1);
+}
