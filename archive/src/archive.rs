@@ -42,10 +42,10 @@ pub struct Restored {
 }
 
 /// A restored state in a file that has no name.
+#[non_exhaustive]
 pub struct Temporary {
     /// The state.
     pub restored: Restored,
-    _private: (),
 }
 
 /// A window that has passed verification.
@@ -204,10 +204,7 @@ impl<'a> Archive<'a> {
         progress: Progress<'_>,
     ) -> Result<Temporary> {
         let restored = self.restore(target, self.scratch.engine()?, progress)?;
-        Ok(Temporary {
-            restored,
-            _private: (),
-        })
+        Ok(Temporary { restored })
     }
 
     /// The highest revision that the names of the objects and the claims show. A cluster has served at least that.

@@ -173,7 +173,8 @@ fn an_error_has_no_credentials_even_if_the_server_quotes_them() {
 
 #[test]
 fn only_a_complete_listing_shows_an_empty_archive() {
-    let answers: [fn(&str) -> (u16, String); 5] = [
+    type Answer = fn(&str) -> (u16, String);
+    let answers: [Answer; 5] = [
         |_| (200, "<!doctype html><html>Maintenance</html>".to_owned()),
         |_| (200, String::new()),
         |_| (200, "<Status>ok</Status>".to_owned()),

@@ -351,7 +351,8 @@ fn the_requests_of_ten_minutes_are_as_documented() {
         };
         run(5, 1);
         run(180, writes);
-        (store.writes.take(), store.other_requests.take());
+        store.writes.set(0);
+        store.other_requests.set(0);
         run(600, writes);
         assert_eq!(
             (store.writes.get(), store.other_requests.get()),
