@@ -427,15 +427,23 @@ async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
         header.member_id(),
     );
     let address = cluster.relay.urls[0].trim_start_matches("http://");
-    let [mut first, _second] = [(), ()].map(|()| {
+    let dial = || {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         let mut head = [0; 15];
         stream.read_exact(&mut head).unwrap();
-        assert_eq!(head, *b"HTTP/1.1 200 OK");
-        stream
-    });
+        (head, stream)
+    };
+    // The transport learns of the new member just after the response. Until then it answers 404, and peers dial again.
+    let deadline = std::time::Instant::now() + PATIENCE;
+    let (mut head, mut first) = dial();
+    while head.starts_with(b"HTTP/1.1 404") && std::time::Instant::now() < deadline {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        (head, first) = dial();
+    }
+    let second = dial();
+    assert_eq!([head, second.0], [*b"HTTP/1.1 200 OK"; 2]);
     assert!(first.read_to_end(&mut Vec::new()).is_ok(), "it stays open");
 }
 
