@@ -98,8 +98,12 @@ fn check_restores(cluster: &Cluster<'_>) {
             restored => cluster.check(&restored.unwrap()),
         };
         // The end of a full segment is stamped 1 ms early.
+        let then = cluster.log.iter().rfind(|it| it.time_ms <= time_ms + 1);
+        // A replay passes undated entries that change no data, such as a new leader's.
+        let is_same =
+            then.is_some_and(|it| (it.revision, &it.leases) == (last.revision, &last.leases));
         assert!(
-            last.time_ms <= time_ms + 1,
+            last.time_ms <= time_ms + 1 || is_same,
             "a restore has a later write than was asked for"
         );
     }
