@@ -209,7 +209,10 @@ impl<'a> Cluster<'a> {
         options.verify_interval_ms = self.verify_interval_ms;
         node.core = Core::with_options(config, options, node.begins_after);
         (node.hold, node.started_ms) = (node.begins_after, self.store.now_ms.get());
-        node.jobs.iter_mut().for_each(|job| job.2 = false);
+        // A brief tells the time by the monotonic clock of the process that has ended.
+        for job in &mut node.jobs {
+            (job.2, job.3) = (false, Brief::default());
+        }
         node.outcomes.clear();
     }
 
