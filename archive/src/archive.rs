@@ -73,19 +73,19 @@ pub struct KeyChange {
 impl<'a> Archive<'a> {
     /// Lists the archive. Temporary files of the size of the data are made below `scratch`.
     pub fn open(objects: &'a dyn Objects, keys: Identities, scratch: &'a Path) -> Result<Self> {
-        let mut inventory = Inventory::new(objects.list(None)?);
-        // A listing is not atomic: it may have a new note and lack its base.
-        let newest = inventory.catalog.windows().pop();
-        if newest.is_some_and(|it| inventory.check_noted(&it).is_err()) {
-            inventory = Inventory::new(objects.list(None)?);
-        }
-        Ok(Self {
+        let mut archive = Self {
             objects,
             keys,
-            inventory,
+            inventory: Inventory::new(objects.list(None)?),
             scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
-        })
+        };
+        // A listing is not atomic: it may have a new note and lack its base.
+        let newest = archive.catalog().windows().pop();
+        if newest.is_some_and(|it| archive.inventory.check_noted(&it).is_err()) {
+            archive.list_again()?;
+        }
+        Ok(archive)
     }
 
     /// Makes a restore ignore differences from what the live cluster recorded. Checksums are still verified.

@@ -607,7 +607,7 @@ impl Remote {
     }
 }
 
-/// How far the time in the answer to a probe is from this member's.
+/// The peer's time in the answer to a probe.
 fn clock_of(answer: &[u8]) -> Option<jiff::Timestamp> {
     let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
     answer["Now"].as_str()?.parse().ok()

@@ -63,12 +63,15 @@ fn is_ours(name: &str) -> bool {
         && parts.next().is_none_or(|it| it.contains('-'))
 }
 
+/// Adds the path to an error.
+fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
 impl Walk<'_> {
     fn visit(&mut self, dir: &Path, prefix: &str) -> io::Result<()> {
-        let at =
-            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", dir.display()));
-        for entry in fs::read_dir(dir).map_err(at)? {
-            let entry = entry.map_err(at)?;
+        for entry in fs::read_dir(dir).map_err(at(dir))? {
+            let entry = entry.map_err(at(dir))?;
             // An unfinished upload ends with # and a number.
             let file = entry
                 .file_name()
@@ -100,9 +103,7 @@ impl Walk<'_> {
     }
 
     fn take(&mut self, path: &Path, name: String) -> io::Result<()> {
-        let at =
-            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-        let metadata = fs::metadata(path).map_err(at)?;
+        let metadata = fs::metadata(path).map_err(at(path))?;
         if metadata.is_dir() && name.split('/').count() < DEPTH_MAX {
             self.visit(path, &format!("{name}/"))?;
         } else if metadata.is_file() && Some(name.as_str()) > self.after {

@@ -39,6 +39,10 @@ fn flip(store: &Store, name: &str) {
     *bytes = flipped.into();
 }
 
+fn has_no_failure(cluster: &Cluster<'_>) -> bool {
+    (cluster.nodes.iter()).all(|node| node.core.status().failure.is_none())
+}
+
 fn with_interval(interval_ms: u64) -> Config {
     let mut config = config();
     (config.policy.interval_ms, config.policy.retention_ms) = (interval_ms, None);
@@ -83,12 +87,7 @@ fn a_cluster_that_has_bootstrapped_takes_an_archive_only_on_an_order() {
         ));
         empty.run(2_000, 1);
         empty.check_newest();
-        assert!(
-            empty
-                .nodes
-                .iter()
-                .all(|node| node.core.status().failure.is_none())
-        );
+        assert!(has_no_failure(&empty));
     }
 }
 
@@ -238,12 +237,7 @@ fn encryption_ends_only_on_an_order_and_a_new_key_restores_alone() {
     ));
     cluster.run(3_000, 1);
     cluster.check_newest();
-    assert!(
-        cluster
-            .nodes
-            .iter()
-            .all(|node| node.core.status().failure.is_none())
-    );
+    assert!(has_no_failure(&cluster));
 }
 
 #[test]
