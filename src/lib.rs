@@ -27,7 +27,7 @@ pub mod reload;
 pub mod rpc;
 pub mod server;
 pub mod tls;
-pub mod traces;
 
+pub use api::observe::traces;
 pub use compatibility::{cli, data_dir, gauges, store};
 pub use rusd_storage as storage;

@@ -104,7 +104,7 @@ pub enum NodeError {
     Engine(#[from] rusd_storage::engine::EngineError),
     /// The storage cannot be opened or rebuilt.
     #[error(transparent)]
-    Store(#[from] crate::store::StoreError),
+    Store(#[from] crate::compatibility::store::StoreError),
     /// The configuration is not valid.
     #[error(transparent)]
     Config(#[from] crate::config::ConfigError),
@@ -311,7 +311,7 @@ async fn open_disk(
                 survey,
                 listed,
             } = bootstrap.begin(connector).await?;
-            let begun = log.bootstrap_with(&bootstrap, disk::inherited::of(&survey));
+            let begun = log.bootstrap_with(&bootstrap, survey.inheritance().for_log());
             begun.map_err(DiskError::from)?;
             (bootstrap.identity, listed)
         }

@@ -4,12 +4,12 @@
 use super::Api;
 use super::auth::Authorizer;
 use super::caller::{ApiVersion, Caller};
-use super::metrics::RpcCounters;
-use super::observed::Observed;
+use super::observe::metrics::RpcCounters;
+use super::observe::observed::Observed;
+use super::observe::slow::{Asked, Call};
+use super::observe::usage::StreamMeter;
 use super::rpcs::Rpc;
-use super::slow::{Asked, Call};
 use super::timeouts::until;
-use super::usage::StreamMeter;
 use futures_core::Stream;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};

@@ -61,7 +61,7 @@ impl Consensus<'_> {
         }
         let leased = self.raft().lease_index(|| self.clock().now_ms());
         if let Some(index) = leased {
-            super::metrics::read_by_lease();
+            super::observe::metrics::read_by_lease();
             if *self.applied().borrow() >= index {
                 return Ok(());
             }

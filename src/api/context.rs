@@ -1,10 +1,10 @@
 //! What the requests share: the published views, the ports, the ids and the limits.
 
 use super::auth::{Authorizer, Guard};
-use super::cluster::Cluster;
 use super::consensus::Consensus;
-use super::lease::{self, Leases};
-use super::maintenance::Maintenance;
+use super::services::cluster::Cluster;
+use super::services::lease::{self, Leases};
+use super::services::maintenance::Maintenance;
 use super::stalls::Stalls;
 use super::{Caller, Rpc};
 use arc_swap::ArcSwap;

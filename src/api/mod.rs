@@ -5,12 +5,10 @@
 //!                          |
 //!                          +- call       leader requirement, deadline, counters, log of slow calls
 //!                          +- auth       who calls, and whether they may
-//!                          +- observed   audit log, traces
-//!                          +- admission  storage quota
-//!                          +- policy     prefix quotas, rate limits
-//!                          +- fairness   writes, in turns
+//!                          +- services   the handler
+//!                          +- observe    metrics, usage, audit log, traces
+//!                          +- admit      storage quota, prefix quotas, rate limits, fair scheduling
 //!                          +- reading    large reads, in turns      \
-//!                          +- costly     costly writes, in turns     |
 //!                          +- proposal   through the log             > the actors
 //!                          +- consensus  headers, linearization     /
 //! ```
@@ -45,52 +43,38 @@ macro_rules! handles {
     };
 }
 
-mod admission;
+mod admit;
 pub mod auth;
-mod backup;
-mod beside_etcd;
 pub mod call;
 pub mod caller;
 pub mod client;
-pub mod cluster;
 mod cold_reads;
 mod consensus;
 pub mod context;
-mod costly;
-mod disk_budget;
-mod downgrade;
-pub mod durations;
-#[doc(hidden)] // Public for its tests only.
-pub mod fairness;
-pub mod health;
-pub(crate) mod insight;
-pub mod kv;
 mod leader;
-pub mod lease;
-pub mod maintenance;
-pub mod metrics;
-mod modes;
-mod observed;
+pub(crate) mod observe;
 pub(crate) mod own;
-mod policy;
 pub mod proposal;
-pub mod range_stream;
 mod reading;
-pub mod recipes;
 pub mod rpcs;
-pub mod slow;
-pub mod snapshot;
+mod services;
 pub mod stalls;
 pub(crate) mod timeouts;
-pub(crate) mod usage;
-pub mod watch;
-mod watch_pieces;
 
+#[doc(hidden)] // Public for its tests only.
+pub use admit::fairness;
+pub(crate) use observe::usage;
+pub use observe::{durations, metrics, slow};
+pub(crate) use services::insight;
+pub use services::{
+    cluster, health, kv, lease, maintenance, range_stream, recipes, snapshot, watch,
+};
+
+pub(crate) use admit::disk_budget::DiskBudget;
 pub use call::Answers;
 pub use caller::{ApiVersion, Caller, Certificate, Peer, PeerAddress};
 pub use client::{Client, ClientId, ClientKey, ConnectionId};
 pub use context::Context;
-pub(crate) use disk_budget::DiskBudget;
 pub use rpcs::{CallType, Rpc, Service};
 
 #[cfg(test)]
@@ -98,6 +82,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
+use admit::{costly, policy};
 use std::sync::Arc;
 
 /// The requests that this member answers.

@@ -3,9 +3,9 @@
 
 use super::auth::Authorizer;
 use super::call::Method;
-use super::metrics::RpcCounters;
-use super::observed::Observed;
-use super::slow::Asked;
+use super::observe::metrics::RpcCounters;
+use super::observe::observed::Observed;
+use super::observe::slow::Asked;
 use super::{Api, Caller};
 use crate::audit::KeyUse;
 use prost::Message;

@@ -1,7 +1,7 @@
 //! Requests without sockets: what is told to whom, and what a caller gets.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::metrics::RpcCounters;
+use super::observe::metrics::RpcCounters;
 use super::testing::{MAX_REQUEST_BYTES, World, caller};
 use super::*;
 use rusd_messages::watch::{Content, Response, StreamRequest};

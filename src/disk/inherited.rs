@@ -2,27 +2,58 @@
 
 use super::DiskError;
 use super::recovery::RecoveryError;
-use crate::peer::Survey;
 use rusd_proto::apply_mode::Modes;
+use rusd_proto::release::Release;
 use rusd_raft::Log;
 use rusd_raft::log::Inherited;
-use rusd_state::StateMachine;
+use rusd_state::{Entry, StateMachine};
 
-/// What the log keeps of a survey.
-pub(crate) fn of(survey: &Survey) -> Inherited {
-    Inherited {
-        first_mode: survey.modes_at(0).first,
-        version: survey.version(),
-    }
+/// What a joining or adopted member has learned from the other members.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Inheritance {
+    /// The modes of the cluster's log.
+    pub(crate) modes: Modes,
+    /// The version to keep reporting.
+    pub(crate) version: Option<Release>,
+    /// Whether neither a member nor the operator has named a patch.
+    pub(crate) is_blind: bool,
 }
 
-impl Survey {
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "etcd had not applied log entry {0}, its effect depends on etcd's patch version, and no other member \
+     responded. Set --report-version to the exact version of etcd that ran on this directory, or start that \
+     etcd again and stop it with SIGTERM"
+)]
+pub(crate) struct UnknownPatch(pub(crate) u64);
+
+impl Inheritance {
+    /// Refuses the unapplied entries of an adopted log if their effect depends on a patch that is not known.
+    pub(crate) fn check_tail(
+        &self,
+        machine: &StateMachine,
+        tail: impl IntoIterator<Item = Entry>,
+    ) -> Result<(), UnknownPatch> {
+        match self.is_blind.then(|| machine.first_mode_sensitive(tail)) {
+            Some(Some(index)) => Err(UnknownPatch(index.0)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The part that the log keeps.
+    pub(crate) fn for_log(&self) -> Inherited {
+        Inherited {
+            first_mode: self.modes.as_of(0).first,
+            version: self.version,
+        }
+    }
+
     /// Stores the apply mode in an adopted state, whose engine has all that it has applied, and the version to report
     /// in its log. The caller makes the engine durable.
     pub(crate) fn store(&self, log: &mut Log, machine: &mut StateMachine) -> Result<(), DiskError> {
-        let modes = self.modes_at(machine.applied().0.0);
+        let modes = self.modes.as_of(machine.applied().0.0);
         machine.assume_modes(modes).map_err(RecoveryError::State)?;
-        Ok(log.inherit(of(self))?)
+        Ok(log.inherit(self.for_log())?)
     }
 }
 

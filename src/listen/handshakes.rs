@@ -1,7 +1,7 @@
 //! The TLS handshakes of one listener: each in its connection's task, and bounded in time and number (T-10).
 
 use super::guests::Guests;
-use crate::api::{Peer, PeerAddress};
+use crate::net::{Peer, PeerAddress};
 use crate::tls::{Acceptor, Attempt, Reason, Stream};
 use rusd_messages::Seldom;
 use std::io::{self, ErrorKind};

@@ -21,7 +21,7 @@ pub(crate) use calls::own_task;
 pub(crate) use placement::Placement;
 pub use sequel::Sequel;
 
-use crate::api::{Peer, PeerAddress};
+use crate::net::{Peer, PeerAddress};
 use crate::tls::Stream;
 use authority::AuthorityIo;
 use calls::{Calls, Executor};

@@ -36,7 +36,7 @@ pub(crate) async fn adopt(
         path: path.clone(),
         reason: misfit.to_string(),
     })?;
-    on_thread(&path, move || checked.convert(survey)).await
+    on_thread(&path, move || checked.convert(survey.inheritance())).await
 }
 
 /// Unlike a blocking task, the thread does not delay the exit of the process. The work may be killed at any point.

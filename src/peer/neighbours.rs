@@ -33,11 +33,7 @@ pub enum Misfit {
         "the cluster version is {0}, and rusd mixes only with etcd {SUPPORTED}: upgrade etcd to one of those first"
     )]
     Unsupported(Release),
-    #[error(
-        "etcd had not applied log entry {0}, its effect depends on etcd's patch version, and no other member \
-         responded. Set --report-version to the exact version of etcd that ran on this directory, or start that \
-         etcd again and stop it with SIGTERM"
-    )]
+    #[error("{}", crate::disk::inherited::UnknownPatch(*.0))]
     UnknownPatch(u64),
     #[error("the member at {url} is etcd {version}: {reason}")]
     Release {

@@ -3,6 +3,7 @@
 use super::modes::UNAWARE_MEMBER;
 use super::neighbours::{self, Misfit, Neighbour};
 use crate::config::{ReportedVersion, Urls};
+use crate::disk::inherited::Inheritance;
 use crate::tls::Connector;
 use rusd_proto::apply_mode::{ApplyMode, Modes};
 use rusd_proto::etcdserverpb::Member;
@@ -107,9 +108,16 @@ impl Survey {
         machine: &StateMachine,
         tail: impl IntoIterator<Item = Entry>,
     ) -> Result<(), Misfit> {
-        match self.is_blind.then(|| machine.first_mode_sensitive(tail)) {
-            Some(Some(index)) => Err(Misfit::UnknownPatch(index.0)),
-            _ => Ok(()),
+        let checked = self.inheritance().check_tail(machine, tail);
+        checked.map_err(|unknown| Misfit::UnknownPatch(unknown.0))
+    }
+
+    /// What the member stores of it.
+    pub(crate) fn inheritance(&self) -> Inheritance {
+        Inheritance {
+            modes: self.modes,
+            version: self.version(),
+            is_blind: self.is_blind,
         }
     }
 

@@ -4,6 +4,13 @@ use rusd_messages::MemoryLimit;
 use std::io::Read;
 use std::path::Path;
 
+/// From this share of the limit on, queued writes pause.
+pub(crate) const HOLD_PERCENT: u64 = 90;
+/// From this share on, writes that add data are rationed. Kubernetes must still put a key before it compacts.
+pub(crate) const RATION_PERCENT: u64 = 95;
+/// From this share on, all writes that add data are rejected.
+pub(crate) const REFUSE_PERCENT: u64 = 98;
+
 /// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
 /// bytes. None if none of them is known.
 pub fn memory_limit() -> Option<u64> {

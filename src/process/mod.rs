@@ -20,6 +20,8 @@ pub use limits::{
     ticks_per_second, virtual_memory_limit,
 };
 pub use memory::memory_limit;
-pub(crate) use memory::{anonymous_bytes, limit_memory};
+pub(crate) use memory::{
+    HOLD_PERCENT, RATION_PERCENT, REFUSE_PERCENT, anonymous_bytes, limit_memory,
+};
 pub use notify::{ServiceState, notify_service_manager};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

@@ -2,6 +2,7 @@
 
 mod absent;
 mod following;
+mod memory;
 mod usage;
 
 use crate::config::{FeatureGates, ReportedVersion};
@@ -37,6 +38,7 @@ pub(crate) fn init() {
 
 fn register_collectors() -> prometheus::Result<()> {
     prometheus::register(Box::new(Usage::new()?))?;
+    prometheus::register(Box::new(memory::Memory::new()?))?;
     prometheus::register(Box::new(Following::new()?))?;
     prometheus::register(Box::new(OpenFiles::new()?))
 }

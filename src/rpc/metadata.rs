@@ -1,9 +1,9 @@
 //! What the headers of a call say of its caller.
 
 use super::status::status;
+use crate::api::observe::traces::{self, Parent};
 use crate::api::{ApiVersion, Caller, Peer};
 use crate::listen::memory::SMALL_BYTES;
-use crate::traces::{self, Parent};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use rusd_proto::EtcdError;

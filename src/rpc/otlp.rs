@@ -5,8 +5,8 @@
 
 mod retry;
 
+use crate::api::observe::traces::{self, DROPPED};
 use crate::config::Traces;
-use crate::traces::{self, DROPPED};
 use futures_util::TryFutureExt;
 use http::uri::{PathAndQuery, Uri};
 use hyper_util::rt::TokioIo;

@@ -4,8 +4,8 @@ use super::attempt::Attempt;
 use super::credentials::Credentials;
 use super::server_name::HidingIo;
 use super::{Stream, address};
-use crate::api::{self, Peer, PeerAddress};
 use crate::config::Security;
+use crate::net::{self, Peer, PeerAddress};
 use rusd_x509::Certificate;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
@@ -96,7 +96,7 @@ impl Acceptor {
             }
             if self.credentials.security.client_cert_auth {
                 let common_name = certificate.common_name().to_owned();
-                peer.certificate = Some(api::Certificate { common_name });
+                peer.certificate = Some(net::Certificate { common_name });
             }
         }
         Ok(Box::new(stream))

@@ -169,7 +169,10 @@ fn borders_are_kept() {
 #[test]
 fn a_crossing_is_reported() {
     for (path, text) in [
-        ("src/api/kv.rs", "use tonic as t; fn f(_: t::Status) {}"),
+        (
+            "src/api/services/kv.rs",
+            "use tonic as t; fn f(_: t::Status) {}",
+        ),
         (
             "storage/src/engine/mod.rs",
             "fn f() { ::redb::Database::create(p) }",
@@ -179,12 +182,12 @@ fn a_crossing_is_reported() {
             "mod sled; fn f() { ::sled::open(p) }",
         ),
         ("state/src/machine.rs", "use sled::Db;"),
-        ("src/api/kv.rs", "use tonic::Status;"),
+        ("src/api/services/kv.rs", "use tonic::Status;"),
         (
-            "src/api/watch.rs",
+            "src/api/services/watch.rs",
             "fn f() -> Result<(), tonic::Status> { g() }",
         ),
-        ("src/api/kv.rs", "fn f(r: http::Request<()>) {}"),
+        ("src/api/services/kv.rs", "fn f(r: http::Request<()>) {}"),
         (
             "src/rpc/kv.rs",
             "fn metrics() { rusd_raft::start(a, b) } // metrics",
@@ -216,7 +219,7 @@ fn what_stands_at_home_is_not_reported() {
             "/// `sled::Db`\nfn f() { \"redb::Database\"; }",
         ),
         (
-            "src/api/kv.rs",
+            "src/api/services/kv.rs",
             "#[cfg(test)] mod tests { use tonic::Status; }",
         ),
     ] {

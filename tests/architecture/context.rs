@@ -78,9 +78,13 @@ fn growth_of_context_is_reported() {
             2,
         ),
         (HOME, "struct Context { clock: C } impl Context {}", 0),
-        ("src/api/kv.rs", "impl Context { fn f() {} }", 1),
+        ("src/api/services/kv.rs", "impl Context { fn f() {} }", 1),
         ("src/peer/x.rs", "mod m { impl T for api::Context {} }", 1),
-        ("src/api/kv.rs", "fn f(_: impl T) -> &Context { g() }", 0),
+        (
+            "src/api/services/kv.rs",
+            "fn f(_: impl T) -> &Context { g() }",
+            0,
+        ),
     ] {
         assert_eq!(growth(&Source::new(path, text)).len(), count, "{text}");
     }

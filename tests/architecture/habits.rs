@@ -34,11 +34,11 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 /// The number counts the places in the file, so that a further one needs a reason too.
 #[rustfmt::skip]
 const TIMERS: &[(&str, usize, &str)] = &[
-    ("src/api/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
-    ("src/api/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
+    ("src/api/services/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
+    ("src/api/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/leader.rs", 3, "one request waits for a leader, until its deadline"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
-    ("src/api/watch.rs", 1, "one stream that requires a leader checks for one"),
+    ("src/api/services/watch.rs", 1, "one stream that requires a leader checks for one"),
     ("src/audit/writer.rs", 1, "retries a write of the audit log"),
     ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),
     ("src/discovery/srv.rs", 1, "retries a DNS lookup before the member exists"),

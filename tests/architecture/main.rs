@@ -5,6 +5,7 @@
 //! tree     the sources as tokens: names, calls, functions
 //! purity   cores know no runtime, clock, file, thread, environment, network, metric
 //! layers   who may depend on whom, from all tables of dependencies
+//! modules  the order of the modules of src
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! context  api::Context gains no field, and has methods in one file only
 //! size     lines of functions, files and shells; columns
@@ -18,6 +19,7 @@ mod borders;
 mod context;
 mod habits;
 mod layers;
+mod modules;
 mod purity;
 mod size;
 mod tree;

@@ -15,7 +15,7 @@ pub(crate) use credentials::{Connect, Tokens};
 pub(super) use guard::Authorizer;
 pub use guard::Guard;
 
-use super::slow::Described;
+use super::observe::slow::Described;
 use super::{Api, Caller, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;

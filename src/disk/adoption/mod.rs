@@ -22,7 +22,7 @@ use super::held_lock::HeldLock;
 use super::layout::{FORMAT_FILE, Layout, has_etcd_log, is_same};
 use super::plan::Part;
 use super::sharing::{is_shared, share};
-use crate::peer::Survey;
+use crate::disk::inherited::Inheritance;
 use crate::process::has_record_lock;
 use plan::{Operation, Places};
 use rusd_backup::adoption::{Adoptee, Files};
@@ -240,9 +240,9 @@ impl Checked {
     }
 
     /// Converts the directory and opens it. A failure before the commit point removes what was staged.
-    pub(crate) fn convert(self, survey: Survey) -> Result<DataDir, DataDirError> {
+    pub(crate) fn convert(self, inheritance: Inheritance) -> Result<DataDir, DataDirError> {
         let Layout { root, wal_dir, .. } = &self.layout;
-        let staged = self.stage(survey).and_then(|()| Ok(self.take_over()?));
+        let staged = self.stage(inheritance).and_then(|()| Ok(self.take_over()?));
         let lock = staged.map_err(|reason| {
             for dir in [self.places.staged_log(), self.places.staging()] {
                 if let Err(error) = switch::perform(&Operation::Remove(dir)) {

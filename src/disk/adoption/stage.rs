@@ -13,7 +13,7 @@ use super::ready::Ready;
 use super::switch::{self, perform};
 use super::{Checked, Failure};
 use crate::disk::incarnation;
-use crate::peer::Survey;
+use crate::disk::inherited::Inheritance;
 use rusd_backup::adoption::RaftState;
 use rusd_proto::ids::{Index, Term};
 use rusd_proto::raftpb::EntryType;
@@ -30,13 +30,13 @@ const PARTIAL: &str = "PARTIAL";
 
 impl Checked {
     /// Fills both staging directories. A copy of the keys that an earlier process began is continued.
-    pub(super) fn stage(&self, survey: Survey) -> Result<(), Failure> {
+    pub(super) fn stage(&self, inheritance: Inheritance) -> Result<(), Failure> {
         let mut state = self.adoptee.state()?;
-        survey.check_tail(&state, self.tail())?;
+        inheritance.check_tail(&state, self.tail())?;
         let engines = self.begin()?;
         let engine = engines.engine();
         let staged = self.write_log(&state).and_then(|mut log| {
-            survey.store(&mut log, &mut state)?;
+            inheritance.store(&mut log, &mut state)?;
             while !self.copy_part(&*engine, &state)? {}
             Ok(())
         });

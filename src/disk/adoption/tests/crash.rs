@@ -9,7 +9,10 @@ fn staged(wal_dir: Option<&str>) -> (Etcd, Vec<Entry>) {
     let (mut etcd, entries) = (Etcd::new(wal_dir), history("3.7.0", 5));
     etcd.append(&entries).cut().hard_state(1, MEMBER, 5);
     etcd.snapshot(&entries).backend("db", &entries);
-    etcd.check(&[]).unwrap().stage(Survey::default()).unwrap();
+    etcd.check(&[])
+        .unwrap()
+        .stage(Inheritance::default())
+        .unwrap();
     (etcd, entries)
 }
 
@@ -67,7 +70,7 @@ fn a_kill_or_a_power_loss_at_any_step_leaves_etcds_directory_or_one_that_a_start
         drop(
             check(&layout, &[])
                 .unwrap()
-                .convert(Survey::default())
+                .convert(Inheritance::default())
                 .unwrap(),
         );
         let survivors = survivors(&remainder(&etcd.layout).unwrap());
@@ -92,7 +95,7 @@ fn a_kill_or_a_power_loss_at_any_step_leaves_etcds_directory_or_one_that_a_start
                 assert_eq!(tree(crashed.path()), before, "{done:?}");
                 check(&layout, &[])
                     .unwrap()
-                    .convert(Survey::default())
+                    .convert(Inheritance::default())
                     .unwrap()
             };
             let names = |dir: &TempDir| {

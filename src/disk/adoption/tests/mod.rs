@@ -213,7 +213,7 @@ impl Etcd {
     }
 
     fn adopt(&self, flags: &[&str]) -> Result<DataDir, DataDirError> {
-        self.check(flags)?.convert(Survey::default())
+        self.check(flags)?.convert(Inheritance::default())
     }
 }
 

@@ -1,0 +1,106 @@
+//! The bytes that writes may add to the disk before its free space is measured again.
+//!
+//! The disk monitor grants a budget with each measurement. A write that finds it spent asks for the next measurement,
+//! and waits. So no burst can fill the disk between two measurements.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use tokio::sync::watch;
+
+/// Writer: the disk monitor. Readers: the handlers of writes, and the members actor.
+#[derive(Debug)]
+pub(crate) struct DiskBudget {
+    left_bytes: AtomicI64,
+    in_flight_bytes: AtomicU64,
+    has_room: AtomicBool,
+    /// Whether the disk is full. It is sent with every measurement.
+    is_full: watch::Sender<bool>,
+    measure: flume::Sender<()>,
+}
+
+/// A write that was admitted, and that no measurement may see yet. Drop it when the write has been answered.
+#[must_use]
+pub(in crate::api) struct Admitted<'a> {
+    budget: &'a DiskBudget,
+    bytes: u64,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.budget
+                .in_flight_bytes
+                .fetch_sub(self.bytes, Ordering::Release);
+        }
+    }
+}
+
+impl DiskBudget {
+    /// A budget without a limit, and the receiver of the requests for a measurement.
+    pub(crate) fn new() -> (Self, flume::Receiver<()>) {
+        let (measure, requests) = flume::bounded(1);
+        let budget = Self {
+            left_bytes: AtomicI64::new(i64::MAX),
+            in_flight_bytes: AtomicU64::new(0),
+            has_room: AtomicBool::new(true),
+            is_full: watch::Sender::new(false),
+            measure,
+        };
+        (budget, requests)
+    }
+
+    /// What is left of the last grant. The last write may have overdrawn it.
+    pub(crate) fn left_bytes(&self) -> i64 {
+        self.left_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of the writes that were admitted, and have not been answered.
+    pub(crate) fn in_flight_bytes(&self) -> u64 {
+        self.in_flight_bytes.load(Ordering::Acquire)
+    }
+
+    /// Publishes a measurement.
+    pub(crate) fn grant(&self, bytes: i64, is_full: bool, has_room: bool) {
+        self.left_bytes.store(bytes, Ordering::Relaxed);
+        self.has_room.store(has_room, Ordering::Relaxed);
+        self.is_full.send_replace(is_full);
+    }
+
+    /// Whether the data fits with room to spare.
+    pub(crate) fn has_room(&self) -> bool {
+        self.has_room.load(Ordering::Relaxed)
+    }
+
+    /// Wakes the monitor.
+    pub(crate) fn ask_for_measurement(&self) {
+        let _asked_already = self.measure.try_send(());
+    }
+
+    /// Takes `bytes` from the budget, unless it is spent.
+    pub(in crate::api) fn take(&self, bytes: u64) -> Option<Admitted<'_>> {
+        let spend = |left: i64| (left > 0).then(|| left.saturating_sub_unsigned(bytes));
+        let order = Ordering::Relaxed;
+        if bytes > 0 {
+            self.left_bytes.fetch_update(order, order, spend).ok()?;
+            self.in_flight_bytes.fetch_add(bytes, order);
+        }
+        Some(Admitted {
+            budget: self,
+            bytes,
+        })
+    }
+
+    /// Waits until `bytes` can be taken. None if a new measurement says that the disk is full. The caller sets the
+    /// deadline.
+    pub(in crate::api) async fn wait(&self, bytes: u64) -> Option<Admitted<'_>> {
+        let mut measured = self.is_full.subscribe();
+        loop {
+            if let Some(admitted) = self.take(bytes) {
+                return Some(admitted);
+            }
+            self.ask_for_measurement();
+            if measured.changed().await.is_err() || *measured.borrow_and_update() {
+                return None;
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Fair scheduling of writes.
+//!
+//! Raft orders entries first come, first served, so a write waits for everything that was proposed before it. This
+//! module keeps that queue short. Excess writes wait here instead, where clients take turns.
+//!
+//! ```text
+//!   put, delete, txn, grant, revoke --> gate --> Raft        compaction, membership, auth, alarms --> Raft
+//!                                        |
+//!                                    scheduler --+-- window   how much may be in Raft
+//!                                                +-- queue    which write is next
+//! ```
+//!
+//! `scheduler`, `window` and `queue` are pure. `tests/fairness` drives them with golden scripts and a simulated log.
+
+mod cost;
+mod gate;
+mod metrics;
+mod pressure;
+mod queue;
+mod scheduler;
+mod window;
+
+pub(in crate::api) use cost::Weight;
+pub(in crate::api) use gate::Gate;
+pub use scheduler::{Bounds, Scheduler, Status, Ticket};
+pub use window::Sample;
+
+use crate::api::auth::Principal;
+use crate::api::consensus::Consensus;
+use crate::api::proposal::Proposal;
+use crate::api::{Api, Caller, ClientKey};
+use metrics::METRICS;
+use rusd_proto::EtcdError;
+
+impl Api {
+    /// Proposes a client's write when it is its turn, and waits until it is applied.
+    pub(super) async fn propose_in_turn<P: Proposal>(
+        &self,
+        caller: &Caller,
+        who: &Principal,
+        weight: Weight,
+        request: P,
+    ) -> Result<P::Reply, EtcdError> {
+        if !weight.is_costly
+            && let Some(pass) = self.write_gate.try_enter(weight)
+        {
+            let consensus = Consensus::of(&self.context);
+            let answer = consensus.propose_for(who, request, None).await;
+            pass.finish(answer.is_ok());
+            return answer;
+        }
+        // Boxed, or every write would carry the state of a waiting one.
+        Box::pin(self.propose_contended(caller, who, weight, request)).await
+    }
+
+    async fn propose_contended<P: Proposal>(
+        &self,
+        caller: &Caller,
+        who: &Principal,
+        weight: Weight,
+        request: P,
+    ) -> Result<P::Reply, EtcdError> {
+        let key = ClientKey::of(caller, who.user.as_deref());
+        let consensus = Consensus::of(&self.context);
+        let turns = async {
+            let turn = match weight.is_costly {
+                true => Some(self.costly_writes.turn(key).await?),
+                false => None,
+            };
+            Ok::<_, EtcdError>((turn, self.write_gate.enter(key, weight).await?))
+        };
+        let answer = consensus.in_time(async {
+            // A write that is proposed just before its timeout would be applied, and still fail.
+            let wait_max = consensus.limits().request_timeout / 2;
+            let Ok(turns) = tokio::time::timeout(wait_max, turns).await else {
+                METRICS.refused_by_queue.inc();
+                return Err(EtcdError::TooManyRequests);
+            };
+            let (turn, pass) = turns?;
+            let answer = consensus.propose_for(who, request, turn).await;
+            pass.finish(answer.is_ok() && !weight.is_costly);
+            answer
+        });
+        answer.await
+    }
+}

@@ -1,0 +1,8 @@
+//! What is recorded about requests: metrics, usage, the slow log, the audit log and spans.
+
+pub mod durations;
+pub mod metrics;
+pub(super) mod observed;
+pub mod slow;
+pub mod traces;
+pub(crate) mod usage;

@@ -1,0 +1,259 @@
+//! The KV service.
+
+use crate::api::admit::policy::Enforcer;
+use crate::api::auth::Authorizer;
+use crate::api::cold_reads;
+use crate::api::consensus::Consensus;
+use crate::api::observe::slow::{self, Described};
+use crate::api::observe::usage::Usage;
+use crate::api::reading::{Readers, Step};
+use crate::api::services::range_stream::Chunks;
+use crate::api::{Answers, Api, Caller, Rpc};
+use rusd_messages::{Timed, operations};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::{Access, Rights};
+use rusd_state::kv::size::ReplySize;
+use rusd_state::kv::{range, txn, validate};
+use rusd_state::policy::Request;
+use rusd_storage::At;
+use std::pin::pin;
+use std::time::Instant;
+
+impl Api {
+    /// Reads keys.
+    pub async fn range(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let context = self.context();
+        let answer = pin!(async {
+            if context.raft.is_learner() && !request.serializable {
+                return Err(EtcdError::LearnerUnsupported);
+            }
+            validate::range(&request)?;
+            let timed = Timed::range_request();
+            let mut slow = slow::SlowRange::start(&context.limits.warning_apply, &request);
+            let kv = Kv::of(context);
+            let answer = kv
+                .read_up_to_date(caller, &request, &self.policies, &self.usage)
+                .await;
+            slow.end(answer.as_ref());
+            timed.end(answer.is_ok());
+            answer
+        });
+        self.unary(Rpc::Range, caller, request.clone(), answer)
+            .await
+    }
+
+    /// Reads keys in chunks.
+    pub async fn range_stream(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Answers<Chunks>, EtcdError> {
+        let context = self.context.clone();
+        self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
+            validate::range_stream(&request)?;
+            let kv = Kv::of(&self.context);
+            if !request.serializable {
+                kv.consensus().linearize().await?;
+            }
+            let who = kv
+                .auth()
+                .authorize(caller, |may| may_read(may, &request))
+                .await?;
+            drop(self.usage.range(&request.key));
+            self.policies
+                .limit(kv.consensus(), (caller, &who), Request::Range(&request))?;
+            if range::is_plain(&request) {
+                return Ok(Chunks::paged(context, caller, who, request));
+            }
+            let whole = kv.read(caller, &request).await?;
+            Ok(Chunks::cut(context, caller, who, whole))
+        })
+        .await
+    }
+
+    /// Writes a key. Like etcd, looks at the quota first: a full member refuses even what is not valid.
+    pub async fn put(
+        &self,
+        caller: &Caller,
+        request: pb::PutRequest,
+    ) -> Result<pb::PutResponse, EtcdError> {
+        let asked = Described::new(&request, 1);
+        let answer = pin!(self.write(caller, request));
+        self.unary(Rpc::Put, caller, asked, answer).await
+    }
+
+    /// Deletes keys.
+    pub async fn delete_range(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, EtcdError> {
+        let (asked, answer) = (request.clone(), pin!(self.write(caller, request)));
+        self.unary(Rpc::DeleteRange, caller, asked, answer).await
+    }
+
+    /// Compares, and does one thing or the other. The quota comes first, as for a put.
+    pub async fn txn(
+        &self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        let compares = request.compare.len();
+        let asked = Described::new(&request, request.success.len());
+        let answer = pin!(async {
+            if txn::is_read_only(&request) {
+                validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
+                return Kv::of(&self.context)
+                    .read_only_txn(caller, &request, &self.policies, &self.usage)
+                    .await;
+            }
+            let response = self.write(caller, request).await?;
+            operations::count_compares(compares, response.succeeded);
+            Ok(response)
+        });
+        self.unary(Rpc::Txn, caller, asked, answer).await
+    }
+
+    /// Forgets what was superseded before a revision.
+    pub async fn compact(
+        &self,
+        caller: &Caller,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, EtcdError> {
+        self.unary(Rpc::Compact, caller, request, async {
+            let consensus = Consensus::of(&self.context);
+            let mut response = if request.physical {
+                consensus.compact_physically(request).await?
+            } else {
+                consensus.propose(request).await?
+            };
+            // The revision of now, as the wait for the physical work may be long.
+            response.header = Some(consensus.header());
+            Ok(response)
+        })
+        .await
+    }
+}
+
+fn may_read(may: &Rights<'_>, request: &pb::RangeRequest) -> Result<(), EtcdError> {
+    may.range(Access::Read, &request.key, &request.range_end)
+}
+
+handles! {
+    /// The handles that reads of keys use.
+    Kv<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        auth: Authorizer<'a> = Authorizer::of(context),
+        readers: Readers<'a> = Readers::of(context),
+    }
+}
+
+impl Kv<'_> {
+    /// Reads a validated range, once the view is as new as it asks.
+    async fn read_up_to_date(
+        self,
+        caller: &Caller,
+        request: &pb::RangeRequest,
+        policies: &Enforcer,
+        usage: &Usage,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        if !request.serializable {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may_read(may, request))
+            .await?;
+        let counted = usage.range(&request.key);
+        policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
+        let response = self.read(caller, request).await?;
+        counted.answered(&response);
+        self.auth().confirm(&who).map(|()| response)
+    }
+
+    /// Reads a validated range at the newest view; a large one in turns.
+    async fn read(
+        self,
+        caller: &Caller,
+        request: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let timed = Timed::range();
+        operations::count_range();
+        let at_once = cold_reads::read(self.consensus().views(), request, range::at_once).await?;
+        let mut response = match at_once {
+            Some(response) => response,
+            None => Box::pin(self.readers().read_large(caller, request.clone())).await?,
+        };
+        timed.end(true);
+        self.consensus().complete(&mut response.header);
+        Ok(response)
+    }
+
+    /// Answers a transaction that writes nothing, without the log.
+    async fn read_only_txn(
+        self,
+        caller: &Caller,
+        request: &pb::TxnRequest,
+        policies: &Enforcer,
+        usage: &Usage,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        if !txn::is_serializable(request) {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may.txn(request))
+            .await?;
+        let counted = usage.txn(request);
+        policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
+        let (timed, started) = (Timed::read_only_txn(), Instant::now());
+        let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
+            Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,
+            answer => answer.map(Option::unwrap_or_default),
+        };
+        let slow_after = self.consensus().limits().warning_apply;
+        slow::warn_if_slow_txn(slow_after, started, request, &answer);
+        let mut response = answer?;
+        counted.answered(&response);
+        self.auth().confirm(&who)?;
+        timed.end(true);
+        operations::count_read_only(request.compare.len(), &response);
+        self.consensus().complete(&mut response.header);
+        Ok(response)
+    }
+}
+
+impl Readers<'_> {
+    async fn read_large(
+        self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let at = At::from_wire(request.revision);
+        let (mut read, mut size) = (range::RangeRead::new(request), ReplySize::default());
+        self.on_a_view(caller, at, move |view, budget| {
+            let response = read.step(view, budget, &mut size)?;
+            Ok(Step::of(response, || size.held_bytes() + read.held_bytes()))
+        })
+        .await
+    }
+
+    async fn read_large_txn(
+        self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        let at = txn::oldest_revision(&request);
+        let mut read = txn::TxnRead::new(request);
+        self.on_a_view(caller, at, move |view, budget| {
+            let response = read.step(view, budget)?;
+            Ok(Step::of(response, || read.held_bytes()))
+        })
+        .await
+    }
+}

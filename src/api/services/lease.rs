@@ -1,0 +1,257 @@
+//! The Lease service.
+
+use crate::api::auth::Authorizer;
+use crate::api::consensus::Consensus;
+use crate::api::context::{answered, ask, refused, unfailing};
+use crate::api::observe::metrics::Received;
+use crate::api::{Answers, Api, Caller, Rpc};
+use bytes::Bytes;
+use futures_core::Stream;
+use rusd_messages::lease::{ListLeases, TimeToLive};
+use rusd_messages::mvcc::{LEASE_KEYS_MAX, LeaseKeys};
+use rusd_messages::peers::LeaderQuestion;
+use rusd_messages::{LeaseId, Port, Renewer, Renewing, Reply};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::Access;
+use std::pin::{Pin, pin};
+use tokio_stream::StreamExt;
+
+/// The longest time to live, in seconds (L-01).
+const MAX_TTL_S: i64 = 9_000_000_000;
+/// The answer for a lease that does not exist (L-07).
+const NO_LEASE_TTL: i64 = -1;
+
+/// What comes of a stream of renewals.
+pub type Renewed =
+    Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, EtcdError>> + Send>>;
+
+/// Checks the TTL of a grant, raises it to this member's minimum, and chooses an ID if there is none.
+pub(in crate::api) fn complete_grant(
+    request: &mut pb::LeaseGrantRequest,
+    min_ttl_s: i64,
+) -> Result<(), EtcdError> {
+    if request.ttl > MAX_TTL_S {
+        return Err(EtcdError::LeaseTtlTooLarge);
+    }
+    request.ttl = request.ttl.max(min_ttl_s);
+    if request.id == 0 {
+        request.id = choose_id();
+    }
+    Ok(())
+}
+
+impl Api {
+    /// Grants a lease. Like etcd, looks at the quota first.
+    pub async fn lease_grant(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, EtcdError> {
+        let answer = pin!(self.write(caller, request));
+        self.unary(Rpc::LeaseGrant, caller, request, answer).await
+    }
+
+    /// Ends a lease, and deletes its keys.
+    pub async fn lease_revoke(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseRevokeRequest,
+    ) -> Result<pb::LeaseRevokeResponse, EtcdError> {
+        let answer = pin!(self.write(caller, request));
+        self.unary(Rpc::LeaseRevoke, caller, request, answer).await
+    }
+
+    /// Renews leases, one after the other, as the client asks.
+    pub async fn lease_keep_alive<R>(
+        &self,
+        caller: &Caller,
+        requests: R,
+    ) -> Result<Answers<Renewed>, EtcdError>
+    where
+        R: Stream<Item = Result<pb::LeaseKeepAliveRequest, EtcdError>> + Send + 'static,
+    {
+        let context = self.context.clone();
+        self.streaming(Rpc::LeaseKeepAlive, caller, async {
+            let received = Received::on(Rpc::LeaseKeepAlive);
+            let (requests, caller) = (self.metered(caller, requests), caller.clone());
+            let renewed: Renewed = Box::pin(requests.then(move |request| {
+                let (context, caller) = (context.clone(), caller.clone());
+                if request.is_ok() {
+                    received.message();
+                }
+                async move { Leases::of(&context).renew(&caller, request?.id).await }
+            }));
+            Ok(renewed)
+        })
+        .await
+    }
+
+    /// Says what is left of a lease.
+    pub async fn lease_time_to_live(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, EtcdError> {
+        let leases = Leases::of(&self.context);
+        let (auth, consensus) = (leases.auth(), leases.consensus());
+        self.unary(Rpc::LeaseTimeToLive, caller, request, async {
+            auth.authorize(caller, |may| may.authenticated()).await?;
+            let (lease, keys) = (LeaseId(request.id), request.keys);
+            let here = || leases.time_to_live_here(lease, keys);
+            let question = |reply| LeaderQuestion::TimeToLive { lease, keys, reply };
+            let answer = consensus.at_leader(here, question).await?;
+            let mut response = answer.unwrap_or_else(|| pb::LeaseTimeToLiveResponse {
+                id: request.id,
+                ttl: NO_LEASE_TTL,
+                ..pb::LeaseTimeToLiveResponse::default()
+            });
+            auth.authorize(caller, |may| may.leased(Access::Read, &response.keys))
+                .await?;
+            response.header = Some(consensus.header());
+            Ok(response)
+        })
+        .await
+    }
+
+    /// Lists all leases.
+    pub async fn lease_leases(
+        &self,
+        caller: &Caller,
+        _: pb::LeaseLeasesRequest,
+    ) -> Result<pb::LeaseLeasesResponse, EtcdError> {
+        self.unary(Rpc::LeaseLeases, caller, (), async {
+            let service = Leases::of(&self.context);
+            let (reply, pending) = Reply::channel();
+            let asked = service.list_leases().tell(ListLeases { reply });
+            asked.map_err(refused)?;
+            let leases = service.consensus().in_time(unfailing(pending)).await?;
+            service
+                .auth()
+                .authorize_leases(caller, Access::Read, &leases)
+                .await?;
+            Ok(pb::LeaseLeasesResponse {
+                header: Some(service.consensus().header()),
+                leases: leases
+                    .into_iter()
+                    .map(|id| pb::LeaseStatus { id: id.0 })
+                    .collect(),
+            })
+        })
+        .await
+    }
+}
+
+/// A positive id that nobody has chosen before, as far as chance goes; a collision is refused as any taken id.
+pub(in crate::api) fn choose_id() -> i64 {
+    let id = i64::from_ne_bytes(rand::random());
+    (id & i64::MAX).max(1)
+}
+
+handles! {
+    /// The handles of the Lease service.
+    Leases<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        auth: Authorizer<'a> = Authorizer::of(context),
+        renewer: &'a Renewer = &context.renewer,
+        time_to_live: &'a Port<TimeToLive> = &context.ports.time_to_live,
+        list_leases: &'a Port<ListLeases> = &context.ports.list_leases,
+        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
+    }
+}
+
+impl Leases<'_> {
+    /// Makes sure that the lease timer of this member is the one that counts (L-05): it leads, and has applied every
+    /// lease granted before the call. Costs nothing while nobody else has a vote.
+    async fn confirm_leadership(self) -> Result<(), EtcdError> {
+        let raft = self.consensus().raft();
+        let term = raft.term();
+        let linearized = self.consensus().linearize().await;
+        // A follower's reads are confirmed too, and its timer may not have heard yet that it leads no more.
+        match (linearized, self.consensus().is_leader()) {
+            (Ok(()), true) if raft.term() == term => Ok(()),
+            (Err(error), false) => Err(error),
+            _ => Err(EtcdError::NotPrimary),
+        }
+    }
+
+    /// One renewal (L-04): 0 for a lease that does not exist (any more). The header is from before it.
+    async fn renew(
+        self,
+        caller: &Caller,
+        id: i64,
+    ) -> Result<pb::LeaseKeepAliveResponse, EtcdError> {
+        let (header, lease) = (self.consensus().header(), LeaseId(id));
+        self.auth()
+            .authorize_leases(caller, Access::Write, &[lease])
+            .await?;
+        let question = |reply| LeaderQuestion::Renew { lease, reply };
+        let here = || self.renew_here(lease);
+        let ttl = self.consensus().at_leader(here, question).await?;
+        Ok(pb::LeaseKeepAliveResponse {
+            header: Some(header),
+            id,
+            ttl,
+        })
+    }
+
+    /// Renews a lease, if this member leads: the seconds it has again, or 0.
+    pub(in crate::api) async fn renew_here(self, lease: LeaseId) -> Result<i64, EtcdError> {
+        let at_ms = self.consensus().clock().now_ms();
+        self.confirm_leadership().await?;
+        match self.renewer().renew(lease, at_ms).map_err(refused)? {
+            Renewing::Done(ttl) => Ok(ttl),
+            Renewing::Asked(pending) => self.consensus().in_time(answered(pending)).await,
+        }
+    }
+
+    /// What is left of a lease, if this member leads; without a header.
+    pub(in crate::api) async fn time_to_live_here(
+        self,
+        id: LeaseId,
+        keys: bool,
+    ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
+        let at_ms = self.consensus().clock().now_ms();
+        self.confirm_leadership().await?;
+        let remaining = ask(self.time_to_live(), |reply| TimeToLive { id, at_ms, reply });
+        let Some(remaining) = self.consensus().in_time(remaining).await? else {
+            return Ok(None);
+        };
+        let keys = match keys {
+            true => self::keys(self.consensus(), self.lease_keys(), id).await?,
+            false => Vec::new(),
+        };
+        Ok(Some(pb::LeaseTimeToLiveResponse {
+            header: None,
+            id: id.0,
+            ttl: remaining.ttl_s,
+            granted_ttl: remaining.granted_ttl_s,
+            keys,
+        }))
+    }
+}
+
+/// All keys of a lease. They are asked for in parts: what is attached or detached meanwhile may be among them or
+/// not.
+pub(in crate::api) async fn keys(
+    consensus: Consensus<'_>,
+    port: &Port<LeaseKeys>,
+    lease: LeaseId,
+) -> Result<Vec<Bytes>, EtcdError> {
+    let mut keys: Vec<Bytes> = Vec::new();
+    loop {
+        let from = keys
+            .last()
+            .map_or(Bytes::new(), |last| [&last[..], b"\0"].concat().into());
+        let (reply, pending) = Reply::channel();
+        let asked = port.tell(LeaseKeys { lease, from, reply });
+        asked.map_err(refused)?;
+        let more = consensus.in_time(unfailing(pending)).await?;
+        let more = more.unwrap_or_default();
+        let is_last = more.len() < LEASE_KEYS_MAX;
+        keys.extend(more);
+        if is_last {
+            return Ok(keys);
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The handlers of the gRPC services. Users and roles are in [`auth`](super::auth).
+
+mod backup;
+pub mod cluster;
+mod downgrade;
+pub mod health;
+pub(crate) mod insight;
+pub mod kv;
+pub mod lease;
+pub mod maintenance;
+pub mod range_stream;
+pub mod recipes;
+pub mod snapshot;
+pub mod watch;
+mod watch_pieces;

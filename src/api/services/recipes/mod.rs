@@ -1,0 +1,196 @@
+//! The Lock and Election services: recipes of transactions, leases and watches that the server follows for a client.
+//!
+//! Both are a queue of keys, `name/<lease in hex>`, in the order of their creation. The first holds the lock, or leads;
+//! each of the others waits for the one before it. Client libraries keep the same queue, so all exclude each other.
+//!
+//! Every step is a call of [`Api`] as the caller. So a recipe has no state, and no rights, of its own.
+
+mod election;
+mod lock;
+mod queue;
+
+pub use election::Leaders;
+
+use crate::api::{Answers, Api, Caller, Rpc, watch};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::{self as pb, compare, request_op::Request, watch_request};
+use rusd_proto::mvccpb::{Event, KeyValue, event::EventType};
+use std::sync::Arc;
+
+/// The lease of a caller that brings none. Nobody renews it.
+const DEFAULT_TTL_SECONDS: i64 = 60;
+
+impl Api {
+    /// Answers a call by following a recipe.
+    async fn follow<T: Message + 'static, F: Future<Output = Result<T, EtcdError>>>(
+        self: &Arc<Self>,
+        rpc: Rpc,
+        caller: &Caller,
+        recipe: impl FnOnce(Agent) -> F,
+    ) -> Result<T, EtcdError> {
+        let steps = Box::pin(recipe(Agent::new(self, caller)));
+        self.unary(rpc, caller, (), async { steps.await.map_err(failure) })
+            .await
+    }
+}
+
+/// Makes calls on behalf of a caller.
+#[derive(Clone)]
+struct Agent {
+    api: Arc<Api>,
+    caller: Caller,
+}
+
+impl Agent {
+    fn new(api: &Arc<Api>, caller: &Caller) -> Self {
+        let mut caller = caller.clone();
+        // The deadline is that of the whole call, and tidying up comes after it.
+        caller.deadline = None;
+        Self {
+            api: api.clone(),
+            caller,
+        }
+    }
+
+    async fn lease_or_default(&self, lease: i64) -> Result<i64, EtcdError> {
+        if lease != 0 {
+            return Ok(lease);
+        }
+        let request = pb::LeaseGrantRequest {
+            ttl: DEFAULT_TTL_SECONDS,
+            id: 0,
+        };
+        Ok(self.api.lease_grant(&self.caller, request).await?.id)
+    }
+
+    /// The first record of a range.
+    async fn get(&self, range: pb::RangeRequest) -> Result<Seen, EtcdError> {
+        let response = self.api.range(&self.caller, range).await?;
+        Ok(Seen {
+            kv: first_record(&response)?,
+            header: response.header.unwrap_or_default(),
+        })
+    }
+
+    /// A transaction on whether `key` was created at `revision`, which is 0 for one that is absent.
+    async fn if_created_at(
+        &self,
+        key: &Bytes,
+        revision: i64,
+        then: Vec<Request>,
+        otherwise: Vec<Request>,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        let operation = |request| pb::RequestOp {
+            request: Some(request),
+        };
+        let txn = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                key: key.clone(),
+                target: compare::CompareTarget::Create.into(),
+                target_union: Some(compare::TargetUnion::CreateRevision(revision)),
+                ..Default::default()
+            }],
+            success: then.into_iter().map(operation).collect(),
+            failure: otherwise.into_iter().map(operation).collect(),
+        };
+        self.api.txn(&self.caller, txn).await
+    }
+
+    /// Deletes a key, unless it has been made anew since.
+    async fn withdraw(&self, key: &Bytes, created: i64) -> Result<pb::TxnResponse, EtcdError> {
+        let delete = Request::RequestDeleteRange(delete(key));
+        self.if_created_at(key, created, vec![delete], vec![]).await
+    }
+
+    /// What happens to the keys of a range after a revision.
+    async fn changes(&self, of: pb::RangeRequest, after: i64) -> Result<Changes, EtcdError> {
+        let create = pb::WatchCreateRequest {
+            key: of.key,
+            range_end: of.range_end,
+            start_revision: after + 1,
+            ..Default::default()
+        };
+        let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
+        let requests = stream::iter([Ok(pb::WatchRequest { request_union })]);
+        Ok(Changes {
+            responses: self.api.watch(&self.caller, requests).await?,
+            header: pb::ResponseHeader::default(),
+            events: Vec::new().into_iter(),
+        })
+    }
+}
+
+/// A record, or that there was none, and when.
+struct Seen {
+    header: pb::ResponseHeader,
+    kv: Option<KeyValue>,
+}
+
+/// A watch, event by event.
+struct Changes {
+    responses: Answers<watch::Responses>,
+    header: pb::ResponseHeader,
+    events: std::vec::IntoIter<Bytes>,
+}
+
+impl Changes {
+    /// The next put. None if it is time to look again: a key was deleted, or what happened is compacted.
+    async fn next_put(&mut self) -> Result<Option<(pb::ResponseHeader, KeyValue)>, EtcdError> {
+        loop {
+            if let Some(event) = self.events.next() {
+                let event = Event::decode(event).map_err(failure)?;
+                if event.r#type() == EventType::Delete {
+                    return Ok(None);
+                }
+                return Ok(Some((
+                    self.header,
+                    KeyValue::decode(event.kv).map_err(failure)?,
+                )));
+            }
+            let response = self.responses.next().await.ok_or(EtcdError::Stopped)??;
+            if response.compact_revision != 0 {
+                return Ok(None);
+            }
+            if response.canceled {
+                return Err(failure(response.cancel_reason));
+            }
+            self.header = response.header.unwrap_or_default();
+            self.events = response.events.into_iter();
+        }
+    }
+}
+
+fn first_record(response: &pb::RangeResponse) -> Result<Option<KeyValue>, EtcdError> {
+    let record = response.kvs.first().cloned();
+    record.map(KeyValue::decode).transpose().map_err(failure)
+}
+
+fn only(key: &Bytes) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key.clone(),
+        ..Default::default()
+    }
+}
+
+fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
+    Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        value,
+        lease,
+        ..Default::default()
+    })
+}
+
+fn delete(key: &Bytes) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest {
+        key: key.clone(),
+        ..Default::default()
+    }
+}
+
+fn failure(why: impl ToString) -> EtcdError {
+    EtcdError::Recipe(why.to_string())
+}
