@@ -135,7 +135,9 @@ impl Peering {
             peers: self.peers.clone(),
             pins: self.pins.clone(),
             receiver: self.receiver.clone(),
-            room: Arc::new(Semaphore::new(peer::MESSAGES_BYTES_MAX)),
+            room: Arc::new(Semaphore::new(
+                rusd_messages::MemoryLimit::of_process().scale_usize(peer::MESSAGES_BYTES_MAX),
+            )),
             agreement,
             api,
             told: Arc::default(),

@@ -45,7 +45,7 @@ const IDLE_MAX: usize = 32;
 /// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
 fn waiting_bytes_max() -> usize {
     let memory = rusd_messages::MemoryLimit::of_process();
-    memory.scale_usize(32 << 20).max(8 << 20)
+    memory.scale_usize(32 << 20)
 }
 
 /// One other member.
@@ -435,7 +435,8 @@ impl Remote {
 
     /// Hands a message to Raft once there is room for it.
     async fn deliver(&self, message: Message, waiting: &Arc<Semaphore>) -> Result<(), StreamEnd> {
-        let bytes = message.encoded_len().min(waiting_bytes_max());
+        let decoded_bytes = size_of::<Message>() + size_of_val(&message.entries[..]);
+        let bytes = (message.encoded_len() + decoded_bytes).min(waiting_bytes_max());
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         let room = waiting.clone().acquire_many_owned(bytes).await.ok();

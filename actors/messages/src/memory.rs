@@ -48,6 +48,20 @@ impl MemoryLimit {
     pub fn scale_usize(self, full: usize) -> usize {
         usize::try_from(self.scale(full as u64)).unwrap_or(full)
     }
+
+    /// Shrinks a batch, a window or a cache. These keep their `full` size down to 1 GiB, and have an eighth of it at
+    /// the smallest limit.
+    pub fn scale_buffer(self, full: usize) -> usize {
+        self.scale_usize(full.saturating_mul(4)).min(full)
+    }
+
+    /// The limit divided by `divisor`. Unbounded if no limit is known.
+    pub fn share(self, divisor: u64) -> usize {
+        let share = self.0.map(|bytes| bytes.max(Self::BYTES_MIN) / divisor);
+        share
+            .and_then(|it| it.try_into().ok())
+            .unwrap_or(usize::MAX)
+    }
 }
 
 #[cfg(test)]
@@ -59,6 +73,8 @@ mod tests {
         let scaled = [0, 128, 256, 1024, 4096, 1 << 20]
             .map(|mebibytes: u64| MemoryLimit::of_bytes(mebibytes << 20).scale(512 << 20) >> 20);
         assert_eq!(scaled, [16, 16, 32, 128, 512, 512]);
+        let buffer = |mebibytes: u64| MemoryLimit::of_bytes(mebibytes << 20).scale_buffer(32);
+        assert_eq!([128, 512, 1024, 8192].map(buffer), [4, 16, 32, 32]);
         assert_eq!(MemoryLimit::NONE.scale_usize(100_000), 100_000);
     }
 }

@@ -111,7 +111,7 @@ pub struct TransferLeader {
 pub struct Step {
     /// As it came; nothing of it is checked yet.
     pub message: Message,
-    /// Its share of what may wait on its connection. It goes back when Raft has taken the message.
+    /// Its share of what may wait on its connection. It goes back when Raft can take more.
     pub room: Option<OwnedSemaphorePermit>,
 }
 

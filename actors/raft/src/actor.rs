@@ -32,6 +32,8 @@ pub(crate) struct Raft {
     scheduled: bool,
     report: Report,
     config: RaftConfig,
+    /// The room that received entries take on their connections. While it is withheld, no more of them are read.
+    pub(crate) withheld: Vec<tokio::sync::OwnedSemaphorePermit>,
     pub(crate) lease: Option<crate::lease_inputs::LeaseInputs>,
 }
 
@@ -56,6 +58,7 @@ impl Raft {
             scheduled: false,
             report: Report::default(),
             config,
+            withheld: Vec::new(),
             lease: None,
         }
     }
@@ -110,6 +113,9 @@ impl Raft {
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(running) = &mut self.running {
             running.core.drive(&mut effects);
+            if !running.core.is_backlogged() {
+                self.withheld.clear();
+            }
             self.report.publish(running.core.counts());
             let mut has_new_input = running.deferring.update(&mut running.core);
             sending::join_sends(&mut effects);

@@ -11,6 +11,7 @@ use rusd_messages::raft::{
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
 use rusd_messages::{Stop, Tick, receive};
+use rusd_proto::raftpb::MessageType;
 
 receive! { Raft:
     Propose => |raft, proposal, context| {
@@ -22,6 +23,9 @@ receive! { Raft:
     ReadIndex => |raft, read, context| raft.input(0, context, |core| core.read_index(read));
     Step => |raft, step, context| {
         let bytes = step.message.entries.iter().map(|entry| entry.data.len()).sum();
+        if step.message.r#type == MessageType::MsgApp as i32 {
+            raft.withheld.extend(step.room);
+        }
         let stepping = raft.stepping();
         raft.input(bytes, context, |core| match wire::received(step.message) {
             Some(message) => stepping(core, message),

@@ -47,6 +47,9 @@ pub const TAIL_KEEP_BYTES: usize = 4 << 20;
 /// The same while the state machine has yet to get them. A member whose state machine lags for long reads them again.
 pub const TAIL_UNAPPLIED_BYTES: usize = 64 << 20;
 
+/// Committed entries that a follower takes into its log ahead of its state machine. Their index is in memory.
+const UNAPPLIED_ENTRIES_MAX: usize = 1 << 18;
+
 /// Entries that are kept for a member that is behind: ten seconds of full load. One that is further behind is sent a
 /// snapshot. Each takes 48 to 96 bytes of memory, and its own on disk.
 pub const LAG_ENTRIES_MAX: u64 = 1 << 19;
@@ -169,6 +172,13 @@ pub(crate) struct Scaled {
     pub(crate) held_bytes: usize,
     pub(crate) uncommitted_bytes: usize,
     pub(crate) tail_unapplied_bytes: usize,
+    pub(crate) write_batch_bytes: usize,
+    pub(crate) apply_batch_bytes: usize,
+    pub(crate) apply_credit_bytes: usize,
+    pub(crate) committed_queue_bytes: usize,
+    pub(crate) tail_keep_bytes: usize,
+    pub(crate) inflight_messages: usize,
+    pub(crate) unapplied_entries: usize,
     pub(crate) lag_entries: u64,
     pub(crate) sending_entries: u64,
     pub(crate) backup_entries: u64,
@@ -177,12 +187,21 @@ pub(crate) struct Scaled {
 impl Scaled {
     pub(crate) fn new(memory: MemoryLimit) -> Self {
         let bytes = |full| memory.scale_usize(full).max(WRITE_BATCH_BYTES_MAX);
-        // Below a quarter, a short absence under load would cost a snapshot.
-        let lag_entries = memory.scale(LAG_ENTRIES_MAX).max(LAG_ENTRIES_MAX / 4);
+        // With fewer, a short absence under load would cost a snapshot.
+        let lag_entries_min = (LAG_ENTRIES_MAX / 4).min(memory.share(2 << 10) as u64);
+        let lag_entries = memory.scale(LAG_ENTRIES_MAX).max(lag_entries_min);
         Self {
             held_bytes: bytes(HELD_BYTES_MAX),
             uncommitted_bytes: bytes(UNCOMMITTED_BYTES_MAX),
-            tail_unapplied_bytes: bytes(TAIL_UNAPPLIED_BYTES),
+            tail_unapplied_bytes: memory.scale_usize(TAIL_UNAPPLIED_BYTES),
+            write_batch_bytes: memory.scale_buffer(WRITE_BATCH_BYTES_MAX),
+            apply_batch_bytes: memory.scale_buffer(APPLY_BATCH_BYTES_MAX),
+            apply_credit_bytes: memory.scale_buffer(APPLY_CREDIT_BYTES),
+            committed_queue_bytes: memory.scale_buffer(COMMITTED_QUEUE_BYTES_MAX),
+            tail_keep_bytes: memory.scale_buffer(TAIL_KEEP_BYTES),
+            inflight_messages: memory.scale_buffer(INFLIGHT_MESSAGES_MAX),
+            unapplied_entries: memory.scale_buffer(UNAPPLIED_ENTRIES_MAX),
+
             lag_entries,
             sending_entries: memory.scale(SENDING_ENTRIES_MAX).max(2 * lag_entries),
             backup_entries: memory.scale(BACKUP_ENTRIES_MAX).max(2 * lag_entries),

@@ -169,7 +169,7 @@ pub fn start(
         propose: Port::with_bytes(
             "raft_propose",
             limits::PROPOSE_QUEUE,
-            limits::PROPOSE_QUEUE_BYTES,
+            MemoryLimit::of_process().scale_buffer(limits::PROPOSE_QUEUE_BYTES),
             &address,
         ),
         propose_change: Port::new("raft_propose_change", limits::CONTROL_QUEUE, &address),

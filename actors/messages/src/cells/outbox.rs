@@ -13,7 +13,7 @@
 //!   entries     appends                               appends    /
 //! ```
 
-use crate::MemberId;
+use crate::{MemberId, MemoryLimit};
 use prost::Message as _;
 use rusd_proto::raftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -97,7 +97,8 @@ impl Queue {
         let lane = Lane::of(&message) as usize;
         let bytes = message.encoded_len();
         // One that is larger than the lane passes alone.
-        if self.bytes[lane] > 0 && self.bytes[lane] + bytes > LANE_BYTES_MAX[lane] {
+        let bytes_max = || MemoryLimit::of_process().scale_buffer(LANE_BYTES_MAX[lane]);
+        if self.bytes[lane] > 0 && self.bytes[lane] + bytes > bytes_max() {
             return false;
         }
         self.bytes[lane] += bytes;

@@ -3,10 +3,11 @@
 use super::proposals::Proposals;
 use crate::conf_change;
 use crate::limits;
-use crate::log::tail::size_of;
+use crate::log::tail::{LogTail, size_of};
 use raft::eraftpb::{ConfChangeV2, Entry};
+use raft::{GetEntriesContext, Storage};
 use rusd_messages::mvcc::{Apply, CommittedEntry, EntryKind};
-use rusd_messages::{Index, Term};
+use rusd_messages::{Index, Term, fatal};
 use rusd_proto::request::request_id;
 use std::collections::VecDeque;
 
@@ -26,6 +27,9 @@ struct Batch {
 
 /// See the module.
 pub(super) struct Applying {
+    pub(super) bounds: limits::Scaled,
+    /// The last entry that raft-rs has handed out. Those beyond the queue are only in the log.
+    committed_through: u64,
     queue: VecDeque<Entry>,
     queue_bytes: usize,
     batches: VecDeque<Batch>,
@@ -36,8 +40,10 @@ pub(super) struct Applying {
 }
 
 impl Applying {
-    pub(super) fn new(applied: Index) -> Self {
+    pub(super) fn new(applied: Index, bounds: limits::Scaled) -> Self {
         Self {
+            bounds,
+            committed_through: applied.0,
             queue: VecDeque::new(),
             queue_bytes: 0,
             batches: VecDeque::new(),
@@ -48,15 +54,45 @@ impl Applying {
         }
     }
 
-    /// Takes in what raft-rs says is committed.
+    /// Takes in what raft-rs says is committed. It hands out an entry with every ready, even if none is wanted. Such an
+    /// entry is dropped here, and [read again](Self::refill) later.
     pub(super) fn push(&mut self, entries: Vec<Entry>) {
+        let Some(last) = entries.last() else { return };
+        let is_full = self.is_full();
+        self.committed_through = last.index;
+        if !is_full {
+            self.enqueue(entries);
+        }
+    }
+
+    /// Reads dropped entries from the log, as far as the queue has room.
+    pub(super) fn refill(&mut self, log: &LogTail) {
+        while self.has_dropped() && self.queue_bytes < self.bounds.committed_queue_bytes {
+            let (low, high) = (self.queued_through() + 1, self.committed_through + 1);
+            let bytes_max = self.bounds.apply_batch_bytes as u64;
+            match log.entries(low, high, bytes_max, GetEntriesContext::empty(false)) {
+                Ok(entries) => self.enqueue(entries),
+                Err(error) => fatal("reading committed entries", &error),
+            }
+        }
+    }
+
+    fn queued_through(&self) -> u64 {
+        self.handed_through.0 + self.queue.len() as u64
+    }
+
+    fn has_dropped(&self) -> bool {
+        self.queued_through() < self.committed_through
+    }
+
+    fn enqueue(&mut self, entries: Vec<Entry>) {
         self.queue_bytes += entries.iter().map(size_of).sum::<usize>();
         self.queue.extend(entries);
     }
 
     /// Whether more committed entries are better left in the log.
     pub(super) fn is_full(&self) -> bool {
-        self.queue_bytes >= limits::COMMITTED_QUEUE_BYTES_MAX
+        self.queue_bytes >= self.bounds.committed_queue_bytes || self.has_dropped()
     }
 
     /// The last entry handed to the state machine.
@@ -119,7 +155,7 @@ impl Applying {
     /// The next batch, if there is one and the credits allow it.
     pub(super) fn next_batch(&mut self, proposals: &mut Proposals, now_ms: u64) -> Option<Apply> {
         let out_of_credit = self.entries_out >= limits::APPLY_CREDIT_ENTRIES
-            || self.bytes_out >= limits::APPLY_CREDIT_BYTES;
+            || self.bytes_out >= self.bounds.apply_credit_bytes;
         if self.barrier.is_some() || out_of_credit || self.queue.is_empty() {
             return None;
         }
@@ -128,7 +164,7 @@ impl Applying {
         while let Some(entry) = self.queue.front() {
             let size = size_of(entry);
             let full = entries.len() >= limits::APPLY_BATCH_ENTRIES_MAX
-                || bytes + size > limits::APPLY_BATCH_BYTES_MAX;
+                || bytes + size > self.bounds.apply_batch_bytes;
             if full && !entries.is_empty() {
                 break;
             }

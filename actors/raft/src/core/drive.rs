@@ -35,6 +35,7 @@ impl Core {
         if !self.stopping {
             while let Some(apply) = self.applying.next_batch(&mut self.proposals, self.now_ms) {
                 effects.push(Effect::Apply(apply));
+                self.applying.refill(self.gate.log());
             }
         }
         self.publish(effects);
@@ -55,14 +56,14 @@ impl Core {
             let (entries, bytes) = self.gate.taken();
             let entries = entries + self.collecting.entries.len();
             let bytes = bytes + self.collecting.entry_bytes;
-            if entries >= limits::WRITE_BATCH_ENTRIES_MAX || bytes >= limits::WRITE_BATCH_BYTES_MAX
+            if entries >= limits::WRITE_BATCH_ENTRIES_MAX || bytes >= self.bounds.write_batch_bytes
             {
                 break;
             }
             let Standing { term, .. } = self.gate.standing();
             let entries = self.proposals.take(
                 limits::WRITE_BATCH_ENTRIES_MAX - entries,
-                limits::WRITE_BATCH_BYTES_MAX - bytes,
+                self.bounds.write_batch_bytes - bytes,
                 self.gate.leads().then_some(term),
             );
             self.gate.propose(entries);
@@ -112,7 +113,7 @@ impl Core {
         if self.applying.is_full() {
             self.gate.has_ready(0) || self.gate.standing() != self.standing
         } else {
-            self.gate.has_ready(limits::APPLY_BATCH_BYTES_MAX as u64)
+            self.gate.has_ready(self.bounds.apply_batch_bytes as u64)
         }
     }
 
@@ -182,7 +183,7 @@ impl Core {
         let persisted = self.gate.persisted_through();
         let handed = self.applying.handed_through().min(persisted);
         let log = self.gate.mut_log();
-        log.release(handed, limits::TAIL_KEEP_BYTES);
+        log.release(handed, self.bounds.tail_keep_bytes);
         log.release(persisted, self.bounds.tail_unapplied_bytes);
     }
 

@@ -32,6 +32,7 @@
 //! would gain from seeing them earlier.
 
 mod applying;
+mod backlog;
 mod check;
 mod config;
 mod counts;
@@ -54,7 +55,7 @@ use forwarded::Forwarded;
 use kept_log::KeptLog;
 use proposals::Proposals;
 use raft::Storage;
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use read_lease::ReadLease;
 use reads::Reads;
 use rusd_messages::mvcc::Apply;
@@ -171,7 +172,7 @@ impl Core {
         Ok(Self {
             reads: Reads::new(config.member, config.incarnation),
             lease: ReadLease::default(),
-            applying: Applying::new(applied),
+            applying: Applying::new(applied, limits::Scaled::default()),
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
             config,
@@ -208,10 +209,12 @@ impl Core {
         })
     }
 
-    /// Shrinks the bounds on held proposals, cached entries and the retained log for a process with this limit.
+    /// Shrinks the bounds on proposals, batches, cached entries and the retained log for a process with this limit.
     pub fn limit_memory(&mut self, memory: MemoryLimit) {
         self.bounds = limits::Scaled::new(memory);
         self.kept_log.bounds = self.bounds;
+        self.applying.bounds = self.bounds;
+        self.gate.limit_inflight(self.bounds.inflight_messages);
     }
 
     /// Takes a proposal of this member, or answers why not. One whose caller has gone meanwhile is not made any more.
@@ -296,6 +299,9 @@ impl Core {
         let is_early = self.gate.leads() && !self.gate.takes_change();
         if is_early && Forwarded::is_change(&message) && self.gate.hears(&message) {
             return self.forwarded.hold(message, self.now_ms);
+        }
+        if message.get_msg_type() == MessageType::MsgPropose && self.is_flooded() {
+            return self.refuse(Refusal::Busy);
         }
         let committed = Index(message.commit);
         if let Err(Refusal::Commit) = self.gate.step(message) {

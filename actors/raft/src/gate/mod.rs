@@ -62,6 +62,7 @@ pub(crate) struct Gate {
     acks: Acks,
     elections: Elections,
     flow: Flow,
+    inflight_messages: usize,
     rounds: RoundNames,
     pub(crate) promise: Promise,
     /// A call to lead that came before a committed membership change was applied.
@@ -91,6 +92,7 @@ impl Gate {
             acks: Acks::default(),
             elections: Elections::new(config),
             flow: Flow::default(),
+            inflight_messages: limits::INFLIGHT_MESSAGES_MAX,
             rounds: RoundNames::default(),
             promise: Promise::default(),
             early_call: None,
@@ -101,6 +103,14 @@ impl Gate {
 
     fn raft(&self) -> &Raft<LogTail> {
         &self.node.raft
+    }
+
+    /// Bounds the unacknowledged messages of entries to each member. raft-rs forgets that when the members change.
+    pub(crate) fn limit_inflight(&mut self, messages: usize) {
+        self.inflight_messages = messages;
+        for (_, progress) in self.node.raft.mut_prs().iter_mut() {
+            progress.ins.set_cap(messages);
+        }
     }
 
     /// What a peer says. What is refused is counted.
@@ -286,6 +296,7 @@ impl Gate {
             }
         });
         self.membership.settle(index, state);
+        self.limit_inflight(self.inflight_messages);
         // What it has to send is on its way. It goes on as a follower without a vote of its own: others may need its
         // vote until they know of the change.
         if self.raft().state != StateRole::Follower
@@ -353,6 +364,7 @@ impl Gate {
         assert!(restored, "raft-rs rejected a validated snapshot");
         self.membership = Membership::new(MemberId(raft.id), conf);
         self.early_call = None;
+        self.limit_inflight(self.inflight_messages);
         self.node.mut_store().reset(after);
         let ready = self.ready().number;
         self.persisted(ready);

@@ -14,6 +14,7 @@
 
 use super::error::LogError;
 use super::state::{Conf, Truncated, Vote};
+use crate::limits::MESSAGE_BYTES_MAX;
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use rusd_messages::{Index, fatal};
@@ -185,6 +186,26 @@ impl LogTail {
         StorageError::Other(error.to_string().into()).into()
     }
 
+    /// raft-rs reads without a bound only before a campaign, to count the membership changes among unapplied entries.
+    /// It looks at their types alone, and their data might not fit in memory.
+    fn entries_without_data(&self, mut low: u64, high: u64) -> raft::Result<Vec<Entry>> {
+        let mut all = Vec::new();
+        while low < high {
+            let part = self.entries(
+                low,
+                high,
+                MESSAGE_BYTES_MAX,
+                GetEntriesContext::empty(false),
+            )?;
+            low = part.last().map_or(high, |last| last.index + 1);
+            all.extend(part.into_iter().map(|entry| Entry {
+                data: Default::default(),
+                ..entry
+            }));
+        }
+        Ok(all)
+    }
+
     /// An entry that is in memory.
     fn in_memory_entry(&self, index: u64) -> Option<&Entry> {
         let first = self.entries.front()?.index;
@@ -217,6 +238,9 @@ impl Storage for LogTail {
             return Err(StorageError::Compacted.into());
         }
         let mut max_size = max_size.into();
+        if max_size.is_none() && self.serving {
+            return self.entries_without_data(low, high);
+        }
         let mut out = Vec::new();
         let memory_from = self
             .entries

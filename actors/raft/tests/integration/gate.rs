@@ -526,3 +526,65 @@ fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
         assert_eq!(node.disk.lock().last(), 4 + u64::from(is_accepted));
     }
 }
+
+fn small_node() -> Node {
+    let mut node = Node::new(&[ME, 0xa2, 0xa3], 1);
+    node.core.limit_memory(MemoryLimit::of_bytes(128 << 20));
+    node
+}
+
+/// raft-rs hands out one committed entry with every ready, even if none is wanted.
+#[test]
+fn committed_entries_that_find_the_queue_full_are_applied_from_the_log() {
+    let mut follower = small_node();
+    follower.applies = false;
+    for index in 4..=24 {
+        follower.step(append(index, 1, 1 << 20, index));
+    }
+    // Two entries are with the state machine. A copy in memory would not show this change.
+    follower
+        .disk
+        .lock()
+        .entries
+        .values_mut()
+        .for_each(|it| it.data = "disk".into());
+    let (mut through, mut from_memory) = (5, 0);
+    for _ in 0..20 {
+        follower.core.applied(Index(through));
+        let mut effects = Vec::new();
+        follower.core.drive(&mut effects);
+        follower.core.check();
+        for effect in effects {
+            let Effect::Apply(apply) = effect else {
+                continue;
+            };
+            for entry in apply.entries {
+                through += 1;
+                assert_eq!(entry.index, Index(through));
+                from_memory += usize::from(entry.data != "disk");
+            }
+        }
+    }
+    assert_eq!((through, from_memory), (24, 2));
+}
+
+#[test]
+fn a_follower_is_backlogged_until_its_disk_takes_the_entries() {
+    let mut follower = small_node();
+    follower.core.step(append(4, 2, 1 << 20, 3));
+    assert!(follower.core.is_backlogged());
+    follower.settle();
+    assert!(!follower.core.is_backlogged());
+}
+
+#[test]
+fn a_leader_with_little_memory_has_few_messages_in_flight() {
+    let mut leader = small_node();
+    leader.lead(&[0xa2]);
+    let sent = (1..=10).flat_map(|id| leader.propose(id, 10));
+    assert_eq!(
+        sent.filter(|it| it.to == 0xa2 && !it.entries.is_empty())
+            .count(),
+        4
+    );
+}
