@@ -73,12 +73,23 @@ pub struct WriteBatch {
     bytes: usize,
     /// Only in the sealed batches of a store with bulk deletes. No engine accepts a batch that has any.
     deferred: Vec<DeferredPuts>,
+    /// The size of the largest value that it is known to remove. The tally reads what is removed.
+    pub(crate) largest_removed_bytes: u32,
 }
 
 impl WriteBatch {
     /// An empty batch.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty batch for some of this one's changes.
+    #[must_use]
+    pub fn empty_part(&self) -> Self {
+        Self {
+            largest_removed_bytes: self.largest_removed_bytes,
+            ..Self::default()
+        }
     }
 
     /// Sets `key` to `value`.
@@ -117,6 +128,7 @@ impl WriteBatch {
     /// Adds the changes of `other` after those already here.
     pub fn append(&mut self, mut other: Self) {
         self.bytes += other.bytes;
+        self.largest_removed_bytes = self.largest_removed_bytes.max(other.largest_removed_bytes);
         for mut deferred in other.deferred.drain(..) {
             deferred.before += self.ops.len();
             self.deferred.push(deferred);
@@ -132,6 +144,7 @@ impl WriteBatch {
     pub fn clear(&mut self) {
         self.ops.clear();
         self.bytes = 0;
+        self.largest_removed_bytes = 0;
         self.deferred.clear();
     }
 

@@ -219,7 +219,8 @@ impl EngineOptions {
             EngineKind::Sled => (4, 1 << 30),
             EngineKind::Memory => return Self::new(kind),
         };
-        let cache_bytes = (memory_bytes / share).clamp(32 << 20, bytes_max);
+        let bytes_min = (memory_bytes / 32).clamp(4 << 20, 32 << 20);
+        let cache_bytes = (memory_bytes / share).clamp(bytes_min, bytes_max);
         Self { kind, cache_bytes }
     }
 }
@@ -322,7 +323,15 @@ fn load_in_batches(
 
 /// Opens the engine in `dir`, creating both if they are absent.
 pub fn open(dir: &Path, options: &EngineOptions) -> Result<Arc<dyn Engine>, EngineError> {
-    open_with(dir, options, IndexPolicy::default())
+    // A merge of the stored index sorts its journals in memory. The cache shows how much the process can spare.
+    let merge_bytes = options.cache_bytes.max(4 << 20);
+    let mut policy = IndexPolicy::default();
+    policy.journal_bytes = policy.journal_bytes.min(merge_bytes / 8);
+    let engine = open_with(dir, options, policy)?;
+    if let Some(index) = engine.index_files() {
+        index.limit_merges(merge_bytes);
+    }
+    Ok(engine)
 }
 
 /// As [`open`], with other sizes for the key index on disk.

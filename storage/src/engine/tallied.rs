@@ -149,7 +149,8 @@ impl<E: Engine> Tallied<E> {
                 next.tally.add(key, value);
             }
         }
-        next.tally.settle(&self.inner, changed)?;
+        next.tally
+            .settle(&self.inner, changed, batch.largest_removed_bytes)?;
         Ok(next)
     }
 

@@ -16,6 +16,8 @@ use super::{Engine, EngineError, Op, WriteBatch};
 
 /// Values that are in memory together while they are taken out of a tally.
 const READ_AT_ONCE: usize = 128;
+/// Fewer are read together if they could take more than this.
+const READ_BYTES: usize = 2 << 20;
 
 /// What a set of records adds up to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +54,7 @@ impl Tally {
             Op::Put { key, value } => (&key[..], Some(&value[..])),
             Op::Delete { key } => (&key[..], None),
         });
-        self.settle(engine, last.collect())
+        self.settle(engine, last.collect(), changes.largest_removed_bytes)
     }
 
     /// The same for the last change of each key: what it is set to, or nothing.
@@ -60,9 +62,11 @@ impl Tally {
         &mut self,
         engine: &dyn Engine,
         changed: BTreeMap<&[u8], Option<&[u8]>>,
+        largest_bytes: u32,
     ) -> Result<(), EngineError> {
         let keys: Vec<&[u8]> = changed.keys().copied().collect();
-        for keys in keys.chunks(READ_AT_ONCE) {
+        let at_once = (READ_BYTES / largest_bytes.max(1) as usize).clamp(1, READ_AT_ONCE);
+        for keys in keys.chunks(at_once) {
             for (key, before) in keys.iter().zip(engine.get_many(keys)?) {
                 if let Some(before) = before {
                     self.remove(key, &before);

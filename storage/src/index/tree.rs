@@ -233,6 +233,7 @@ impl Tree {
             let mut sweep = Sweep {
                 limit,
                 leaves_left: leaves_max,
+                bytes_left: SWEPT_BYTES_MAX,
                 key: Vec::new(),
                 visit,
             };
@@ -264,6 +265,9 @@ impl Tree {
         node_heap_bytes(&self.root)
     }
 }
+
+/// The leaves that one sweep changes. It copies them, because the published view has them too.
+const SWEPT_BYTES_MAX: usize = 4 << 20;
 
 type VisitSlot<'a> = dyn FnMut(&[u8], &Slot, Revision, bool) + 'a;
 
@@ -436,6 +440,7 @@ impl Walk<'_> {
 struct Sweep<'a> {
     limit: Revision,
     leaves_left: usize,
+    bytes_left: usize,
     key: Vec<u8>,
     visit: &'a mut dyn FnMut(&[u8], &mut Slot) -> Fate,
 }
@@ -468,6 +473,8 @@ impl Sweep<'_> {
     }
 
     fn leaf(&mut self, leaf: &mut Leaf) -> ControlFlow<()> {
+        let leaf_bytes = size_of::<Leaf>() + leaf.keys.heap_bytes();
+        self.bytes_left = self.bytes_left.saturating_sub(leaf_bytes);
         let mut garbage_since = NEVER;
         let mut at = 0;
         while at < leaf.keys.len() {
@@ -489,7 +496,7 @@ impl Sweep<'_> {
         // A leaf that was done has its exact bound, so that every sweep gets further than the one before.
         leaf.garbage_since = garbage_since;
         self.leaves_left = self.leaves_left.saturating_sub(1);
-        if self.leaves_left == 0 {
+        if self.leaves_left == 0 || self.bytes_left == 0 {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

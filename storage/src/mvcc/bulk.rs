@@ -30,6 +30,8 @@ use crate::revision::{At, MainRevision, RecordRevision};
 
 /// The size of a delete from which a server uses [bulk deletes](MvccStore::enable_bulk_deletes).
 pub const BULK_KEYS_MIN: u64 = 10_000;
+/// Each so many bytes of a delete count as a key, because a few long keys take as much memory as many short ones.
+const BYTES_PER_KEY: u64 = 4 << 10;
 /// The bytes of tombstones in one write to the engine. The engine's layers need about ten times as much meanwhile.
 const PART_BYTES: usize = 128 << 10;
 
@@ -168,7 +170,7 @@ impl SealedBatch {
         if self.batch.deferred().is_empty() {
             return write(&self.batch);
         }
-        let (mut part, mut others) = (WriteBatch::new(), WriteBatch::new());
+        let (mut part, mut others) = (WriteBatch::new(), self.batch.empty_part());
         meta::put_unfinished(&mut part);
         let mut deferred = self.batch.deferred().iter().peekable();
         // `applied` is the last operation, so every deferred record comes before some operation.
@@ -202,6 +204,11 @@ impl MvccStore {
     /// [`write_in_parts`](SealedBatch::write_in_parts).
     pub fn enable_bulk_deletes(&mut self, keys_min: u64) {
         self.bulk_keys_min = keys_min.max(2);
+    }
+
+    /// Whether a delete is done in bulk. `bytes` is at least the size of its keys.
+    pub(super) fn is_bulk(&self, keys: u64, bytes: u64) -> bool {
+        keys >= 2 && keys.max(bytes / BYTES_PER_KEY) >= self.bulk_keys_min
     }
 
     /// The bulk deletes of a revision that the engine does not have yet.

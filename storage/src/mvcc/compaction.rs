@@ -109,6 +109,8 @@ impl MvccStore {
                 .saturating_sub(length as u64 + u64::from(record.record_bytes));
             self.records = self.records.saturating_sub(1);
             self.pending.delete(key[..length].to_vec());
+            let largest = &mut self.pending.largest_removed_bytes;
+            *largest = record.record_bytes.max(*largest);
         }
         let left_since = self.index.garbage_since();
         let removed_all_found = self.removal.is_empty();

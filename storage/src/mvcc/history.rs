@@ -72,6 +72,33 @@ impl ReadView {
         self.history_from(from, through, max_bytes, with_previous, Some(wanted))
     }
 
+    /// The `wanted` changes among about `max_bytes` of records from `from` on, and where the next part begins. Unlike a
+    /// page, a part may end inside a revision. The caller has [pinned](super::Views::pin) what it reads.
+    pub fn history_part(
+        &self,
+        from: RecordRevision,
+        through: Revision,
+        max_bytes: usize,
+        with_previous: bool,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> StorageResult<(Vec<Change>, RecordRevision)> {
+        let page = self
+            .shared
+            .page(from, through, max_bytes, PageEnd::Record)?;
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        // The ring returns whole revisions.
+        for record in page.records.into_iter().filter(|it| it.revision >= from) {
+            if bytes > max_bytes {
+                return Ok((changes, record.revision));
+            }
+            if wanted(&record.event[Fields::read(&record.event)?.key]) {
+                bytes += record.event.len();
+                changes.push(self.change(record, with_previous, &mut bytes)?);
+            }
+        }
+        Ok((changes, page.next))
+    }
+
     /// The records of a page of [`history_of`](Self::history_of).
     fn wanted_records(
         &self,

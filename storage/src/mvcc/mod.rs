@@ -231,6 +231,12 @@ struct Taken {
 }
 
 impl MvccStore {
+    /// Lowers [`MvccOptions::ring_bytes`]. Call it before the first write.
+    pub fn limit_ring(&mut self, bytes: usize) {
+        let mut ring = self.shared.ring.write();
+        ring.bytes_max = ring.bytes_max.min(bytes);
+    }
+
     /// Opens the store that `engine` holds (an empty engine is an empty store) and rebuilds the key index.
     pub fn open(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
         let opened = Opened::read(engine.as_ref(), &options, false)?;

@@ -40,7 +40,7 @@ pub(super) struct Ring {
     /// How many records have left.
     popped: u64,
     bytes: usize,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
     /// The engine has every record up to this revision.
     written: Revision,
 }

@@ -205,6 +205,8 @@ impl MvccStore {
     pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
         self.published = Arc::clone(&older.published);
         self.bulk_keys_min = older.bulk_keys_min;
+        let ring_bytes = older.shared.ring.read().bytes_max;
+        self.limit_ring(ring_bytes);
         older.shared.last_read.get_or_init(|| last_read);
         self.publish();
     }

@@ -152,8 +152,8 @@ impl<'a> WriteTxn<'a> {
     pub fn delete_range(&mut self, range: &KeyRange) -> StorageResult<u64> {
         let index = self.store.index.view();
         if !matches!(range, KeyRange::One(_))
-            && let (count, _) = index.measure(range)
-            && count >= self.store.bulk_keys_min
+            && let (count, bytes) = index.measure(range)
+            && self.store.is_bulk(count, bytes)
             && let Some(last) = index.nth_alive(range.start(), count - 1)
         {
             let (start, last) = (Bytes::copy_from_slice(range.start()), Bytes::from(last));
@@ -167,7 +167,8 @@ impl<'a> WriteTxn<'a> {
     /// Deletes keys, in bulk if that is [enabled](MvccStore::enable_bulk_deletes) and they are many. The keys must
     /// ascend, and must all be alive.
     pub fn delete_keys(&mut self, mut keys: Vec<Bytes>) -> StorageResult<()> {
-        if keys.len() as u64 >= self.store.bulk_keys_min {
+        let bytes = keys.iter().map(|key| key.len() as u64).sum();
+        if self.store.is_bulk(keys.len() as u64, bytes) {
             let index = self.store.index.view();
             debug_assert!(keys.is_sorted_by(|one, next| one < next));
             debug_assert!(keys.iter().all(|key| index.get(key, At::Newest).is_some()));

@@ -121,17 +121,17 @@ fn store_gives_up_a_read_that_needs_the_disk() {
 #[test]
 fn the_default_cache_follows_the_memory_limit() {
     let mib = |kind, limit_mib: u64| EngineOptions::within(kind, limit_mib << 20).cache_bytes >> 20;
-    let limits = [128, 16 << 10, 1 << 20];
+    let limits = [128, 1 << 10, 16 << 10, 1 << 20];
     assert_eq!(
         limits.map(|limit| mib(EngineKind::Redb, limit)),
-        [32, 64, 1024]
+        [4, 32, 64, 1024]
     );
     assert_eq!(
         limits.map(|limit| mib(EngineKind::Store, limit)),
-        [32, 64, 1024]
+        [4, 32, 64, 1024]
     );
     assert_eq!(
         limits.map(|limit| mib(EngineKind::Sled, limit)),
-        [32, 1024, 1024]
+        [32, 256, 1024, 1024]
     );
 }

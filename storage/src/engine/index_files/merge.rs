@@ -16,6 +16,22 @@ use crate::revision::RecordRevision;
 /// A merge is due once the journals have so many times the size of one, and half the size of the base.
 const JOURNALS_MIN: u64 = 4;
 
+/// The bounds on the journals that one merge takes in.
+#[derive(Clone, Copy)]
+pub(super) struct MergeSizes {
+    bytes_min: u64,
+    bytes_max: u64,
+}
+
+impl MergeSizes {
+    pub(super) fn new(policy: IndexPolicy, bytes_max: u64) -> Self {
+        Self {
+            bytes_min: JOURNALS_MIN * policy.journal_bytes,
+            bytes_max,
+        }
+    }
+}
+
 /// A record that a journal has added.
 struct Added {
     revision: RecordRevision,
@@ -169,13 +185,15 @@ impl<'a> RevisionSet<'a> {
 /// only that size of them, which bounds its memory. False if nothing was due.
 fn merge_if_due(
     dir: &Path,
-    policy: IndexPolicy,
+    sizes: MergeSizes,
     end: u64,
     times: u64,
     is_stopped: &AtomicBool,
 ) -> io::Result<bool> {
     let mut base = BaseReader::open(dir)?;
-    let due_bytes = (JOURNALS_MIN * policy.journal_bytes).max(base.file_bytes() / 2);
+    let due_bytes = (base.file_bytes() / 2)
+        .min(sizes.bytes_max)
+        .max(sizes.bytes_min);
     let (mut bytes, mut next_journal) = (0, base.head.next_journal);
     for number in base.head.next_journal..end {
         if bytes < due_bytes {
@@ -203,13 +221,13 @@ fn merge_if_due(
 /// Visits the entries of the base and of the journals through `last`, which must reach the state `sum`.
 pub(super) fn read_all(
     dir: &Path,
-    policy: IndexPolicy,
+    sizes: MergeSizes,
     last: u64,
     sum: u128,
     visit: impl FnMut(&[u8], &IndexEntry) -> io::Result<()>,
 ) -> io::Result<()> {
     // A restore leaves more journals than should be sorted in memory.
-    while merge_if_due(dir, policy, last, 2, &AtomicBool::new(false))? {}
+    while merge_if_due(dir, sizes, last, 2, &AtomicBool::new(false))? {}
     let mut base = BaseReader::open(dir)?;
     let changes = Changes::read(dir, base.head, last + 1)?;
     if changes.sum != sum {
@@ -228,7 +246,6 @@ struct Orders {
 /// Merges in the background, on a thread that exists only while there may be work. Dropping it stops the thread.
 pub(super) struct Merger {
     dir: PathBuf,
-    policy: IndexPolicy,
     orders: Arc<Orders>,
     /// The thread, which returns the last `end` that it has seen.
     thread: Option<JoinHandle<io::Result<u64>>>,
@@ -237,10 +254,9 @@ pub(super) struct Merger {
 }
 
 impl Merger {
-    pub(super) fn new(dir: &Path, policy: IndexPolicy) -> Self {
+    pub(super) fn new(dir: &Path) -> Self {
         Self {
             dir: dir.to_owned(),
-            policy,
             orders: Arc::default(),
             thread: None,
             done: 0,
@@ -248,7 +264,7 @@ impl Merger {
     }
 
     /// Allows it to merge the journals below `end`. Returns the error of an earlier merge.
-    pub(super) fn allow(&mut self, end: u64) -> io::Result<()> {
+    pub(super) fn allow(&mut self, end: u64, sizes: MergeSizes) -> io::Result<()> {
         self.orders.end.fetch_max(end, Ordering::Relaxed);
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             self.wait()?;
@@ -256,12 +272,12 @@ impl Merger {
         if self.thread.is_some() || end <= self.done {
             return Ok(());
         }
-        let (dir, policy, orders) = (self.dir.clone(), self.policy, self.orders.clone());
+        let (dir, orders) = (self.dir.clone(), self.orders.clone());
         let thread = std::thread::Builder::new().name("index-merge".to_owned());
         self.thread = Some(thread.spawn(move || {
             loop {
                 let end = orders.end.load(Ordering::Relaxed);
-                if !merge_if_due(&dir, policy, end, 1, &orders.is_stopped)? {
+                if !merge_if_due(&dir, sizes, end, 1, &orders.is_stopped)? {
                     return Ok(end);
                 }
             }
@@ -291,5 +307,11 @@ impl Drop for Merger {
 
 #[cfg(test)]
 pub(super) fn merge_now(dir: &Path, policy: IndexPolicy, end: u64) -> io::Result<bool> {
-    merge_if_due(dir, policy, end, 1, &AtomicBool::new(false))
+    merge_if_due(
+        dir,
+        MergeSizes::new(policy, u64::MAX),
+        end,
+        1,
+        &AtomicBool::new(false),
+    )
 }

@@ -35,14 +35,14 @@ use std::fs;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
 use self::base::{BaseReader, BaseWriter, Head};
 pub(crate) use self::entry::IndexEntry;
 use self::journal::Journal;
-use self::merge::Merger;
+use self::merge::{MergeSizes, Merger};
 use super::frames::invalid;
 use super::{Direction, Engine, EngineError, Op, Tally, Tree, WriteBatch, files};
 
@@ -87,6 +87,7 @@ pub struct IndexFiles {
     policy: IndexPolicy,
     state: Mutex<State>,
     was_loaded: AtomicBool,
+    merge_bytes_max: AtomicU64,
 }
 
 impl IndexFiles {
@@ -102,6 +103,7 @@ impl IndexFiles {
             policy,
             state: Mutex::new(State::Missing),
             was_loaded: AtomicBool::new(false),
+            merge_bytes_max: AtomicU64::new(u64::MAX),
         };
         index.remove_if_small(tally);
         let mut state = index.state.lock();
@@ -115,6 +117,15 @@ impl IndexFiles {
         index
     }
 
+    /// Bounds the journals that one merge sorts in memory.
+    pub(super) fn limit_merges(&self, bytes: u64) {
+        self.merge_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    fn merge_sizes(&self) -> MergeSizes {
+        MergeSizes::new(self.policy, self.merge_bytes_max.load(Ordering::Relaxed))
+    }
+
     fn resume(&self, tally: &Tally) -> io::Result<Journal> {
         base::remove_temporary(&self.dir)?;
         let base = BaseReader::open(&self.dir)?.head;
@@ -122,7 +133,7 @@ impl IndexFiles {
     }
 
     fn current(&self, journal: Journal) -> State {
-        let merger = Merger::new(&self.dir, self.policy);
+        let merger = Merger::new(&self.dir);
         State::Current(Box::new(Current { journal, merger }))
     }
 
@@ -271,7 +282,7 @@ impl IndexFiles {
     /// The engine has become durable, with the changes of all journals below the number `end`.
     pub(super) fn persisted(&self, end: u64) {
         let unsynced = self.attempt(&mut self.state.lock(), |current| {
-            current.merger.allow(end)?;
+            current.merger.allow(end, self.merge_sizes())?;
             Ok(current.journal.take_unsynced())
         });
         // Without the lock: writes continue.
@@ -296,7 +307,7 @@ impl IndexFiles {
         let loaded = self.attempt(&mut self.state.lock(), |current| {
             current.merger.wait()?;
             let last = current.journal.number;
-            merge::read_all(&self.dir, self.policy, last, tally.sum, visit)
+            merge::read_all(&self.dir, self.merge_sizes(), last, tally.sum, visit)
         });
         loaded.is_some()
     }

@@ -267,7 +267,7 @@ impl Parts {
         };
         let removed: Vec<(usize, Bytes)> = batch.ops().iter().filter_map(covered).collect();
         for of_part in removed.chunk_by(|one, next| one.0 == next.0) {
-            let (part, mut deletes) = (&mut self.parts[of_part[0].0], WriteBatch::new());
+            let (part, mut deletes) = (&mut self.parts[of_part[0].0], batch.empty_part());
             let before = part.removals.len();
             for (_, key) in of_part {
                 deletes.delete(key.clone());
