@@ -181,7 +181,7 @@ impl Api {
 /// that it ends with; one that is dropped before was cancelled by its client.
 #[derive(Debug)]
 pub struct Answers<S> {
-    stream: S,
+    pub(super) stream: S,
     meter: StreamMeter,
     counters: &'static RpcCounters,
     started: Instant,
@@ -189,6 +189,20 @@ pub struct Answers<S> {
 }
 
 impl<S> Answers<S> {
+    /// Counts what the stream has produced. A message counts once, with the part that `is_last`.
+    pub(super) fn count(&mut self, next: Option<Result<&impl Message, &EtcdError>>, is_last: bool) {
+        match next {
+            Some(Ok(message)) => {
+                if is_last {
+                    self.counters.message_sent();
+                }
+                self.meter.sent(message);
+            }
+            Some(Err(error)) => self.ended(error.code()),
+            None => self.ended(Code::Ok),
+        }
+    }
+
     fn ended(&mut self, code: Code) {
         if !std::mem::replace(&mut self.handled, true) {
             self.counters.handled(code, self.started);
@@ -206,14 +220,7 @@ where
     fn poll_next(self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         let next = ready!(Pin::new(&mut this.stream).poll_next(context));
-        match &next {
-            Some(Ok(message)) => {
-                this.counters.message_sent();
-                this.meter.sent(message);
-            }
-            Some(Err(error)) => this.ended(error.code()),
-            None => this.ended(Code::Ok),
-        }
+        this.count(next.as_ref().map(Result::as_ref), true);
         Poll::Ready(next)
     }
 }

@@ -54,6 +54,7 @@ pub mod context;
 mod leader;
 pub(crate) mod observe;
 pub(crate) mod own;
+mod part;
 pub mod proposal;
 mod reading;
 pub mod rpcs;
@@ -71,10 +72,12 @@ pub use services::{
 };
 
 pub(crate) use admit::disk_budget::DiskBudget;
+pub(crate) use admit::reply_size::{REPLY_COPIES_MAX, check_reply};
 pub use call::Answers;
 pub use caller::{ApiVersion, Caller, Certificate, Peer, PeerAddress};
 pub use client::{Client, ClientId, ClientKey, ConnectionId};
 pub use context::Context;
+pub(crate) use part::{Part, PartMemory};
 pub use rpcs::{CallType, Rpc, Service};
 
 #[cfg(test)]

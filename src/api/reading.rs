@@ -4,13 +4,12 @@
 
 use super::auth::Authorizer;
 use super::context::{ask, reply_or_fatal};
-use super::{Caller, ClientKey};
+use super::{Caller, ClientKey, check_reply};
+use rusd_messages::Port;
 use rusd_messages::reader::{Read, ReaderId, Slice};
-use rusd_messages::{MemoryLimit, Port, Seldom};
 use rusd_proto::EtcdError;
 use rusd_state::KvError;
 use rusd_storage::{At, Budget, ReadView, Views};
-use std::sync::LazyLock;
 
 /// What a slice of a read came to.
 pub(super) enum Step<T> {
@@ -25,36 +24,6 @@ impl<T> Step<T> {
     pub(super) fn of(answer: Option<T>, held_bytes: impl FnOnce() -> u64) -> Self {
         answer.map_or_else(|| Self::More(held_bytes()), Self::Done)
     }
-}
-
-/// Whether a response of this size may not grow further: it has half of the limit, or it is large and memory is nearly
-/// used up. `used_bytes` reads the memory use of the process.
-fn is_too_large(
-    held_bytes: u64,
-    limit_bytes: u64,
-    used_bytes: impl FnOnce() -> Option<u64>,
-) -> bool {
-    let is_nearly_full = |used_bytes| used_bytes > limit_bytes - limit_bytes / 20;
-    held_bytes > limit_bytes / 2
-        || (held_bytes > limit_bytes / 128 && used_bytes().is_some_and(is_nearly_full))
-}
-
-/// Continues a read, unless its response is too large.
-fn more<T>(held_bytes: u64, memory: MemoryLimit) -> Slice<T> {
-    static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
-    let is_exceeded =
-        |limit: &u64| is_too_large(held_bytes, *limit, crate::process::anonymous_bytes);
-    let Some(limit_bytes) = memory.bytes().filter(is_exceeded) else {
-        return Slice::More { held_bytes };
-    };
-    if let Some(times) = LOGGED.due("too large", 1) {
-        tracing::warn!(
-            limit_bytes,
-            times,
-            "rejected a read whose response does not fit the memory limit. Read in pages, or raise the limit"
-        );
-    }
-    Slice::Done(Err(EtcdError::TooManyRequests))
 }
 
 handles! {
@@ -74,10 +43,13 @@ impl Readers<'_> {
         mut step: impl FnMut(&Budget) -> Result<Step<T>, KvError> + Send + 'static,
     ) -> Result<T, EtcdError> {
         let key = ClientKey::of(caller, self.auth().user_of(caller).as_deref());
-        let (reader, memory) = (ReaderId(key.connection.0), MemoryLimit::of_process());
+        let reader = ReaderId(key.connection.0);
         let slice = move |budget_ns| match step(&Budget::of_ns(budget_ns)) {
             Ok(Step::Done(answer)) => Slice::Done(Ok(answer)),
-            Ok(Step::More(held_bytes)) => more(held_bytes, memory),
+            Ok(Step::More(held_bytes)) => match check_reply(held_bytes, 0) {
+                Ok(()) => Slice::More { held_bytes },
+                Err(error) => Slice::Done(Err(error)),
+            },
             Err(error) => Slice::Done(Err(reply_or_fatal(error))),
         };
         let read = |reply| Read::new(reader, reply, slice).for_client(key.client.0);
@@ -220,13 +192,6 @@ mod tests {
         let chunk = async { stream.next().await.unwrap() };
         let (slices, answer) = self::slices(&world, chunk).await;
         assert!(slices == 1 && answer.is_ok());
-    }
-
-    #[test]
-    fn a_response_may_take_half_of_the_memory_limit_if_that_is_free() {
-        let cases = [(640, 700), (641, 700), (11, 1216), (11, 1217), (10, 1280)];
-        let too_large = cases.map(|(held, used)| is_too_large(held, 1280, || Some(used)));
-        assert_eq!(too_large, [false, true, false, true, false]);
     }
 
     #[tokio::test]

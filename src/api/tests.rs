@@ -447,3 +447,59 @@ async fn p_13_a_call_that_its_client_gives_up_is_counted_as_canceled() {
     drop(dropped);
     assert_eq!(counters.handled_with(Code::Canceled), before + 1);
 }
+
+#[tokio::test]
+async fn w_07_events_left_in_history_come_whole_or_their_watch_ends_as_compacted() {
+    use rusd_messages::watch::{Events, Unread};
+    let mut world = World::new();
+    let store = world.machine.store_mut();
+    for _revision in 2..=4 {
+        let mut txn = store.begin();
+        for key in [b"a", b"b", b"c"] {
+            txn.put(key, &[7; 200_000], 0);
+        }
+        txn.end();
+    }
+    store.compact(3).unwrap();
+    store.publish();
+    let mut responses = world
+        .api
+        .watch(&caller(), tokio_stream::pending())
+        .await
+        .unwrap();
+    let mut sink = world.open.next().unwrap().sink;
+    for (watch_id, revisions) in [(1, 2..=2), (1, 3..=4), (2, 3..=4)] {
+        let unread = Unread {
+            revisions,
+            key: "b".into(),
+            range_end: "z".into(),
+            previous: true,
+            no_put: false,
+            no_delete: false,
+        };
+        let content = Content::Events {
+            events: Events::left_unread(unread, 1),
+            fragment: false,
+        };
+        sink.push_unbounded(Response {
+            watch_id,
+            revision: 4,
+            content,
+        });
+    }
+    let _nobody_waits = sink.flush();
+    let ended = responses.next().await.unwrap().unwrap();
+    assert_eq!(
+        (ended.watch_id, ended.canceled, ended.compact_revision),
+        (1, true, 3)
+    );
+    let whole = loop {
+        tokio::select! {
+            response = responses.next() => break response.unwrap().unwrap(),
+            mut read = told(&world.read) => while read.go_on(1).is_some() {},
+        }
+    };
+    // The records before the compacted revision are gone.
+    let values: Vec<usize> = whole.events.iter().map(|it| it.len() / 200_000).collect();
+    assert_eq!((whole.watch_id, values), (2, vec![1, 1, 2, 2]));
+}

@@ -64,6 +64,8 @@ const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// ends a connection that has more. A client that renews or watches by the thousand fills the window of its stream
 /// with small frames while the server is busy; this is room for a dozen such streams.
 const CONNECTION_WINDOW_BYTES: u32 = 128 * 1024 * 1024;
+/// What one call may have queued for its connection to write.
+const STREAM_BUFFER_BYTES: usize = 400 * 1024;
 /// The headers of a call: tokens and tracing baggage. etcd takes 16 MiB; this is ample, and bounds what waits.
 const HEADERS_BYTES_MAX: u32 = 1024 * 1024;
 /// Calls that a client has opened and abandoned before they were looked at; with more, `h2` ends the connection. One
@@ -390,6 +392,9 @@ fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Build
         .max_concurrent_streams(options.max_concurrent_streams)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(
+            rusd_messages::MemoryLimit::of_process().scale_buffer(STREAM_BUFFER_BYTES),
+        )
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(ABANDONED_CALLS_MAX)
         .keep_alive_interval(options.server_ping_interval)

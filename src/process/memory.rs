@@ -4,12 +4,8 @@ use rusd_messages::MemoryLimit;
 use std::io::Read;
 use std::path::Path;
 
-/// From this share of the limit on, queued writes pause.
-pub(crate) const HOLD_PERCENT: u64 = 90;
-/// From this share on, writes that add data are rationed. Kubernetes must still put a key before it compacts.
-pub(crate) const RATION_PERCENT: u64 = 95;
-/// From this share on, all writes that add data are rejected.
-pub(crate) const REFUSE_PERCENT: u64 = 98;
+/// Below this limit, the pages that the allocator keeps after they are freed could fill the reserve.
+const TIGHT_BYTES: u64 = 1 << 30;
 
 /// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
 /// bytes. None if none of them is known.
@@ -21,6 +17,9 @@ pub fn memory_limit() -> Option<u64> {
 pub(crate) fn limit_memory(configured_bytes: Option<u64>) {
     if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
         MemoryLimit::of_bytes(bytes).install();
+        if bytes < TIGHT_BYTES {
+            super::allocator::keep_no_free_pages();
+        }
     }
 }
 

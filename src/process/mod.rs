@@ -1,6 +1,8 @@
 //! The process: how it ends when something breaks, how it is told to stop, whom it tells that it serves, and what it
 //! may use.
 
+#[allow(unsafe_code)]
+pub(crate) mod allocator;
 mod end;
 #[allow(unsafe_code)]
 mod files;
@@ -9,6 +11,7 @@ mod files;
 mod limits;
 mod memory;
 mod notify;
+mod pressure;
 #[allow(unsafe_code)]
 mod signals;
 
@@ -20,8 +23,7 @@ pub use limits::{
     ticks_per_second, virtual_memory_limit,
 };
 pub use memory::memory_limit;
-pub(crate) use memory::{
-    HOLD_PERCENT, RATION_PERCENT, REFUSE_PERCENT, anonymous_bytes, limit_memory,
-};
+pub(crate) use memory::{anonymous_bytes, limit_memory};
 pub use notify::{ServiceState, notify_service_manager};
+pub(crate) use pressure::{MemoryUse, Pressure};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

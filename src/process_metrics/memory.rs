@@ -1,6 +1,6 @@
 //! The memory limit, and how close the process is to it.
 
-use crate::process::{self, HOLD_PERCENT, RATION_PERCENT};
+use crate::process::{self, MemoryUse, Pressure};
 use prometheus::IntGauge;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -30,13 +30,19 @@ impl Collector for Memory {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
+        // The sampler scrapes every few seconds, so an idle member returns its free pages too.
+        process::allocator::release(false);
         let Some((limit, used)) = process::memory_limit().zip(process::anonymous_bytes()) else {
             return Vec::new();
         };
-        let pressure = match used.saturating_mul(100) / limit.max(1) {
-            RATION_PERCENT.. => 2,
-            HOLD_PERCENT.. => 1,
-            _ => 0,
+        let memory = MemoryUse {
+            used_bytes: used,
+            limit_bytes: limit,
+        };
+        let pressure = match memory.pressure() {
+            Pressure::None => 0,
+            Pressure::Slowed => 1,
+            Pressure::Rationed | Pressure::Full | Pressure::Critical => 2,
         };
         for (gauge, value) in self.0.iter().zip([limit, used, pressure]) {
             gauge.set(i64::try_from(value).unwrap_or(i64::MAX));

@@ -1,9 +1,9 @@
 //! The health service, as gRPC brings it.
 
 use super::handler::handlers;
-use super::services::{Messages, Services, call_of, sent};
+use super::services::Services;
 use super::status::status;
-use crate::api::health::States;
+use super::streams::Messages;
 use rusd_proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
     health_server::Health,
@@ -11,7 +11,7 @@ use rusd_proto::health::{
 use tonic::Response;
 
 impl Health for Services {
-    type WatchStream = Messages<States>;
+    type WatchStream = Messages<HealthCheckResponse>;
 
     handlers! {
         fn check(services, request: HealthCheckRequest) -> HealthCheckResponse {
@@ -26,10 +26,9 @@ impl Health for Services {
             answer.map(Response::new).map_err(status)
         }
 
-        fn watch(services, request: HealthCheckRequest) -> Messages<States> {
-            let call = call_of(&request);
+        fn watch(services, request: HealthCheckRequest) -> Messages<HealthCheckResponse> {
             let (caller, request) = services.received(request);
-            sent(call, services.api.health_watch(&caller, request).await)
+            services.sent(services.api.health_watch(&caller, request).await)
         }
     }
 }

@@ -20,7 +20,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 use rusd_proto::EtcdError;
 use rusd_proto::error::REPLY_BYTES_MAX;
 use rusd_proto::etcdserverpb::response_op::Response as Operation;
-use rusd_proto::etcdserverpb::{DeleteRangeResponse, RangeResponse, TxnResponse};
+use rusd_proto::etcdserverpb::{self as pb, DeleteRangeResponse, RangeResponse, TxnResponse};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -28,9 +28,9 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 
 /// Replies with more than this are sent in pieces: what fits the buffer of a connection a few times.
-const LARGE_BYTES: usize = 64 * 1024;
+pub(super) const LARGE_BYTES: usize = 64 * 1024;
 /// What is encoded at a time: enough for a few frames, too little for anybody to wait for.
-const PIECE_BYTES: usize = 32 * 1024;
+pub(super) const PIECE_BYTES: usize = 32 * 1024;
 
 /// A part of an encoded message.
 #[derive(Clone, Debug)]
@@ -43,7 +43,9 @@ enum Part {
 /// A reply that may hold many records.
 pub(super) trait Records: Message + Default {
     /// Takes the message apart.
-    fn take_apart(self, parts: &mut Parts);
+    fn take_apart(self, parts: &mut Parts) {
+        parts.message(&self);
+    }
 }
 
 /// The parts of a message in their order.
@@ -89,6 +91,36 @@ impl Records for DeleteRangeResponse {
     }
 }
 
+impl Records for pb::PutResponse {
+    fn take_apart(mut self, parts: &mut Parts) {
+        let prev_kv = Some(std::mem::take(&mut self.prev_kv)).filter(|it| !it.is_empty());
+        parts.message(&self);
+        parts.records(2, prev_kv.into_iter().collect());
+    }
+}
+
+impl Records for pb::WatchResponse {
+    fn take_apart(mut self, parts: &mut Parts) {
+        let events = std::mem::take(&mut self.events);
+        parts.message(&self);
+        parts.records(11, events);
+    }
+}
+
+impl Records for pb::RangeStreamResponse {
+    fn take_apart(self, parts: &mut Parts) {
+        if let Some(range) = self.range_response {
+            parts.field(1, range.encoded_len());
+            range.take_apart(parts);
+        }
+    }
+}
+
+impl Records for pb::LeaseKeepAliveResponse {}
+impl Records for pb::SnapshotResponse {}
+impl Records for rusd_proto::health::HealthCheckResponse {}
+impl Records for rusd_proto::v3electionpb::LeaderResponse {}
+
 impl Records for TxnResponse {
     fn take_apart(mut self, parts: &mut Parts) {
         let responses = std::mem::take(&mut self.responses);
@@ -108,7 +140,11 @@ impl Records for TxnResponse {
                     parts.field(4, txn.encoded_len());
                     txn.take_apart(parts);
                 }
-                Some(Operation::ResponsePut(_)) | None => parts.message(&response),
+                Some(Operation::ResponsePut(put)) => {
+                    parts.field(2, put.encoded_len());
+                    put.take_apart(parts);
+                }
+                None => {}
             }
         }
     }
@@ -146,7 +182,7 @@ pub fn in_pieces(mut response: http::Response<Body>) -> http::Response<Body> {
 }
 
 /// The body of a large reply.
-struct Pieces {
+pub(super) struct Pieces {
     /// Encoded and not sent yet.
     piece: BytesMut,
     /// A record too large to be copied into a piece, whose key and length are in the last one.
@@ -170,8 +206,20 @@ impl Pieces {
         }
     }
 
+    /// The encoding of `message`, after what `start` has.
+    pub(super) fn after(start: BytesMut, message: impl Records) -> Self {
+        let mut parts = Parts::default();
+        message.take_apart(&mut parts);
+        Self {
+            piece: start,
+            whole: None,
+            parts: parts.0,
+            trailers: false,
+        }
+    }
+
     /// The next piece of the message; None when there is no more of it.
-    fn next_piece(&mut self) -> Option<Bytes> {
+    pub(super) fn next_piece(&mut self) -> Option<Bytes> {
         if let Some(whole) = self.whole.take() {
             return Some(whole);
         }

@@ -11,6 +11,7 @@ pub mod otlp;
 mod own;
 mod services;
 mod status;
+mod streams;
 
 pub(crate) use metadata::timeout;
 // Paths of release 0f808c7.
@@ -143,7 +144,11 @@ impl Connection {
                 Some(services) => services.in_time(&mut answer).await,
                 None => answer.await,
             };
-            let response = large_reply::in_pieces(go_compat::as_grpc_go_says(response));
+            let response = go_compat::as_grpc_go_says(response);
+            let response = match is_stream {
+                true => streams::attach(response),
+                false => large_reply::in_pieces(response),
+            };
             Sending::response(response, call, is_stream)
         }
     }
@@ -158,7 +163,9 @@ impl Connection {
     ) -> (Answer, Option<Arc<Services>>) {
         *request.headers_mut() = metadata.for_tonic();
         let bytes_max = self.grpc.message_bytes_max;
-        let mut request = request.map(|body| Receiving::new(body, call.clone(), bytes_max));
+        let expands = metadata.is_compressed && rpc.is_some_and(|rpc| rpc.service() == Service::Kv);
+        let request =
+            request.map(|body| Receiving::new(body, call.clone(), bytes_max).expanding(expands));
         let Some(rpc) = rpc else {
             if let Some(rpc) = OwnRpc::at(request.uri().path()) {
                 let (api, share) = (self.grpc.api.clone(), self.share.clone());
@@ -173,7 +180,6 @@ impl Connection {
             return (self.answer_other(request), None);
         };
         if rpc.kind() != CallType::Unary {
-            request.extensions_mut().insert(call.clone());
             // The client ends a stream at its deadline.
             metadata.caller.deadline = None;
         }

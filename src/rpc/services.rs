@@ -4,19 +4,17 @@ use super::Answer;
 use super::handler::handlers;
 use super::large_reply::{self, Records};
 use super::status::{error, status};
+use super::streams::{self, Messages};
 use crate::api::timeouts::until;
-use crate::api::{Answers, Api, Caller, lease, range_stream, recipes, snapshot, watch};
-use crate::listen::memory::{Call, Full, Reserved, SMALL_BYTES, Share};
+use crate::api::{Api, Caller, Part, PartMemory};
+use crate::listen::memory::{Full, Reserved, SMALL_BYTES, Share};
 use crate::listen::own_task;
 use futures_core::Stream;
-use futures_util::future::BoxFuture;
-use prost::Message;
 use rusd_proto::EtcdError;
 use rusd_proto::{etcdserverpb::*, v3electionpb::*, v3lockpb::*};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
@@ -95,10 +93,26 @@ impl Services {
         };
         let reply = reply.map_err(status)?;
         let reserved = match reserved {
-            None => self.reserve(reply.encoded_len()).await?,
+            // `too many requests` would claim that a write was not applied.
+            None => self
+                .reserve(reply.encoded_len())
+                .await
+                .map_err(|_| status(EtcdError::Timeout))?,
             reserved => reserved,
         };
         Ok(holding(large_reply::response(reply)?, reserved))
+    }
+
+    /// The response of a call that streams whole messages.
+    pub(super) fn sent<M: Records + Unpin + 'static>(
+        &self,
+        answers: Result<
+            impl Stream<Item = Result<M, EtcdError>> + Send + Unpin + 'static,
+            EtcdError,
+        >,
+    ) -> Result<Response<Messages<M>>, Status> {
+        let parts = answers.map_err(status)?.map(|answer| answer.map(Part::own));
+        Ok(streams::response(self.share.clone(), parts))
     }
 
     /// Takes a request apart: who asks, and what.
@@ -127,24 +141,6 @@ fn is_short(txn: &TxnRequest) -> bool {
         && txn.success.iter().chain(&txn.failure).all(is_one_key)
 }
 
-/// The response of a call that streams.
-pub(super) fn sent<S: Stream>(
-    call: Option<Arc<Call>>,
-    answers: Result<Answers<S>, EtcdError>,
-) -> Result<Response<Messages<S>>, Status> {
-    let answers = answers.map_err(status)?;
-    Ok(Response::new(Messages {
-        answers,
-        call,
-        large: None,
-    }))
-}
-
-/// The call that a request on a stream belongs to.
-pub(super) fn call_of<M>(request: &Request<M>) -> Option<Arc<Call>> {
-    request.extensions().get().cloned()
-}
-
 /// A service: its unary calls that only pass a request on, the types of its streams, and its other handlers.
 macro_rules! service {
     (
@@ -170,15 +166,15 @@ service! {
         compact: CompactionRequest -> CompactionResponse;
     }
 
-    type RangeStreamStream = Messages<range_stream::Chunks>;
+    type RangeStreamStream = Messages<RangeStreamResponse>;
 
     handlers! {
         // These four start on the task of their connection. Their futures are pinned here because an async function
         // that takes one by value holds it twice, and every call would copy both.
 
         fn put(services, request: PutRequest) -> PutResponse {
-            let answer = services.api.put(services.caller_with_deadline(), request.into_inner());
-            answer.await.map(Response::new).map_err(status)
+            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
+            services.large(services.api.put_bytes(&request), pin!(services.api.put(caller, request))).await
         }
 
         fn range(services, request: RangeRequest) -> RangeResponse {
@@ -202,14 +198,15 @@ service! {
             if !request.range_end.is_empty() {
                 own_task().await;
             }
-            services.large(0, pin!(services.api.delete_range(caller, request))).await
+            services.large(services.api.delete_bytes(&request), pin!(services.api.delete_range(caller, request))).await
         }
 
-        fn range_stream(services, request: RangeRequest) -> Messages<range_stream::Chunks> {
+        fn range_stream(services, request: RangeRequest) -> Messages<RangeStreamResponse> {
             let (caller, request) = services.received(request);
             let reserved = services.reserve(services.api.chunk_bytes(&request)).await?;
-            let response = sent(None, services.api.range_stream(&caller, request).await)?;
-            Ok(holding(response, reserved))
+            let chunks = services.api.range_stream(&caller, request).await.map_err(status)?;
+            let memory = move || reserved.clone().map_or(PartMemory::Own, PartMemory::Reserved);
+            Ok(streams::response(services.share.clone(), chunks.map(move |chunk| Ok(Part::whole(chunk?, memory())))))
         }
     }
 }
@@ -217,13 +214,13 @@ service! {
 service! {
     watch_server::Watch {}
 
-    type WatchStream = Messages<watch::Responses>;
+    type WatchStream = Messages<WatchResponse>;
 
     handlers! {
-        fn watch(services, request: Streaming<WatchRequest>) -> Messages<watch::Responses> {
-            let call = call_of(&request);
+        fn watch(services, request: Streaming<WatchRequest>) -> Messages<WatchResponse> {
             let (caller, requests) = services.received(request);
-            sent(call, services.api.watch(&caller, requests.map(|request| request.map_err(error))).await)
+            let answers = services.api.watch(&caller, requests.map(|request| request.map_err(error))).await;
+            Ok(streams::response(services.share.clone(), answers.map_err(status)?.in_parts(services.share.clone())))
         }
     }
 }
@@ -236,13 +233,13 @@ service! {
         lease_leases: LeaseLeasesRequest -> LeaseLeasesResponse;
     }
 
-    type LeaseKeepAliveStream = Messages<lease::Renewed>;
+    type LeaseKeepAliveStream = Messages<LeaseKeepAliveResponse>;
 
     handlers! {
-        fn lease_keep_alive(services, request: Streaming<LeaseKeepAliveRequest>) -> Messages<lease::Renewed> {
-            let call = call_of(&request);
+        fn lease_keep_alive(services, request: Streaming<LeaseKeepAliveRequest>) -> Messages<LeaseKeepAliveResponse> {
             let (caller, requests) = services.received(request);
-            sent(call, services.api.lease_keep_alive(&caller, requests.map(|request| request.map_err(error))).await)
+            let requests = requests.map(|request| request.map_err(error));
+            services.sent(services.api.lease_keep_alive(&caller, requests).await)
         }
     }
 }
@@ -268,13 +265,12 @@ service! {
         downgrade: DowngradeRequest -> DowngradeResponse;
     }
 
-    type SnapshotStream = Messages<snapshot::Blobs>;
+    type SnapshotStream = Messages<SnapshotResponse>;
 
     handlers! {
-        fn snapshot(services, request: SnapshotRequest) -> Messages<snapshot::Blobs> {
-            let call = call_of(&request);
+        fn snapshot(services, request: SnapshotRequest) -> Messages<SnapshotResponse> {
             let (caller, request) = services.received(request);
-            sent(call, services.api.snapshot(&caller, request).await)
+            services.sent(services.api.snapshot(&caller, request).await)
         }
     }
 }
@@ -316,13 +312,12 @@ service! {
         resign: ResignRequest -> ResignResponse;
     }
 
-    type ObserveStream = Messages<recipes::Leaders>;
+    type ObserveStream = Messages<LeaderResponse>;
 
     handlers! {
-        fn observe(services, request: LeaderRequest) -> Messages<recipes::Leaders> {
-            let call = call_of(&request);
+        fn observe(services, request: LeaderRequest) -> Messages<LeaderResponse> {
             let (caller, request) = services.received(request);
-            sent(call, services.api.observe(&caller, request).await)
+            services.sent(services.api.observe(&caller, request).await)
         }
     }
 }
@@ -333,44 +328,6 @@ fn holding<T>(mut response: Response<T>, reserved: Option<Reserved>) -> Response
         response.extensions_mut().insert(reserved);
     }
     response
-}
-
-/// Answers of a stream as tonic sends them.
-pub(super) struct Messages<S: Stream> {
-    answers: Answers<S>,
-    /// Holds the memory of large ones; None if that is reserved for the whole stream.
-    call: Option<Arc<Call>>,
-    /// One that waits for memory.
-    large: Option<(S::Item, BoxFuture<'static, ()>)>,
-}
-
-impl<S, T> Stream for Messages<S>
-where
-    S: Stream<Item = Result<T, EtcdError>> + Unpin,
-    T: Message + Unpin,
-{
-    type Item = Result<T, Status>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        if this.large.is_none() {
-            let next = ready!(Pin::new(&mut this.answers).poll_next(context));
-            let (Some(Ok(message)), Some(call)) = (&next, &this.call) else {
-                return Poll::Ready(next.map(|message| message.map_err(status)));
-            };
-            let bytes = message.encoded_len();
-            if bytes <= SMALL_BYTES {
-                return Poll::Ready(next.map(|message| message.map_err(status)));
-            }
-            let room: BoxFuture<'static, ()> = Box::pin(call.clone().make_room(bytes));
-            this.large = next.map(|message| (message, room));
-        }
-        if let Some((_, room)) = &mut this.large {
-            ready!(room.as_mut().poll(context));
-        }
-        let large = this.large.take();
-        Poll::Ready(large.map(|(message, _)| message.map_err(status)))
-    }
 }
 
 #[cfg(test)]

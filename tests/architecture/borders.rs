@@ -184,7 +184,7 @@ fn a_crossing_is_reported() {
         ("state/src/machine.rs", "use sled::Db;"),
         ("src/api/services/kv.rs", "use tonic::Status;"),
         (
-            "src/api/services/watch.rs",
+            "src/api/services/watch/mod.rs",
             "fn f() -> Result<(), tonic::Status> { g() }",
         ),
         ("src/api/services/kv.rs", "fn f(r: http::Request<()>) {}"),

@@ -17,6 +17,7 @@ const PANICS: &[(&str, &str, &str)] = &[
 #[rustfmt::skip]
 const UNSAFE: &[(&str, &str, &str)] = &[
     ("actors/mvcc/src/readers/priority.rs", "unsafe", "setpriority of the thread has no safe form"),
+    ("src/process/allocator.rs", "unsafe", "the allocator's options are calls of its C library"),
     ("engine/store/src/block/buffer.rs", "unsafe", "frames are parts of one mapping, which a ring can register"),
     ("engine/store/src/block/file/direct.rs", "unsafe", "the kernel uses buffers after the call has returned"),
     ("engine/store/src/block/nvme/kernel.rs", "unsafe", "ioctl and passthrough commands have no safe form"),
@@ -38,7 +39,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/api/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/leader.rs", 3, "one request waits for a leader, until its deadline"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
-    ("src/api/services/watch.rs", 1, "one stream that requires a leader checks for one"),
+    ("src/api/services/watch/mod.rs", 1, "one stream that requires a leader checks for one"),
     ("src/audit/writer.rs", 1, "retries a write of the audit log"),
     ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),
     ("src/discovery/srv.rs", 1, "retries a DNS lookup before the member exists"),
@@ -51,6 +52,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/listen/handshakes.rs", 3, "timeouts of one connection"),
     ("src/listen/keepalive.rs", 1, "timeouts of one connection"),
     ("src/listen/memory/mod.rs", 1, "timeouts of one connection"),
+    ("src/listen/memory/pool.rs", 1, "one message waits for spare memory"),
     ("src/listen/mod.rs", 1, "pauses after a failed accept"),
     ("src/listen/window/mod.rs", 1, "timeouts of one connection"),
     ("src/net/connect.rs", 1, "staggers the addresses of one dial"),

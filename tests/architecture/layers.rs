@@ -380,6 +380,7 @@ const ROOMS: &[Room] = &[
             "indicatif",
             "jiff",
             "libc",
+            "libmimalloc-sys",
             "mimalloc",
             "percent-encoding",
             "prometheus",

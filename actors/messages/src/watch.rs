@@ -13,10 +13,12 @@
 //! * [`WakeThrough`], which the gRPC side sends once: streams that get events together are woken on their own runtime
 //!   by one message ([`WakeStreams`]) instead of one by one from the hub's thread.
 
+mod events;
 pub mod response;
 
 pub use crate::cells::sink::{self, Credits, Sink, SinkLimits, SinkReader, part_of_one, sink};
 pub use crate::cells::watch_demand::{self as demand, WatchDemand};
+pub use events::{EventBudget, Unread};
 pub use response::{Content, Events, Response, WatchRefusal};
 
 use bytes::Bytes;
@@ -42,6 +44,17 @@ pub struct Event {
     pub encoded_with_previous: Option<Bytes>,
 }
 
+impl Event {
+    /// What an event costs beside its key and its encodings: the struct and the reference counts of its buffers.
+    pub const OVERHEAD_BYTES: usize = size_of::<Self>() + 96;
+
+    /// The memory that it holds.
+    pub fn held_bytes(&self) -> usize {
+        let with_previous = self.encoded_with_previous.as_ref().map_or(0, Bytes::len);
+        Self::OVERHEAD_BYTES + self.key.len() + self.encoded.len() + with_previous
+    }
+}
+
 /// All events of one revision, in the order of their sub-revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionEvents {
@@ -50,7 +63,7 @@ pub struct RevisionEvents {
     /// Whether previous records were looked up for all of its events. If not, nothing follows from an
     /// event without one, and a watcher that wants them has to take the revision from history.
     pub with_previous: bool,
-    /// Its events; never empty.
+    /// Its events. Empty only in a page of history, for a revision that is too large to hold in memory.
     pub events: Arc<[Event]>,
 }
 

@@ -19,6 +19,7 @@ use rusd_proto::RequestKind;
 use rusd_state::Applied;
 use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::watch;
@@ -33,6 +34,8 @@ pub(crate) struct Mvcc {
     connected: Option<Connect>,
     /// The engine's threads run before this actor is connected: the last that they have reported until then.
     persisted_early: Option<EnginePersisted>,
+    /// Entries that wait until the engine has caught up. Raft's credits bound them.
+    unapplied: VecDeque<CommittedEntry>,
     /// Empty between two messages; kept for its memory.
     effects: Vec<Effect>,
 }
@@ -69,6 +72,7 @@ impl Mvcc {
             ticked,
             connected: None,
             persisted_early: None,
+            unapplied: VecDeque::new(),
             effects: Vec::new(),
         }
     }
@@ -115,9 +119,12 @@ impl Mvcc {
         self.connected().tell(effect);
     }
 
-    fn apply(&mut self, entries: Vec<CommittedEntry>) {
+    fn apply(&mut self) {
+        if self.unapplied.is_empty() || self.connected().core.is_engine_full() {
+            return;
+        }
+        let mut entries = std::mem::take(&mut self.unapplied);
         let count = entries.len();
-        self.connected().before_apply(&entries);
         let slow = SlowApplies::over(self.config.warning_apply);
         let started = Instant::now();
         let mut entry_started = started;
@@ -131,7 +138,11 @@ impl Mvcc {
             }
             entry_started = ended;
         };
-        self.drive(|core, effects| core.apply(entries, observe, effects));
+        self.drive(|core, effects| {
+            core.apply_until(&mut entries, Core::is_engine_full, observe, effects)
+        });
+        let count = count - entries.len();
+        self.unapplied = entries;
         slow.batch(started.elapsed(), count, self.applied.borrow().0);
     }
 
@@ -151,10 +162,17 @@ impl Mvcc {
 }
 
 receive! { Mvcc:
-    Apply => |actor, message, _context| actor.apply(message.entries);
+    Apply => |actor, message, _context| {
+        actor.connected().before_apply(&message.entries);
+        actor.unapplied.extend(message.entries);
+        actor.apply();
+    };
     CompactStep => |actor, step, _context|
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
-    EngineWrote => |actor, wrote, _context| actor.drive(|core, effects| core.engine_wrote(wrote.seq, effects));
+    EngineWrote => |actor, wrote, _context| {
+        actor.drive(|core, effects| core.engine_wrote(wrote.seq, effects));
+        actor.apply();
+    };
     EngineReplaced => |actor, replaced, _context| actor.engine_replaced(replaced);
     EnginePersisted => |actor, persisted, _context| actor.persisted(persisted);
     LeaseKeys => |actor, wanted, _context| {

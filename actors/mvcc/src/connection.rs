@@ -6,6 +6,7 @@ use crate::readers::compaction_hash::CompactionHasher;
 use crate::start::Links;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::CommittedEntry;
+use rusd_messages::watch::Event;
 use rusd_messages::{Port, RaftStatus, Refused, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::snapshot::Pin;
@@ -80,8 +81,10 @@ impl Connect {
             Effect::Compacted(compacted) => expect_open(links.compacted.deliver(compacted)),
             Effect::CompactionPending(pending) => expect_open(links.compaction.deliver(pending)),
             Effect::Committed(committed) => {
+                let events = committed.revisions.iter().flat_map(|it| it.events.iter());
+                let bytes = events.map(Event::held_bytes).sum();
                 if let Err(Refused::Full(refused) | Refused::Closed(refused)) =
-                    links.committed.tell(committed)
+                    links.committed.tell_with(committed, bytes)
                     && let Some(lagged) = self.core.committed_refused(&refused)
                 {
                     self.tell(lagged);

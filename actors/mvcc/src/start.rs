@@ -187,7 +187,9 @@ pub fn start_with(
     auto_defragment: bool,
 ) -> io::Result<Started> {
     metrics::init();
-    machine.store_mut().enable_bulk_deletes(BULK_KEYS_MIN);
+    machine
+        .store_mut()
+        .enable_bulk_deletes(MemoryLimit::of_process().scale_buffer(BULK_KEYS_MIN as usize) as u64);
     let (sender, receiver) = watch::channel(machine.applied().0);
     let publications = Publications {
         views: machine.views(),

@@ -10,9 +10,10 @@
 use crate::hub::{HistoryRequest, Hub, Page};
 use crate::limits::ROUNDS_PER_TURN;
 use crate::matching::Matching;
+use crate::range::Range;
 use crate::watcher::State;
 use rusd_messages::cells::key_set::KeySet;
-use rusd_messages::watch::{Content, Response, RevisionEvents, part_of_one};
+use rusd_messages::watch::{Content, Events, Response, RevisionEvents, part_of_one};
 use std::sync::Arc;
 
 /// Whole revisions of the past, as much as one response may hold.
@@ -26,6 +27,13 @@ struct Part<'r> {
     with_previous: bool,
     /// If set, the events of other keys may be missing.
     keys: Option<&'r KeySet>,
+}
+
+impl Part<'_> {
+    /// Whether it is one revision whose events are too large to hold in memory.
+    fn is_oversized(&self) -> bool {
+        matches!(self.revisions, [only] if only.events.is_empty()) && self.next == self.from + 1
+    }
 }
 
 /// What became of a watcher's turn.
@@ -207,10 +215,23 @@ impl Hub {
         {
             return Served::Elsewhere;
         }
-        let entry = group.entry;
-        let batch = entry.and_then(|entry| matching.batch(entry as usize, watcher.wants));
-        let Some((events, _)) = batch.and_then(|batch| batch.from(next)) else {
-            return Served::Done;
+        let events = if part.is_oversized() {
+            // Each stream would scan the whole revision. A later page, of single keys only, serves them together.
+            if matches!(group.range(), Range::One(_)) && part.keys.is_some_and(KeySet::has_ranges) {
+                return Served::Elsewhere;
+            }
+            Events::left_unread(
+                watcher.unread(group.range(), next..=next),
+                self.config.batch_bytes,
+            )
+        } else {
+            let batch = group
+                .entry
+                .and_then(|entry| matching.batch(entry as usize, watcher.wants, &self.budget));
+            match batch.and_then(|batch| batch.for_watcher(watcher, group.range())) {
+                Some((events, _)) => events,
+                None => return Served::Done,
+            }
         };
         let count = events.len() as u64;
         let response = Response {

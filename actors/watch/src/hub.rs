@@ -15,7 +15,7 @@ use crate::watcher::{State, Watcher};
 use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{
-    Content, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
+    Content, EventBudget, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
 };
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -117,6 +117,7 @@ pub struct Hub {
     pub(crate) watchers: Slab<Watcher>,
     pub(crate) groups: Groups,
     pub(crate) ring: Ring,
+    pub(crate) budget: EventBudget,
     /// Told by the state machine and not passed on yet: what comes in one burst is sent together.
     pending: Vec<RevisionEvents>,
     pending_bytes: usize,
@@ -151,6 +152,7 @@ impl Hub {
             watchers: Slab::default(),
             groups: Groups::new(config.seed),
             ring: Ring::new(config.ring_bytes, config.ring_revisions),
+            budget: EventBudget::new(usize::MAX),
             pending: Vec::new(),
             pending_bytes: 0,
             ready: VecDeque::new(),
@@ -169,6 +171,11 @@ impl Hub {
             events_sent: 0,
             config,
         }
+    }
+
+    /// Bounds the events in the queues of all streams. Beyond that, streams read their events from history.
+    pub fn limit_queued_events(&mut self, bytes_max: usize) {
+        self.budget = EventBudget::new(bytes_max);
     }
 
     /// How many watchers want previous records: the state machine looks them up only if there is one.
@@ -347,12 +354,13 @@ impl Hub {
             let Some(group) = matching.group(entry) else {
                 continue;
             };
-            for key in &self.groups.get(group).synced {
+            let group = self.groups.get(group);
+            for key in &group.synced {
                 let watcher = &mut self.watchers[*key];
-                let Some(batch) = matching.batch(entry, watcher.wants) else {
+                let Some(batch) = matching.batch(entry, watcher.wants, &self.budget) else {
                     continue;
                 };
-                let Some((events, newest)) = batch.from(watcher.next_revision) else {
+                let Some((events, newest)) = batch.for_watcher(watcher, group.range()) else {
                     continue;
                 };
                 let stream = &mut self.streams[watcher.stream];

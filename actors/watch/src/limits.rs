@@ -39,6 +39,10 @@ pub const WATCH_BYTES: usize = 256;
 /// Batches of revisions that wait for the hub. Beyond this the state machine says only how far it is, and the
 /// hub reads history.
 pub const COMMITTED_QUEUE: usize = 64;
+/// The bytes of their events.
+pub(crate) const COMMITTED_QUEUE_BYTES: usize = 64 << 20;
+/// The events in the queues of all streams may hold the memory limit divided by this.
+pub(crate) const QUEUED_EVENTS_DIVISOR: u64 = 16;
 /// Streams that wait to be opened; a client finding it full is told `too many requests`.
 pub const OPEN_QUEUE: usize = 4096;
 /// Requests of streams. Never the bound in force: each stream has its credits ([`SINK`]).

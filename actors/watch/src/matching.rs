@@ -5,10 +5,9 @@
 //! watcher that starts in the middle of the batch gets the rest of that vector.
 
 use crate::groups::{Group, Groups};
-use crate::watcher::Wants;
-use bytes::Bytes;
-use rusd_messages::watch::{Events, RevisionEvents};
-use std::sync::Arc;
+use crate::range::Range;
+use crate::watcher::{Wants, Watcher};
+use rusd_messages::watch::{EventBudget, Events, RevisionEvents};
 
 /// The events of a group: positions of revisions, and of events in them.
 #[derive(Debug)]
@@ -21,28 +20,29 @@ struct Entry {
 /// What watchers with the same range and wants are sent of a batch.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    events: Arc<[Bytes]>,
+    /// None if they do not fit in the budget.
+    events: Option<Events>,
     /// The revision of each event.
-    revisions: Arc<[i64]>,
+    revisions: Vec<i64>,
     bytes: usize,
     /// Previous records are wanted, but were not looked up for all of the events.
     pub lacks_previous: bool,
 }
 
 impl Batch {
-    /// The events from `from` on, and the revision of the last one; None if there is none.
-    pub fn from(&self, from: i64) -> Option<(Events, i64)> {
-        let last = *self.revisions.last()?;
+    /// The events that a watcher of `range` has not had, and the revision of the last one; None if there is none.
+    pub fn for_watcher(&self, watcher: &Watcher, range: &Range) -> Option<(Events, i64)> {
+        let from = watcher.next_revision;
         let skipped = match self.revisions.first() {
             Some(first) if *first >= from => 0,
             _ => self.revisions.partition_point(|revision| *revision < from),
         };
-        let bytes = match skipped {
-            0 => self.bytes,
-            _ => self.events.iter().skip(skipped).map(Bytes::len).sum(),
+        let (first, last) = (*self.revisions.get(skipped)?, *self.revisions.last()?);
+        let events = match &self.events {
+            Some(events) => events.skip(skipped),
+            None => Events::left_unread(watcher.unread(range, first..=last), self.bytes),
         };
-        (skipped < self.events.len())
-            .then(|| (Events::from(self.events.clone(), skipped, bytes), last))
+        Some((events, last))
     }
 }
 
@@ -97,14 +97,14 @@ impl<'r> Matching<'r> {
     }
 
     /// What watchers with these wants get of the group at `entry`.
-    pub fn batch(&mut self, entry: usize, wants: Wants) -> Option<&Batch> {
+    pub fn batch(&mut self, entry: usize, wants: Wants, budget: &EventBudget) -> Option<&Batch> {
         let revisions = self.revisions;
         let entry = self.entries.get_mut(entry)?;
         let known = entry.built.iter().position(|(of, _)| *of == wants);
         let at = match known {
             Some(at) => at,
             None => {
-                let batch = build(revisions, &entry.hits, wants);
+                let batch = build(revisions, &entry.hits, wants, budget);
                 entry.built.push((wants, batch));
                 entry.built.len() - 1
             }
@@ -120,7 +120,12 @@ impl<'r> Matching<'r> {
     }
 }
 
-fn build(revisions: &[RevisionEvents], hits: &[(u32, u32)], wants: Wants) -> Batch {
+fn build(
+    revisions: &[RevisionEvents],
+    hits: &[(u32, u32)],
+    wants: Wants,
+    budget: &EventBudget,
+) -> Batch {
     let mut events = Vec::with_capacity(hits.len());
     let mut numbers = Vec::with_capacity(hits.len());
     let mut bytes = 0;
@@ -146,8 +151,8 @@ fn build(revisions: &[RevisionEvents], hits: &[(u32, u32)], wants: Wants) -> Bat
         numbers.push(revision.revision);
     }
     Batch {
-        events: events.into(),
-        revisions: numbers.into(),
+        events: budget.charge(events, bytes),
+        revisions: numbers,
         bytes,
         lacks_previous,
     }

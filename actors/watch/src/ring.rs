@@ -3,21 +3,9 @@
 use rusd_messages::watch::{Event, RevisionEvents};
 use std::collections::VecDeque;
 
-/// What a shared event costs beside its key and its encoding: the struct and the reference counts of its buffers.
-const EVENT_OVERHEAD_BYTES: usize = std::mem::size_of::<Event>() + 96;
-
-/// The bytes an event holds on to.
-pub fn event_bytes(event: &Event) -> usize {
-    let with_previous = event
-        .encoded_with_previous
-        .as_ref()
-        .map_or(0, |encoded| encoded.len());
-    EVENT_OVERHEAD_BYTES + event.key.len() + event.encoded.len() + with_previous
-}
-
 /// The bytes a revision holds on to.
 pub fn revision_bytes(revision: &RevisionEvents) -> usize {
-    revision.events.iter().map(event_bytes).sum()
+    revision.events.iter().map(Event::held_bytes).sum()
 }
 
 /// Contiguous revisions up to the newest, bounded in bytes and in number.

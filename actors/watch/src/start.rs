@@ -67,7 +67,12 @@ impl Ports {
             request: Port::new("watch_request", limits::REQUEST_QUEUE, address),
             sink_ready: Port::new("watch_sink_ready", limits::NOTICE_QUEUE, address),
             close: Port::new("watch_close", limits::NOTICE_QUEUE, address),
-            committed: Port::new("watch_committed", limits::COMMITTED_QUEUE, address),
+            committed: Port::with_bytes(
+                "watch_committed",
+                limits::COMMITTED_QUEUE,
+                MemoryLimit::of_process().scale_usize(limits::COMMITTED_QUEUE_BYTES),
+                address,
+            ),
             lagged: Port::new("watch_lagged", limits::NEWS_QUEUE, address),
             compacted: Port::new("watch_compacted", limits::NEWS_QUEUE, address),
             wake_through: Port::new("watch_wake_through", 1, address),
@@ -107,11 +112,15 @@ pub fn start(arbiter: &ArbiterHandle, config: WatchConfig) -> Started {
     } = config;
     let interval = progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX / 4);
-    let hub = Hub::new(HubConfig {
-        ring_bytes,
-        watches_bytes: MemoryLimit::of_process().scale_usize(limits::WATCHES_BYTES),
+    let memory = MemoryLimit::of_process();
+    let mut hub = Hub::new(HubConfig {
+        ring_bytes: memory.scale_buffer(ring_bytes),
+        batch_bytes: memory.scale_buffer(limits::BATCH_BYTES),
+        page_bytes: memory.scale_buffer(limits::PAGE_BYTES),
+        watches_bytes: memory.scale_usize(limits::WATCHES_BYTES),
         ..HubConfig::new(interval_ms.min(u64::MAX / 4), random.hash_one(0_u64))
     });
+    hub.limit_queued_events(memory.share(limits::QUEUED_EVENTS_DIVISOR));
     let demand = Arc::<WatchDemand>::default();
     let shown = demand.clone();
     let address = Watch::start_in_arbiter(arbiter, move |_| Watch::new(hub, demand, random));

@@ -1,7 +1,11 @@
 //! One watch.
 
+use crate::range::Range;
+use bytes::Bytes;
+use rusd_messages::watch::Unread;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_proto::etcdserverpb::watch_create_request::FilterType;
+use std::ops::RangeInclusive;
 
 /// What a watch wants to see of the events of its range. Watchers of one group with the same wants get
 /// the same vector of events.
@@ -61,6 +65,27 @@ pub struct Watcher {
 }
 
 impl Watcher {
+    /// Names its events of some revisions, for its stream to read.
+    pub fn unread(&self, range: &Range, revisions: RangeInclusive<i64>) -> Unread {
+        let (key, range_end) = match range.clone() {
+            Range::One(key) => (key, Bytes::new()),
+            Range::Interval(start, end) => (start, end.unwrap_or(Bytes::from_static(b"\0"))),
+        };
+        let Wants {
+            previous,
+            no_put,
+            no_delete,
+        } = self.wants;
+        Unread {
+            revisions,
+            key,
+            range_end,
+            previous,
+            no_put,
+            no_delete,
+        }
+    }
+
     /// The watch that a request describes, to begin at `next_revision`.
     pub fn new(request: &WatchCreateRequest, watch_id: i64, stream: u32, group: u32) -> Self {
         let filters = |kind: FilterType| request.filters.contains(&(kind as i32));

@@ -7,5 +7,5 @@ pub mod fairness;
 mod modes;
 pub(super) mod policy;
 pub(super) mod quota;
-mod reply_size;
+pub(super) mod reply_size;
 mod write;

@@ -44,7 +44,9 @@ impl Api {
         if has_quirks {
             Box::pin(self.check_for_mode(caller, kind)).await?;
         }
+        let footprint = self.check_footprint(kind)?;
         let (weight, changes) = request.prepare(self)?;
+        let weight = weight.plus(footprint.rewritten_bytes);
         let mut reply = self.propose_in_turn(caller, &who, weight, request).await?;
         W::undo(changes, &mut reply);
         Ok(reply)

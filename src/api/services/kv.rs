@@ -8,7 +8,7 @@ use crate::api::observe::slow::{self, Described};
 use crate::api::observe::usage::Usage;
 use crate::api::reading::{Readers, Step};
 use crate::api::services::range_stream::Chunks;
-use crate::api::{Answers, Api, Caller, Rpc};
+use crate::api::{Answers, Api, Caller, Rpc, check_reply};
 use rusd_messages::{Timed, operations};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
@@ -140,6 +140,11 @@ impl Api {
     }
 }
 
+/// A response that was read at once may be larger than its reservation, and would hold memory while it waits for more.
+fn check_read<M: prost::Message>(response: M) -> Result<M, EtcdError> {
+    check_reply(response.encoded_len() as u64, 0).map(|()| response)
+}
+
 fn may_read(may: &Rights<'_>, request: &pb::RangeRequest) -> Result<(), EtcdError> {
     may.range(Access::Read, &request.key, &request.range_end)
 }
@@ -186,7 +191,7 @@ impl Kv<'_> {
         operations::count_range();
         let at_once = cold_reads::read(self.consensus().views(), request, range::at_once).await?;
         let mut response = match at_once {
-            Some(response) => response,
+            Some(response) => check_read(response)?,
             None => Box::pin(self.readers().read_large(caller, request.clone())).await?,
         };
         timed.end(true);
@@ -214,7 +219,7 @@ impl Kv<'_> {
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
             Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,
-            answer => answer.map(Option::unwrap_or_default),
+            answer => answer.map(Option::unwrap_or_default).and_then(check_read),
         };
         let slow_after = self.consensus().limits().warning_apply;
         slow::warn_if_slow_txn(slow_after, started, request, &answer);
@@ -234,6 +239,8 @@ impl Readers<'_> {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
+        let bytes = range::certain_bytes(&**self.views().peek(), &request);
+        check_reply(bytes, bytes)?;
         let at = At::from_wire(request.revision);
         let (mut read, mut size) = (range::RangeRead::new(request), ReplySize::default());
         self.on_a_view(caller, at, move |view, budget| {

@@ -4,7 +4,7 @@ use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::context::{answered, ask, refused, unfailing};
 use crate::api::observe::metrics::Received;
-use crate::api::{Answers, Api, Caller, Rpc};
+use crate::api::{Answers, Api, Caller, REPLY_COPIES_MAX, Rpc, check_reply};
 use bytes::Bytes;
 use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
@@ -221,6 +221,8 @@ impl Leases<'_> {
             true => self::keys(self.consensus(), self.lease_keys(), id).await?,
             false => Vec::new(),
         };
+        let bytes: u64 = keys.iter().map(|key| key.len() as u64).sum();
+        check_reply(bytes, bytes * REPLY_COPIES_MAX as u64)?;
         Ok(Some(pb::LeaseTimeToLiveResponse {
             header: None,
             id: id.0,

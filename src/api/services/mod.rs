@@ -12,4 +12,3 @@ pub mod range_stream;
 pub mod recipes;
 pub mod snapshot;
 pub mod watch;
-mod watch_pieces;

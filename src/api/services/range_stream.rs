@@ -55,6 +55,7 @@ impl Chunks {
     ) -> Self {
         let view = context.views.load();
         let pager = Pager::new(&*view, request, context.limits.max_request_bytes);
+        let pager = pager.within(rusd_messages::MemoryLimit::of_process().share(128) as u64);
         Self::from(context.clone(), caller, who, Source::Pager(pager))
     }
 

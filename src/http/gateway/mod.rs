@@ -121,6 +121,7 @@ impl Exchange {
             method,
             call,
             deadline: self.caller.deadline,
+            is_inside_line: false,
         };
         match answer {
             Answer::One(reply, held) => replies.one(reply, held).await,

@@ -2,29 +2,38 @@
 
 use super::requests::Flow;
 use super::{errors, json, translate};
+use crate::api::{Part, PartMemory, REPLY_COPIES_MAX, check_reply};
 use crate::http::{AnyBody, whole};
 use crate::listen::memory::{Call, Full, Held, Reserved, SMALL_BYTES};
 use bytes::Bytes;
-use futures_util::stream::{self, Stream, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http::{Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use rusd_proto::EtcdError;
 use rusd_proto::error::REPLY_BYTES_MAX;
+use rusd_proto::etcdserverpb::WatchResponse;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What a message and its text take together, in sizes of the message.
-const MEMORY_FACTOR: usize = 3;
 /// Room for the text of a header and a few names.
 const NAMES_BYTES: usize = 256;
+const LINE_START: &[u8] = br#"{"result":"#;
 
-/// What stands before and behind the JSON of a message.
-type Envelope = (&'static str, &'static str);
-const BARE: Envelope = ("", "");
-const LINE: Envelope = (r#"{"result":"#, "}\n");
+type AnyPart = Part<Box<dyn Reply>>;
+
+/// What a text is to its client.
+#[derive(Clone, Copy)]
+enum Form {
+    /// The body of a unary call.
+    Body,
+    /// A line of a stream.
+    Line,
+    /// A part of the line of a watch response.
+    Part { is_first: bool, is_last: bool },
+}
 
 /// A response of any type, so that what follows is compiled once.
 pub(super) trait Reply: Send {
@@ -46,7 +55,7 @@ impl<M: Message> Reply for M {
 pub(super) enum Answer {
     /// A response, and the memory that was reserved before it was read.
     One(Box<dyn Reply>, Option<Held>),
-    Many(Flow<Box<dyn Reply>>),
+    Many(Flow<AnyPart>),
 }
 
 impl Answer {
@@ -54,18 +63,36 @@ impl Answer {
     pub(super) fn many<M: Message + 'static>(
         opened: Result<impl Stream<Item = Result<M, EtcdError>> + Send + 'static, EtcdError>,
     ) -> Self {
+        Self::parts(opened.map(|replies| replies.map_ok(Part::own)))
+    }
+
+    /// As [`many`](Self::many). Only a watch response may have several parts.
+    pub(super) fn parts<M: Message + 'static>(
+        opened: Result<impl Stream<Item = Result<Part<M>, EtcdError>> + Send + 'static, EtcdError>,
+    ) -> Self {
+        let boxed = |part: Part<M>| AnyPart {
+            message: Box::new(part.message),
+            rest_bytes: part.rest_bytes,
+            memory: part.memory,
+        };
         Self::Many(match opened {
-            Ok(replies) => replies.map(|reply| Ok(Box::new(reply?) as _)).boxed(),
+            Ok(parts) => parts.map_ok(boxed).boxed(),
             Err(error) => stream::iter([Err(error)]).boxed(),
         })
     }
+}
+
+/// Rejects the response of a read if its text does not fit in memory. A write is checked before it is proposed.
+pub(super) fn check_text(reply: &impl Message) -> Result<(), EtcdError> {
+    let bytes = reply.encoded_len() as u64;
+    check_reply(bytes, bytes * REPLY_COPIES_MAX as u64)
 }
 
 /// Memory for a response of so many bytes and its text; a small one needs none.
 pub(super) async fn reserve(call: &Call, reply_bytes: usize) -> Result<Option<Held>, EtcdError> {
     let held = call
         .share()
-        .reserve(reply_bytes.saturating_mul(MEMORY_FACTOR));
+        .reserve(reply_bytes.saturating_mul(REPLY_COPIES_MAX));
     held.await.map_err(|Full| EtcdError::TooManyRequests)
 }
 
@@ -74,6 +101,8 @@ pub(super) struct Replies {
     pub(super) method: &'static MethodDescriptor,
     pub(super) call: Arc<Call>,
     pub(super) deadline: Option<Instant>,
+    /// Whether the next part continues a line.
+    pub(super) is_inside_line: bool,
 }
 
 impl Replies {
@@ -83,10 +112,13 @@ impl Replies {
         held: Option<Held>,
     ) -> Result<Response<AnyBody>, EtcdError> {
         let held = match held {
-            None => reserve(&self.call, reply.size_bytes()).await?,
+            // `too many requests` would claim that a write was not applied.
+            None => reserve(&self.call, reply.size_bytes())
+                .await
+                .map_err(|_| EtcdError::Timeout)?,
             held => held,
         };
-        let text = self.text(reply, BARE).await?;
+        let text = self.text(reply, Form::Body).await?;
         let mut response = whole(crate::http::json(StatusCode::OK, text));
         if let Some(held) = held {
             response.extensions_mut().insert(Reserved::new(held));
@@ -95,7 +127,7 @@ impl Replies {
     }
 
     /// Waits for the first line, which decides the status.
-    pub(super) async fn many(self, mut replies: Flow<Box<dyn Reply>>) -> Response<AnyBody> {
+    pub(super) async fn many(mut self, mut replies: Flow<AnyPart>) -> Response<AnyBody> {
         let first = match self.line(&mut replies).await {
             Ok(Some(line)) => line,
             Ok(None) => return whole(Response::default()),
@@ -106,34 +138,48 @@ impl Replies {
                 ));
             }
         };
-        let rest = stream::try_unfold((self, replies), |(this, mut replies)| async move {
-            let line = this.line(&mut replies).await?;
+        let rest = stream::try_unfold((self, replies), |(mut this, mut replies)| async move {
+            let line = this.line(&mut replies).await;
+            // An error gets a line of its own, also after half of another.
+            let start: &[u8] = if this.is_inside_line { b"\n" } else { b"" };
+            let line =
+                line.map_err(|error| Bytes::from([start, &errors::line(&error)].concat()))?;
             Ok(line.map(|line| (line, (this, replies))))
         });
-        let rest = rest.map(|line| line.unwrap_or_else(|error| errors::line(&error)));
+        let rest = rest.map(|line| line.unwrap_or_else(|error: Bytes| error));
         let frames = stream::iter([first]).chain(rest).map(Frame::data).map(Ok);
         crate::http::json(StatusCode::OK, "").map(|_| StreamBody::new(frames).boxed_unsync())
     }
 
-    async fn line(&self, replies: &mut Flow<Box<dyn Reply>>) -> Result<Option<Bytes>, EtcdError> {
-        let Some(reply) = super::before(self.deadline, replies.next())
+    /// The next line, or the next part of one.
+    async fn line(&mut self, replies: &mut Flow<AnyPart>) -> Result<Option<Bytes>, EtcdError> {
+        let Some(part) = super::before(self.deadline, replies.next())
             .await?
             .transpose()?
         else {
             return Ok(None);
         };
-        let bytes = reply.size_bytes().saturating_mul(MEMORY_FACTOR);
-        if bytes > SMALL_BYTES {
-            self.call.clone().make_room(bytes).await;
-        }
-        self.text(reply, LINE).await.map(Some)
+        let reserved = match (
+            part.memory,
+            part.message.size_bytes().saturating_mul(REPLY_COPIES_MAX),
+        ) {
+            (PartMemory::Reserved(reserved), _) => Some(reserved),
+            (_, ..=SMALL_BYTES) => None,
+            (_, bytes) => self.call.share().clone().hold(bytes).await,
+        };
+        let form = match (!self.is_inside_line, part.rest_bytes == 0) {
+            (true, true) => Form::Line,
+            (is_first, is_last) => Form::Part { is_first, is_last },
+        };
+        let text = self.text(part.message, form).await?;
+        self.is_inside_line = part.rest_bytes > 0;
+        Ok(Some(match reserved {
+            Some(reserved) => reserved.attach(text),
+            None => text,
+        }))
     }
 
-    async fn text(
-        &self,
-        reply: Box<dyn Reply>,
-        (open, close): Envelope,
-    ) -> Result<Bytes, EtcdError> {
+    async fn text(&self, reply: Box<dyn Reply>, form: Form) -> Result<Bytes, EtcdError> {
         let (of, bytes) = (self.method.output(), reply.size_bytes());
         if bytes as u64 > REPLY_BYTES_MAX {
             return Err(EtcdError::ReplyTooLarge(bytes as u64));
@@ -141,11 +187,48 @@ impl Replies {
         rusd_proto::codec::count_sent(bytes);
         translate(self.call.share(), bytes, move || {
             let mut text = Vec::with_capacity(NAMES_BYTES + bytes + bytes / 2);
-            text.extend_from_slice(open.as_bytes());
-            json::write(of, reply.marshal(), &mut text)?;
-            text.extend_from_slice(close.as_bytes());
+            match form {
+                Form::Body => json::write(of, reply.marshal(), &mut text)?,
+                Form::Line => {
+                    text.extend_from_slice(LINE_START);
+                    json::write(of, reply.marshal(), &mut text)?;
+                    text.extend_from_slice(b"}\n");
+                }
+                Form::Part { is_first, is_last } => {
+                    write_part(of, reply.marshal(), (is_first, is_last), &mut text)?
+                }
+            }
             Ok(text.into())
         })
         .await
     }
+}
+
+/// Appends a part of a watch response, which has at least one event. The first part also has the header.
+fn write_part(
+    of: MessageDescriptor,
+    part: Bytes,
+    (is_first, is_last): (bool, bool),
+    text: &mut Vec<u8>,
+) -> Result<(), EtcdError> {
+    let mut head = WatchResponse::decode(part).map_err(errors::internal)?;
+    let events = std::mem::take(&mut head.events);
+    let Some(Kind::Message(of_event)) = of.get_field_by_name("events").map(|it| it.kind()) else {
+        return Err(errors::internal("a response without events came in parts"));
+    };
+    if is_first {
+        text.extend_from_slice(LINE_START);
+        json::write(of, head.encode_to_vec().into(), text)?;
+        let _closing_brace = text.pop();
+        text.extend_from_slice(br#","events":["#);
+    }
+    for event in events {
+        json::write(of_event.clone(), event, text)?;
+        text.push(b',');
+    }
+    if is_last {
+        let _comma = text.pop();
+        text.extend_from_slice(b"]}}\n");
+    }
+    Ok(())
 }

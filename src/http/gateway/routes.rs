@@ -1,6 +1,6 @@
 //! The paths below `/v3/`, and the function of [`Api`] that each leads to.
 
-use super::replies::{Answer, reserve};
+use super::replies::{Answer, check_text, reserve};
 use super::requests::Requests;
 use super::{before, json};
 use crate::api::own::{OwnRpc, own_rpcs};
@@ -49,7 +49,8 @@ impl Route {
     }
 }
 
-/// The second function, if there is one, says how large the response will be.
+/// The second function, if there is one, says how large the response will be, and the third whether the request only
+/// reads.
 macro_rules! unary {
     ($method:ident) => {
         |api, caller, _, requests| {
@@ -60,16 +61,20 @@ macro_rules! unary {
             })
         }
     };
-    ($method:ident, $reply_bytes:ident) => {
+    ($method:ident, $reply_bytes:ident, $is_read:expr) => {
         |api, caller, call, requests| {
             Box::pin(async move {
                 let (request, _held) = before(caller.deadline, requests.one()).await??;
                 let reserved = reserve(call, api.$reply_bytes(&request)).await?;
+                let is_read = Some(&request).is_some_and($is_read);
                 let reply = api.$method(caller, request);
                 let reply = match reserved {
                     Some(_) => Box::pin(call.share().working(reply)).await?,
                     None => reply.await?,
                 };
+                if is_read {
+                    check_text(&reply)?;
+                }
                 Ok(Answer::One(Box::new(reply), reserved))
             })
         }
@@ -97,6 +102,20 @@ macro_rules! bidi_stream {
             )
         }
     };
+}
+
+fn watch<'a>(
+    api: &'a Arc<Api>,
+    caller: &'a Caller,
+    call: &'a Call,
+    requests: Requests,
+) -> BoxFuture<'a, Result<Answer, EtcdError>> {
+    let opened = api.watch(caller, requests.all());
+    Box::pin(opened.map(|opened| {
+        Ok(Answer::parts(
+            opened.map(|it| it.in_parts(call.share().clone())),
+        ))
+    }))
 }
 
 macro_rules! own_routes {
@@ -137,12 +156,12 @@ macro_rules! routes {
 }
 
 routes! {
-    "kv/range" => Range, unary!(range, range_bytes);
-    "kv/put" => Put, unary!(put);
-    "kv/deleterange" => DeleteRange, unary!(delete_range);
-    "kv/txn" => Txn, unary!(txn, txn_bytes);
+    "kv/range" => Range, unary!(range, range_bytes, |_| true);
+    "kv/put" => Put, unary!(put, put_bytes, |_| false);
+    "kv/deleterange" => DeleteRange, unary!(delete_range, delete_bytes, |_| false);
+    "kv/txn" => Txn, unary!(txn, txn_bytes, rusd_state::kv::txn::is_read_only);
     "kv/compaction" => Compact, unary!(compact);
-    "watch" => Watch, bidi_stream!(watch);
+    "watch" => Watch, watch;
     "lease/grant" => LeaseGrant, unary!(lease_grant);
     "lease/keepalive" => LeaseKeepAlive, bidi_stream!(lease_keep_alive);
     "lease/revoke" | "kv/lease/revoke" => LeaseRevoke, unary!(lease_revoke);

@@ -11,6 +11,7 @@ use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use http::header::{COOKIE, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -22,7 +23,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
@@ -30,6 +32,8 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 /// Requests on streams are small, and the streams many.
 const READ_BUFFER_BYTES: usize = 4 * 1024;
+/// A larger message is sent in several frames, because the write buffer keeps the size of the largest one.
+const FRAME_BYTES: usize = 16 * 1024;
 /// How long a client has to agree that the call is over.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -126,6 +130,7 @@ async fn answer(
     received: mpsc::Receiver<Bytes>,
     sender: &Sender,
 ) -> Result<(), Error> {
+    let share = call.share().clone();
     let response = match exchange {
         Ok(exchange) => {
             let pieces = ReceiverStream::new(received).map(Ok);
@@ -145,10 +150,27 @@ async fn answer(
         }
         Err(error) => failed(&error, call),
     };
-    let mut lines = response.into_body().unbroken().into_data_stream();
-    while let Some(Ok(line)) = lines.next().await {
-        let message = Message::Text(line.slice_ref(line.trim_ascii_end()).try_into()?);
-        sender.lock().await.send(message).await?;
+    let mut texts = response.into_body().unbroken();
+    let mut kind = Data::Text;
+    while let Some(Ok(frame)) = texts.frame().await
+        && let Ok(text) = frame.into_data()
+    {
+        // A line may come in parts. The body of a unary call has no line end.
+        for part in text.split_inclusive(|byte| *byte == b'\n') {
+            let ends = part.ends_with(b"\n") || texts.is_end_stream();
+            let mut rest = text.slice_ref(part.trim_ascii_end());
+            loop {
+                let payload = rest.split_to(rest.len().min(FRAME_BYTES));
+                let is_final = ends && rest.is_empty();
+                let frame = Frame::message(payload, OpCode::Data(kind), is_final);
+                sender.lock().await.send(Message::Frame(frame)).await?;
+                share.moved();
+                kind = if is_final { Data::Text } else { Data::Continue };
+                if rest.is_empty() {
+                    break;
+                }
+            }
+        }
     }
     Ok(())
 }

@@ -19,10 +19,12 @@ mod pool;
 mod receiving;
 mod sending;
 
+pub(crate) use pool::count_refused_reply;
 pub use pool::{Full, Held};
 pub use receiving::Receiving;
 pub use sending::{Reserved, Sending};
 
+use crate::process::{MemoryUse, Pressure};
 use pool::{Limits, Part, Pool};
 use rusd_messages::MemoryLimit;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -41,13 +43,19 @@ const REQUESTS: Limits = Limits {
     // Their windows hold as much as the pool.
     waiting: 8192,
 };
-/// Replies, and messages of streams.
+/// Replies.
 const REPLIES: Limits = Limits {
     bytes: 1 << 30,
     part_bytes: 256 << 20,
     part_waiting: 100_000,
     // They hold nothing yet, and open calls are bounded.
     waiting: usize::MAX,
+};
+/// Messages of streams. They have a pool of their own, so that watchers that do not read delay no reply.
+const STREAMS: Limits = Limits {
+    bytes: 512 << 20,
+    part_bytes: 128 << 20,
+    ..REPLIES
 };
 /// Calls that are open, on all connections: what a call itself takes is some kilobytes.
 const CALLS_MAX: usize = 100_000;
@@ -65,6 +73,7 @@ const STALL: Duration = Duration::from_secs(5);
 pub struct Memory {
     requests: Arc<Pool>,
     replies: Arc<Pool>,
+    streams: Arc<Pool>,
     calls: AtomicUsize,
     calls_max: usize,
 }
@@ -80,6 +89,7 @@ impl Memory {
         Self {
             requests: Pool::new("requests", REQUESTS.within(memory)),
             replies: Pool::new("replies", REPLIES.within(memory)),
+            streams: Pool::new("streams", STREAMS.within(memory)),
             calls: AtomicUsize::new(0),
             calls_max: memory.scale_usize(CALLS_MAX),
         }
@@ -90,6 +100,7 @@ impl Memory {
         Arc::new(Share {
             requests: self.requests.part(),
             replies: self.replies.part(),
+            streams: self.streams.part(),
             all: self.clone(),
             calls: AtomicUsize::new(0),
             moves: AtomicU64::new(0),
@@ -104,6 +115,7 @@ pub struct Share {
     all: Arc<Memory>,
     requests: Part,
     replies: Part,
+    streams: Part,
     /// Its open calls.
     calls: AtomicUsize,
     /// Counts pieces of what is held that came or went.
@@ -125,24 +137,36 @@ impl Share {
             has_messages: AtomicBool::new(false),
         });
         let calls_max = self.all.calls_max;
-        if open < calls_max || (own < FEW_CALLS && open < calls_max + calls_max / 8) {
-            Ok(call)
-        } else {
-            Err(Full)
-        }
+        let has_room = match own < FEW_CALLS {
+            true => open < calls_max + calls_max / 8,
+            false => open < calls_max && !MemoryUse::now().is_critical(),
+        };
+        if has_room { Ok(call) } else { Err(Full) }
     }
 
     /// Memory for a large request, before it is collected.
     pub async fn admit(&self, request_bytes: usize) -> Result<Held, Full> {
-        self.take(&self.requests, request_bytes, PATIENCE).await
+        // A request that waits holds the window of its stream.
+        let patience = match MemoryUse::now().pressure() {
+            Pressure::None | Pressure::Slowed => PATIENCE,
+            Pressure::Rationed | Pressure::Full => Duration::ZERO,
+            Pressure::Critical => return self.requests.refuse(),
+        };
+        self.take(&self.requests, request_bytes, patience).await
     }
 
     /// Memory for a reply, before it is read; a small one needs none.
     pub async fn reserve(&self, reply_bytes: usize) -> Result<Option<Held>, Full> {
-        match reply_bytes {
+        match self.replies.bytes_to_reserve(reply_bytes) {
             ..=SMALL_BYTES => Ok(None),
             bytes => self.take(&self.replies, bytes, PATIENCE).await.map(Some),
         }
+    }
+
+    /// Memory for a message of a stream, however long that takes. None if too many of this connection wait.
+    pub(crate) async fn hold(self: Arc<Self>, bytes: usize) -> Option<Reserved> {
+        let held = self.take(&self.streams, bytes, FOR_EVER).await;
+        held.ok().map(Reserved::new)
     }
 
     /// Waits for an answer that memory was reserved for. The client is not to blame for how long that takes.
@@ -164,7 +188,7 @@ impl Share {
 
     /// Resolves when the connection is to be closed: it holds what others wait for, and nothing of that moves.
     pub async fn stalled(&self) {
-        let parts = [&self.requests, &self.replies];
+        let parts = [&self.requests, &self.replies, &self.streams];
         loop {
             self.holds.notified().await;
             while parts.iter().any(|part| part.holds_any()) {

@@ -1,12 +1,13 @@
 //! Memory that may be held at a time: one pool for all connections, and a part of it for each.
 
+use crate::process::MemoryUse;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::MemoryLimit;
 use rusd_messages::metrics::{counters, gauges};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 static HELD: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     gauges(
@@ -27,6 +28,18 @@ static REFUSALS: LazyLock<IntCounterVec> = LazyLock::new(|| {
 const UNIT_BYTES: usize = 1024;
 /// How often somebody who waits for what others hold shows that he still does.
 const SIGN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// While a pool holds no more than this, it admits a message without regard to the spare memory of the process.
+const ALWAYS_BYTES: usize = 4 << 20;
+/// How often the first in line looks for spare memory. Nothing announces that.
+const SPARE_INTERVAL: Duration = Duration::from_millis(2);
+/// It looks this many times. Then it passes, and its request is rejected if it still does not fit.
+const SPARE_LOOKS: usize = 500;
+
+/// Counts a response that was rejected for its size, outside of the pool.
+pub(crate) fn count_refused_reply() {
+    REFUSALS.with_label_values(&["replies"]).inc();
+}
 
 /// The bounds of a pool.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +75,10 @@ pub struct Pool {
     waiting: AtomicUsize,
     /// How many wait, also for their own part.
     queued: AtomicUsize,
+    /// Those who have their units and wait for spare memory, in order of arrival.
+    line: Mutex<()>,
+    in_line: AtomicUsize,
+    held_bytes: AtomicUsize,
     held: IntGauge,
     refusals: IntCounter,
 }
@@ -82,13 +99,16 @@ pub struct Full;
 #[derive(Debug)]
 pub struct Held {
     pool: Arc<Pool>,
-    bytes: i64,
+    bytes: usize,
     _units: [OwnedSemaphorePermit; 2],
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.pool.held.sub(self.bytes);
+        self.pool.held.sub(self.bytes as i64);
+        self.pool
+            .held_bytes
+            .fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -121,9 +141,20 @@ impl Pool {
             units: Arc::new(Semaphore::new(limits.bytes / UNIT_BYTES)),
             waiting: AtomicUsize::new(0),
             queued: AtomicUsize::new(0),
+            line: Mutex::new(()),
+            in_line: AtomicUsize::new(0),
+            held_bytes: AtomicUsize::new(0),
             held: HELD.with_label_values(&[name]),
             refusals: REFUSALS.with_label_values(&[name]),
         })
+    }
+
+    /// Whether the process has memory to spare for one more message. What the pool has admitted may not be allocated
+    /// yet, so it counts again.
+    fn has_spare_for(&self, bytes: usize) -> bool {
+        let held_bytes = self.held_bytes.load(Ordering::Relaxed);
+        let needed_bytes = held_bytes.saturating_add(bytes) as u64;
+        held_bytes <= ALWAYS_BYTES || needed_bytes <= MemoryUse::now().spare_bytes()
     }
 
     /// The part of a connection.
@@ -167,11 +198,19 @@ impl Part {
         let part = part.await.map_err(|_| Full)?;
         let _waiting = Waiting::new(&self.whole.waiting);
         let whole = self.whole.units.clone();
-        let whole = whole.acquire_many_owned(units(bytes, limits.bytes));
-        tokio::pin!(whole);
+        let taken = async {
+            let whole = whole.acquire_many_owned(units(bytes, limits.bytes)).await;
+            let _in_line = Waiting::new(&self.whole.in_line);
+            let _first = self.whole.line.lock().await;
+            for _ in (0..SPARE_LOOKS).take_while(|_| !self.whole.has_spare_for(bytes)) {
+                tokio::time::sleep(SPARE_INTERVAL).await;
+            }
+            Ok(self.held(bytes, [part, whole.map_err(|_| Full)?]))
+        };
+        tokio::pin!(taken);
         loop {
-            if let Ok(whole) = tokio::time::timeout(SIGN_INTERVAL, whole.as_mut()).await {
-                return Ok(self.held(bytes, [part, whole.map_err(|_| Full)?]));
+            if let Ok(held) = tokio::time::timeout(SIGN_INTERVAL, taken.as_mut()).await {
+                return held;
             }
             sign();
         }
@@ -179,6 +218,9 @@ impl Part {
 
     /// Takes memory if there is some, and nobody waits for it.
     pub fn try_take(&self, bytes: usize) -> Result<Held, Full> {
+        if self.whole.in_line.load(Ordering::Relaxed) > 0 || !self.whole.has_spare_for(bytes) {
+            return Err(Full);
+        }
         let limits = self.whole.limits;
         let part = self.units.clone();
         let part = part.try_acquire_many_owned(units(bytes, limits.part_bytes));
@@ -190,6 +232,18 @@ impl Part {
         }
     }
 
+    /// What to take for a response that is estimated at `bytes`. One that cannot fit takes little, so that nobody waits
+    /// behind it: it will be rejected, unless the estimate is too high. No response waits for the whole pool.
+    pub(super) fn bytes_to_reserve(&self, bytes: usize) -> usize {
+        let held_bytes = self.whole.held_bytes.load(Ordering::Relaxed) as u64;
+        match bytes > ALWAYS_BYTES
+            && bytes as u64 > MemoryUse::now().spare_bytes().saturating_add(held_bytes)
+        {
+            true => ALWAYS_BYTES,
+            false => bytes.min(self.whole.limits.bytes - self.whole.limits.part_bytes),
+        }
+    }
+
     /// Counts a refusal.
     pub fn refuse<T>(&self) -> Result<T, Full> {
         self.whole.refusals.inc();
@@ -197,8 +251,9 @@ impl Part {
     }
 
     fn held(&self, bytes: usize, units: [OwnedSemaphorePermit; 2]) -> Held {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        self.whole.held.add(bytes);
+        let bytes = bytes.min(u32::MAX as usize);
+        self.whole.held.add(bytes as i64);
+        self.whole.held_bytes.fetch_add(bytes, Ordering::Relaxed);
         Held {
             pool: self.whole.clone(),
             bytes,

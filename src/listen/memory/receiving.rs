@@ -15,6 +15,9 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// What stands before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
+/// gzip expands a message by this factor at most.
+const EXPANSION_MAX: usize = 1032;
+
 /// See the module.
 pub struct Receiving<B> {
     body: B,
@@ -25,6 +28,8 @@ pub struct Receiving<B> {
     /// Whether the message at hand holds room.
     holds: bool,
     waiting: Option<Waiting>,
+    /// Whether the message is counted with the size that it may have after decompression.
+    expands: bool,
 }
 
 /// A frame that is passed on when there is room for the rest of its message.
@@ -78,12 +83,30 @@ impl<B> Receiving<B> {
             messages: Messages::default(),
             holds: false,
             waiting: None,
+            expands: false,
+        }
+    }
+
+    /// For a unary call whose message may be compressed.
+    pub(crate) fn expanding(self, expands: bool) -> Self {
+        Self { expands, ..self }
+    }
+
+    /// The memory that the message at hand will take.
+    fn needed_bytes(&self) -> usize {
+        match self.expands {
+            true => self
+                .messages
+                .length
+                .saturating_mul(EXPANSION_MAX)
+                .min(self.message_bytes_max),
+            false => self.messages.length,
         }
     }
 
     /// Looks at a frame; false if it has to wait.
     fn passes(&mut self, frame: &Bytes) -> bool {
-        if self.messages.pass(frame) {
+        if self.messages.pass(frame) && !self.expands {
             // Its room stays with the call, which only now begins to work on it, until the next large message.
             self.holds = false;
         }
@@ -91,8 +114,10 @@ impl<B> Receiving<B> {
             self.call.share.moved();
             return true;
         }
-        let length = self.messages.length;
-        self.messages.left == 0 || length <= SMALL_BYTES || length > self.message_bytes_max
+        let is_in_memory = self.messages.left == 0 && !self.expands;
+        is_in_memory
+            || self.needed_bytes() <= SMALL_BYTES
+            || self.messages.length > self.message_bytes_max
     }
 
     fn hold(&mut self, held: Option<Held>) {
@@ -148,7 +173,7 @@ where
             // What the call holds for a message before this one would be in the way of others that wait.
             this.hold(None);
             leave_connection();
-            let (share, length) = (this.call.share.clone(), this.messages.length);
+            let (share, length) = (this.call.share.clone(), this.needed_bytes());
             let room = async move { share.admit(length).await };
             this.waiting = Some(Waiting {
                 frame,

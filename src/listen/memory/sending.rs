@@ -25,6 +25,14 @@ impl Reserved {
         Self::all(vec![held])
     }
 
+    /// Makes `bytes` keep this memory until the connection has written them.
+    pub(crate) fn attach(&self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Piece {
+            bytes,
+            _held: self.clone(),
+        })
+    }
+
     fn all(held: Vec<Held>) -> Self {
         let _held = Arc::new(held);
         Self { _held }
@@ -82,12 +90,9 @@ impl<B> Sending<B> {
     fn piece(&mut self) -> Option<Bytes> {
         let (mut bytes, held) = self.rest.take()?;
         self.call.share.moved();
-        let piece = Piece {
-            bytes: bytes.split_to(bytes.len().min(self.piece_bytes)),
-            _held: held.clone(),
-        };
+        let piece = held.attach(bytes.split_to(bytes.len().min(self.piece_bytes)));
         self.rest = (!bytes.is_empty()).then_some((bytes, held));
-        Some(Bytes::from_owner(piece))
+        Some(piece)
     }
 
     /// What a large frame holds from now on; None if there is no memory for it. Replies that may be large have some

@@ -10,6 +10,8 @@ pub mod compare;
 pub mod cost;
 mod count;
 pub mod delete;
+pub mod events;
+pub mod footprint;
 mod page;
 pub mod prefetch;
 pub mod put;

@@ -65,6 +65,7 @@ impl PageRead {
             let record_bytes = if self.keys_only {
                 let kv = key_only(key, meta);
                 let bytes = kv.len();
+                budget.spend(key.len() as u64 / 4);
                 kvs.push(kv);
                 bytes
             } else {

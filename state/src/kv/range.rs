@@ -257,7 +257,7 @@ pub fn estimate(reader: &impl ReadAt, request: &pb::RangeRequest) -> Cost {
 }
 
 /// What the reply to a Range will hold at least: known where nothing but keys are selected, at the newest revision.
-pub(super) fn certain_bytes(reader: &impl ReadAt, request: &pb::RangeRequest) -> u64 {
+pub fn certain_bytes(reader: &impl ReadAt, request: &pb::RangeRequest) -> u64 {
     let is_whole = is_plain(request) && limit(request) == usize::MAX && request.revision <= 0;
     if is_whole && !request.keys_only && !request.count_only {
         reader.estimate(&keys(request)).bytes

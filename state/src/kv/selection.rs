@@ -251,7 +251,7 @@ impl Selection {
 
 fn record_bytes(candidate: &Candidate) -> u64 {
     let record = candidate.record.as_ref();
-    record.map_or(0, |record| record.bytes.len() as u64)
+    record.map_or(candidate.key.len(), |record| record.bytes.len()) as u64
 }
 
 fn without_value(record: &Record) -> Result<Bytes, KvError> {

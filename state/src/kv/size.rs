@@ -4,7 +4,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::error::REPLY_BYTES_MAX;
 
 /// What a record takes in memory beside its bytes, and in the reply at most.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
+pub(super) const RECORD_OVERHEAD_BYTES: u64 = 64;
 
 /// The size of a reply in the making. It is known before the records are read.
 #[derive(Debug, Default)]

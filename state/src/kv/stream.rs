@@ -31,6 +31,8 @@ pub struct Pager {
     header_revision: Revision,
     /// Chunks are steered towards this size.
     target_bytes: usize,
+    /// A chunk ends early once it holds this much memory.
+    bytes_max: u64,
     finished: bool,
 }
 
@@ -52,9 +54,16 @@ impl Pager {
             sent: 0,
             header_revision,
             target_bytes: max_request_bytes,
+            bytes_max: u64::MAX,
             finished: false,
             request,
         }
+    }
+
+    /// Bounds the memory of a chunk. Its number of keys follows the earlier chunks, whose values may be far smaller.
+    #[must_use]
+    pub fn within(self, bytes_max: u64) -> Self {
+        Self { bytes_max, ..self }
     }
 
     /// Whether the last chunk has been taken.
@@ -120,7 +129,13 @@ impl Pager {
             .remaining
             .map_or(self.chunk_keys, |remaining| self.chunk_keys.min(remaining));
         let mut read = PageRead::new(request, usize::try_from(limit).unwrap_or(usize::MAX));
-        while !read.step(reader, &Budget::unlimited(), &mut ReplySize::default())? {}
+        let mut size = ReplySize::default();
+        while !read.step(reader, &Budget::of_ns(super::range::AT_ONCE_NS), &mut size)? {
+            if size.held_bytes() > self.bytes_max && (read.page.kvs.len() as i64) < limit {
+                read.page.more = true;
+                break;
+            }
+        }
         let page = read.page;
         let next_key = key_after(&page)?;
         let read = page.kvs.len() as i64;

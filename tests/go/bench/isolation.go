@@ -179,12 +179,12 @@ func (r *isolationRun) start(sub subject) (c *harness.Cluster, done func(), err 
 		kinds[i] = harness.Options{Bin: sub.bin, Flags: sub.flags}
 		switch {
 		case r.limitBytes > 0 && r.cgroup != "":
-			group, err := limitedGroup(r.cgroup, r.limitBytes)
+			group, err := harness.LimitedGroup(r.cgroup, r.limitBytes)
 			if err != nil {
 				return nil, done, err
 			}
 			// Without the flag: the member has to find the limit itself.
-			groups, kinds[i].Under = append(groups, group), inGroup(group)
+			groups, kinds[i].Under = append(groups, group), harness.InGroup(group)
 		case r.limitBytes > 0:
 			kinds[i].Flags = append([]string{fmt.Sprintf("--memory-limit=%d", r.limitBytes)}, sub.flags...)
 		}

@@ -79,13 +79,9 @@ func (m *member) setClock(offset time.Duration) {
 	h.Must(0, binary.Write(file, binary.NativeEndian, int64(offset.Seconds())))
 }
 
-// measureMemory counts what the limit counts: resident memory without file-backed pages.
 func (m *member) measureMemory() {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.gauged.Load()))
-	_, rest, _ := strings.Cut(string(status), "RssAnon:")
-	var kib int64
-	if fmt.Sscan(rest, &kib); kib<<10 > m.peak.Load() {
-		m.peak.Store(kib << 10)
+	if used := harness.Anonymous(int(m.gauged.Load())); used > m.peak.Load() {
+		m.peak.Store(used)
 	}
 }
 

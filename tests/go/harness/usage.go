@@ -72,3 +72,12 @@ func DiskUse(dir string) (int64, error) {
 	})
 	return total, err
 }
+
+// Anonymous is what the memory limit counts: resident memory without file-backed pages. It is 0 for a dead process.
+func Anonymous(pid int) int64 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), "RssAnon:")
+	var kib int64
+	fmt.Sscan(rest, &kib)
+	return kib << 10
+}

@@ -10,6 +10,7 @@ pub type Interval = (Bytes, Option<Bytes>);
 pub struct KeySet {
     /// Ascending and disjoint.
     intervals: Vec<Interval>,
+    has_ranges: bool,
 }
 
 impl KeySet {
@@ -23,7 +24,18 @@ impl KeySet {
             }
             overlaps
         });
-        Self { intervals }
+        let has_ranges = intervals
+            .iter()
+            .any(|(first, last)| Some(first) != last.as_ref());
+        Self {
+            intervals,
+            has_ranges,
+        }
+    }
+
+    /// Whether any interval is more than a single key.
+    pub fn has_ranges(&self) -> bool {
+        self.has_ranges
     }
 
     /// Whether it has every key from `first` through `last`. None is unbounded.

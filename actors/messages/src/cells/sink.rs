@@ -144,7 +144,7 @@ impl Credits {
 
 fn size(response: &Response) -> (usize, usize) {
     match &response.content {
-        Content::Events { events, .. } => (events.len(), events.bytes()),
+        Content::Events { events, .. } => (events.len(), events.queued_bytes()),
         _ => (0, 0),
     }
 }

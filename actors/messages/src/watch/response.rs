@@ -1,9 +1,8 @@
 //! What the hub says on a stream: small, typed, and with its events shared.
 
-use bytes::Bytes;
+pub use super::events::Events;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use std::sync::Arc;
 use thiserror::Error;
 
 /// A response before it is a message. The server adds cluster, member and term to its header.
@@ -128,70 +127,12 @@ pub enum WatchRefusal {
     UserEmpty,
 }
 
-/// Marshalled events: a slice of a vector that all watchers who get the same events share.
-#[derive(Clone)]
-pub struct Events {
-    all: Arc<[Bytes]>,
-    first: u32,
-    end: u32,
-    bytes: usize,
-}
-
-impl Events {
-    /// The events of `all` from `first` on, which together have `bytes` bytes.
-    pub fn from(all: Arc<[Bytes]>, first: usize, bytes: usize) -> Self {
-        // A batch holds far fewer events than 2^32: it is capped in bytes.
-        let end = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        let first = u32::try_from(first).unwrap_or(u32::MAX).min(end);
-        Self {
-            all,
-            first,
-            end,
-            bytes,
-        }
-    }
-
-    /// Each as a marshalled `mvccpb.Event`.
-    pub fn as_slice(&self) -> &[Bytes] {
-        self.all
-            .get(self.first as usize..self.end as usize)
-            .unwrap_or_default()
-    }
-
-    /// How many events there are.
-    pub fn len(&self) -> usize {
-        (self.end - self.first) as usize
-    }
-
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.first == self.end
-    }
-
-    /// Bytes of all marshalled events together.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
-impl std::fmt::Debug for Events {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.as_slice()).finish()
-    }
-}
-
-impl PartialEq for Events {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_slice() == other.as_slice()
-    }
-}
-
-impl Eq for Events {}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
+    use std::sync::Arc;
 
     /// The id in responses that are not about one watch.
     const NO_WATCH: i64 = -1;

@@ -31,8 +31,8 @@ mod unread;
 pub use effect::{Effect, Write};
 
 use crate::Progress;
-use crate::events::{event, previous};
-use batching::{Batching, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_MIN};
+use crate::events::{self, event, previous};
+use batching::{Batching, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use hub::Hub;
 use outbox::Outbox;
@@ -48,7 +48,8 @@ use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::{Applied, Effect as Change, Entry, StateMachine};
 use rusd_storage::engine::Engine;
-use rusd_storage::{ReadAt, SealedBatch};
+use rusd_storage::{MvccOptions, ReadAt, SealedBatch};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// So many previous records of one revision are read for watchers while the log is applied.
@@ -69,6 +70,7 @@ pub struct Core {
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
     unwritten_bytes_max: usize,
+    memory: MemoryLimit,
     /// The engine is being replaced, and must get nothing of this state.
     is_frozen: bool,
 }
@@ -91,18 +93,27 @@ impl Core {
             physical_compactions: Vec::new(),
             withheld_through: None,
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
+            memory: MemoryLimit::NONE,
             is_frozen: false,
         }
     }
 
-    /// Shrinks the engine's backlog for a process with this limit.
+    /// Shrinks the engine's backlog, the recent records and the events of a batch for a process with this limit.
     #[must_use]
-    pub fn within(self, memory: MemoryLimit) -> Self {
-        let scaled = memory.scale_usize(UNWRITTEN_BYTES_MAX);
+    pub fn within(mut self, memory: MemoryLimit) -> Self {
+        let ring_bytes = memory.scale_buffer(MvccOptions::default().ring_bytes);
+        self.machine.store_mut().limit_ring(ring_bytes);
         Self {
-            unwritten_bytes_max: scaled.max(UNWRITTEN_BYTES_MIN),
+            unwritten_bytes_max: memory.scale_buffer(UNWRITTEN_BYTES_MAX),
+            memory,
             ..self
         }
+    }
+
+    /// Whether no entry should be applied until the engine has caught up. Raft's credits alone do not ensure that: a
+    /// put with `ignore_value` or a delete can write far more than the size of its entry.
+    pub(crate) fn is_engine_full(&self) -> bool {
+        self.machine.unwritten_bytes() > self.unwritten_bytes_max + self.unwritten_bytes_max / 2
     }
 
     /// Whether the engine's backlog is over half of its bound. Bulk writers then wait before they propose, so that
@@ -165,11 +176,22 @@ impl Core {
     pub fn apply(
         &mut self,
         entries: Vec<CommittedEntry>,
+        observe: impl FnMut(Option<&Bytes>, Option<&Applied>),
+        effects: &mut Vec<Effect>,
+    ) {
+        self.apply_until(&mut entries.into(), |_| false, observe, effects);
+    }
+
+    /// As [`apply`](Self::apply). The batch ends early once `stops` holds, and the rest stays in `entries`.
+    pub(crate) fn apply_until(
+        &mut self,
+        entries: &mut VecDeque<CommittedEntry>,
+        stops: fn(&Self) -> bool,
         mut observe: impl FnMut(Option<&Bytes>, Option<&Applied>),
         effects: &mut Vec<Effect>,
     ) {
         let mut outbox = Outbox::new(self.hub.wants_events());
-        for entry in entries {
+        while let Some(entry) = entries.pop_front_if(|_| !stops(self)) {
             self.batching.applied(entry.data.len());
             let is_request = entry.kind == EntryKind::Request && !entry.data.is_empty();
             let request = is_request.then(|| entry.data.clone());
@@ -226,7 +248,7 @@ impl Core {
                     (Some(reply), Ok(answer), Some(unread)) => {
                         outbox
                             .unread
-                            .push(unread::read(index, reply, answer, unread));
+                            .push(unread::read(index, reply, answer, unread, self.memory));
                     }
                     (Some(reply), result, _) => outbox.replies.push((reply, result)),
                     (None, _, _) => {}
@@ -300,8 +322,13 @@ impl Core {
         };
         // Looked at once: a revision's events all have their previous records looked up, or none.
         let with_previous = self.hub.wants_previous();
-        if with_previous && applied.changes.len() > PREVIOUS_MAX {
-            // Everybody would wait for so many: the hub reads this batch from history.
+        let is_too_many = with_previous && applied.changes.len() > PREVIOUS_MAX;
+        if !is_too_many {
+            let bytes = |change| events::expected_bytes(self.machine.keys(), change, with_previous);
+            outbox.event_bytes += applied.changes.iter().map(bytes).sum::<usize>();
+        }
+        if is_too_many || outbox.event_bytes > events::bytes_max(self.memory) {
+            // The events would take too long or too much memory, so the hub reads this batch from history.
             outbox.revisions = None;
             return;
         }

@@ -45,6 +45,8 @@ pub(super) struct Outbox {
     pub(super) newest_revision: Option<i64>,
     /// The events of each revision, from the oldest on; None if nobody watches.
     pub(super) revisions: Option<Vec<RevisionEvents>>,
+    /// The memory that all events of the batch hold.
+    pub(super) event_bytes: usize,
     /// Each revision with bulk deletes. `newest_revision` and `revisions` have what came after the last one.
     pub(super) bulk: Vec<BulkRevision>,
     pub(super) replies: Vec<(Reply<ApplyResult>, ApplyResult)>,
@@ -63,6 +65,7 @@ impl Outbox {
             compacted: None,
             newest_revision: None,
             revisions: with_events.then(Vec::new),
+            event_bytes: 0,
             bulk: Vec::new(),
             replies: Vec::new(),
             unread: Vec::new(),

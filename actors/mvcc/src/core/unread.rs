@@ -2,8 +2,8 @@
 //! while everybody waits.
 
 use rusd_messages::reader::{Read, ReaderId, Slice};
-use rusd_messages::{Index, Reply, fatal};
-use rusd_proto::{ApplyReply, ApplyResult};
+use rusd_messages::{Index, MemoryLimit, Reply, fatal};
+use rusd_proto::{ApplyReply, ApplyResult, EtcdError};
 use rusd_state::kv::unread::Unread;
 use rusd_storage::Budget;
 
@@ -16,12 +16,17 @@ pub(super) fn read(
     mut reply: Reply<ApplyResult>,
     mut answer: ApplyReply,
     mut unread: Unread,
+    memory: MemoryLimit,
 ) -> Read {
     reply.end_turn();
     let reader = ReaderId(OF_ENTRIES | index.0);
     Read::new(reader, reply, move |budget_ns| {
         match unread.step(&mut answer, &Budget::of_ns(budget_ns)) {
             Ok(true) => Slice::Done(Ok(std::mem::replace(&mut answer, ApplyReply::Done))),
+            // The estimate before the proposal was too low. This error does not claim that the write has failed.
+            Ok(false) if unread.held_bytes() > memory.share(4) as u64 => {
+                Slice::Done(Err(EtcdError::Timeout))
+            }
             Ok(false) => Slice::More {
                 held_bytes: unread.held_bytes(),
             },

@@ -39,7 +39,7 @@
 //!
 //! This file is the rule; [`core`](super::core) follows it.
 
-use rusd_messages::Index;
+use rusd_messages::{Index, MemoryLimit};
 use rusd_storage::Sizes;
 use std::time::Duration;
 
@@ -109,6 +109,7 @@ pub struct Schedule {
     /// When a failed one may be tried again; None if the last one did not fail.
     not_before_ms: Option<u64>,
     space: DiskSpace,
+    kept_entries_min: u64,
     /// The checkpoint on the disk is incomplete.
     is_damaged: bool,
     /// So is the one that is being read back.
@@ -144,9 +145,19 @@ impl Schedule {
                 is_short: false,
                 kept_bytes_max: KEPT_BYTES_MIN,
             },
+            kept_entries_min: KEPT_ENTRIES_MIN,
             is_damaged: false,
             is_copy_damaged: false,
             has_retried: false,
+        }
+    }
+
+    /// Keeps fewer entries in a process with this limit, because their index is in memory.
+    pub(crate) fn within(self, memory: MemoryLimit) -> Self {
+        let kept_entries_min = memory.scale_buffer(KEPT_ENTRIES_MIN as usize) as u64;
+        Self {
+            kept_entries_min,
+            ..self
         }
     }
 
@@ -231,7 +242,7 @@ impl Schedule {
     fn has_grown(&self, entries: u64, sizes: &Sizes, divisor: u64) -> bool {
         let bytes_min = KEPT_BYTES_MIN.min(self.space.kept_bytes_max);
         let bytes_max = (sizes.logical_bytes / KEPT_DIVISOR).max(bytes_min);
-        let entries_max = (sizes.records / KEPT_DIVISOR).max(KEPT_ENTRIES_MIN);
+        let entries_max = (sizes.records / KEPT_DIVISOR).max(self.kept_entries_min);
         self.kept_bytes > bytes_max / divisor || entries > entries_max / divisor
     }
 

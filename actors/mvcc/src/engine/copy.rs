@@ -219,7 +219,7 @@ impl<T: Target> Copy<T> {
     /// Repeats on the copy what a batch does to keys that are copied already. To be called before the live engine is
     /// given the batch.
     pub fn tee(&mut self, batch: &WriteBatch) -> Result<(), CopyError> {
-        let mut passed = WriteBatch::new();
+        let mut passed = batch.empty_part();
         for op in batch.ops() {
             match op {
                 Op::Put { key, value } if key[..] < self.cursor[..] => {

@@ -1,15 +1,17 @@
 //! Past events for the watch hub, a page at a time.
 
-use crate::events::{event, previous_of_all};
+use crate::events::{self, event};
 use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::reader::History;
 use rusd_messages::watch::{
-    HistoryError, HistoryPage, HistoryRevisions, RevisionEvents, WatchDemand,
+    Event, HistoryError, HistoryPage, HistoryRevisions, RevisionEvents, WatchDemand,
 };
-use rusd_messages::{Delivery, Port, fatal};
+use rusd_messages::{Delivery, MemoryLimit, Port, fatal};
 use rusd_proto::ids::Revision;
+use rusd_state::kv::events::previous_of_all;
 use rusd_storage::engine::EngineError;
 use rusd_storage::{Change, ReadAt, ReadView, StorageError, StorageResult, Views};
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
@@ -61,7 +63,9 @@ fn history_of(
     keys: Option<&KeySet>,
 ) -> Option<Result<HistoryRevisions, HistoryError>> {
     let view = views.load();
-    match history_page(&view, request, keys) {
+    // Only a hub that names its keys knows what to do with an oversized revision.
+    let bytes_max = keys.map_or(usize::MAX, |_| events::bytes_max(MemoryLimit::of_process()));
+    match history_page(&view, request, keys, bytes_max) {
         Ok(page) => Some(Ok(page)),
         // A view that compaction has overtaken cannot read what it promised; neither can a newer one.
         Err(StorageError::Compacted | StorageError::Superseded) => {
@@ -74,18 +78,59 @@ fn history_of(
     }
 }
 
+/// The changes of a page. It ends before a revision whose events would hold more than `bytes_max`. If that is the first
+/// one, the page has only that revision, without changes.
+fn bounded_changes(
+    view: &ReadView,
+    request: &History,
+    keys: Option<&KeySet>,
+    bytes_max: usize,
+) -> StorageResult<rusd_storage::HistoryPage> {
+    let from = Revision(request.from_revision);
+    let kept_bytes = Cell::new(0_usize);
+    let keeps = |key: &[u8]| {
+        let is_wanted = keys.is_none_or(|keys| keys.contains(key));
+        if is_wanted {
+            kept_bytes.update(|bytes| bytes + 2 * (Event::OVERHEAD_BYTES + key.len()));
+        }
+        is_wanted && kept_bytes.get() <= bytes_max
+    };
+    let through = Revision(request.through_revision);
+    let mut page = view.history_of(
+        from,
+        through,
+        request.max_bytes,
+        request.with_previous,
+        &keeps,
+    )?;
+    let is_oversized = |changes: &[Change]| {
+        let bytes = |change| events::expected_bytes(view, change, request.with_previous);
+        changes.iter().map(bytes).sum::<usize>() > bytes_max
+    };
+    if let Some(at) = page.changes.iter().position(|(_, it)| is_oversized(it)) {
+        page.next_revision = page.changes[at].0.max(from.next());
+        page.changes
+            .retain(|(revision, _)| *revision < page.next_revision);
+    }
+    if page.next_revision == from.next() {
+        let mut changes = page.changes.pop().map_or(Vec::new(), |(_, it)| it);
+        changes.retain(|change| keys.is_none_or(|keys| keys.contains(&change.key)));
+        if kept_bytes.get() > bytes_max || is_oversized(&changes) {
+            page.changes.push((from, Vec::new()));
+        } else if !changes.is_empty() {
+            page.changes.push((from, changes));
+        }
+    }
+    Ok(page)
+}
+
 fn history_page(
     view: &ReadView,
     request: &History,
     keys: Option<&KeySet>,
+    bytes_max: usize,
 ) -> StorageResult<HistoryRevisions> {
-    let page = view.history_of(
-        Revision(request.from_revision),
-        Revision(request.through_revision),
-        request.max_bytes,
-        request.with_previous,
-        &|key| keys.is_none_or(|keys| keys.contains(key)),
-    )?;
+    let page = bounded_changes(view, request, keys, bytes_max)?;
     let changes = page.changes.iter().flat_map(|(_, changes)| changes);
     let changes: Vec<&Change> = changes.collect();
     let mut events = Vec::with_capacity(changes.len());

@@ -37,6 +37,14 @@ impl Weight {
         }
     }
 
+    /// Adds bytes that the write stores without carrying them.
+    pub(in crate::api) fn plus(self, bytes: u64) -> Self {
+        Self {
+            cost: self.cost.saturating_add(bytes),
+            ..self
+        }
+    }
+
     pub(in crate::api) const LEASE_GRANT: Self = Self {
         cost: KEY_COST,
         is_costly: false,

@@ -2,9 +2,11 @@
 
 use super::cost::{KEY_COST, Weight};
 use super::metrics::METRICS;
-use super::pressure::Pressure;
+use super::rations::Rations;
+use super::scheduler::SMALL_COST_MAX;
 use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::api::ClientKey;
+use crate::process::Pressure;
 use rusd_messages::{MemoryLimit, RaftStatus};
 use rusd_proto::EtcdError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +33,7 @@ struct State {
 pub(in crate::api) struct Gate {
     state: Mutex<State>,
     raft: Arc<RaftStatus>,
-    pressure: Pressure,
+    rations: Rations,
     started: Instant,
     /// The wall-clock time at `started`.
     started_us: u64,
@@ -50,7 +52,7 @@ impl Gate {
                 is_ticking: false,
             }),
             raft,
-            pressure: Pressure::new(memory),
+            rations: Rations::new(memory),
             started: Instant::now(),
             started_us: UNIX_EPOCH.elapsed().map_or(0, micros),
         })
@@ -58,7 +60,10 @@ impl Gate {
 
     /// Admits a write if there is no contention.
     pub(super) fn try_enter(&self, weight: Weight) -> Option<Pass<'_>> {
-        let is_held = self.is_held();
+        if weight.cost > SMALL_COST_MAX {
+            self.rations.refresh();
+        }
+        let is_held = self.is_held(Pressure::None);
         let ticket = self.lock().scheduler.admit(weight.cost, is_held)?;
         Some(self.pass(ticket))
     }
@@ -70,11 +75,11 @@ impl Gate {
         weight: Weight,
     ) -> Result<Pass<'_>, EtcdError> {
         let arrived_us = self.now_us();
-        self.pressure.refresh(arrived_us);
+        let pressure = self.rations.refresh();
         if weight.grows
             && !self
-                .pressure
-                .admits(key.connection, weight.cost, arrived_us)
+                .rations
+                .admits(pressure, key.connection, weight.cost, arrived_us)
         {
             METRICS.refused_by_memory.inc();
             return Err(EtcdError::TooManyRequests);
@@ -120,8 +125,9 @@ impl Gate {
 
     /// Wakes the writes that may be proposed. The lock is not held during a wake-up, which can be a system call.
     fn give_turns<'a>(&'a self, mut state: MutexGuard<'a, State>) {
-        let is_held = self.is_held();
-        while let Some((caller, ticket)) = state.scheduler.next(is_held, |it| !it.is_closed()) {
+        while let is_held = self.holds_queue(&state)
+            && let Some((caller, ticket)) = state.scheduler.next(is_held, |it| !it.is_closed())
+        {
             drop(state);
             let sent = caller.send(ticket);
             state = self.lock();
@@ -131,8 +137,14 @@ impl Gate {
         }
     }
 
-    fn is_held(&self) -> bool {
-        self.raft.apply_load.is_engine_behind() || self.pressure.holds_writes()
+    /// Under the lowest memory pressure, waiting writes go one at a time.
+    fn holds_queue(&self, state: &State) -> bool {
+        self.is_held(Pressure::None)
+            && (state.scheduler.status().in_flight > 0 || self.is_held(Pressure::Slowed))
+    }
+
+    fn is_held(&self, tolerated: Pressure) -> bool {
+        self.raft.apply_load.is_engine_behind() || self.rations.is_above(tolerated)
     }
 
     fn now_us(&self) -> u64 {
@@ -157,7 +169,7 @@ impl Ticker {
         while let Some(gate) = self.0.clone() {
             tokio::time::sleep(TICK).await;
             let now_us = gate.now_us();
-            gate.pressure.refresh(now_us);
+            gate.rations.refresh();
             let mut state = gate.lock();
             state.scheduler.tick(now_us);
             let status = state.scheduler.status();
@@ -207,7 +219,7 @@ impl Pass<'_> {
         let gate = self.gate;
         let sample = self.proposed_us.filter(|_| shows_latency).map(|since_us| {
             let (now_us, load) = (gate.now_us(), &gate.raft.apply_load);
-            gate.pressure.refresh(now_us);
+            gate.rations.refresh();
             Sample {
                 now_us,
                 latency_us: now_us.saturating_sub(since_us),

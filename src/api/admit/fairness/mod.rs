@@ -15,8 +15,8 @@
 mod cost;
 mod gate;
 mod metrics;
-mod pressure;
 mod queue;
+mod rations;
 mod scheduler;
 mod window;
 

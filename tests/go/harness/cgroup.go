@@ -1,4 +1,4 @@
-package main
+package harness
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// limitedGroup creates a cgroup below parent, with a memory limit. It works with cgroup v1 and v2.
-func limitedGroup(parent string, limitBytes int64) (string, error) {
+// LimitedGroup creates a cgroup below parent, with a memory limit. It works with cgroup v1 and v2.
+func LimitedGroup(parent string, limitBytes int64) (string, error) {
 	group, err := os.MkdirTemp(parent, "rusd-bench-")
 	if err != nil {
 		return "", err
@@ -20,10 +20,10 @@ func limitedGroup(parent string, limitBytes int64) (string, error) {
 		}
 	}
 	os.Remove(group)
-	return "", fmt.Errorf("-cgroup %s is no cgroup with the memory controller enabled for its children", parent)
+	return "", fmt.Errorf("%s is no cgroup with the memory controller enabled for its children", parent)
 }
 
-// inGroup is a command that enters a cgroup and then becomes its arguments.
-func inGroup(group string) []string {
+// InGroup is a command that enters a cgroup and then becomes its arguments.
+func InGroup(group string) []string {
 	return []string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, group}
 }

@@ -5,41 +5,40 @@
 //! responses into pieces for those who want that, and tells the hub when there is room again. When either
 //! ends, so does the other.
 
-use super::watch_pieces;
+mod pieces;
+mod responses;
+mod unread;
+
+pub use responses::Responses;
+
 use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
-use crate::api::context::{Limits, TRANSPORT_OVERHEAD_BYTES, WatchPorts, refused};
-use crate::api::observe::durations::SendLoop;
+use crate::api::context::{Limits, WatchPorts, refused};
 use crate::api::observe::metrics::Received;
 use crate::api::observe::observed::Observed;
-use crate::api::observe::usage::{Creating, StreamWatches};
+use crate::api::observe::usage::Creating;
 use crate::api::{Answers, Api, Caller, Context, Rpc};
 use futures_core::Stream;
 use rusd_messages::watch::{
-    CloseStream, Credits, FromStream, OpenStream, Response as HubResponse, Seen, SinkLimits,
-    SinkReader, SinkReady, StreamId, StreamRequest, WakeStreams, WakeThrough, WatchRefusal,
-    part_of_one, sink,
+    Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
+    WakeThrough, WatchRefusal, part_of_one, sink,
 };
 use rusd_messages::{Port, RaftStatus};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
-use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use rusd_proto::{Code, EtcdError};
 use rusd_state::auth::Access;
 use rusd_storage::{ReadAt, Views};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context as TaskContext, Poll, Waker, ready};
-use std::time::{Duration, Instant};
-use tokio::task::JoinHandle;
+use std::task::Waker;
+use std::time::Duration;
 use tokio_stream::StreamExt;
 
 /// Polls without a leader, one per election timeout, after which a stream that requires one ends (G-04).
 const LEADERLESS_POLLS_MAX: u32 = 3;
 /// Never the bound in force: each stream is in at most one message.
 const WAKE_QUEUE: usize = 1024;
-/// Responses in a row after which the response side looks whether the stream is over, though there are more.
-const RESPONSES_BETWEEN_LOOKS: u32 = 64;
 
 /// What the watch streams of a member share.
 #[derive(Debug, Default)]
@@ -111,18 +110,14 @@ impl Api {
         let leader = caller
             .requires_leader
             .then(|| (watches.raft().clone(), watches.limits().election_timeout));
-        Ok(Responses {
-            stream,
-            reader,
-            pieces: None,
-            over: tokio::spawn(until_over(requests, leader)),
-            ended: false,
-            responses_until_look: RESPONSES_BETWEEN_LOOKS,
-            send_loop: SendLoop::new(),
+        let over = tokio::spawn(until_over(requests, leader));
+        Ok(Responses::new(
+            (stream, reader),
+            over,
             usage,
-            context: context.clone(),
-            _open: open,
-        })
+            (context.clone(), caller.clone()),
+            open,
+        ))
     }
 }
 
@@ -288,109 +283,6 @@ async fn refusal(
         EtcdError::UserEmpty => WatchRefusal::UserEmpty,
         _ => WatchRefusal::PermissionDenied,
     }))
-}
-
-/// The server's side of a stream.
-#[derive(Debug)]
-pub struct Responses {
-    stream: StreamId,
-    reader: SinkReader,
-    /// What is left of a response that goes out in pieces.
-    pieces: Option<watch_pieces::Pieces>,
-    over: JoinHandle<EtcdError>,
-    ended: bool,
-    responses_until_look: u32,
-    send_loop: SendLoop,
-    usage: StreamWatches,
-    context: Arc<Context>,
-    _open: Arc<()>,
-}
-
-impl Responses {
-    fn poll_response(
-        &mut self,
-        context: &mut TaskContext<'_>,
-    ) -> Poll<Result<WatchResponse, EtcdError>> {
-        if let Some(piece) = self.pieces.as_mut().and_then(Iterator::next) {
-            return Poll::Ready(Ok(piece));
-        }
-        self.pieces = None;
-        if self.responses_until_look == 0
-            && let Poll::Ready(error) = self.poll_over(context)
-        {
-            return Poll::Ready(Err(error));
-        }
-        match self.reader.poll_next(context) {
-            Poll::Ready(Some((response, wake_hub))) => {
-                self.responses_until_look = self.responses_until_look.saturating_sub(1);
-                Poll::Ready(Ok(self.complete(response, wake_hub)))
-            }
-            Poll::Ready(None) => Poll::Ready(Err(EtcdError::Stopped)),
-            Poll::Pending => Poll::Ready(Err(ready!(self.poll_over(context)))),
-        }
-    }
-
-    /// Whether the other side has found a reason to end.
-    fn poll_over(&mut self, context: &mut TaskContext<'_>) -> Poll<EtcdError> {
-        self.responses_until_look = RESPONSES_BETWEEN_LOOKS;
-        let over = ready!(Pin::new(&mut self.over).poll(context));
-        Poll::Ready(over.unwrap_or(EtcdError::Stopped))
-    }
-
-    fn complete(&mut self, response: HubResponse, wake_hub: bool) -> WatchResponse {
-        let watches = Watches::of(&self.context);
-        if wake_hub {
-            let stream = self.stream;
-            // A hub that has stopped has let go of the sink as well, which is noticed next.
-            let _stopped = watches.hub().sink_ready.deliver(SinkReady { stream });
-        }
-        let header = watches.consensus().header_at(response.revision);
-        let (response, may_be_split) = response.into_message(header);
-        if !may_be_split {
-            return response;
-        }
-        let limit_bytes = watches.limits().max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
-        let mut pieces = watch_pieces::split(response, limit_bytes);
-        let first = pieces.next();
-        self.pieces = Some(pieces);
-        first.unwrap_or_default()
-    }
-}
-
-impl Stream for Responses {
-    type Item = Result<WatchResponse, EtcdError>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        if this.ended {
-            return Poll::Ready(None);
-        }
-        let asked = this.send_loop.asked();
-        let Poll::Ready(response) = this.poll_response(context) else {
-            this.send_loop.idle();
-            return Poll::Pending;
-        };
-        this.ended = response.is_err();
-        if let Ok(response) = &response {
-            let now = asked.unwrap_or_else(Instant::now);
-            this.usage.sent(response, now);
-            this.send_loop.send(response, Some(now));
-        }
-        Poll::Ready(Some(response))
-    }
-}
-
-/// The call is over, whoever ended it: the hub forgets the stream, and its requests are no longer read.
-impl Drop for Responses {
-    fn drop(&mut self) {
-        self.over.abort();
-        let stream = self.stream;
-        // A hub that has stopped has forgotten it already.
-        let _stopped = Watches::of(&self.context)
-            .hub()
-            .close
-            .deliver(CloseStream { stream });
-    }
 }
 
 #[cfg(test)]

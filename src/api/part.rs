@@ -1,0 +1,37 @@
+//! The messages of a stream as transports take them. One that is too large for memory comes in several parts.
+
+use crate::listen::memory::Reserved;
+
+/// A message, or a part of one. The encodings of its parts, one after the other, are the encoding of the message.
+#[derive(Debug)]
+pub(crate) struct Part<M> {
+    pub(crate) message: M,
+    /// The encoded size of the parts that follow.
+    pub(crate) rest_bytes: u64,
+    pub(crate) memory: PartMemory,
+}
+
+/// Who counts the memory of a part.
+#[derive(Debug)]
+pub(crate) enum PartMemory {
+    /// The transport has to.
+    Own,
+    /// The watch hub does, until the stream is polled again. The transport counts only its copies.
+    Shared,
+    /// This was reserved for the part and its copies.
+    Reserved(Reserved),
+}
+
+impl<M> Part<M> {
+    pub(crate) fn whole(message: M, memory: PartMemory) -> Self {
+        Self {
+            message,
+            rest_bytes: 0,
+            memory,
+        }
+    }
+
+    pub(crate) fn own(message: M) -> Self {
+        Self::whole(message, PartMemory::Own)
+    }
+}

@@ -1,0 +1,265 @@
+//! Sends events that the hub has left in history, a part at a time.
+//!
+//! A revision is one message, and gRPC sends its length first. So the events are read twice from one pinned view: to
+//! measure them, and to send them. The pin holds up compaction, so a client that stops reading loses its stream.
+
+use super::pieces::event_len;
+use crate::api::reading::{Readers, Step};
+use crate::api::{Caller, Context, Part, PartMemory, REPLY_COPIES_MAX};
+use crate::listen::memory::{Reserved, Share};
+use bytes::Bytes;
+use rusd_messages::watch::Unread;
+use rusd_proto::etcdserverpb::WatchResponse;
+use rusd_proto::ids::Revision;
+use rusd_proto::{Code, EtcdError};
+use rusd_state::kv::events;
+use rusd_storage::{
+    At, Change, ChangeKind, KeyRange, PinnedView, ReadAt, RecordRevision, StorageResult, Views,
+};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context as TaskContext, Poll, ready};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+/// The records that are read for one part, plus one.
+const PART_BYTES: usize = 128 << 10;
+/// How long a client may take for one part.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why the events were not sent.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// They are compacted. No part was sent.
+    Compacted,
+    /// The stream has to end. Its client resumes from the last revision that it has.
+    Stream(EtcdError),
+}
+
+/// Clients retry a watch after this code.
+fn unavailable(cause: impl std::fmt::Display) -> Failure {
+    Failure::Stream(EtcdError::Unreadable {
+        code: Code::Unavailable,
+        text: format!("rusd: cannot send a large watch response: {cause}"),
+    })
+}
+
+/// A response whose events a task reads.
+#[derive(Debug)]
+pub(super) struct Reading {
+    parts: mpsc::Receiver<Part<WatchResponse>>,
+    task: JoinHandle<Result<(), Failure>>,
+}
+
+impl Reading {
+    /// `head` is the response without events. With `fragment`, each part is a message of its own.
+    pub(super) fn start(
+        context: Arc<Context>,
+        (caller, share): (Caller, Option<Arc<Share>>),
+        unread: Unread,
+        (head, fragment): (WatchResponse, bool),
+    ) -> Self {
+        let (sender, parts) = mpsc::channel(1);
+        let job = Job {
+            context,
+            caller,
+            share,
+            sender,
+        };
+        let task = tokio::spawn(async move { job.run(unread, head, fragment).await });
+        Self { parts, task }
+    }
+
+    /// The next part. After None or a failure it must not be called again.
+    pub(super) fn poll_next(
+        &mut self,
+        context: &mut TaskContext<'_>,
+    ) -> Poll<Result<Option<Part<WatchResponse>>, Failure>> {
+        if let Some(part) = ready!(self.parts.poll_recv(context)) {
+            return Poll::Ready(Ok(Some(part)));
+        }
+        let ended = ready!(Pin::new(&mut self.task).poll(context));
+        Poll::Ready(
+            ended
+                .unwrap_or(Err(Failure::Stream(EtcdError::Stopped)))
+                .map(|()| None),
+        )
+    }
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct Job {
+    context: Arc<Context>,
+    caller: Caller,
+    share: Option<Arc<Share>>,
+    sender: mpsc::Sender<Part<WatchResponse>>,
+}
+
+impl Job {
+    async fn run(
+        &self,
+        unread: Unread,
+        mut head: WatchResponse,
+        fragment: bool,
+    ) -> Result<(), Failure> {
+        // This bounds the streams that pin a view and occupy the readers.
+        let turn = self.reserve(PART_BYTES).await;
+        let mut cursor =
+            Cursor::pin(Readers::of(&self.context).views(), unread).ok_or(Failure::Compacted)?;
+        let (mut rest_bytes, largest_bytes) = self.measure(cursor.clone()).await?;
+        drop(turn);
+        while rest_bytes > 0 {
+            let slot = tokio::time::timeout(SEND_TIMEOUT, async {
+                let slot = self.sender.reserve().await.ok()?;
+                Some((slot, self.reserve(largest_bytes * REPLY_COPIES_MAX).await))
+            });
+            let slot = slot.await.ok().flatten();
+            let (slot, reserved) =
+                slot.ok_or_else(|| unavailable("timed out waiting for the client or for memory"))?;
+            let events;
+            (events, cursor) = self.next_events(cursor).await?;
+            let left = rest_bytes
+                .checked_sub(encoded_bytes(&events) as u64)
+                .filter(|_| !events.is_empty());
+            rest_bytes = left.ok_or_else(|| unavailable("its events have changed"))?;
+            let memory = reserved.map_or(PartMemory::Own, PartMemory::Reserved);
+            slot.send(match fragment {
+                true => Part::whole(
+                    WatchResponse {
+                        events,
+                        fragment: rest_bytes > 0,
+                        ..head.clone()
+                    },
+                    memory,
+                ),
+                false => Part {
+                    message: WatchResponse {
+                        events,
+                        ..std::mem::take(&mut head)
+                    },
+                    rest_bytes,
+                    memory,
+                },
+            });
+        }
+        Ok(())
+    }
+
+    async fn reserve(&self, bytes: usize) -> Option<Reserved> {
+        self.share.clone()?.hold(bytes).await
+    }
+
+    /// The encoded size of all events, and the memory of the largest part.
+    async fn measure(&self, mut cursor: Cursor) -> Result<(u64, usize), Failure> {
+        let (mut all, mut largest) = (0, 0);
+        self.read(move || {
+            let events = cursor.next()?;
+            let bytes = encoded_bytes(&events);
+            all += bytes as u64;
+            largest = largest.max(bytes + size_of_val(&events[..]));
+            Ok(cursor.is_done().then_some((all, largest)))
+        })
+        .await
+    }
+
+    /// The next part that has events, and where the one after it begins.
+    async fn next_events(&self, mut cursor: Cursor) -> Result<(Vec<Bytes>, Cursor), Failure> {
+        self.read(move || {
+            let events = cursor.next()?;
+            Ok((!events.is_empty() || cursor.is_done()).then(|| (events, cursor.clone())))
+        })
+        .await
+    }
+
+    /// Repeats `step` on the reader threads until it has an answer.
+    async fn read<T: Send + 'static>(
+        &self,
+        mut step: impl FnMut() -> StorageResult<Option<T>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let answer =
+            Readers::of(&self.context).in_turns(&self.caller, move |_| Ok(Step::of(step()?, || 0)));
+        let answer = match &self.share {
+            Some(share) => share.working(answer).await,
+            None => answer.await,
+        };
+        answer.map_err(unavailable)
+    }
+}
+
+fn encoded_bytes(events: &[Bytes]) -> usize {
+    events.iter().map(|event| event_len(event.len())).sum()
+}
+
+/// A position in the events of a watch.
+#[derive(Clone)]
+struct Cursor {
+    view: PinnedView,
+    unread: Unread,
+    keys: KeyRange,
+    next: RecordRevision,
+}
+
+impl Cursor {
+    /// None if the first revision is compacted. If only the one before it is, its events have no previous records.
+    fn pin(views: &Views, unread: Unread) -> Option<Self> {
+        let first = Revision(*unread.revisions.start());
+        let view = views
+            .pin(At::Revision(first.previous()))
+            .or_else(|_| views.pin(At::Revision(first)))
+            .ok()?;
+        let keys = KeyRange::from_wire(unread.key.clone(), unread.range_end.clone());
+        // A range without any record has no events. That spares most watchers the scan of a large delete.
+        let size = view.size(&keys);
+        let is_untouched =
+            size.keys == 0 && size.history_bytes == 0 && view.compacted_revision() < first;
+        let main = match is_untouched {
+            true => Revision(*unread.revisions.end()).next(),
+            false => first,
+        };
+        Some(Self {
+            view,
+            unread,
+            keys,
+            next: RecordRevision { main, sub: 0 },
+        })
+    }
+
+    fn is_done(&self) -> bool {
+        self.next.main.0 > *self.unread.revisions.end()
+    }
+
+    /// The marshalled events among the next records.
+    fn next(&mut self) -> StorageResult<Vec<Bytes>> {
+        if self.is_done() {
+            return Ok(Vec::new());
+        }
+        let Self {
+            view, unread, keys, ..
+        } = self;
+        let (through, wanted) = (Revision(*unread.revisions.end()), |key: &[u8]| {
+            keys.contains(key)
+        });
+        let (changes, next) =
+            view.history_part(self.next, through, PART_BYTES, unread.previous, &wanted)?;
+        self.next = next;
+        let passes = |change: &&Change| match change.kind {
+            ChangeKind::Put => !unread.no_put,
+            ChangeKind::Delete => !unread.no_delete,
+        };
+        let changes: Vec<&Change> = changes.iter().filter(passes).collect();
+        let previous = match unread.previous {
+            true => events::previous_of_all(&**view, &changes)?,
+            false => vec![None; changes.len()],
+        };
+        let pairs = changes.into_iter().zip(previous);
+        Ok(pairs
+            .map(|(change, previous)| events::encode(change, previous))
+            .collect())
+    }
+}

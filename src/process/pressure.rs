@@ -1,0 +1,144 @@
+//! How close the process is to its memory limit.
+//!
+//! Pools and queues have bounds, but the key index has none. So the top of the limit is a *reserve* for the work that
+//! cannot be refused: replication, compaction and requests that were admitted. Other work stops in steps below it.
+
+use super::allocator;
+use super::memory::anonymous_bytes;
+use rusd_messages::MemoryLimit;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+/// The reserve is this, plus a sixteenth of the limit.
+const RESERVE_BYTES_MIN: u64 = 24 << 20;
+/// A response of this size is served whatever the spare memory. It holds two values of the default maximum size.
+const REPLY_BYTES_MIN: u64 = 4 << 20;
+/// A reading is reused until the spare memory could be gone at this rate, which is 16 GB a second.
+const GROWTH_BYTES_PER_US: u64 = 16 << 10;
+/// It is reused for at least and at most this long.
+const REUSE_US: (u64, u64) = (500, 100_000);
+
+/// What the member does about its memory use. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    None,
+    /// Queued writes go one at a time, and so do large messages.
+    Slowed,
+    /// Writes that add data are rationed. Kubernetes must still put a key before it compacts.
+    Rationed,
+    /// All writes that add data are rejected.
+    Full,
+    /// Large messages are rejected, and so are the calls of busy connections.
+    Critical,
+}
+
+/// Resident memory without file-backed pages, and its limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryUse {
+    pub(crate) used_bytes: u64,
+    pub(crate) limit_bytes: u64,
+}
+
+impl MemoryUse {
+    /// A recent reading. Where the system reports none, nothing counts as used.
+    pub(crate) fn now() -> Self {
+        Self::within(MemoryLimit::of_process())
+    }
+
+    /// As [`now`](Self::now), against another limit.
+    pub(crate) fn within(limit: MemoryLimit) -> Self {
+        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+        static USED_BYTES: LazyLock<AtomicU64> =
+            LazyLock::new(|| anonymous_bytes().unwrap_or(0).into());
+        static READ_US: AtomicU64 = AtomicU64::new(0);
+        static RELEASED_US: AtomicU64 = AtomicU64::new(0);
+        let mut known = Self {
+            used_bytes: USED_BYTES.load(Ordering::Relaxed),
+            limit_bytes: limit.bytes().unwrap_or(u64::MAX),
+        };
+        let now_us = u64::try_from(STARTED.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let reuse_us = (known.spare_bytes() / GROWTH_BYTES_PER_US).clamp(REUSE_US.0, REUSE_US.1);
+        if now_us >= READ_US.load(Ordering::Relaxed) + reuse_us {
+            READ_US.store(now_us, Ordering::Relaxed);
+            known.used_bytes = anonymous_bytes().unwrap_or(known.used_bytes);
+            if !known.is_ample() && now_us >= RELEASED_US.load(Ordering::Relaxed) + REUSE_US.1 {
+                RELEASED_US.store(now_us, Ordering::Relaxed);
+                allocator::release(true);
+                known.used_bytes = anonymous_bytes().unwrap_or(known.used_bytes);
+            }
+            USED_BYTES.store(known.used_bytes, Ordering::Relaxed);
+        }
+        known
+    }
+
+    /// The use that leaves so many quarters of the reserve.
+    fn leaving(self, quarters: u64) -> u64 {
+        let reserve = (RESERVE_BYTES_MIN + self.limit_bytes / 16).min(self.limit_bytes / 4);
+        self.limit_bytes - reserve / 4 * quarters
+    }
+
+    pub(crate) fn pressure(self) -> Pressure {
+        match self.used_bytes {
+            used if used < self.leaving(5) => Pressure::None,
+            used if used < self.leaving(4) => Pressure::Slowed,
+            used if used < self.leaving(3) => Pressure::Rationed,
+            used if used < self.leaving(2) => Pressure::Full,
+            _ => Pressure::Critical,
+        }
+    }
+
+    /// Whether there is no pressure, by a margin.
+    pub(crate) fn is_ample(self) -> bool {
+        self.used_bytes < self.leaving(8)
+    }
+
+    pub(crate) fn is_critical(self) -> bool {
+        self.pressure() == Pressure::Critical
+    }
+
+    /// What can be allocated without any pressure.
+    pub(crate) fn spare_bytes(self) -> u64 {
+        self.leaving(5).saturating_sub(self.used_bytes)
+    }
+
+    /// Whether a response of `bytes` may be built, if that takes `needed_bytes` more than are in use.
+    pub(crate) fn fits_reply(self, bytes: u64, needed_bytes: u64) -> bool {
+        let is_modest = bytes <= REPLY_BYTES_MIN.max(self.limit_bytes / 128);
+        let fits = bytes <= self.limit_bytes / 2 && needed_bytes < self.spare_bytes();
+        fits || is_modest && !self.is_critical()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(used_mib: u64, limit_mib: u64) -> MemoryUse {
+        MemoryUse {
+            used_bytes: used_mib << 20,
+            limit_bytes: limit_mib << 20,
+        }
+    }
+
+    #[test]
+    fn the_reserve_is_a_larger_share_of_a_smaller_limit() {
+        use Pressure::*;
+        let levels = [None, Slowed, Rationed, Full, Critical];
+        assert_eq!(
+            [87, 88, 96, 104, 112].map(|used| of(used, 128).pressure()),
+            levels
+        );
+        assert_eq!(
+            [3745, 3746, 3816, 3886, 3956].map(|used| of(used, 4096).pressure()),
+            levels
+        );
+    }
+
+    #[test]
+    fn a_response_may_take_half_of_the_memory_limit_if_that_is_free() {
+        let cases = [(64, 20), (65, 20), (40, 50), (4, 111), (5, 88), (1, 112)];
+        let fits = cases.map(|(mib, used)| of(used, 128).fits_reply(mib << 20, mib << 20));
+        assert_eq!(fits, [true, false, false, true, false, false]);
+    }
+}
