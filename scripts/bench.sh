@@ -8,6 +8,7 @@
 #   scripts/bench.sh -only 'put, '   only some rows; any flag of `bench compare` may be given
 #   scripts/bench.sh backup          continuous backup, then save and restore of a million keys (or -keys N), instead
 #   scripts/bench.sh isolation       a quiet client beside floods, on three members; -memory-limit 256 limits each to 256 MiB
+#                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run

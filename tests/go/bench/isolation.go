@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,13 +33,20 @@ type flood struct {
 	name    string
 	callers int
 	run     func(addrs []string, callers int, duration time.Duration) (*result, error)
+	// isSpread sends the flood and the quiet client to all members, whatever -via says.
+	isSpread bool
 }
 
+var smallPuts = closedLoop(func(int) operation { return newPut(listedKeys, 256) })
+
 var floods = []flood{
-	{"nothing", 0, nil},
-	{"small puts", 4000, closedLoop(func(int) operation { return newPut(listedKeys, 256) })},
-	{"100 kB puts", 300, largePuts},
-	{"lists of 10,000 keys", 100, closedLoop(func(int) operation { return newFirstPage(listedKeys) })},
+	{name: "nothing"},
+	{name: "small puts", callers: 4000, run: smallPuts},
+	{name: "100 kB puts", callers: 300, run: largePuts},
+	{name: "lists of 10,000 keys", callers: 100, run: closedLoop(func(int) operation { return newFirstPage(listedKeys) })},
+	{name: "spread nothing", isSpread: true},
+	{name: "spread small puts", callers: 4000, run: smallPuts, isSpread: true},
+	{name: "spread 100 kB puts", callers: 300, run: largePuts, isSpread: true},
 }
 
 func closedLoop(make func(int) operation) func([]string, int, time.Duration) (*result, error) {
@@ -104,16 +112,19 @@ func isolation(args []string) error {
 	var run isolationRun
 	fs.DurationVar(&run.duration, "duration", 5*time.Second, "of each flood")
 	dir := fs.String("dir", "", "where the members keep their data (default: the temporary directory)")
-	fs.StringVar(&run.via, "via", "leader", "who takes the flood: leader, followers or all. The quiet client calls the leader")
+	fs.StringVar(&run.via, "via", "leader", "who takes the flood: leader, followers or all. The quiet client calls the leader. Spread floods ignore it")
 	fs.Float64Var(&run.scale, "scale", 1, "factor on the number of callers")
 	fs.StringVar(&run.cgroup, "cgroup", "", "with -memory-limit: a cgroup directory in which each member gets a limited group")
 	limit := fs.Int64("memory-limit", 0, "MiB for each member of rusd. The run fails if one exits or its peak RSS is higher")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
-	only := fs.String("only", "", "regular expression of the floods to run")
+	only := fs.String("only", "", "regular expression of the floods to run, such as ^spread or '^spread small'")
 	engine := fs.String("engine", "store", "storage engine of rusd")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
 	fs.Parse(args)
+	if !slices.ContainsFunc(floods, func(f flood) bool { return selects(*only, f.name) }) {
+		return fmt.Errorf("-only is %q, which matches no flood: try nothing, small, 100 kB, lists or spread", *only)
+	}
 	// The harness puts members into the temporary directory.
 	if *dir != "" {
 		if err := os.Setenv("TMPDIR", *dir); err != nil {
@@ -156,7 +167,7 @@ func isolation(args []string) error {
 func (r *isolationRun) conditions(rounds int, limitMiB int64) string {
 	text := fmt.Sprintf("%s. Clusters of three on this machine, a new one for each flood. A quiet client sends %d requests a second to the leader, half of them puts "+
 		"and half linearizable gets; its latency counts from when a request was due. The flood comes from the same address on %d connections, via: %s. "+
-		"Medians of %d alternate rounds of %v.", machine(), quietRate, floodConns, r.via, rounds, r.duration)
+		"In the spread rows, the quiet client and the flood both use all three members. Medians of %d alternate rounds of %v.", machine(), quietRate, floodConns, r.via, rounds, r.duration)
 	if limitMiB > 0 {
 		text += fmt.Sprintf(" Members of rusd are limited to %d MiB.", limitMiB)
 	}
@@ -193,15 +204,15 @@ func (r *isolationRun) start(sub subject) (c *harness.Cluster, done func(), err 
 	return c, done, err
 }
 
-// targets are the addresses that the flood is sent to.
-func (r *isolationRun) targets(c *harness.Cluster, leader *harness.Member) (addrs []string, err error) {
+// targets are the addresses of the leader, the followers or all.
+func targets(via string, c *harness.Cluster, leader *harness.Member) (addrs []string, err error) {
 	for _, m := range c.Members {
-		if r.via == "all" || r.via == "leader" && m == leader || r.via == "followers" && m != leader {
+		if via == "all" || via == "leader" && m == leader || via == "followers" && m != leader {
 			addrs = append(addrs, m.Addr)
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("-via is %q: choose leader, followers or all", r.via)
+		return nil, fmt.Errorf("-via is %q: choose leader, followers or all", via)
 	}
 	return addrs, nil
 }
@@ -216,8 +227,13 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 	if err != nil {
 		return err
 	}
-	addrs, err := r.targets(c, leader)
-	if err != nil {
+	floodVia, quietVia := r.via, "leader"
+	if f.isSpread {
+		floodVia, quietVia = "all", "all"
+	}
+	addrs, err := targets(floodVia, c, leader)
+	quietAddrs, errQuiet := targets(quietVia, c, leader)
+	if err := first(err, errQuiet); err != nil {
 		return err
 	}
 	if _, err := fillKeys(leader.Addr, listedKeys, 256); err != nil {
@@ -233,7 +249,7 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 		return err
 	})
 	time.Sleep(floodWarmUp)
-	quiet, err := quietClient(leader.Addr, r.duration)
+	quiet, err := quietClient(quietAddrs, r.duration)
 	err = first(<-flooding, err)
 	peak, errMemory := r.peakRSS(c)
 	if err := first(errMemory, err); err != nil {
@@ -250,14 +266,14 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 	return nil
 }
 
-func quietClient(addr string, duration time.Duration) (*result, error) {
+func quietClient(addrs []string, duration time.Duration) (*result, error) {
 	operations := []operation{newPut(listedKeys, 256), newGet(listedKeys, false)}
 	rnd, calls := rand.New(rand.NewPCG(1, 1)), 0
 	next := func(time.Time) (string, []byte) {
 		calls++
 		return operations[calls%2].next(rnd)
 	}
-	quiet := openLoop{addr: addr, conns: 1, rate: quietRate, duration: duration, next: next}
+	quiet := openLoop{addr: strings.Join(addrs, ","), conns: len(addrs), rate: quietRate, duration: duration, next: next}
 	return quiet.run(&atomic.Bool{})
 }
 

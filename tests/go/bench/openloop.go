@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 // loop wait while a server stalls, and so see one slow call where callers who
 // do not know of each other would have seen hundreds.
 type openLoop struct {
+	// addr is one address, or several with commas between them. The connections are spread over them.
 	addr  string
 	conns int
 	// rate is how many calls are due in a second.
@@ -89,9 +91,10 @@ func (o *openLoop) run(stop *atomic.Bool) (*result, error) {
 	var open sync.WaitGroup
 	lanes := make([]*lane, o.conns)
 	errs := make(chan error, o.conns)
+	addrs := strings.Split(o.addr, ",")
 	for i := range lanes {
 		l := &lane{due: map[uint32]time.Time{}, open: &open}
-		c, err := dial(o.addr, l)
+		c, err := dial(addrs[i%len(addrs)], l)
 		if err != nil {
 			return nil, err
 		}
