@@ -9,7 +9,7 @@ use rusd_proto::{ApplyReply, Code, EtcdError};
 
 use super::{Applied, StateMachine};
 use crate::auth::Identity;
-use crate::policy::{self, Policies, PolicyView};
+use crate::policy::{self, Policies, PolicyView, history};
 
 impl StateMachine {
     /// Where other threads read the quotas and limits.
@@ -24,16 +24,19 @@ impl StateMachine {
         data: &[u8],
     ) -> Option<Applied> {
         let change = request.auth_status.and_then(|_| policy::change_in(data))?;
-        Some(match self.change_policy(request, change) {
-            Ok(()) => Applied::reply(ApplyReply::Done),
-            Err(refused) => Applied::error(refused),
-        })
+        Some(
+            match self.change_policy(request, change, history::bound_in(data)) {
+                Ok(()) => Applied::reply(ApplyReply::Done),
+                Err(refused) => Applied::error(refused),
+            },
+        )
     }
 
     fn change_policy(
         &mut self,
         request: &InternalRaftRequest,
         change: PolicyChange,
+        max_history_bytes: u64,
     ) -> Result<(), EtcdError> {
         self.auth.rights(Identity::of(request)).root()?;
         let kind = change.kind.ok_or(EtcdError::UnknownMethod)?;
@@ -48,7 +51,7 @@ impl StateMachine {
             return Err(policy::error(Code::FailedPrecondition, &text));
         }
         let mut policies = Policies::clone(&self.policies.load());
-        policies.change(kind)?;
+        policies.change_with_history(kind, max_history_bytes)?;
         policies.write(self.store.batch());
         self.policies.publish(Arc::new(policies));
         Ok(())

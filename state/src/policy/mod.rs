@@ -1,28 +1,35 @@
 //! Policies: quotas on key prefixes, and rate limits by user or prefix.
 //!
-//! The state machine only stores them. A member enforces them before it proposes a request, with the rules in [`quota`]
-//! and [`rate`]. No other entry depends on them, so they cannot make the keys of members diverge.
+//! The state machine only stores them. A member enforces them before it proposes a request, with the rules in [`quota`],
+//! [`history`] and [`rate`]. No other entry depends on them, so they cannot make the keys of members diverge.
 //!
 //! A change is an `auth_status` request, followed by a `rusdpb.PolicyEntry`. etcd and release d290ad7 apply such an
 //! entry without effect. They can therefore replay a log whose policies have all been deleted again.
 
+pub mod history;
 pub mod quota;
 pub mod rate;
+mod support;
 mod validate;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use prost::Message;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::rusdpb::policy_change::Kind;
-use rusd_proto::rusdpb::{Limit, PolicyChange, PolicyEntry, PolicyRecord, Quota};
+use rusd_proto::rusdpb::{
+    HistoryBoundsRecord, Limit, PolicyChange, PolicyEntry, PolicyRecord, Quota,
+};
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};
 
 use crate::error::StateError;
 
+pub use support::Support;
 pub use validate::validate;
 
 /// The key of the `rusdpb.PolicyRecord` in the auth tree. It is absent while there is no policy.
@@ -46,7 +53,11 @@ pub enum Request<'a> {
 
 /// All quotas and limits.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Policies(PolicyRecord);
+pub struct Policies {
+    record: PolicyRecord,
+    /// By the prefix of their quota. None is 0.
+    history_bounds: BTreeMap<Bytes, u64>,
+}
 
 /// An error of rusd's own. `EtcdError` cannot get new variants, and this one carries any code and text.
 pub fn error(code: Code, text: &str) -> EtcdError {
@@ -80,17 +91,31 @@ pub fn change_in(data: &[u8]) -> Option<PolicyChange> {
 impl Policies {
     /// The quotas, sorted by prefix.
     pub fn quotas(&self) -> &[Quota] {
-        &self.0.quotas
+        &self.record.quotas
     }
 
     /// The limits of prefixes, sorted by prefix, and then those of users, sorted by name.
     pub fn limits(&self) -> &[Limit] {
-        &self.0.limits
+        &self.record.limits
     }
 
     /// Whether there is neither a quota nor a limit.
     pub fn is_empty(&self) -> bool {
-        self.0.quotas.is_empty() && self.0.limits.is_empty()
+        self.record.quotas.is_empty() && self.record.limits.is_empty()
+    }
+
+    /// The bound on the history of a quota's prefix. 0 means none.
+    pub fn max_history_bytes(&self, prefix: &[u8]) -> u64 {
+        self.history_bounds.get(prefix).copied().unwrap_or(0)
+    }
+
+    /// What a member must support to store and enforce these policies.
+    pub fn needs(&self) -> Support {
+        match (self.is_empty(), self.history_bounds.is_empty()) {
+            (true, _) => Support::Nothing,
+            (false, true) => Support::Policies,
+            (false, false) => Support::HistoryBounds,
+        }
     }
 
     /// The position of a prefix's quota, or else where it would be inserted.
@@ -107,6 +132,16 @@ impl Policies {
 
     /// Applies a change, or leaves everything as it is.
     pub fn change(&mut self, change: Kind) -> Result<(), EtcdError> {
+        self.change_with_history(change, 0)
+    }
+
+    /// A quota that is set gets this bound on history. The bound never decides whether the change succeeds, because
+    /// release 2ff4538 must reach the same result without it.
+    pub(crate) fn change_with_history(
+        &mut self,
+        change: Kind,
+        max_history_bytes: u64,
+    ) -> Result<(), EtcdError> {
         validate(&change)?;
         let missing = |what: &str, subject: String| {
             let text = format!("{subject} has no {what}: see `rusdctl {what} list`");
@@ -115,21 +150,27 @@ impl Policies {
         match change {
             Kind::SetQuota(quota) => {
                 let at = self.find_quota(&quota.prefix);
-                set(&mut self.0.quotas, at, quota, "quota")?;
+                let prefix = quota.prefix.clone();
+                set(&mut self.record.quotas, at, quota, "quota")?;
+                match max_history_bytes {
+                    0 => self.history_bounds.remove(&prefix),
+                    max => self.history_bounds.insert(prefix, max),
+                };
             }
             Kind::SetLimit(limit) => {
                 let at = self.find_limit(&limit.user, &limit.prefix);
-                set(&mut self.0.limits, at, limit, "limit")?;
+                set(&mut self.record.limits, at, limit, "limit")?;
             }
             Kind::DeleteQuota(it) => {
                 let at = self.find_quota(&it.prefix);
                 let at = at.map_err(|_| missing("quota", subject("", &it.prefix)))?;
-                self.0.quotas.remove(at);
+                self.record.quotas.remove(at);
+                self.history_bounds.remove(&it.prefix);
             }
             Kind::DeleteLimit(it) => {
                 let at = self.find_limit(&it.user, &it.prefix);
                 let at = at.map_err(|_| missing("limit", subject(&it.user, &it.prefix)))?;
-                self.0.limits.remove(at);
+                self.record.limits.remove(at);
             }
         }
         Ok(())
@@ -139,11 +180,26 @@ impl Policies {
     fn decode(value: &[u8]) -> Result<Self, String> {
         let record = PolicyRecord::decode(value).map_err(|error| error.to_string())?;
         let quotas = record.quotas.into_iter().map(Kind::SetQuota);
+        let bounds = HistoryBoundsRecord::decode(value).map_err(|error| error.to_string())?;
+        let mut bounds = bounds.max_history_bytes.into_iter();
         let mut policies = Self::default();
         for change in quotas.chain(record.limits.into_iter().map(Kind::SetLimit)) {
-            policies.change(change).map_err(|error| error.to_string())?;
+            policies
+                .change_with_history(change, bounds.next().unwrap_or(0))
+                .map_err(|error| error.to_string())?;
         }
         Ok(policies)
+    }
+
+    /// Without a bound on history, these are the bytes that release 2ff4538 writes.
+    fn encode(&self) -> Vec<u8> {
+        let mut value = self.record.encode_to_vec();
+        if !self.history_bounds.is_empty() {
+            let bound = |quota: &Quota| self.max_history_bytes(&quota.prefix);
+            let max_history_bytes = self.quotas().iter().map(bound).collect();
+            value.extend(HistoryBoundsRecord { max_history_bytes }.encode_to_vec());
+        }
+        value
     }
 
     pub(crate) fn load(engine: &dyn Engine) -> Result<Self, StateError> {
@@ -159,7 +215,7 @@ impl Policies {
     pub(crate) fn write(&self, batch: &mut WriteBatch) {
         match self.is_empty() {
             true => batch.delete(Tree::Auth.key(RECORD)),
-            false => batch.put(Tree::Auth.key(RECORD), self.0.encode_to_vec()),
+            false => batch.put(Tree::Auth.key(RECORD), self.encode()),
         }
     }
 }

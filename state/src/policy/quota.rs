@@ -66,18 +66,27 @@ pub fn exceeded(policies: &Policies, reader: &impl ReadAt, request: Request<'_>)
                 .collect()
         }
         Request::Txn(txn) => {
-            let mut touched = Vec::new();
-            collect_quotas(quotas, txn, &mut touched);
-            touched.sort_unstable_by(|a, b| b.cmp(a));
-            touched.dedup();
             let growth = |at: usize| txn_growth(reader, &quotas[at].prefix, txn);
-            touched
+            touched(quotas, request)
                 .into_iter()
                 .filter_map(|at| check(at, growth(at)))
                 .collect()
         }
         Request::Range(_) | Request::LeaseGrant => Vec::new(),
     }
+}
+
+/// The positions of the quotas under which a request may put a key, descending.
+pub(super) fn touched(quotas: &[Quota], request: Request<'_>) -> Vec<usize> {
+    let mut found = Vec::new();
+    match request {
+        Request::Put(put) => found.extend(covering(quotas, prefix_of, &put.key)),
+        Request::Txn(txn) => collect_quotas(quotas, txn, &mut found),
+        Request::Range(_) | Request::LeaseGrant => {}
+    }
+    found.sort_unstable_by(|a, b| b.cmp(a));
+    found.dedup();
+    found
 }
 
 fn prefix_of(quota: &Quota) -> &[u8] {
@@ -148,7 +157,7 @@ fn put_growth(reader: &impl ReadAt, put: &pb::PutRequest, is_deleted: bool) -> G
     }
 }
 
-fn requests(branch: &[pb::RequestOp]) -> impl Iterator<Item = &request_op::Request> {
+pub(super) fn requests(branch: &[pb::RequestOp]) -> impl Iterator<Item = &request_op::Request> {
     branch.iter().filter_map(|op| op.request.as_ref())
 }
 

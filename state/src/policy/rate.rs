@@ -16,15 +16,19 @@ const UNIT: i128 = 1_000;
 const READ_SECONDS_MAX: u64 = 10;
 
 /// The positions in [`Policies::limits`] of the limits that a request counts against, ascending. A range counts against
-/// the prefixes of its first key. A conditional delete counts against none.
+/// every prefix that it overlaps. A conditional delete counts against none.
 pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>) -> Vec<usize> {
     let limits = policies.limits();
     let of_prefixes = &limits[..limits.partition_point(|it| it.user.is_empty())];
     let mut found = Vec::new();
-    let mut add = |key: &[u8]| found.extend(covering(of_prefixes, prefix_of, key));
+    let mut spans = Vec::new();
+    let mut add = |key: &[u8], range_end: &[u8]| {
+        found.extend(covering(of_prefixes, prefix_of, key));
+        spans.extend(starting_within(of_prefixes, key, range_end));
+    };
     match request {
-        Request::Range(range) => add(&range.key),
-        Request::Put(put) => add(&put.key),
+        Request::Range(range) => add(&range.key, &range.range_end),
+        Request::Put(put) => add(&put.key, b""),
         Request::Txn(txn) => {
             let mut operations = Operations::default();
             operations.collect(txn, &mut add);
@@ -34,10 +38,29 @@ pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>)
         }
         Request::LeaseGrant => {}
     }
+    // Spans are merged first, because each range of a transaction may enclose every limit.
+    spans.sort_unstable();
+    let mut next = 0;
+    for (start, end) in spans {
+        found.extend(start.max(next)..end);
+        next = next.max(end);
+    }
     found.extend(user.and_then(|user| policies.find_limit(user, b"").ok()));
     found.sort_unstable();
     found.dedup();
     found
+}
+
+/// The first position and the end of the limits whose prefix is itself in a range.
+fn starting_within(limits: &[Limit], key: &[u8], range_end: &[u8]) -> Option<(usize, usize)> {
+    let position = |key: &[u8]| limits.partition_point(|it| prefix_of(it) < key);
+    let end = match range_end {
+        [] => return None,
+        [0] => limits.len(),
+        end => position(end),
+    };
+    let start = position(key);
+    (start < end).then_some((start, end))
 }
 
 fn prefix_of(limit: &Limit) -> &[u8] {
@@ -53,20 +76,20 @@ struct Operations<'a> {
 }
 
 impl<'a> Operations<'a> {
-    /// Visits the keys that are compared, read or put. Recurses no deeper than the decoder let the request nest.
-    fn collect(&mut self, txn: &'a pb::TxnRequest, visit: &mut dyn FnMut(&[u8])) {
+    /// Visits the ranges that are compared, read or put. Recurses no deeper than the decoder let the request nest.
+    fn collect(&mut self, txn: &'a pb::TxnRequest, visit: &mut dyn FnMut(&[u8], &[u8])) {
         for compare in &txn.compare {
-            visit(&compare.key);
+            visit(&compare.key, &compare.range_end);
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match &op.request {
                 Some(request_op::Request::RequestRange(range)) => {
                     self.ranges.push(range);
-                    visit(&range.key);
+                    visit(&range.key, &range.range_end);
                 }
                 Some(request_op::Request::RequestPut(put)) => {
                     self.has_put = true;
-                    visit(&put.key);
+                    visit(&put.key, b"");
                 }
                 Some(request_op::Request::RequestDeleteRange(delete)) => {
                     self.deleted.push(&delete.key)
@@ -93,6 +116,8 @@ pub struct Cost {
     written: u64,
     /// As the key index estimates them.
     read: u64,
+    /// How many ranges read them.
+    ranges: u64,
 }
 
 impl Cost {
@@ -115,7 +140,22 @@ impl Cost {
             }
             Request::LeaseGrant => (0, 0),
         };
-        Self { written, read }
+        let ranges = u64::from(read > 0);
+        Self {
+            written,
+            read,
+            ranges,
+        }
+    }
+
+    /// What one limit is charged. A range costs a prefix no more than the prefix holds, whatever else it encloses.
+    #[must_use]
+    pub fn for_limit(mut self, reader: &impl ReadAt, limit: &Limit) -> Self {
+        if self.read > 0 && limit.user.is_empty() && limit.bytes_per_second != 0 {
+            let held = reader.estimate(&KeyRange::prefix(limit.prefix.clone()));
+            self.read = self.read.min(held.bytes.saturating_mul(self.ranges));
+        }
+        self
     }
 
     fn of_branch(reader: &impl ReadAt, branch: &[pb::RequestOp]) -> Self {
@@ -130,6 +170,7 @@ impl Cost {
             let cost = Self::of(reader, request);
             sum.written = sum.written.saturating_add(cost.written);
             sum.read = sum.read.saturating_add(cost.read);
+            sum.ranges += cost.ranges;
         }
         sum
     }

@@ -14,6 +14,8 @@ pub enum Capability {
     Policies,
     /// The notices of `--leader-priority`.
     LeaderPriority,
+    /// Bounds on the history of a quota's prefix.
+    HistoryBounds,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -22,6 +24,7 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::Facts, "facts"),
     (Capability::Policies, "policies"),
     (Capability::LeaderPriority, "leader-priority"),
+    (Capability::HistoryBounds, "history-bounds"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

@@ -1,9 +1,10 @@
 //! Golden scripts of quotas and rate limits, and a model test of the quota check.
 //!
-//! Changes: `quota PREFIX [bytes=N] [keys=N]`, `limit [user=NAME] [prefix=PREFIX] [requests=N] [bytes=N]`, `unquota
-//! PREFIX`, `unlimit [user=NAME] [prefix=PREFIX]`, each with `as=USER`. Requests: `put KEY VALUE_BYTES`, `get KEY
-//! [END]`, `txn OP... [else OP...]`, where an operation is `put-KEY-BYTES`, `del-KEY[-END]`, `get-KEY`, or `nest` for
-//! the rest of the branch; each with `as=USER` and `at=MS`.
+//! Changes: `quota PREFIX [bytes=N] [keys=N] [history=N]`, `limit [user=NAME] [prefix=PREFIX] [requests=N] [bytes=N]`,
+//! `unquota PREFIX`, `unlimit [user=NAME] [prefix=PREFIX]`, each with `as=USER`. Requests: `put KEY VALUE_BYTES`,
+//! `get KEY [END]`, `txn OP... [else OP...]`, where an operation is `put-KEY-BYTES`, `del-KEY[-END]`, `get-KEY[-END]`,
+//! or `nest` for the rest of the branch; each with `as=USER` and `at=MS`. With `used=N` and `flying=N`, a write
+//! finds so much of a cluster quota of 100,000 bytes used, and so much in flight.
 //!
 //! Others: `list`, `restart`, `add MEMBER`, `auth WORDS`, `nospace`.
 
@@ -26,7 +27,7 @@ use rusd_proto::etcdserverpb::{self as pb, request_op};
 use rusd_proto::ids::{MemberId, RequestId};
 use rusd_proto::rusdpb::{self, policy_change::Kind};
 use rusd_state::EntryKind;
-use rusd_state::policy::{self, Request, quota, rate};
+use rusd_state::policy::{self, Request, history, quota, rate};
 
 fn key(text: &str) -> Bytes {
     rusd_kit::latin::<Vec<u8>>(text).into()
@@ -54,7 +55,7 @@ fn branch(words: &[&str]) -> Vec<pb::RequestOp> {
         ["put", name, bytes, ..] => {
             request_op::Request::RequestPut(put(name, bytes.parse().unwrap()))
         }
-        ["get", name, ..] => request_op::Request::RequestRange(range(name, "")),
+        ["get", name, end, ..] => request_op::Request::RequestRange(range(name, end)),
         ["del", name, end, ..] => request_op::Request::RequestDeleteRange(pb::DeleteRangeRequest {
             key: key(name),
             range_end: key(end),
@@ -105,6 +106,7 @@ impl Runner {
 
     fn change(&mut self, args: &Args, kind: Kind) -> String {
         let data = entry(kind, args.text("as").unwrap_or_default());
+        let data = Bytes::from([&data[..], &history::entry(args.option("history"))].concat());
         assert!(rusd_proto::request::is_applicable(&data));
         let applied = self.node.apply_data(EntryKind::Request, data).unwrap();
         self.buckets.clear();
@@ -116,6 +118,8 @@ impl Runner {
 
     /// Checks a request as a member does, and applies it if it passes.
     fn request(&mut self, args: &Args, request: Request<'_>) -> String {
+        self.node.machine.seal();
+        self.node.machine.publish();
         let (policies, keys) = (
             self.node.machine.policy_view().load(),
             self.node.machine.keys(),
@@ -124,12 +128,24 @@ impl Runner {
             .resize(policies.limits().len(), rate::Buckets::default());
         for at in rate::applicable(&policies, args.text("as"), request) {
             let (limit, cost) = (&policies.limits()[at], rate::Cost::of(keys, request));
+            let cost = cost.for_limit(keys, limit);
             if let Err(throttled) = self.buckets[at].take(limit, cost, args.option("at")) {
                 return throttled.error(limit).to_string();
             }
         }
         if let Some(excess) = quota::exceeded(&policies, keys, request).first() {
             return excess.error(&policies.quotas()[excess.quota]).to_string();
+        }
+        let space = history::Space {
+            quota_bytes: 100_000,
+            used_bytes: args.option("used"),
+            in_flight_bytes: args.option("flying"),
+        };
+        let view = self.node.machine.views().load();
+        for write in history::writes(&policies, keys, request) {
+            if let Err(refusal) = write.check(&policies, &view, Some(space)) {
+                return refusal.to_string();
+            }
         }
         match request {
             Request::Put(it) => drop(self.node.apply(request::put(it.clone())).unwrap()),
@@ -234,7 +250,7 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-rusd_kit::run_dir!("tests/policy/scripts", Runner::new(), [changes quotas transactions limits]);
+rusd_kit::run_dir!("tests/policy/scripts", Runner::new(), [changes quotas transactions limits overlaps history]);
 
 fn quota_of(prefix: impl Into<Bytes>, max_keys: u64, max_bytes: u64) -> Kind {
     Kind::SetQuota(rusdpb::Quota {
@@ -267,6 +283,23 @@ fn the_entry_and_the_record_keep_their_encoding() {
     node.apply_data(EntryKind::Request, entry(delete, ""))
         .unwrap();
     assert_eq!(record(&mut node), None);
+}
+
+#[test]
+fn a_history_bound_only_adds_bytes_that_release_2ff4538_skips() {
+    let mut node = Node::new();
+    let mut set = |bound: u64| {
+        let data = [&entry(quota_of("/a", 3, 0), "")[..], &history::entry(bound)].concat();
+        node.apply_data(EntryKind::Request, data.into()).unwrap();
+        node.flush();
+        node.restart();
+        let record = node.engine.get(b"apolicies").unwrap().unwrap().to_vec();
+        (record, node.machine.policy_view().load().needs())
+    };
+    assert_eq!(history::entry(9), b"\x88\xe2\x09\x09");
+    let record = b"\x0a\x06\x0a\x02/a\x18\x03\x1a\x01\x09";
+    assert_eq!(set(9), (record.to_vec(), policy::Support::HistoryBounds));
+    assert_eq!(set(0), (record[..8].to_vec(), policy::Support::Policies));
 }
 
 #[test]
