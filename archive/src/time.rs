@@ -1,6 +1,6 @@
 //! Times, in milliseconds since 1970.
 
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 
 /// The wall clock.
 pub fn now_ms() -> u64 {
@@ -28,9 +28,7 @@ pub fn parse(text: &str, now_ms: u64) -> Result<u64, String> {
     })
 }
 
-/// A day has 24 hours. Months and years have no fixed length, and are refused.
 fn duration_ms(text: &str) -> Option<u64> {
-    let span: Span = text.parse().ok()?;
-    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    let duration = rusd_proto::units::duration(text).ok()?;
     u64::try_from(duration.as_millis()).ok()
 }

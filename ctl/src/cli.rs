@@ -194,10 +194,9 @@ fn boolean(text: &str) -> Result<bool> {
 }
 
 pub fn duration(text: &str) -> Result<Duration> {
-    let parsed = text.parse::<jiff::SignedDuration>().ok();
-    parsed
-        .filter(jiff::SignedDuration::is_positive)
-        .map(|it| it.unsigned_abs())
+    rusd_proto::units::duration(text)
+        .ok()
+        .filter(|it| !it.is_zero())
         .ok_or_else(|| format!("{text:?} is not a positive duration such as 500ms or 1m30s"))
 }
 

@@ -194,7 +194,7 @@ fn given_flags(command: &Command, matches: &ArgMatches) -> Vec<GivenFlag> {
 
 /// One flag as clap sees it: its value is checked by the table's kind and kept as text.
 fn arg(name: &'static str, kind: Kind) -> Arg {
-    let check = move |text: &str| match kind.parse(text) {
+    let check = move |text: &str| match kind.parse_setting(name, text) {
         Err(reason) if kind.is_checked_by_the_command_line() => Err(reason),
         _ => Ok(text.to_owned()),
     };
@@ -202,7 +202,11 @@ fn arg(name: &'static str, kind: Kind) -> Arg {
         .long(name)
         .action(ArgAction::Set)
         .allow_hyphen_values(true)
-        .value_name(kind.placeholder())
+        .value_name(if kind.is_size(name) {
+            "size"
+        } else {
+            kind.placeholder()
+        })
         .value_parser(ValueParser::new(check))
 }
 

@@ -1,91 +1,19 @@
-//! Durations as Go writes them: `300ms`, `1h30m`, `1.5s`.
+//! The durations of settings. They are read by [`rusd_proto::units`], and written as Go writes them.
 //!
-//! Every duration flag and variable is in this form, and so are the duration keys of `rusd.toml`. (The duration keys
-//! of etcd's own YAML file are integer nanoseconds instead.) A duration here is never negative: no setting of the
-//! server has a use for one.
+//! The duration keys of etcd's own YAML file are integer nanoseconds instead.
 
 use std::time::Duration;
-
-/// What a unit is worth in nanoseconds. The micro sign and the Greek letter mu are both in use.
-const UNITS: &[(&str, u64)] = &[
-    ("ns", 1),
-    ("us", 1_000),
-    ("\u{b5}s", 1_000),
-    ("\u{3bc}s", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
 
 /// The longest duration that Go's 64-bit nanoseconds can hold, about 292 years.
 pub const MAX_NANOS: u64 = i64::MAX as u64;
 
-/// Reads a duration: a sequence of decimal numbers, each with an optional fraction and a unit; or a bare `0`.
+/// Reads a duration of at most [`MAX_NANOS`].
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is not a duration such as \"300ms\", \"5s\" or \"1h30m\"");
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if let Some(magnitude) = rest.strip_prefix('-') {
-        return match parse(magnitude) {
-            Ok(Duration::ZERO) => Ok(Duration::ZERO),
-            Ok(_) => Err(format!("{text:?} is negative")),
-            Err(_) => Err(bad()),
-        };
+    let duration = rusd_proto::units::duration(text)?;
+    match duration <= Duration::from_nanos(MAX_NANOS) {
+        true => Ok(duration),
+        false => Err(format!("the duration {text:?} is too long")),
     }
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return Err(bad());
-    }
-    let mut total_nanos = 0_u64;
-    while !rest.is_empty() {
-        let (nanos, after) = term(rest).ok_or_else(bad)?;
-        total_nanos = total_nanos
-            .checked_add(nanos)
-            .filter(|&total| total <= MAX_NANOS)
-            .ok_or_else(|| format!("the duration {text:?} is too long"))?;
-        rest = after;
-    }
-    Ok(Duration::from_nanos(total_nanos))
-}
-
-/// One `number unit` pair at the start of `text`: its nanoseconds, and what follows it.
-fn term(text: &str) -> Option<(u64, &str)> {
-    let (whole, rest) = digits(text);
-    let (fraction, rest) = match rest.strip_prefix('.') {
-        Some(after_point) => digits(after_point),
-        None => ("", rest),
-    };
-    if whole.is_empty() && fraction.is_empty() {
-        return None;
-    }
-    let unit_end = rest
-        .find(|c: char| c == '.' || c.is_ascii_digit())
-        .unwrap_or(rest.len());
-    let (unit, after) = rest.split_at(unit_end);
-    let scale = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-    let whole_value: u64 = if whole.is_empty() {
-        0
-    } else {
-        whole.parse().ok()?
-    };
-    let mut nanos = whole_value.checked_mul(scale)?;
-    // Digits beyond what a nanosecond can show are dropped, as in Go.
-    let mut weight = scale;
-    for digit in fraction.bytes() {
-        weight /= 10;
-        nanos = nanos.checked_add(u64::from(digit - b'0') * weight)?;
-    }
-    Some((nanos, after))
-}
-
-/// The ASCII digits at the start of `text`, and what follows them.
-fn digits(text: &str) -> (&str, &str) {
-    let end = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    text.split_at(end)
 }
 
 /// Writes a duration as Go prints it: `1m0s`, `2h0m0s`, `100ms`, `0s`.
@@ -143,6 +71,7 @@ mod tests {
             ("3\u{b5}s", 3_000),
             ("3\u{3bc}s", 3_000),
             ("0.0000000001s", 0),
+            ("10 m", 600_000_000_000),
         ] {
             assert_eq!(parse(text).unwrap(), Duration::from_nanos(nanos), "{text}");
         }
@@ -158,7 +87,6 @@ mod tests {
             "1e3s",
             "9999999999h",
             "--1s",
-            "10 m",
         ] {
             assert!(parse(text).is_err(), "{text:?}");
         }

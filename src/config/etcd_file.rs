@@ -13,7 +13,7 @@ use super::error::ConfigError;
 use super::flags::Status;
 use super::given::Target;
 use super::settings::{Place, Settings, Warning};
-use super::value::{Kind, Value};
+use super::value::{Kind, Value, has_unit};
 use super::yaml::{self, Yaml};
 
 /// A nested table: its name, behind those of the tables that it is in, and each of its keys with the flag that it is.
@@ -184,8 +184,13 @@ fn set(
         }
         target => target.kind(),
     };
-    let value =
-        yaml_value(kind, value).map_err(|reason| target.refuse(&place, show(value), reason))?;
+    let read = match value {
+        Yaml::Text(text) if kind.is_size(name) && has_unit(text) => {
+            kind.parse_setting(name, text).map(Some)
+        }
+        _ => yaml_value(kind, value),
+    };
+    let value = read.map_err(|reason| target.refuse(&place, show(value), reason))?;
     if let Some(value) = value {
         target.put(settings, name, value, place);
     }

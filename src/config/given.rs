@@ -115,7 +115,7 @@ impl Given {
             Target::Setting(flag) if flag.kind == Kind::Urls && self.text.is_empty() => {
                 flag.kind.parse(flag.default)
             }
-            target => target.kind().parse(&self.text),
+            target => target.kind().parse_setting(target.name(), &self.text),
         };
         read.map_err(|reason| {
             self.target

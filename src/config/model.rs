@@ -58,11 +58,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// `--adopt-etcd-data`. It is no field of [`Member`], because programs construct that.
-    pub fn adopts_etcd_data(&self) -> bool {
-        self.values.adopts_etcd_data
-    }
-
     /// How long a request may take inside the server before its caller gets a timeout: a disk that stalls and two
     /// elections.
     pub fn request_timeout(&self) -> Duration {
@@ -73,7 +68,7 @@ impl Config {
     /// of its cluster.
     pub fn given_version(&self) -> Option<ReportedVersion> {
         let is_changed = self.reported_version != ReportedVersion::DEFAULT;
-        (self.values.is_version_given || is_changed).then_some(self.reported_version)
+        (self.extensions().is_version_given || is_changed).then_some(self.reported_version)
     }
 }
 

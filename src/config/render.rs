@@ -5,6 +5,24 @@
 use super::flags::{self, Flag, LEGACY, Section, Status};
 use super::value::Kind;
 
+const UNITS: &str = "
+## Sizes, rates and durations
+
+`rusd`, `rusdctl` and `rusdutl` read them alike.
+
+| Kind | Examples | Units |
+|---|---|---|
+| Size | `4096`, `512mb`, `2 GB`, `1.5Gi` | `kB` to `TB` are powers of 1000, and `KiB` to `TiB` of 1024. Any case. \
+The `B` is optional. |
+| Rate | `200`, `10MB/s` | A whole number or a size, with an optional `/s` |
+| Duration | `500ms`, `1.5h`, `1h30m`, `7d` | `ns`, `us`, `ms`, `s`, `m`, `h`, and whole `d` (24 hours) or `w` |
+
+The sizes here are `memory-limit` and the settings that end with `-bytes`. A setting that is described as a number of
+milliseconds, seconds or megabytes takes no unit. In etcd's YAML file, a duration is a number of nanoseconds.
+
+etcd takes no unit in a size, and no days or weeks. Avoid them in a configuration that must also start etcd.
+";
+
 /// `config/rusd.toml`: every key of the table with its explanation, at its default.
 pub fn toml() -> String {
     let mut text = String::from(
@@ -79,6 +97,7 @@ pub fn markdown() -> String {
          - **no effect**: accepted with a warning, because rusd does not have the mechanism that it tunes.\n\
          - **not built**: any value other than the default is rejected.\n",
     );
+    text.push_str(UNITS);
     for &section in Section::ALL {
         text.push_str(&format!(
             "\n## {} (`[{}]`)\n\n",

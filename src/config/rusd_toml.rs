@@ -4,7 +4,7 @@ use super::error::ConfigError;
 use super::flags::{self, Flag, Section};
 use super::given::Target;
 use super::settings::{Place, Settings};
-use super::value::{Kind, Value};
+use super::value::{Kind, Value, has_unit};
 use config::{File, FileFormat, Source, ValueKind};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -47,7 +47,7 @@ fn set(
     place: String,
     value: ValueKind,
 ) -> Result<(), ConfigError> {
-    let value = typed(flag.kind, value).map_err(|(shown, reason)| ConfigError::BadValue {
+    let value = typed(flag, value).map_err(|(shown, reason)| ConfigError::BadValue {
         place: place.clone(),
         value: flag.hide_secret(shown),
         reason,
@@ -78,7 +78,8 @@ fn hint(key: &str) -> String {
 }
 
 /// A TOML value as its kind wants it, or the value as shown and what is wrong with it.
-fn typed(kind: Kind, value: ValueKind) -> Result<Value, (String, String)> {
+fn typed(flag: &Flag, value: ValueKind) -> Result<Value, (String, String)> {
+    let Flag { name, kind, .. } = *flag;
     let shown = match &value {
         ValueKind::String(text) => format!("{text:?}"),
         ValueKind::Array(_) => "a list".to_owned(),
@@ -90,6 +91,7 @@ fn typed(kind: Kind, value: ValueKind) -> Result<Value, (String, String)> {
         (Kind::Uint(_) | Kind::Int | Kind::Text, ValueKind::I64(number)) => {
             Some(number.to_string())
         }
+        (_, ValueKind::String(text)) if kind.is_size(name) && has_unit(&text) => Some(text),
         (Kind::Bool | Kind::Uint(_) | Kind::Int, _) => None,
         (_, ValueKind::String(text)) => Some(text),
         (Kind::List | Kind::Urls | Kind::Origins, ValueKind::Array(items)) => {
@@ -110,7 +112,9 @@ fn typed(kind: Kind, value: ValueKind) -> Result<Value, (String, String)> {
         Kind::Text | Kind::Choice(_) | Kind::Word(_) | Kind::Gates => "a quoted string",
     };
     match text {
-        Some(text) => kind.parse(&text).map_err(|reason| (shown, reason)),
+        Some(text) => kind
+            .parse_setting(name, &text)
+            .map_err(|reason| (shown, reason)),
         None => Err((shown, format!("it must be {wanted}"))),
     }
 }

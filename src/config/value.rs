@@ -83,6 +83,21 @@ impl Kind {
         }
     }
 
+    /// Whether a setting of this kind and name is a number of bytes.
+    pub(super) fn is_size(self, name: &str) -> bool {
+        matches!(self, Kind::Uint(_) | Kind::Int) && name.ends_with("-bytes")
+    }
+
+    /// As [`parse`](Self::parse), but a size may have a unit. Go's syntax comes first, so `0x1B` is 27.
+    pub(super) fn parse_setting(self, name: &str, text: &str) -> Result<Value, String> {
+        match self.parse(text) {
+            Err(_) if self.is_size(name) && has_unit(text) => {
+                self.parse(&rusd_proto::units::size(text)?.to_string())
+            }
+            read => read,
+        }
+    }
+
     /// Whether an empty text in a file is a value, to be checked like any other, rather than none.
     pub fn is_given_by_empty(self) -> bool {
         match self {
@@ -110,6 +125,11 @@ impl Kind {
     pub fn is_checked_by_the_command_line(self) -> bool {
         !matches!(self, Kind::Word(_))
     }
+}
+
+/// Whether a number ends with a letter.
+pub(super) fn has_unit(text: &str) -> bool {
+    text.ends_with(|last: char| last.is_ascii_alphabetic())
 }
 
 /// What zap, the log writer of etcd, also takes for a level.

@@ -45,9 +45,9 @@ impl Node {
     /// multi-member cluster must also serve [`peers`](Self::peers) at its peer URL.
     pub fn start(config: &Config, data_dir: &DataDir) -> Result<Self, NodeError> {
         crate::process_metrics::init();
-        crate::process::limit_memory(config.memory_limit_bytes());
         on_own_thread(|| {
             let parts = Parts::of(config.clone());
+            crate::process::limit_memory(parts.memory_limit_bytes);
             let tls = Endpoints::load(&parts.tls, &parts.listen)
                 .map_err(|error| ConfigError::Rule(error.to_string()))?;
             crate::disk::rehearse(data_dir, &parts.node.disk)

@@ -41,6 +41,9 @@ pub(crate) struct Parts {
     /// The address that connections to other members come from.
     pub(crate) local_address: Option<std::net::IpAddr>,
     pub(crate) metrics: MetricsDetail,
+    pub(crate) memory_limit_bytes: Option<u64>,
+    pub(crate) adopts_etcd_data: bool,
+    pub(crate) has_console: bool,
     pub(crate) operations: (config::Operations, config::Values),
     pub(crate) node: NodeParts,
 }
@@ -116,6 +119,7 @@ pub(super) struct RequestParts {
     /// Likewise.
     pub(super) policies: rusd_state::policy::PolicyView,
     pub(super) limits: Limits,
+    pub(super) usage: config::Usage,
     pub(super) stop_serving_on_defragment: bool,
     pub(super) strict_reconfig_check: bool,
     pub(super) learners_max: u32,
@@ -123,42 +127,26 @@ pub(super) struct RequestParts {
 
 impl Parts {
     /// Takes a configuration apart. How to log was told before, when the log was set up.
+    #[rustfmt::skip]
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
-        let is_version_given = config.given_version().is_some();
-        let read_lease = config.read_mode() == config::ReadMode::Lease;
-        let (backup, priority) = (config.backup().cloned(), config.leader_priority());
+        // A program may also have changed the field.
+        let version = (config.reported_version, config.given_version().is_some());
+        let config::Extensions {
+            is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
+            has_console,
+        } = config.extensions().clone();
         let Config {
-            member,
-            listen,
-            tls,
-            cluster,
-            raft,
-            log,
-            storage,
-            compaction,
-            limits,
-            auth,
-            watch,
-            logging: _,
-            operations,
-            values,
-            metrics,
-            gates,
-            reported_version,
-            as_given: _,
+            member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
+            values, metrics, gates, reported_version, as_given: _,
         } = config;
-        let config::Member {
-            name,
-            data_dir,
-            wal_dir,
-        } = member;
+        let config::Member { name, data_dir, wal_dir } = member;
         let heartbeat_interval = raft.heartbeat_interval;
         let election_ms = millis(raft.election_timeout);
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
         let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
-            raft: raft_parts(raft, read_lease, &gates),
+            raft: raft_parts(raft, read_mode == config::ReadMode::Lease, &gates),
             mvcc,
             auto_defrag: gates.auto_defrag(),
             reader_threads,
@@ -166,9 +154,9 @@ impl Parts {
             lease: lease_config(election_ms, request_timeout, &gates),
             compactor: compactor_config(compaction),
             checks_ms: checks_ms(&cluster, &gates),
-            members: members_parts(&name, &cluster, reported_version, priority),
+            members: members_parts(&name, &cluster, reported_version, leader_priority),
         };
-        let requests = request_parts(reported_version, is_version_given, limits, &cluster, &gates);
+        let requests = request_parts(version, limits, usage, &cluster, &gates);
         let peers = peer_parts(&name, &cluster, &tls, &gates);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
@@ -189,6 +177,9 @@ impl Parts {
             tls,
             local_address,
             metrics,
+            memory_limit_bytes,
+            adopts_etcd_data,
+            has_console,
             operations: (operations, values),
             node,
         }
@@ -253,9 +244,9 @@ fn facts(version: ReportedVersion, limits: &Limits, gates: &FeatureGates) -> Fac
 }
 
 fn request_parts(
-    version: ReportedVersion,
-    is_version_given: bool,
+    (version, is_version_given): (ReportedVersion, bool),
     limits: Limits,
+    usage: config::Usage,
     cluster: &config::Cluster,
     gates: &FeatureGates,
 ) -> RequestParts {
@@ -265,6 +256,7 @@ fn request_parts(
         modes: Default::default(),
         policies: Default::default(),
         limits,
+        usage,
         stop_serving_on_defragment: gates.enabled(Gate::StopGrpcServiceOnDefrag),
         strict_reconfig_check: cluster.strict_reconfig_check,
         learners_max: cluster.learners_max,

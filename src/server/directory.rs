@@ -19,7 +19,7 @@ pub(super) enum Directory {
 }
 
 impl Directory {
-    pub(super) fn lock(parts: &Parts, adopts: bool) -> Result<Self, ServeError> {
+    pub(super) fn lock(parts: &Parts) -> Result<Self, ServeError> {
         let (path, wal_dir) = (parts.data_dir.clone(), parts.wal_dir.clone());
         Ok(match Untouched::hold(&path, wal_dir.as_deref()) {
             Some(held) => Self::Untouched {
@@ -27,7 +27,11 @@ impl Directory {
                 path,
                 wal_dir,
             },
-            None => Self::Opened(Locked::open(&path, wal_dir.as_deref(), adopts)?),
+            None => Self::Opened(Locked::open(
+                &path,
+                wal_dir.as_deref(),
+                parts.adopts_etcd_data,
+            )?),
         })
     }
 

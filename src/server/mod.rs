@@ -50,26 +50,17 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::http::health::init();
     crate::http::metrics::init();
     crate::process_metrics::init();
-    process::limit_memory(config.memory_limit_bytes());
-    api::usage::init(config.usage());
-    let (adopts, has_console) = (config.adopts_etcd_data(), config.has_console());
+    let mut parts = Parts::of(config.clone());
+    process::limit_memory(parts.memory_limit_bytes);
     let claim_id = restore::if_empty(&config)?;
     crate::node::backup::obstacles::report(&config);
-    let mut parts = Parts::of(config);
     parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
-    let locked = Directory::lock(&parts, adopts)?;
+    let locked = Directory::lock(&parts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
     let runtimes = Runtimes::start()?;
-    let serving = serve(
-        parts,
-        has_console,
-        locked,
-        &mut held,
-        runtimes.clients(),
-        &mut signal,
-    );
+    let serving = serve(parts, locked, &mut held, runtimes.clients(), &mut signal);
     let ended = runtimes.shared.block_on(serving)?;
     runtimes.shut_down(DRAIN_TIMEOUT);
     Ok(ended)
@@ -105,7 +96,6 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 /// Serves until something ends it.
 async fn serve(
     parts: Parts,
-    has_console: bool,
     locked: Directory,
     held: &mut Option<DataDir>,
     clients: Placement,
@@ -158,7 +148,7 @@ async fn serve(
             info!("ready to serve client requests");
             let http = Http::new(joined, Surface::Client, origins)
                 .with_gateway(parts.listen.gateway)
-                .with_console(has_console)
+                .with_console(parts.has_console)
                 .with_pprof(pprof);
             let grpc = Arc::new(node.grpc());
             server.accept_clients(listeners.client, listeners.client_http, grpc, http);

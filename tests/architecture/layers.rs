@@ -38,6 +38,7 @@ const ROOMS: &[Room] = &[
         ours: &[],
         foreign: &[
             "bytes",
+            "jiff",
             "prost",
             "serde",
             "serde_json",

@@ -58,9 +58,9 @@ pub fn command() -> Command {
             flag("clients", "N", "64", "Concurrent requests").value_parser(within(1, 1_000)),
             flag("connections", "N", "4", "Connections to each endpoint").value_parser(within(1, 64)),
             flag("keys", "N", "1000", "Number of keys").value_parser(within(1, 100_000)),
-            flag("value-size", "BYTES", "256", "Size of each value").value_parser(within(0, 1 << 20)),
-            flag("max-bytes", "BYTES", "67108864", "Limit on all writes. The put workload ends early at it")
-                .value_parser(within(1, 4 << 30)),
+            flag("value-size", "SIZE", "256", "Size of each value").value_parser(size(0, 1 << 20)),
+            flag("max-bytes", "SIZE", "67108864", "Limit on all writes. The put workload ends early at it")
+                .value_parser(size(1, 4 << 30)),
             flag("prefix", "PREFIX", "/rusdctl-bench/", "The run's own prefix is this plus a random ID")
                 .value_parser(prefix),
             flag("lease-ttl", "SECONDS", "60", "How long the keys outlive a bench that was killed")
@@ -68,6 +68,16 @@ pub fn command() -> Command {
             Arg::new("skip-quota-check").long("skip-quota-check").action(ArgAction::SetTrue)
                 .help("Run even if the free space below the quota is unknown or small"),
         ])
+}
+
+fn size(least: u64, most: u64) -> impl Fn(&str) -> Result<u64> + Clone {
+    move |text| {
+        let bytes = text.parse().or_else(|_| rusd_proto::units::size(text))?;
+        match (least..=most).contains(&bytes) {
+            true => Ok(bytes),
+            false => Err(format!("give a size from {least} to {most} bytes")),
+        }
+    }
 }
 
 fn duration(text: &str) -> Result<Duration> {

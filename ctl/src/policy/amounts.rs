@@ -1,62 +1,36 @@
 //! Sizes and counts on the command line. Both are positive, because 0 means "no bound" on the wire.
 
 use crate::Result;
+use rusd_proto::units;
 
-const MAX: u128 = i64::MAX as u128;
-const FRACTION_DIGITS_MAX: usize = 9;
+const MAX: u64 = i64::MAX as u64;
 
 /// A whole number.
 pub fn count(text: &str) -> Result<u64> {
-    digits(text)
-        .and_then(in_range)
+    units::count(text)
+        .filter(is_in_range)
         .ok_or_else(|| format!("give a whole number from 1 to {MAX}, or omit the flag"))
 }
 
-/// Bytes, with an optional unit. kB to TB are powers of 1000, and KiB to TiB are powers of 1024. The B may be left out.
+/// Bytes.
 pub fn size(text: &str) -> Result<u64> {
-    bytes(text).and_then(in_range).ok_or_else(|| {
-        "give a size of at least 1 byte, such as 4096, 100MB or 1.5GiB, or omit the flag".into()
-    })
+    Some(units::size(text)?)
+        .filter(is_in_range)
+        .ok_or_else(|| format!("give a size from 1 to {MAX} bytes, or omit the flag"))
 }
 
-fn bytes(text: &str) -> Option<u128> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = text[number.len()..].to_ascii_lowercase();
-    let factor = match unit.strip_suffix('b').unwrap_or(&unit).as_bytes() {
-        [] => 1,
-        [letter] => 1000u128.pow(power(*letter)?),
-        [letter, b'i'] => 1024u128.pow(power(*letter)?),
-        _ => return None,
-    };
-    let number = number.strip_suffix(' ').unwrap_or(number);
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let places = Some(fraction.len()).filter(|it| *it <= FRACTION_DIGITS_MAX)?;
-    let (whole, fraction) = (digits(whole)?, digits(fraction)?);
-    // There is no fraction of a byte.
-    (factor > 1 || fraction == 0)
-        .then(|| whole * factor + fraction * factor / 10u128.pow(places as u32))
+/// A whole number per second.
+pub fn count_rate(text: &str) -> Result<u64> {
+    count(units::per_second(text))
 }
 
-fn power(letter: u8) -> Option<u32> {
-    b"kmgt"
-        .iter()
-        .zip(1..)
-        .find(|it| *it.0 == letter)
-        .map(|it| it.1)
+/// Bytes per second.
+pub fn size_rate(text: &str) -> Result<u64> {
+    size(units::per_second(text))
 }
 
-fn digits(text: &str) -> Option<u128> {
-    let is_plain = text.bytes().all(|it| it.is_ascii_digit());
-    text.parse::<u64>()
-        .ok()
-        .filter(|_| is_plain)
-        .map(u128::from)
-}
-
-fn in_range(value: u128) -> Option<u64> {
-    u64::try_from(value)
-        .ok()
-        .filter(|_| (1..=MAX).contains(&value))
+fn is_in_range(value: &u64) -> bool {
+    (1..=MAX).contains(value)
 }
 
 #[cfg(test)]
@@ -64,18 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_have_decimal_and_binary_units() {
-        for (text, expected) in [
-            ("1", 1),
-            ("7B", 7),
-            ("100MB", 100_000_000),
-            ("2k", 2_000),
-            ("64 KiB", 65_536),
-            ("1.5GiB", 3 << 29),
-            ("3Ti", 3 << 40),
-        ] {
-            assert_eq!(size(text), Ok(expected), "{text}");
-        }
+    fn only_a_rate_may_end_with_per_second() {
+        assert_eq!(
+            (size_rate("1.5 kB/s"), size_rate("2Ki")),
+            (Ok(1_500), Ok(2_048))
+        );
+        assert_eq!(count_rate("200/s"), Ok(200));
+        assert!(size("1kB/s").is_err() && count_rate("200/m").is_err());
     }
 
     #[test]

@@ -28,8 +28,9 @@ pub fn command() -> Command {
     let set = with_subject("set")
         .about("Creates or replaces the rate limit of a user or a prefix. Each member applies it by itself")
         .args([
-            amount_arg(REQUESTS, "NUMBER", amounts::count).help("Maximum requests per second"),
-            amount_arg(BYTES, "SIZE", amounts::size).help("Maximum bytes written and read per second, such as 10MB"),
+            amount_arg(REQUESTS, "NUMBER", amounts::count_rate).help("Maximum requests per second"),
+            amount_arg(BYTES, "SIZE", amounts::size_rate)
+                .help("Maximum bytes written and read per second, such as 10MB"),
             super::dry_run_arg(),
         ])
         .group(ArgGroup::new("bounds").args([REQUESTS, BYTES]).required(true).multiple(true));

@@ -176,7 +176,8 @@ pub fn restore_flags() -> [Arg; 10] {
         .default_value("0")
         .value_parser(unsigned),
         switch("mark-compacted", "Mark the bumped revision as compacted"),
-        flag("initial-memory-map-size", "No effect: no file is mapped").value_parser(unsigned),
+        flag("initial-memory-map-size", "No effect: no file is mapped")
+            .value_parser(|text: &str| unsigned(text).or_else(|_| rusd_proto::units::size(text))),
     ]
 }
 

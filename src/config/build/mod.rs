@@ -60,7 +60,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         gates,
         reported_version,
         as_given: summary::as_given(settings),
-        values: super::Values::of(settings)?,
+        values: super::Values::of(settings, super::Extensions::of(settings)?),
     })
 }
 

@@ -1,0 +1,83 @@
+//! rusd's own settings. A new one goes here: programs construct the other sections, so those cannot get new fields.
+
+use super::settings::Settings;
+use super::{Backup, Config, ConfigError, ReadMode, Usage};
+
+/// The settings of rusd that no other section of [`Config`] has.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// Whether `--report-version` is set, even if to its default.
+    pub is_version_given: bool,
+    /// `--read-mode`.
+    pub read_mode: ReadMode,
+    /// Usage by prefix and client.
+    pub usage: Usage,
+    /// `--memory-limit`, if it is set.
+    pub memory_limit_bytes: Option<u64>,
+    /// `--leader-priority`.
+    pub leader_priority: u32,
+    /// `--adopt-etcd-data`.
+    pub adopts_etcd_data: bool,
+    /// The continuous backup, if there is one.
+    pub backup: Option<Backup>,
+    /// `--enable-console`.
+    pub has_console: bool,
+}
+
+impl Extensions {
+    pub(super) fn of(settings: &Settings) -> Result<Self, ConfigError> {
+        Ok(Self {
+            is_version_given: !settings.get::<String>("report-version")?.is_empty(),
+            read_mode: settings.get("read-mode")?,
+            memory_limit_bytes: super::memory::limit_bytes(settings)?,
+            leader_priority: settings.get("leader-priority")?,
+            adopts_etcd_data: settings.get("adopt-etcd-data")?,
+            backup: super::backup::backup(settings)?,
+            usage: super::usage::usage(settings)?,
+            has_console: settings.get("enable-console")?,
+        })
+    }
+}
+
+impl Config {
+    /// rusd's own settings.
+    pub fn extensions(&self) -> &Extensions {
+        &self.values.extensions
+    }
+
+    /// `--read-mode`.
+    pub fn read_mode(&self) -> ReadMode {
+        self.extensions().read_mode
+    }
+
+    /// Usage by prefix and client.
+    pub fn usage(&self) -> &Usage {
+        &self.extensions().usage
+    }
+
+    /// `--memory-limit`, if it is set.
+    pub fn memory_limit_bytes(&self) -> Option<u64> {
+        self.extensions().memory_limit_bytes
+    }
+
+    /// `--leader-priority`.
+    pub fn leader_priority(&self) -> u32 {
+        self.extensions().leader_priority
+    }
+
+    /// `--adopt-etcd-data`.
+    pub fn adopts_etcd_data(&self) -> bool {
+        self.extensions().adopts_etcd_data
+    }
+
+    /// The continuous backup, if there is one.
+    pub fn backup(&self) -> Option<&Backup> {
+        self.extensions().backup.as_ref()
+    }
+
+    /// `--enable-console`.
+    pub fn has_console(&self) -> bool {
+        self.extensions().has_console
+    }
+}
