@@ -14,6 +14,7 @@ pub mod handshakes;
 pub mod keepalive;
 pub mod memory;
 mod placement;
+pub(crate) mod reserve;
 mod sequel;
 mod window;
 
@@ -31,6 +32,7 @@ use handshakes::Handshakes;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
+use reserve::{Permit, Reserve, Slot};
 use rusd_messages::Seldom;
 use std::convert::Infallible;
 use std::fs::Permissions;
@@ -313,12 +315,13 @@ pub async fn serve<S: ConnectionService>(
     options: ServeOptions,
     stop: watch::Receiver<bool>,
 ) {
-    serve_on(Placement::Shared, listener, tls, make, options, stop).await;
+    serve_on(Placement::Shared, None, listener, tls, make, options, stop).await;
 }
 
-/// As [`serve`], with the connections on other threads.
+/// As [`serve`], with the connections on other threads. Without a reserve, it stops accepting at the limit.
 pub(crate) async fn serve_on<S: ConnectionService>(
     placement: Placement,
+    reserve: Option<Arc<Reserve>>,
     listener: Listener,
     tls: Option<Arc<Handshakes>>,
     make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
@@ -339,34 +342,45 @@ pub(crate) async fn serve_on<S: ConnectionService>(
         }
     });
     loop {
-        let Ok(permit) = options.connections.clone().acquire_owned().await else {
-            break;
-        };
         let accepted = tokio::select! {
             biased;
-            () = stopped(&mut stop) => break,
-            accepted = listener.accept() => accepted,
+            () = stopped(&mut stop) => None,
+            accepted = accept(&listener, &options, reserve.as_ref()) => accepted,
         };
-        let place = placement.choose();
-        let accepted = accepted.and_then(|(connection, peer)| Ok((place.adopt(connection)?, peer)));
-        let (connection, mut peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+        let Some((connection, peer, slot)) = accepted else {
+            break;
+        };
+        let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
+        let permit = match slot {
+            Slot::Regular(permit) => permit,
+            // It stays on this runtime, where an eviction closes it at once.
+            Slot::Over(overflow) => {
+                let opening = Box::pin(handshake(tls, connection, peer));
+                tokio::spawn(async move {
+                    let _open = guard;
+                    overflow
+                        .serve(opening, move |io, peer| Box::pin(serving(peer).run(io)))
+                        .await
+                });
                 continue;
             }
         };
-        let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
+        let place = placement.choose();
+        let connection = match place.adopt(connection) {
+            Ok(connection) => connection,
+            Err(error) => {
+                pause_after(error).await;
+                continue;
+            }
+        };
         tokio::spawn(async move {
             let _open = (permit, guard);
             let served: BoxFuture<'static, ()> = match (tls, connection) {
                 (None, Connection::Tcp(io)) => Box::pin(serving(peer).run(io)),
-                (None, other) => Box::pin(serving(peer).run(other.boxed())),
-                (Some(tls), connection) => {
+                (tls, connection) => {
                     // In a box, or every connection would have room for a handshake all its life.
-                    let admitted = Box::pin(tls.admit(connection.boxed(), &mut peer)).await;
-                    let Some(io) = admitted else { return };
+                    let opened = Box::pin(handshake(tls, connection, peer)).await;
+                    let Some((io, peer)) = opened else { return };
                     Box::pin(serving(peer).run(io))
                 }
             };
@@ -375,6 +389,48 @@ pub(crate) async fn serve_on<S: ConnectionService>(
     }
     drop(listener);
     open.closed().await;
+}
+
+/// The next connection. None if the limit's semaphore is closed.
+async fn accept(
+    listener: &Listener,
+    options: &ServeOptions,
+    reserve: Option<&Arc<Reserve>>,
+) -> Option<(Connection, Peer, Slot)> {
+    let next = async {
+        loop {
+            match listener.accept().await {
+                Ok(accepted) => break accepted,
+                Err(error) => pause_after(error).await,
+            }
+        }
+    };
+    let ((connection, peer), slot) = match reserve {
+        Some(reserve) => (next.await, reserve.slot().await?),
+        None => {
+            let held = options.connections.clone().acquire_owned().await.ok()?;
+            (next.await, Slot::Regular(Permit::new(held, false)))
+        }
+    };
+    Some((connection, peer, slot))
+}
+
+async fn pause_after(error: io::Error) {
+    warn!(%error, "cannot accept a connection");
+    tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+}
+
+/// Completes TLS, if the listener has it. None if the connection is rejected.
+async fn handshake(
+    tls: Option<Arc<Handshakes>>,
+    connection: Connection,
+    mut peer: Peer,
+) -> Option<(Box<dyn Stream>, Peer)> {
+    let io = match tls {
+        Some(tls) => tls.admit(connection.boxed(), &mut peer).await?,
+        None => connection.boxed(),
+    };
+    Some((io, peer))
 }
 
 fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Builder<Executor> {

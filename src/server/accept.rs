@@ -2,11 +2,12 @@
 
 use super::bind::Bound;
 use super::dispatch::{App, PeerApp};
-use super::limits::peer_connection_limit;
+use super::limits::{peer_connection_limit, reserve_connections};
 use crate::api::Peer;
 use crate::http::{Client, Http};
 use crate::listen::guests::Guests;
 use crate::listen::memory::Memory;
+use crate::listen::reserve::{Probes, Reserve};
 use crate::listen::{self, Placement, Sequel, ServeOptions};
 use crate::peer::PeerServer;
 use crate::rpc::{self, Grpc};
@@ -25,6 +26,10 @@ pub(super) struct Server {
     /// Where connections run that may carry gRPC.
     clients: Placement,
     memory: Arc<Memory>,
+    /// For probes, while clients hold all calls.
+    probe_memory: Arc<Memory>,
+    client_reserve: Arc<Reserve>,
+    metrics_reserve: Arc<Reserve>,
     served: JoinSet<()>,
     /// The same for other members. Their streams never end, so nobody waits for them.
     peers: JoinSet<()>,
@@ -35,7 +40,12 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(options: ServeOptions, clients: Placement) -> Self {
+        let reserve =
+            |probes| Reserve::new(options.connections.clone(), reserve_connections(), probes);
         Self {
+            client_reserve: reserve(Probes::ByRequest),
+            metrics_reserve: reserve(Probes::All),
+            probe_memory: Arc::default(),
             options,
             clients,
             memory: Arc::default(),
@@ -46,13 +56,23 @@ impl Server {
         }
     }
 
+    pub(super) fn accept_metrics(&mut self, listener: Bound, http: Http) {
+        self.accept(listener, self.metrics_reserve.clone(), None, Some(http));
+    }
+
     /// Serves gRPC, HTTP or both on a listener.
-    pub(super) fn accept(&mut self, listener: Bound, grpc: Option<Arc<Grpc>>, http: Option<Http>) {
+    fn accept(
+        &mut self,
+        listener: Bound,
+        reserve: Arc<Reserve>,
+        grpc: Option<Arc<Grpc>>,
+        http: Option<Http>,
+    ) {
         let placement = match grpc {
             Some(_) => self.clients.clone(),
             None => Placement::Shared,
         };
-        let memory = self.memory.clone();
+        let (memory, probe_memory) = (self.memory.clone(), self.probe_memory.clone());
         let app = move |peer: Arc<Peer>| {
             let share = memory.share();
             let grpc = grpc.clone();
@@ -64,11 +84,13 @@ impl Server {
                 grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
                 http: http.clone(),
                 share,
+                probe_memory: probe_memory.clone(),
             }
         };
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
         self.served.spawn(listen::serve_on(
             placement,
+            Some(reserve),
             listener.socket,
             listener.tls,
             app,
@@ -92,6 +114,7 @@ impl Server {
         };
         self.peers.spawn(listen::serve_on(
             Placement::Eager,
+            None,
             listener.socket,
             listener.tls,
             serve,
@@ -120,11 +143,21 @@ impl Server {
         for listener in client {
             listener.announce("grpc+http");
             let http = (!split).then(|| http.clone());
-            self.accept(listener, Some(grpc.clone()), http);
+            self.accept(
+                listener,
+                self.client_reserve.clone(),
+                Some(grpc.clone()),
+                http,
+            );
         }
         for listener in client_http {
             listener.announce("http");
-            self.accept(listener, None, Some(http.clone()));
+            self.accept(
+                listener,
+                self.client_reserve.clone(),
+                None,
+                Some(http.clone()),
+            );
         }
         for url in consoles {
             info!(url, "serving the web console");

@@ -2,7 +2,8 @@
 
 use crate::http::{Client, Http};
 use crate::listen::guests::Guest;
-use crate::listen::memory::{Full, Share};
+use crate::listen::memory::{Call, Full, Memory, Share};
+use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::peer::{PeerBody, PeerServer};
 use crate::rpc;
@@ -21,6 +22,18 @@ pub(super) struct App {
     pub(super) grpc: Option<rpc::Connection>,
     pub(super) http: Option<Http>,
     pub(super) share: Arc<Share>,
+    pub(super) probe_memory: Arc<Memory>,
+}
+
+impl App {
+    /// Begins a probe although clients hold all calls. A connection that may carry gRPC streams gets no more calls.
+    fn probe_call(&self, request: &Request<Incoming>) -> Result<Arc<Call>, Full> {
+        let may_be_grpc = self.grpc.is_some() && request.version() == http::Version::HTTP_2;
+        match !may_be_grpc && is_probe(request.uri().path().as_bytes()) {
+            true => self.probe_memory.share().call(),
+            false => Err(Full),
+        }
+    }
 }
 
 type AppBody = Either<rpc::Sent, UnsyncBoxBody<bytes::Bytes, BoxError>>;
@@ -52,7 +65,7 @@ impl hyper::service::Service<Request<Incoming>> for App {
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let call = match self.share.call() {
+        let call = match self.share.call().or_else(|Full| self.probe_call(&request)) {
             Ok(call) => call,
             Err(Full) => {
                 if let Some(grpc) = self.grpc.as_ref().filter(|_| rpc::is_grpc(&request)) {

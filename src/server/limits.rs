@@ -1,4 +1,4 @@
-//! How the limit of open files is divided between clients, peers and the server's own files.
+//! How the limit of open files is divided between clients, peers, probes and the server's own files.
 
 use super::ServeError;
 use crate::process;
@@ -18,6 +18,19 @@ pub(super) fn peer_connection_limit() -> usize {
     share
         .unwrap_or(usize::MAX)
         .clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX)
+}
+
+/// Connections over the limit: once for the client listeners, and once for the metrics listeners. The least of them are
+/// among the reserved files.
+const RESERVE_CONNECTIONS_MIN: usize = 4;
+const RESERVE_CONNECTIONS_MAX: usize = 64;
+
+/// A 64th of the files of this process, within bounds.
+pub(super) fn reserve_connections() -> usize {
+    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 64).ok());
+    share
+        .unwrap_or(usize::MAX)
+        .clamp(RESERVE_CONNECTIONS_MIN, RESERVE_CONNECTIONS_MAX)
 }
 
 /// The files of one tokio runtime: epoll twice, an eventfd, and the signal pipe.
@@ -49,6 +62,7 @@ fn connections_by_files() -> Result<usize, ServeError> {
         Some(limit) => Ok(usize::try_from(limit - RESERVED_FILES)
             .unwrap_or(usize::MAX)
             .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
+            .saturating_sub(2 * (reserve_connections() - RESERVE_CONNECTIONS_MIN))
             .saturating_sub(grpc_runtimes().saturating_sub(RESERVED_RUNTIMES) * RUNTIME_FILES)
             .min(Semaphore::MAX_PERMITS)),
     }

@@ -112,7 +112,7 @@ async fn serve(
     let probes = Http::new(joined.clone(), Surface::Metrics, origins.clone());
     for listener in listeners.metrics {
         info!(address = %listener.urls, "serving metrics");
-        server.accept(listener, None, Some(probes.clone()));
+        server.accept_metrics(listener, probes.clone());
     }
     let connector = tls.connector.with_local_address(parts.local_address);
     // An adoption may take long, and a member without data may wait long for others.
