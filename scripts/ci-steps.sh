@@ -67,6 +67,7 @@ test_upgrade_from() {
     export RUSD_TEST_LAST_RELEASE=$1
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade a_lease_needs_a_quorum
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
+    go -C tests/go test ./ctl -vet=off -count=1 -run BesideTheLastRelease
 }
 
 # Ends a step that cannot run here. It does not fail the run, and the summary repeats the reason.

@@ -9,6 +9,8 @@ history, leases, and users and roles if the binary supports them. In a killed on
 
 With LARGE=1, the history has 34 MiB more. The directory then has a stored key index and a checkpoint in parts.
 
+With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusdctl beside RUSD.
+
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
 listens on PORT + 2 and PORT + 3.
 
@@ -187,6 +189,9 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
             write_keys(member, "b")
             member.ctl("compaction", 7, "--physical")
             member.transaction(["del a/000", "put a/001 third"])
+            if os.environ.get("QUOTA"):
+                quota = ["quota", "set", "a/", "--max-history-bytes=7"]
+                subprocess.run([f"{binary}ctl", f"--endpoints={CLIENT_URL}", *member.login, *quota], check=True)
             (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
         for file in member.data.rglob("*"):
             if file.is_file() and file.stat().st_size > 0:

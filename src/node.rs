@@ -352,6 +352,7 @@ fn api(
         modes,
         policies,
         limits,
+        usage,
         stop_serving_on_defragment,
         strict_reconfig_check,
         learners_max,
@@ -400,6 +401,7 @@ fn api(
     };
     let api = Api::new(context)
         .with_modes(modes)
+        .with_usage(usage)
         .with_backup(backup.orders());
     let api = api.with_disk_budget(monitor.budget.clone());
     Ok((Arc::new(api.with_policies(policies)), graph.joined))

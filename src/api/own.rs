@@ -20,6 +20,12 @@ macro_rules! own_rpcs {
         Backup = "rusdpb.Backup", backup_server::BackupServer {
             BackupNow = "Now", "backup/now", Root, now as backup_now: BackupNowRequest -> BackupNowResponse;
         }
+        History = "rusdpb.History", history_server::HistoryServer {
+            HistoryQuotaSet = "QuotaSet", "history/quota/set", Root,
+                quota_set as history_quota_set: HistoryQuotaSetRequest -> QuotaSetResponse;
+            HistoryQuotaList = "QuotaList", "history/quota/list", Root,
+                quota_list as history_quota_list: QuotaListRequest -> HistoryQuotaListResponse;
+        }
         Insight = "rusdpb.Insight", insight_server::InsightServer {
             InsightMetrics = "Metrics", "insight/metrics", Root,
                 metrics as insight_metrics: MetricsRequest -> MetricsResponse;

@@ -354,7 +354,8 @@ fn begin(
     let is_full = |dir: &Path| Volume::of(dir).is_ok_and(|it| it.free_bytes < it.reserve_bytes());
     let is_full = is_full(&data_dir.store) || is_full(&data_dir.log);
     discard_checkpoint(checkpoint_interval, engines, log, is_full)?;
-    let incarnation = log.begin_incarnation(rand::random())?;
+    let incarnation =
+        log.begin_incarnation(rusd_state::policy::Support::OWN.mark(rand::random()))?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);
         if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0)?)) {

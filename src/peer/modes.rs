@@ -69,7 +69,7 @@ impl ModeGate {
 
     /// Whether the other side can apply the log as this member does.
     pub(super) fn admits(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        self.policies.admits(PolicyGate::is_aware(headers))?;
+        self.policies.admits(PolicyGate::support(headers))?;
         let has_quirks = || {
             let mode = handshake::version_text(headers)
                 .parse()

@@ -1,4 +1,4 @@
-//! Keeps peers that do not support quotas and rate limits out of a cluster that has any.
+//! Keeps out the peers that do not support the cluster's quotas and rate limits. They would store other policies.
 
 use super::handshake::{self, Refusal, refusal};
 use arc_swap::ArcSwap;
@@ -6,13 +6,18 @@ use http::{HeaderMap, StatusCode};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::{MemberId, Published};
 use rusd_proto::Incarnation;
-use rusd_state::policy::PolicyView;
+use rusd_state::policy::{PolicyView, Support};
 use std::sync::Arc;
 
 const NO_POLICIES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "this cluster has quotas or rate limits, which etcd and rusd release d290ad7 lack: run a newer rusd on \
      that member, or remove them with `rusdctl quota delete` and `rusdctl limit delete`",
+);
+const NO_HISTORY_BOUNDS: Refusal = refusal(
+    StatusCode::PRECONDITION_FAILED,
+    "this cluster has quotas with a bound on history, which rusd release 2ff4538 lacks: run a newer rusd on \
+     that member, or repeat `rusdctl quota set` without --max-history-bytes",
 );
 
 /// See the module.
@@ -25,19 +30,25 @@ pub(crate) struct PolicyGate {
 }
 
 impl PolicyGate {
-    /// Whether the sender of these headers supports policies.
-    pub(super) fn is_aware(headers: &HeaderMap) -> bool {
-        handshake::capabilities(headers).contains(Capability::Policies)
+    /// What the sender of these headers supports.
+    pub(super) fn support(headers: &HeaderMap) -> Support {
+        let has = handshake::capabilities(headers);
+        Support::announced(
+            has.contains(Capability::Policies),
+            has.contains(Capability::HistoryBounds),
+        )
     }
 
     /// A member refuses no peer until it has applied its own publication. Before that, its policies may have been
     /// deleted, and that peer may be the leader that has the deletion.
-    pub(super) fn admits(&self, is_aware: bool) -> Result<(), Refusal> {
+    pub(super) fn admits(&self, support: Support) -> Result<(), Refusal> {
         let (member, incarnation) = &self.own;
         let has_joined = || self.published.load().incarnations.get(member) == Some(incarnation);
-        match !is_aware && self.policies.is_any() && has_joined() {
-            true => Err(NO_POLICIES),
-            false => Ok(()),
+        let is_lacking = support < Support::OWN && support < self.policies.load().needs();
+        match (is_lacking && has_joined(), support) {
+            (false, _) => Ok(()),
+            (true, Support::Nothing) => Err(NO_POLICIES),
+            (true, _) => Err(NO_HISTORY_BOUNDS),
         }
     }
 }

@@ -347,12 +347,12 @@ impl Remote {
         let opened = Instant::now();
         let _open = Open::new(self, response.headers());
         self.report(Verdict::NoObjection).await;
-        let is_aware = PolicyGate::is_aware(response.headers());
+        let support = PolicyGate::support(response.headers());
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
             self.clone()
-                .read(kind, is_aware, response.into_body(), driver),
+                .read(kind, support, response.into_body(), driver),
             &self.reading,
         );
         let Some(Ok(Err(end))) = reader.join_next().await else {
@@ -395,7 +395,7 @@ impl Remote {
     async fn read(
         self: Arc<Self>,
         kind: Kind,
-        is_aware: bool,
+        support: rusd_state::policy::Support,
         mut body: hyper::body::Incoming,
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
@@ -407,7 +407,7 @@ impl Remote {
                 .await
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
-            let admitted = self.modes.policies.admits(is_aware);
+            let admitted = self.modes.policies.admits(support);
             admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);

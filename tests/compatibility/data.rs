@@ -83,14 +83,19 @@ async fn check_access(server: &Server) {
     assert!(denied.to_string().contains("permission denied"), "{denied}");
 }
 
-/// Starts on the archive twice, because the first start may convert the directory. Then writes to it.
-/// Each start must log all of `logged`.
-async fn open(archive: &Path, logged: &[&str]) {
-    println!("{}", archive.display());
+fn extracted(archive: &Path) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(archive).arg("-C").arg(directory.path());
     assert!(tar.status().unwrap().success());
+    directory
+}
+
+/// Starts on the archive twice, because the first start may convert the directory. Then writes to it.
+/// Each start must log all of `logged`.
+async fn open(archive: &Path, logged: &[&str]) {
+    println!("{}", archive.display());
+    let directory = extracted(archive);
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
     let expected: Vec<&str> = expected.lines().collect();
     let has_auth = expected.iter().any(|line| line.starts_with("user "));
@@ -164,6 +169,20 @@ async fn large_directories_of_2ff4538_open_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_checksummed_files_open_whole() {
     open_all("small-files-1", &["store"]).await;
+}
+
+/// The bound is in the storage of the stopped member, and only in the log of the killed one.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_bound_on_history_keep_it() {
+    for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
+        let archive = PathBuf::from_iter([RELEASES, "history-bounds-1", name]);
+        open(&archive, &[]).await;
+        let directory = extracted(&archive);
+        let server = Server::start(&directory.path().join("data"), &Options::default());
+        let put = login(&server, "root").await.put("a/001", "v", None).await;
+        let refusal = put.unwrap_err().to_string();
+        assert!(refusal.contains("is 7 bytes of history"), "{refusal}");
+    }
 }
 
 /// A member that has replaced etcd 3.6.5 keeps that version and its apply mode.

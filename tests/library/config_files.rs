@@ -156,3 +156,31 @@ fn o17_the_summary_is_one_json_object_without_repeated_keys() {
         serde_json::json!(["http://x:1", "http://y:1"])
     );
 }
+
+#[test]
+fn every_size_takes_a_unit_in_a_flag_and_in_the_file() {
+    let (config, _) = serve(&[
+        "--memory-limit=1.5GiB",
+        "--watch-ring-bytes=010",
+        "--max-request-bytes=2 mb",
+    ]);
+    assert_eq!(config.extensions().memory_limit_bytes, Some(3 << 29));
+    assert_eq!(
+        (config.watch.ring_bytes, config.limits.max_request_bytes),
+        (8, 2_000_000)
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "[rusd]\nwatch-ring-bytes = \"1Ki\"").unwrap();
+    let (config, _) = serve(&["--config", file.path().to_str().unwrap()]);
+    assert_eq!(config.watch.ring_bytes, 1024);
+    for flag in [
+        "--max-request-bytes=5GB",
+        "--max-txn-ops=1k",
+        "--watch-ring-bytes=08",
+    ] {
+        assert!(
+            load([flag.into()].into_iter(), std::iter::empty()).is_err(),
+            "{flag}"
+        );
+    }
+}

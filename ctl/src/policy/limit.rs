@@ -114,7 +114,7 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
             let limit = subject(args)?;
             let (row, pb::Limit { user, prefix, .. }) = (Row::of(limit.clone(), None), limit);
             let delete = async |it: &mut Service, request: Request<pb::LimitDeleteRequest>| {
-                it.limit_delete(request).await
+                it.policy.limit_delete(request).await
             };
             let session = Session::open(settings).await?;
             session
@@ -135,8 +135,9 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
         ..subject(args)?
     };
     let (row, limit) = (Row::of(limit.clone(), None), Some(limit));
-    let set =
-        async |it: &mut Service, request: Request<pb::LimitSetRequest>| it.limit_set(request).await;
+    let set = async |it: &mut Service, request: Request<pb::LimitSetRequest>| {
+        it.policy.limit_set(request).await
+    };
     let session = Session::open(settings).await?;
     session.call(pb::LimitSetRequest { limit }, set).await?;
     match settings.json {
@@ -147,7 +148,7 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
 
 async fn list(settings: &Settings) -> Result<String> {
     let list = async |it: &mut Service, request: Request<pb::LimitListRequest>| {
-        it.limit_list(request).await
+        it.policy.limit_list(request).await
     };
     let session = Session::open(settings).await?;
     let (first, others) = session

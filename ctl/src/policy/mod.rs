@@ -3,6 +3,7 @@
 mod amounts;
 pub mod limit;
 pub mod quota;
+mod service;
 
 use crate::cli::Settings;
 use crate::client::{Client, Connection};
@@ -10,14 +11,11 @@ use crate::{Result, text};
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use futures_util::future::join_all;
 use rusd_proto::etcdserverpb::ResponseHeader;
-use rusd_proto::rusdpb::policy_client::PolicyClient;
+use service::Service;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
-
-type Service = PolicyClient<Channel>;
 
 fn prefix_arg(name: &'static str) -> Arg {
     let arg = Arg::new(name).value_name("PREFIX");
@@ -119,7 +117,7 @@ impl Session {
         request: Q,
         method: impl Method<Q, T>,
     ) -> Result<T> {
-        let mut service = PolicyClient::new(to.channel.clone());
+        let mut service = Service::new(to.channel.clone());
         let explain = |status: Status| match status.code() {
             Code::Unimplemented => Status::unimplemented(format!(
                 "{} runs etcd or rusd release d290ad7, which have no quotas and limits",

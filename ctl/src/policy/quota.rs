@@ -10,7 +10,9 @@ use clap::{ArgGroup, ArgMatches, Command};
 use rusd_proto::rusdpb as pb;
 use rusd_proto::text::key_text;
 use serde::Serialize;
-use tonic::Request;
+use tonic::{Code, Request, Response, Status};
+
+const HISTORY: &str = "max-history-bytes";
 
 #[rustfmt::skip]
 pub fn command() -> Command {
@@ -22,9 +24,11 @@ pub fn command() -> Command {
             amount_arg("max-bytes", "SIZE", amounts::size)
                 .help("Maximum size of the live keys and their values, such as 100MB or 2GiB"),
             amount_arg("max-keys", "NUMBER", amounts::count).help("Maximum number of live keys"),
+            amount_arg(HISTORY, "SIZE", amounts::size)
+                .help("Maximum size of the old revisions that are not compacted yet"),
             super::dry_run_arg(),
         ])
-        .group(ArgGroup::new("bounds").args(["max-bytes", "max-keys"]).required(true).multiple(true));
+        .group(ArgGroup::new("bounds").args(["max-bytes", "max-keys", HISTORY]).required(true).multiple(true));
     Command::new("quota")
         .about("Manages quotas on the keys and bytes of prefixes")
         .subcommand_required(true)
@@ -44,11 +48,15 @@ struct Row {
     max_bytes: Option<u64>,
     dry_run: bool,
     exceeded: u64,
+    /// None if the member does not report it.
+    history_bytes: Option<u64>,
+    max_history_bytes: Option<u64>,
 }
 
 impl Row {
-    fn of(status: pb::QuotaStatus) -> Self {
+    fn of(status: pb::QuotaStatus, histories: &[pb::HistoryQuotaStatus]) -> Self {
         let quota = status.quota.unwrap_or_default();
+        let history = histories.iter().find(|it| it.prefix == quota.prefix);
         Self {
             prefix: key_text(&quota.prefix),
             keys: status.keys,
@@ -57,10 +65,19 @@ impl Row {
             max_bytes: bound(quota.max_bytes),
             dry_run: quota.dry_run,
             exceeded: status.exceeded,
+            history_bytes: history.map(|it| it.history_bytes),
+            max_history_bytes: history.and_then(|it| bound(it.max_history_bytes)),
         }
     }
 
-    fn cells(&self) -> [String; 7] {
+    fn is_over(&self) -> bool {
+        let is_over = |used, max: Option<u64>| max.is_some_and(|max| used > max);
+        is_over(self.keys, self.max_keys)
+            || is_over(self.bytes, self.max_bytes)
+            || is_over(self.history_bytes.unwrap_or(0), self.max_history_bytes)
+    }
+
+    fn cells(&self) -> [String; 9] {
         [
             self.prefix.clone(),
             self.keys.to_string(),
@@ -69,13 +86,24 @@ impl Row {
             bound_text(self.max_bytes, size_text),
             mode_text(self.dry_run),
             self.exceeded.to_string(),
+            self.history_bytes
+                .map_or_else(|| "unknown".to_owned(), size_text),
+            bound_text(self.max_history_bytes, size_text),
         ]
     }
 }
 
 fn table(rows: &[Row]) -> String {
     let head = [
-        "PREFIX", "KEYS", "MAX KEYS", "SIZE", "MAX SIZE", "MODE", "EXCEEDED",
+        "PREFIX",
+        "KEYS",
+        "MAX KEYS",
+        "SIZE",
+        "MAX SIZE",
+        "MODE",
+        "EXCEEDED",
+        "HISTORY",
+        "MAX HISTORY",
     ]
     .map(String::from);
     let rows: Vec<_> = [head]
@@ -92,7 +120,7 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
             let prefix = super::prefix(args, "PREFIX")?;
             let (name, prefix) = (key_text(&prefix), prefix.into());
             let delete = async |it: &mut Service, request: Request<pb::QuotaDeleteRequest>| {
-                it.quota_delete(request).await
+                it.policy.quota_delete(request).await
             };
             let session = Session::open(settings).await?;
             session
@@ -111,13 +139,20 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
         max_keys: amount(args, "max-keys"),
         dry_run: args.get_flag("dry-run"),
     });
-    let set =
-        async |it: &mut Service, request: Request<pb::QuotaSetRequest>| it.quota_set(request).await;
+    let max_history_bytes = amount(args, HISTORY);
+    let request = pb::HistoryQuotaSetRequest {
+        quota,
+        max_history_bytes,
+    };
     let session = Session::open(settings).await?;
-    let response = session.call(pb::QuotaSetRequest { quota }, set).await?;
-    let row = Row::of(response.status.unwrap_or_default());
-    let is_over = |used, max: Option<u64>| max.is_some_and(|max| used > max);
-    if !row.dry_run && (is_over(row.keys, row.max_keys) || is_over(row.bytes, row.max_bytes)) {
+    let response = session.call(request, send_set).await?;
+    // The quota is set, even if the size of its history stays unknown.
+    let histories = histories(&session).await.unwrap_or_default();
+    let row = Row {
+        max_history_bytes: bound(max_history_bytes),
+        ..Row::of(response.status.unwrap_or_default(), &histories)
+    };
+    if !row.dry_run && row.is_over() {
         eprintln!(
             "Warning: the prefix is already over this quota. Writes that increase its usage now fail"
         );
@@ -128,21 +163,55 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
     }
 }
 
+/// Without a bound on history, it makes the call that release 2ff4538 has too.
+async fn send_set(
+    service: &mut Service,
+    request: Request<pb::HistoryQuotaSetRequest>,
+) -> std::result::Result<Response<pb::QuotaSetResponse>, Status> {
+    if request.get_ref().max_history_bytes == 0 {
+        let request = request.map(|it| pb::QuotaSetRequest { quota: it.quota });
+        return service.policy.quota_set(request).await;
+    }
+    match service.history.quota_set(request).await {
+        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
+            "the member runs etcd, or rusd release 2ff4538 or older: upgrade it, or omit --max-history-bytes",
+        )),
+        response => response,
+    }
+}
+
+/// Empty if the member runs release 2ff4538.
+async fn histories(session: &Session) -> Result<Vec<pb::HistoryQuotaStatus>> {
+    let list = async |it: &mut Service, request: Request<pb::QuotaListRequest>| match it
+        .history
+        .quota_list(request)
+        .await
+    {
+        Err(status) if status.code() == Code::Unimplemented => {
+            Ok(Response::new(Default::default()))
+        }
+        response => response,
+    };
+    let request = pb::QuotaListRequest { serializable: true };
+    Ok(session.call(request, list).await?.quotas)
+}
+
 async fn list(settings: &Settings) -> Result<String> {
     let list = async |it: &mut Service, request: Request<pb::QuotaListRequest>| {
-        it.quota_list(request).await
+        it.policy.quota_list(request).await
     };
     let session = Session::open(settings).await?;
     let (first, others) = session
         .call_all(pb::QuotaListRequest::default(), list, |it| it.header)
         .await?;
+    let histories = histories(&session).await?;
     let with_all_counts = |mut status: pb::QuotaStatus| {
         let same = others
             .iter()
             .flat_map(|it| &it.quotas)
             .filter(|it| it.quota == status.quota);
         status.exceeded = same.fold(status.exceeded, |sum, it| sum.saturating_add(it.exceeded));
-        Row::of(status)
+        Row::of(status, &histories)
     };
     let rows: Vec<Row> = first.quotas.into_iter().map(with_all_counts).collect();
     match settings.json {

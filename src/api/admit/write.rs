@@ -25,9 +25,13 @@ impl Api {
     ) -> Result<W::Reply, EtcdError> {
         let (auth, kind) = (Authorizer::of(&self.context), request.kind());
         let rule = |may: &Rights<'_>| kind.check_rights(may);
+        let stored_bytes = kind.stored_bytes();
+        if self.policies_may_avert_alarm(stored_bytes) {
+            Box::pin(self.check_policies_first(caller, kind)).await?;
+        }
         // A full member refuses even an invalid request with NOSPACE.
         let _in_flight = Quota::of(&self.context)
-            .admit(&self.disk, kind.stored_bytes(), caller, rule)
+            .admit(&self.disk, stored_bytes, caller, rule)
             .await
             .inspect_err(|_| auth.if_allowed(caller, rule, || kind.count(self)))?;
         kind.validate(self)?;
@@ -38,9 +42,10 @@ impl Api {
         }
         let who = auth.authorize(caller, rule).await?;
         kind.count(self);
-        if let Some(request) = kind.for_policies() {
-            self.admit_write(caller, &who, request).await?;
-        }
+        let _under_quotas = match kind.for_policies() {
+            Some(request) => self.admit_write(caller, &who, request).await?,
+            None => None,
+        };
         if has_quirks {
             Box::pin(self.check_for_mode(caller, kind)).await?;
         }
@@ -50,6 +55,18 @@ impl Api {
         let mut reply = self.propose_in_turn(caller, &who, weight, request).await?;
         W::undo(changes, &mut reply);
         Ok(reply)
+    }
+
+    /// A write that a policy refuses must not raise NOSPACE for all.
+    async fn check_policies_first(&self, caller: &Caller, kind: Kind<'_>) -> Result<(), EtcdError> {
+        kind.validate(self)?;
+        let auth = Authorizer::of(&self.context);
+        let who = auth.authorize(caller, |may| kind.check_rights(may)).await?;
+        if let Some(request) = kind.for_policies() {
+            let admitted = self.admit_write(caller, &who, request).await;
+            admitted.inspect_err(|_| kind.count(self))?;
+        }
+        Ok(())
     }
 }
 

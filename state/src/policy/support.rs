@@ -25,6 +25,15 @@ impl Support {
     /// That of this build.
     pub const OWN: Self = Self::HistoryBounds;
 
+    /// That of a peer, by the capabilities in its handshake.
+    pub fn announced(has_policies: bool, has_history_bounds: bool) -> Self {
+        match (has_policies, has_history_bounds) {
+            (false, _) => Self::Nothing,
+            (true, false) => Self::Policies,
+            (true, true) => Self::HistoryBounds,
+        }
+    }
+
     /// The mark for a new incarnation.
     pub fn mark(self, random: u32) -> u64 {
         (TAG << 40) | ((self as u64) << 32) | u64::from(random)

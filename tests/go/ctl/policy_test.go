@@ -145,8 +145,8 @@ func TestAQuotaHoldsOnEveryMember(t *testing.T) {
 		h.Check(t, g.put(m, "/dry/"+m.Name))
 	}
 	all := "quota list -w json --endpoints=" + followers[0].ClientURL + " --endpoints=" + followers[1].ClientURL
-	const listed = `[{"prefix":"/a/","keys":2,"max_keys":2,"bytes":30,"max_bytes":1000000,"dry_run":false,"exceeded":3},` +
-		`{"prefix":"/dry/","keys":3,"max_keys":null,"bytes":54,"max_bytes":1,"dry_run":true,"exceeded":3}]`
+	const listed = `[{"prefix":"/a/","keys":2,"max_keys":2,"bytes":30,"max_bytes":1000000,"dry_run":false,"exceeded":3,"history_bytes":0,"max_history_bytes":null},` +
+		`{"prefix":"/dry/","keys":3,"max_keys":null,"bytes":54,"max_bytes":1,"dry_run":true,"exceeded":3,"history_bytes":0,"max_history_bytes":null}]`
 	h.Check(t, lacks(g.ctl(leader, all+" --endpoints="+leader.ClientURL), listed))
 
 	put := func(key string) *pb.RequestOp {
@@ -163,14 +163,14 @@ func TestAQuotaHoldsOnEveryMember(t *testing.T) {
 	h.Need(kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("/a/1")}))(t)
 	h.Check(t, g.put(followers[1], "/a/3"))
 
-	// While a member is down, a quota can be deleted and not set. The member learns of that when it returns.
+	// While a member is down, a quota can be changed and deleted. The member learns of that when it returns.
 	followers[1].Kill()
-	g.await(leader, "quota set /a/ --max-keys 2", `"`+followers[1].Name+`") is not connected`)
+	g.await(leader, "quota set /a/ --max-keys 1", "enforce")
 	g.ctl(leader, "quota delete /dry/")
 	g.await(leader, "quota delete /dry/", `prefix "/dry/" has no quota`)
 	h.Check(t, followers[1].Restart())
 	h.Check(t, h.Until(h.Patience, func() error { return g.put(followers[1], "/other") }))
-	g.exhausted(g.put(followers[1], "/a/4"), "quota exceeded")
+	g.exhausted(g.put(followers[1], "/a/4"), "the limit is 1 keys")
 	if own := g.ownQuotas(followers[1]); strings.Contains(own, "dry_run") {
 		t.Fatalf("the deleted quota is still there: %s", own)
 	}
@@ -217,7 +217,7 @@ func TestRateLimitsAndWhoMaySetThem(t *testing.T) {
 		return metadata.AppendToOutgoingContext(t.Context(), "token", login.Token)
 	}
 	for _, line := range []string{
-		"quota set /a --max-keys 1", "quota list", "quota delete /a",
+		"quota set /a --max-keys 1", "quota set /a --max-history-bytes 1", "quota list", "quota delete /a",
 		"limit set --for-user app --bytes-per-second 1", "limit list", "limit delete --prefix /slow/",
 	} {
 		_, err := rusdctl(m, line+" --user app:secret")
@@ -241,7 +241,7 @@ func TestPoliciesSurviveSnapshotsAndBackups(t *testing.T) {
 	archive, file := "file://"+t.TempDir(), filepath.Join(t.TempDir(), "snapshot.db")
 	g := startGoverned(t, ofRusd("--backup-url="+archive, "--backup-interval=50ms"))
 	m := g.Members[0]
-	g.ctl(m, "quota set /a/ --max-keys 1")
+	g.ctl(m, "quota set /a/ --max-keys 1 --max-history-bytes 1")
 	g.ctl(m, "limit set --for-user app --requests-per-second 7")
 	h.Check(t, g.put(m, "/a/1"))
 	h.Need(execute(h.EtcdctlBin(), "--endpoints="+m.ClientURL, "--dial-timeout=1m", "snapshot", "save", file))(t)
@@ -252,6 +252,7 @@ func TestPoliciesSurviveSnapshotsAndBackups(t *testing.T) {
 	hasPolicies := func(g governed) {
 		t.Helper()
 		g.exhausted(g.put(g.Members[0], "/a/2"), "quota exceeded")
+		g.exhausted(g.put(g.Members[0], "/a/1"), "1 bytes of history")
 		h.Check(t, lacks(g.ctl(g.Members[0], "limit list"), "userapp7"))
 	}
 	hasPolicies(startRestored(t, h.SubjectBin(), h.RusdutlBin(), "backup", "restore", archive))
@@ -309,6 +310,8 @@ func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 			g.await(m, "limit set --prefix /a/ --requests-per-second 1 -w json", reason)
 			_, err := rusdctl(old, "quota list")
 			h.Check(t, lacks(err, "have no quotas and limits"))
+			old.Kill()
+			g.await(m, "quota set /a/ --max-keys 1", "its support is unknown")
 		})
 	}
 }

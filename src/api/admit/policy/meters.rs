@@ -1,4 +1,4 @@
-//! What this member keeps for each policy: its token buckets, and how often it was exceeded.
+//! What this member keeps for each policy: its token buckets, its writes in flight, and how often it was exceeded.
 
 use prometheus::{IntCounter, IntCounterVec};
 use rusd_messages::metrics::counters;
@@ -53,6 +53,37 @@ impl Count {
     }
 }
 
+/// The bytes of the writes that are admitted and not answered yet.
+#[derive(Debug, Default)]
+pub(super) struct InFlight(Arc<AtomicU64>);
+
+/// One write's part of an [`InFlight`], until it is dropped.
+#[derive(Debug)]
+pub(in crate::api) struct Held(Arc<AtomicU64>, u64);
+
+impl InFlight {
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn hold(&self, bytes: u64) -> Held {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+        Held(self.0.clone(), bytes)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct QuotaMeter {
+    pub(super) in_flight: InFlight,
+    pub(super) exceeded: Count,
+}
+
 #[derive(Debug)]
 pub(super) struct LimitMeter {
     buckets: Mutex<Buckets>,
@@ -69,7 +100,7 @@ impl LimitMeter {
 #[derive(Debug, Default)]
 pub(super) struct Meters {
     pub(super) policies: Arc<Policies>,
-    pub(super) quotas: Vec<Arc<Count>>,
+    pub(super) quotas: Vec<Arc<QuotaMeter>>,
     pub(super) limits: Vec<Arc<LimitMeter>>,
 }
 
@@ -77,12 +108,19 @@ impl Meters {
     /// The meters for another version. A policy that has not changed keeps its meter.
     pub(super) fn follow(&self, policies: Arc<Policies>) -> Self {
         let old = &self.policies;
+        let has_same_bound =
+            |prefix: &[u8]| old.max_history_bytes(prefix) == policies.max_history_bytes(prefix);
         let quotas = policies
             .quotas()
             .iter()
             .map(|quota| match old.find_quota(&quota.prefix) {
-                Ok(at) if old.quotas()[at] == *quota => self.quotas[at].clone(),
-                _ => Arc::new(Count::new("quota", quota.dry_run)),
+                Ok(at) if old.quotas()[at] == *quota && has_same_bound(&quota.prefix) => {
+                    self.quotas[at].clone()
+                }
+                _ => Arc::new(QuotaMeter {
+                    in_flight: InFlight::default(),
+                    exceeded: Count::new("quota", quota.dry_run),
+                }),
             });
         let limits = policies.limits().iter().map(|limit| {
             match old.find_limit(&limit.user, &limit.prefix) {

@@ -1,7 +1,8 @@
-//! The Policy service, which manages quotas and rate limits. [`enforce`] applies them to requests.
+//! The Policy and History services, which manage quotas and rate limits. [`enforce`] applies them to requests.
 
 mod enforce;
 mod meters;
+mod support;
 
 pub(in crate::api) use enforce::Enforcer;
 
@@ -9,16 +10,13 @@ use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::context::answered;
 use crate::api::own::OwnRpc;
-use crate::api::services::cluster::Cluster;
 use crate::api::{Api, Caller};
-use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
+use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{RequestHeader, ResponseHeader};
 use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_proto::rusdpb::{self as pb, PolicyChange};
-use rusd_proto::{Code, EtcdError};
-use rusd_state::policy::{self, PolicyView, quota};
-use rusd_storage::ReadAt;
+use rusd_state::policy::{self, PolicyView, Support, history, quota};
+use rusd_storage::{KeyRange, ReadAt};
 
 impl Api {
     /// Enforces the policies of a state machine.
@@ -33,16 +31,57 @@ impl Api {
         caller: &Caller,
         request: pb::QuotaSetRequest,
     ) -> Result<pb::QuotaSetResponse, EtcdError> {
-        self.own_unary(OwnRpc::QuotaSet, caller, request.clone(), async {
-            let quota = request.quota.unwrap_or_default();
-            let header = self
-                .change_policy(caller, Kind::SetQuota(quota.clone()))
-                .await?;
-            let meters = self.policies.meters();
-            let at = meters.policies.find_quota(&quota.prefix);
-            let exceeded = at.map_or(0, |at| meters.quotas[at].get());
-            let status = Some(quota_status(&**self.context.views.peek(), quota, exceeded));
-            Ok(pb::QuotaSetResponse { header, status })
+        let set = self.set_quota(caller, request.quota.clone(), 0);
+        self.own_unary(OwnRpc::QuotaSet, caller, request, set).await
+    }
+
+    /// Creates or replaces the quota of a prefix, with a bound on its history.
+    pub async fn history_quota_set(
+        &self,
+        caller: &Caller,
+        request: pb::HistoryQuotaSetRequest,
+    ) -> Result<pb::QuotaSetResponse, EtcdError> {
+        let set = self.set_quota(caller, request.quota.clone(), request.max_history_bytes);
+        self.own_unary(OwnRpc::HistoryQuotaSet, caller, request, set)
+            .await
+    }
+
+    async fn set_quota(
+        &self,
+        caller: &Caller,
+        quota: Option<pb::Quota>,
+        max_history_bytes: u64,
+    ) -> Result<pb::QuotaSetResponse, EtcdError> {
+        let quota = quota.unwrap_or_default();
+        let change = Kind::SetQuota(history::stored(quota.clone(), max_history_bytes)?);
+        let header = self
+            .change_policy(caller, change, max_history_bytes)
+            .await?;
+        let meters = self.policies.meters();
+        let at = meters.policies.find_quota(&quota.prefix);
+        let exceeded = at.map_or(0, |at| meters.quotas[at].exceeded.get());
+        let status = Some(quota_status(&**self.context.views.peek(), quota, exceeded));
+        Ok(pb::QuotaSetResponse { header, status })
+    }
+
+    /// Lists the history of the prefixes that have a quota.
+    pub async fn history_quota_list(
+        &self,
+        caller: &Caller,
+        request: pb::QuotaListRequest,
+    ) -> Result<pb::HistoryQuotaListResponse, EtcdError> {
+        self.own_unary(OwnRpc::HistoryQuotaList, caller, request, async {
+            self.catch_up_unless(request.serializable).await?;
+            let (meters, view) = (self.policies.meters(), self.context.views.load());
+            let status = |pb::Quota { prefix, .. }: &pb::Quota| pb::HistoryQuotaStatus {
+                prefix: prefix.clone(),
+                history_bytes: view.size(&KeyRange::prefix(prefix.clone())).history_bytes,
+                max_history_bytes: meters.policies.max_history_bytes(prefix),
+            };
+            Ok(pb::HistoryQuotaListResponse {
+                header: Some(self.context.header_at(view.revision().0)),
+                quotas: meters.policies.quotas().iter().map(status).collect(),
+            })
         })
         .await
     }
@@ -57,8 +96,14 @@ impl Api {
             self.catch_up_unless(request.serializable).await?;
             let (meters, view) = (self.policies.meters(), self.context.views.load());
             let quotas = meters.policies.quotas().iter().zip(&meters.quotas);
-            let quotas =
-                quotas.map(|(quota, count)| quota_status(&*view, quota.clone(), count.get()));
+            let quotas = quotas.map(|(quota, meter)| {
+                let bound = meters.policies.max_history_bytes(&quota.prefix);
+                quota_status(
+                    &*view,
+                    history::shown(quota.clone(), bound),
+                    meter.exceeded.get(),
+                )
+            });
             Ok(pb::QuotaListResponse {
                 header: Some(self.context.header_at(view.revision().0)),
                 quotas: quotas.collect(),
@@ -75,7 +120,7 @@ impl Api {
     ) -> Result<pb::QuotaDeleteResponse, EtcdError> {
         self.own_unary(OwnRpc::QuotaDelete, caller, request.clone(), async {
             let header = self
-                .change_policy(caller, Kind::DeleteQuota(request))
+                .change_policy(caller, Kind::DeleteQuota(request), 0)
                 .await?;
             Ok(pb::QuotaDeleteResponse { header })
         })
@@ -90,7 +135,7 @@ impl Api {
     ) -> Result<pb::LimitSetResponse, EtcdError> {
         self.own_unary(OwnRpc::LimitSet, caller, request.clone(), async {
             let change = Kind::SetLimit(request.limit.unwrap_or_default());
-            let header = self.change_policy(caller, change).await?;
+            let header = self.change_policy(caller, change, 0).await?;
             Ok(pb::LimitSetResponse { header })
         })
         .await
@@ -126,7 +171,7 @@ impl Api {
     ) -> Result<pb::LimitDeleteResponse, EtcdError> {
         self.own_unary(OwnRpc::LimitDelete, caller, request.clone(), async {
             let header = self
-                .change_policy(caller, Kind::DeleteLimit(request))
+                .change_policy(caller, Kind::DeleteLimit(request), 0)
                 .await?;
             Ok(pb::LimitDeleteResponse { header })
         })
@@ -142,28 +187,31 @@ impl Api {
         }
     }
 
-    /// Proposes a change, and waits until it is applied here. A deletion needs no member but a quorum.
+    /// Proposes a change, and waits until it is applied here.
     async fn change_policy(
         &self,
         caller: &Caller,
         kind: Kind,
+        max_history_bytes: u64,
     ) -> Result<Option<ResponseHeader>, EtcdError> {
         policy::validate(&kind)?;
         self.catch_up_unless(false).await?;
-        let (auth, cluster) = (Authorizer::of(&self.context), Cluster::of(&self.context));
+        let (auth, consensus) = (Authorizer::of(&self.context), Consensus::of(&self.context));
         let who = auth.authorize(caller, |may| may.root()).await?;
-        let members = match kind {
-            Kind::SetQuota(_) | Kind::SetLimit(_) => cluster.members_with_policies()?,
-            Kind::DeleteQuota(_) | Kind::DeleteLimit(_) => Vec::new(),
+        let needed = match kind {
+            Kind::SetQuota(_) if max_history_bytes != 0 => Support::HistoryBounds,
+            Kind::SetQuota(_) | Kind::SetLimit(_) => Support::Policies,
+            Kind::DeleteQuota(_) | Kind::DeleteLimit(_) => Support::Nothing,
         };
+        let members = self.members_that_support(needed)?;
         let kind = Some(kind);
-        let (mut request, extension) = policy::entry(PolicyChange { kind, members });
+        let (mut request, mut extension) = policy::entry(PolicyChange { kind, members });
+        extension.extend(history::entry(max_history_bytes));
         request.header = who.user.as_deref().map(|user| RequestHeader {
             username: user.to_owned(),
             auth_revision: who.revision,
             ..RequestHeader::default()
         });
-        let consensus = cluster.consensus();
         let applied = consensus.proposer().propose_extended(request, &extension)?;
         consensus.in_time(answered(applied)).await?;
         Ok(Some(consensus.header()))
@@ -177,29 +225,5 @@ fn quota_status(reader: &impl ReadAt, quota: pb::Quota, exceeded: u64) -> pb::Qu
         bytes: usage.bytes,
         keys: usage.keys,
         exceeded,
-    }
-}
-
-impl Cluster<'_> {
-    /// The IDs of all members, if each of them is known to support policies.
-    fn members_with_policies(self) -> Result<Vec<u64>, EtcdError> {
-        let (own, members) = (self.consensus().member(), self.members());
-        for member in &members {
-            let id = MemberId(member.id);
-            if id == own || self.connections().supports(id, Capability::Policies) {
-                continue;
-            }
-            let reason = match self.connections().is_etcd(id) {
-                Some(true) => "runs etcd: replace it with rusd",
-                Some(false) => "runs rusd release d290ad7 or older: upgrade it",
-                None => "is not connected: start it or remove it",
-            };
-            let name = member.name.escape_default();
-            let text = format!(
-                "quotas and limits need the support of every member, and member {id} (\"{name}\") {reason}"
-            );
-            return Err(policy::error(Code::FailedPrecondition, &text));
-        }
-        Ok(members.iter().map(|member| member.id).collect())
     }
 }

@@ -26,17 +26,18 @@ use crate::api::own::invalid;
 use crate::config;
 use meter::Meter;
 use rusd_proto::{Code, EtcdError};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore};
 
 /// Reports that are computed at a time. Further ones wait.
 const REPORTS_MAX: usize = 2;
 
-static SETTINGS: OnceLock<config::Usage> = OnceLock::new();
-
-/// Sets the flags for the members that this process starts afterwards.
-pub(crate) fn init(settings: &config::Usage) {
-    SETTINGS.get_or_init(|| settings.clone());
+impl crate::api::Api {
+    /// Measures usage with these settings, in place of the defaults.
+    pub(crate) fn with_usage(self, settings: config::Usage) -> Self {
+        let usage = Usage::new(settings);
+        Self { usage, ..self }
+    }
 }
 
 /// The state of the service.
@@ -49,15 +50,19 @@ pub(in crate::api) struct Usage {
 
 impl Default for Usage {
     fn default() -> Self {
-        Self {
-            meter: Arc::new(Meter::new(SETTINGS.get().cloned().unwrap_or_default())),
-            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
-            metrics: Mutex::default(),
-        }
+        Self::new(config::Usage::default())
     }
 }
 
 impl Usage {
+    fn new(settings: config::Usage) -> Self {
+        Self {
+            meter: Arc::new(Meter::new(settings)),
+            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            metrics: Mutex::default(),
+        }
+    }
+
     /// Computes a report. It does not queue for the reader threads, because a flood of reads may be what it is to find.
     async fn report<T: Send + 'static>(
         &self,

@@ -27,10 +27,7 @@ impl Api {
     ) -> Result<pb::CampaignResponse, EtcdError> {
         let pb::CampaignRequest { name, lease, value } = request;
         self.follow(Rpc::Campaign, caller, |agent| async move {
-            let lease = agent.lease_or_default(lease).await?;
-            let mut place = Queue::named(&name)
-                .join(&agent, lease, value.clone())
-                .await?;
+            let (mut place, lease) = agent.enqueue(&name, lease, value.clone()).await?;
             let leader = LeaderKey {
                 name,
                 key: place.key.clone(),

@@ -1,6 +1,5 @@
 //! The Lock service.
 
-use super::queue::Queue;
 use super::{delete, failure};
 use crate::api::{Api, Caller, Rpc};
 use bytes::Bytes;
@@ -16,9 +15,9 @@ impl Api {
         request: LockRequest,
     ) -> Result<LockResponse, EtcdError> {
         self.follow(Rpc::Lock, caller, |agent| async move {
-            let lease = agent.lease_or_default(request.lease).await?;
-            let queue = Queue::named(&request.name);
-            let mut place = queue.join(&agent, lease, Bytes::new()).await?;
+            let (mut place, _) = agent
+                .enqueue(&request.name, request.lease, Bytes::new())
+                .await?;
             match place.turn().await? {
                 None => Err(failure("mutex: session is expired")),
                 header => Ok(LockResponse {

@@ -15,9 +15,10 @@ use crate::api::{Answers, Api, Caller, Rpc, watch};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
-use rusd_proto::EtcdError;
+use queue::{Place, Queue};
 use rusd_proto::etcdserverpb::{self as pb, compare, request_op::Request, watch_request};
 use rusd_proto::mvccpb::{Event, KeyValue, event::EventType};
+use rusd_proto::{Code, EtcdError};
 use std::sync::Arc;
 
 /// The lease of a caller that brings none. Nobody renews it.
@@ -32,7 +33,7 @@ impl Api {
         recipe: impl FnOnce(Agent) -> F,
     ) -> Result<T, EtcdError> {
         let steps = Box::pin(recipe(Agent::new(self, caller)));
-        self.unary(rpc, caller, (), async { steps.await.map_err(failure) })
+        self.unary(rpc, caller, (), async { steps.await.map_err(outcome) })
             .await
     }
 }
@@ -53,6 +54,22 @@ impl Agent {
             api: api.clone(),
             caller,
         }
+    }
+
+    /// Takes a place in a queue, and returns it with its lease. A refusal leaves no new lease behind.
+    async fn enqueue(
+        &self,
+        name: &[u8],
+        given_lease: i64,
+        value: Bytes,
+    ) -> Result<(Place, i64), EtcdError> {
+        let id = self.lease_or_default(given_lease).await?;
+        let place = Queue::named(name).join(self, id, value).await;
+        if given_lease == 0 && place.as_ref().is_err_and(is_refusal) {
+            let request = pb::LeaseRevokeRequest { id };
+            let _expires_otherwise = self.api.lease_revoke(&self.caller, request).await;
+        }
+        Ok((place?, id))
     }
 
     async fn lease_or_default(&self, lease: i64) -> Result<i64, EtcdError> {
@@ -188,6 +205,25 @@ fn delete(key: &Bytes) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
         key: key.clone(),
         ..Default::default()
+    }
+}
+
+/// Whether a quota or a limit of rusd's own has refused a step. Nothing of that step is written.
+fn is_refusal(error: &EtcdError) -> bool {
+    matches!(
+        error,
+        EtcdError::Unreadable {
+            code: Code::ResourceExhausted,
+            ..
+        }
+    )
+}
+
+/// etcd's own errors have the code Unknown here, as in etcd. rusd's have the same code on every route.
+fn outcome(error: EtcdError) -> EtcdError {
+    match error {
+        EtcdError::Unreadable { .. } | EtcdError::ReplyTooLarge(_) => error,
+        _ => failure(error),
     }
 }
 
