@@ -26,6 +26,7 @@ use crate::net::{Peer, PeerAddress};
 use crate::tls::Stream;
 use authority::AuthorityIo;
 use calls::{Calls, Executor};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gather::GatheringIo;
 use handshakes::Handshakes;
@@ -356,12 +357,8 @@ pub(crate) async fn serve_on<S: ConnectionService>(
             // It stays on this runtime, where an eviction closes it at once.
             Slot::Over(overflow) => {
                 let opening = Box::pin(handshake(tls, connection, peer));
-                tokio::spawn(async move {
-                    let _open = guard;
-                    overflow
-                        .serve(opening, move |io, peer| Box::pin(serving(peer).run(io)))
-                        .await
-                });
+                let served = overflow.serve(opening, move |io, peer| serving(peer).run(io).boxed());
+                tokio::spawn(served.map(move |_| drop(guard)));
                 continue;
             }
         };

@@ -13,6 +13,7 @@ use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
+use rusd_proto::EtcdError;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -150,9 +151,13 @@ fn grpc_only() -> Response<AppBody> {
     )
 }
 
+/// gRPC and the gateway get the same code as for any other overload.
 fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
     if rpc::is_grpc(request) {
         return rpc::too_many_requests().map(boxed);
+    }
+    if request.uri().path().starts_with("/v3") {
+        return rusd_gateway::errors::response(&EtcdError::TooManyRequests).map(boxed);
     }
     plain(http::StatusCode::SERVICE_UNAVAILABLE, "too many requests\n")
 }

@@ -1,7 +1,7 @@
 //! Policies: quotas on key prefixes, and rate limits by user or prefix.
 //!
-//! The state machine only stores them. A member enforces them before it proposes a request, with the rules in [`quota`],
-//! [`history`] and [`rate`]. No other entry depends on them, so they cannot make the keys of members diverge.
+//! The state machine only stores them. A member enforces them before it proposes a request, with the rules in
+//! [`quota`], [`history`] and [`rate`]. No other entry depends on them, so they cannot make keys diverge.
 //!
 //! A change is an `auth_status` request, followed by a `rusdpb.PolicyEntry`. etcd and release d290ad7 apply such an
 //! entry without effect. They can therefore replay a log whose policies have all been deleted again.
