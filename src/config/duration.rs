@@ -71,6 +71,8 @@ mod tests {
             ("3\u{b5}s", 3_000),
             ("3\u{3bc}s", 3_000),
             ("0.0000000001s", 0),
+            // rusdctl has always read these two.
+            ("5s ", 5_000_000_000),
             ("10 m", 600_000_000_000),
         ] {
             assert_eq!(parse(text).unwrap(), Duration::from_nanos(nanos), "{text}");
@@ -82,7 +84,6 @@ mod tests {
             "5x",
             "-1s",
             ".s",
-            "5s ",
             " 5s",
             "1e3s",
             "9999999999h",
