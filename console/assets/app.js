@@ -13,14 +13,13 @@ const nextSignal = successive(new AbortController().signal);
 
 /** @param {HTMLElement} page */
 function showGate(page) {
-  nextSignal();
   fill(root, page);
   page.querySelector("input")?.focus();
 }
 
 function signOut() {
   credentials.token = "";
-  showGate(loginPage(open));
+  showGate(loginPage(open, nextSignal()));
 }
 
 function open() {

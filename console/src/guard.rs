@@ -24,6 +24,9 @@ const HEADERS: [(HeaderName, &str); 5] = [
     ),
 ];
 
+/// The pages send this header. Another origin could send it only after a CORS preflight, which never succeeds.
+const PAGE_HEADER: &str = "x-rusd-console";
+
 /// Why a request is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -53,7 +56,7 @@ impl Refusal {
 }
 
 /// Checks the host and the origin of a request. IP addresses and `localhost` cannot be rebound, so they are always
-/// accepted. `is_own_name` decides about other host names.
+/// accepted, and so is a name for which a proxy has terminated TLS. `is_own_name` decides about other host names.
 pub fn check<B>(request: &Request<B>, is_own_name: impl Fn(&str) -> bool) -> Result<(), Refusal> {
     let text = |name| {
         let value = request.headers().get(name)?;
@@ -63,7 +66,10 @@ pub fn check<B>(request: &Request<B>, is_own_name: impl Fn(&str) -> bool) -> Res
     let host = host.unwrap_or_default();
     let name = without_port(host);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    if !is_address && !name.eq_ignore_ascii_case("localhost") && !is_own_name(name) {
+    let site = text("sec-fetch-site");
+    // A page can set X-Forwarded-Proto. It cannot set Sec-Fetch-Site, which browsers omit for a name without TLS.
+    let had_tls = site.is_some() && text("x-forwarded-proto") == Some("https");
+    if !is_address && !had_tls && !name.eq_ignore_ascii_case("localhost") && !is_own_name(name) {
         return Err(Refusal::Host);
     }
     // The scheme is not compared, because a proxy may terminate TLS.
@@ -71,13 +77,19 @@ pub fn check<B>(request: &Request<B>, is_own_name: impl Fn(&str) -> bool) -> Res
         let authority = origin.split_once("://").map(|it| it.1);
         authority.is_none_or(|it| !it.eq_ignore_ascii_case(host))
     };
-    // Browsers send no Origin when they load a script or an image. Following a link to the console is harmless.
-    let is_link = request.method() == Method::GET && text("sec-fetch-dest") == Some("document");
-    let is_cross_site = !matches!(text("sec-fetch-site"), None | Some("same-origin" | "none"));
-    match text(ORIGIN.as_str()).is_some_and(is_foreign) || (is_cross_site && !is_link) {
-        true => Err(Refusal::Origin),
-        false => Ok(()),
-    }
+    let is_get = request.method() == Method::GET;
+    let is_accepted = match site {
+        // A proxy may have changed Host, so the browser's own comparison comes first.
+        Some("same-origin") => true,
+        None if text(PAGE_HEADER).is_some() => true,
+        // An import has an Origin, and cannot add a header. Without CORS headers, no other site can read the script.
+        None if is_get && request.uri().path().ends_with(".js") => true,
+        _ if text(ORIGIN.as_str()).is_some_and(is_foreign) => false,
+        None | Some("none") => true,
+        // Following a link to the console is harmless.
+        Some(_) => is_get && text("sec-fetch-dest") == Some("document"),
+    };
+    is_accepted.then_some(()).ok_or(Refusal::Origin)
 }
 
 fn without_port(host: &str) -> &str {
@@ -135,6 +147,22 @@ mod tests {
         assert_eq!(checked("GET", ""), Err(Refusal::Host));
         let http2 = Request::get("http://127.0.0.1:1/ui/").body(()).unwrap();
         assert_eq!(check(&http2, |_| false), Ok(()));
+    }
+
+    #[test]
+    #[rustfmt::skip]
+    fn a_proxy_may_change_the_host_or_terminate_tls() {
+        for (headers, refusal) in [
+            ("host=127.0.0.1:1 origin=https://a.example sec-fetch-site=same-origin", None),
+            ("host=127.0.0.1:1 origin=http://a.example x-rusd-console=1", None),
+            ("host=127.0.0.1:1 sec-fetch-site=cross-site x-rusd-console=1", Some(Refusal::Origin)),
+            ("host=a.example x-forwarded-proto=https sec-fetch-site=same-origin", None),
+            ("host=a.example x-forwarded-proto=https sec-fetch-site=cross-site", Some(Refusal::Origin)),
+            ("host=a.example x-forwarded-proto=https x-forwarded-host=localhost x-rusd-console=1", Some(Refusal::Host)),
+            ("host=a.example sec-fetch-site=same-origin", Some(Refusal::Host)),
+        ] {
+            assert_eq!(checked("POST", headers).err(), refusal, "{headers}");
+        }
     }
 
     #[test]

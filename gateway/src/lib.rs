@@ -18,3 +18,11 @@ pub fn json_response(status: StatusCode, body: impl Into<Bytes>) -> Response<Ful
     response.headers_mut().insert(CONTENT_TYPE, json);
     response
 }
+
+/// A response whose body is a stream of JSON lines. It tells nginx to pass each line on at once.
+pub fn stream_response<B>(lines: B) -> Response<B> {
+    let mut response = json_response(StatusCode::OK, "").map(|_| lines);
+    let no = HeaderValue::from_static("no");
+    response.headers_mut().insert("x-accel-buffering", no);
+    response
+}

@@ -3,7 +3,7 @@
 use super::{Body, Origins, gateway, metrics};
 use crate::api::{Context, Peer, Rpc};
 use crate::config::EtcdUrl;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use rusd_console::{Config, Mode, Warning, guard};
 use rusd_doctor::observed::Exposure;
@@ -11,8 +11,8 @@ use rusd_gateway::errors;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 
-const HOST_REMEDY: &str =
-    "use an IP address or an advertised client URL, or add the name to --host-whitelist";
+const HOST_REMEDY: &str = "use an IP address or an advertised client URL, or add the name to --host-whitelist. \
+    A proxy that terminates TLS must set X-Forwarded-Proto";
 
 pub(super) async fn answer(
     request: Request<Incoming>,
@@ -40,6 +40,11 @@ async fn serve(
     origins: &Origins,
     peer: &Arc<Peer>,
 ) -> Result<Response<Body>, EtcdError> {
+    // For the login page. `/health` shows the same without a login.
+    if request.uri().path() == "/ui/api/leader" {
+        let body = serde_json::json!({ "has_leader": context.raft.leader().is_some() });
+        return Ok(super::json(StatusCode::OK, body.to_string()));
+    }
     if rusd_console::needs_login(request.uri().path()) {
         // Decoding reads no key, but takes CPU and memory. Like Status, it is for any user.
         let caller = gateway::caller::of(request.headers(), peer)?;

@@ -6,6 +6,8 @@
 export const Code = { deadline: 4, denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
 
 const TIMEOUT_MS = 30_000;
+/** @type {Record<number, string | undefined>} */
+const PROXY_REASONS = { 413: "size", 502: "network", 503: "network", 504: "network" };
 
 export class ApiError extends Error {
   /** @param {{code?: number, message?: string, reason?: string}} body */
@@ -43,14 +45,20 @@ export async function send(path, body, signal, token = credentials.token) {
   const headers = new Headers({ "Content-Type": "application/json" });
   if (token) headers.set("Authorization", token);
   if (credentials.session) headers.set("X-Rusd-Session", credentials.session);
-  // A member that is cut off from its leader would keep a watch open and silent.
-  if (path === "watch") headers.set("Grpc-Metadata-Hasleader", "true");
+  // A member that is cut off from its leader would keep a watch open and silent, and let a login wait.
+  if (path === "watch" || path === "auth/authenticate") headers.set("Grpc-Metadata-Hasleader", "true");
+  // Behind a proxy, the server cannot compare Origin with Host. No other site can send this header.
+  headers.set("X-Rusd-Console", "1");
   const url = path.startsWith("api/") ? path : `../v3/${path}`;
   const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body), signal }).catch(() => {
     throw unreachable();
   });
   if (response.ok) return response;
-  const failure = await response.json().catch(() => ({ message: `the server answered HTTP ${response.status}` }));
+  // A proxy reports its own errors as HTML.
+  const failure = await response.json().catch(() => ({
+    message: `the server answered HTTP ${response.status}`,
+    reason: PROXY_REASONS[response.status],
+  }));
   throw new ApiError(failure.error?.message ? failure.error : failure);
 }
 

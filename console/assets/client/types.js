@@ -71,6 +71,7 @@
  * The reply of each path. A path that starts with `api/` is the console's own. The others are below `/v3/`.
  * @typedef {{
  *   "api/session": {session: string, user: string | null},
+ *   "api/leader": {has_leader: boolean},
  *   "api/decode": Decoded,
  *   "api/diff": Diff,
  *   "kv/range": Range,
@@ -89,10 +90,10 @@
  *   "rusd/insight/doctor": Report,
  *   "rusd/insight/metrics": Metrics,
  *   "rusd/usage/sizes": Sizes,
- *   "rusd/usage/activity": {window_seconds?: number, children?: Rates[], hot_keys?: Rates[]},
- *   "rusd/usage/clients": {clients?: Client[]},
- *   "rusd/policy/quota/list": {quotas?: QuotaStatus[]},
- *   "rusd/policy/limit/list": {limits?: LimitStatus[]},
+ *   "rusd/usage/activity": {header?: Header, window_seconds?: number, children?: Rates[], hot_keys?: Rates[]},
+ *   "rusd/usage/clients": {header?: Header, clients?: Client[]},
+ *   "rusd/policy/quota/list": {header?: Header, quotas?: QuotaStatus[]},
+ *   "rusd/policy/limit/list": {header?: Header, limits?: LimitStatus[]},
  * } & Record<`auth/${"user" | "role"}/${"add" | "delete" | "grant" | "revoke"}`, object>} Replies
  */
 

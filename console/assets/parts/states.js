@@ -41,6 +41,9 @@ export function explain(error) {
       ? say("rusdctl does not answer.", "Check that rusdctl console is still running.")
       : say("This member does not answer.", "Check that it is running, or open the console of another member.");
   }
+  if (error.reason === "size") {
+    return say("The request is too large for the proxy.", "Raise its limit, such as client_max_body_size in nginx.");
+  }
   if (error.reason === "session") return say("This session has ended.", "Open the newest URL that rusdctl printed.");
   if (error.reason === "read-only") return say("The console is read-only.", "Start rusdctl without --read-only.");
   if (error.code === Code.denied)
@@ -48,7 +51,9 @@ export function explain(error) {
   if (error.code === Code.unimplemented) {
     return say("This needs rusd.", "The member that answered is etcd, or a version of rusd without this feature.");
   }
-  if (error.code === Code.unavailable) return say("The cluster is unavailable.", `${message}. The overview shows why.`);
+  if (error.code === Code.unavailable) {
+    return say("The request could not be served.", `${message}. Check that most members run and can be reached.`);
+  }
   if (message.includes("has been compacted")) return say("That revision was compacted.", "Choose a newer revision.");
   if (message.includes("future revision")) return say("That revision does not exist yet.", "Choose an older revision.");
   return say("The request was refused.", message);

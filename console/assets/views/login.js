@@ -1,8 +1,10 @@
 // The forms that come before the console: the login, and the session of `rusdctl console`.
 
-import { ApiError, callOnce, credentials } from "../client/http.js";
+import { ApiError, callOnce, Code, credentials } from "../client/http.js";
 import { identity, loadUser } from "../client/identity.js";
-import { fill, h } from "../lib/dom.js";
+import { label } from "../lib/bytes.js";
+import { fill, h, patch } from "../lib/dom.js";
+import { poll } from "../lib/poll.js";
 import { field, input } from "../parts/controls.js";
 import { openDialog } from "../parts/dialog.js";
 import { errorNotice, notice } from "../parts/states.js";
@@ -12,6 +14,21 @@ import { errorNotice, notice } from "../parts/states.js";
 /** @type {(title: string, ...content: Child[]) => HTMLElement} */
 export const gate = (title, ...content) =>
   h("main", { class: "gate" }, h("div", {}, h("img", { src: "icon.svg", alt: "" }), h("h1", {}, title), ...content));
+
+const QUORUM_ADVICE = "Signing in needs a quorum. Start or reconnect the other members.";
+
+/**
+ * Says so while the member has no leader. The overview cannot, because it needs a login.
+ * @param {AbortSignal} signal
+ */
+function quorumNotice(signal) {
+  const element = h("div", { class: "stack" });
+  poll(signal, 2000, async () => {
+    const reply = await callOnce("api/leader", {}, { signal }).catch(() => undefined);
+    patch(element, reply?.has_leader === false && notice("blocker", "This member has no leader.", QUORUM_ADVICE));
+  });
+  return element;
+}
 
 /** @param {unknown} error */
 function refusal(error) {
@@ -23,6 +40,10 @@ function refusal(error) {
   }
   if (error instanceof ApiError && error.reason === "session") {
     return notice("blocker", "That URL does not work.", "Each URL works once. Use the newest one.");
+  }
+  if (error instanceof ApiError && !error.reason && [Code.unavailable, Code.deadline].includes(error.code)) {
+    const advice = `The error was “${label(error.message)}”. Try again when most members are running.`;
+    return notice("blocker", "No quorum confirmed the login.", advice);
   }
   return errorNotice(error);
 }
@@ -47,10 +68,12 @@ async function logIn(name, password) {
 
 const passwordInput = () => input({ type: "password", autocomplete: "current-password" });
 
-/** @param {() => void} open */
-export function loginPage(open) {
+/** @type {(open: () => void, signal: AbortSignal) => HTMLElement} */
+export function loginPage(open, signal) {
   const [name, password] = [input({ autocomplete: "username", required: true }), passwordInput()];
+  /** @type {HTMLElement[]} */
   const fields = [field("User name", name), field("Password", password)];
+  if (identity.config.mode === "server") fields.unshift(quorumNotice(signal));
   return gate(
     "Sign in to rusd",
     h("p", {}, "The console shows only what your user may read."),

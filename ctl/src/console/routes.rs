@@ -142,7 +142,7 @@ impl Console {
                 let responses = stream::iter([Ok(first)]).chain(rest);
                 let frames = responses.map(move |it| Ok(Frame::data(line(&of, it))));
                 let body = StreamBody::new(frames).boxed_unsync();
-                return Ok(json_response(StatusCode::OK, "").map(|_| body));
+                return Ok(rusd_gateway::stream_response(body));
             }
             _ => upstream.call(&call, request, token).await?.0,
         };

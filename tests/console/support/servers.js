@@ -25,7 +25,7 @@ process.on("exit", () => {
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
 let addresses = 0;
-const nextAddress = () => `127.${1 + ((process.pid >> 8) % 250)}.${process.pid & 255}.${++addresses}`;
+export const nextAddress = () => `127.${1 + ((process.pid >> 8) % 250)}.${process.pid & 255}.${++addresses}`;
 
 /** Returns the first truthy result of the probe. An error counts as a falsy result. */
 export async function until(what, probe) {
@@ -43,7 +43,7 @@ export async function until(what, probe) {
   throw new Error(`timed out waiting for ${what}`, { cause });
 }
 
-function run(program, args) {
+export function run(program, args) {
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(ETCD|ETCDCTL|RUSD)_/.test(name)));
   // A debug build then serves the assets from this directory, in place of the embedded ones.
   if (process.env.RUSD_CONSOLE_ASSETS) env.RUSD_CONSOLE_ASSETS = process.env.RUSD_CONSOLE_ASSETS;
@@ -164,7 +164,7 @@ export async function startCluster({ names = ["solo"], program = RUSD, flags = [
       name,
       url,
       client: new Client(url),
-      start: () => (member.process = run(program, args)),
+      start: (...more) => (member.process = run(program, [...args, ...more])),
       stop: () => member.process.stop(),
     };
     member.start();

@@ -3,7 +3,7 @@
 import { call } from "../../client/http.js";
 import { label } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
-import { compact, latency, size } from "../../lib/format.js";
+import { clock, compact, latency, size } from "../../lib/format.js";
 import { poll } from "../../lib/poll.js";
 import { remember } from "../../lib/route.js";
 import { chart } from "../../parts/chart.js";
@@ -44,7 +44,10 @@ const SPECS = [
   },
 ];
 
-/** @type {(initial: string | undefined, signal: AbortSignal, onSample: (newest: Sample) => void) => HTMLElement} */
+/**
+ * `onSample` gets no sample while the member does not answer.
+ * @type {(initial: string | undefined, signal: AbortSignal, onSample: (newest?: Sample) => void) => HTMLElement}
+ */
 export function chartsSection(initial, signal, onSample) {
   const charts = SPECS.map((spec) => chart(spec, signal));
   const source = muted("Loading…");
@@ -76,12 +79,20 @@ export function chartsSection(initial, signal, onSample) {
     }
     metrics = reply;
     samples = [...samples, ...(reply.samples ?? [])].slice(-SAMPLES_MAX);
-    if (samples.length) onSample(samples[samples.length - 1]);
+    onSample(samples.at(-1));
     fill(problem);
     draw();
   }
 
-  poll(signal, 5000, () => refresh().catch((error) => fill(problem, errorNotice(error))));
+  /** @param {unknown} error */
+  function fail(error) {
+    fill(problem, errorNotice(error));
+    const name = label(metrics?.member_name ?? "this member");
+    fill(source, metrics && `on ${name}, as of ${clock(Number(metrics.now_ms))}`);
+    onSample();
+  }
+
+  poll(signal, 5000, () => refresh().catch(fail));
   const periods = segments("Period", Object.keys(PERIODS), period, (choice) => {
     period = choice;
     remember("overview", { period });

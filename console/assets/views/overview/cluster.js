@@ -1,8 +1,8 @@
-// Reads the state of the cluster, and decides what it means.
+// Reads the state of the cluster.
 
 import { call, Code, hasCode } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
-import { counted, hexId } from "../../lib/format.js";
+import { hexId } from "../../lib/format.js";
 
 /** @import { Finding, Member, Report, Status } from "../../client/types.js" */
 /**
@@ -66,20 +66,4 @@ export async function readCluster(signal) {
     if (hasCode(error, Code.denied)) return readAsUser(signal);
     throw error;
   }
-}
-
-/** @type {(cluster: Cluster) => {tone: "ok" | "warning" | "blocker", title: string, summary: string}} */
-export function verdict({ members, findings, isChecked }) {
-  const healthy = members.filter(({ health }) => health === "healthy").length;
-  const warnings = findings.filter(({ level }) => level === "warning").length;
-  const summary = isChecked
-    ? `${healthy} of ${counted(members.length, "member")} healthy`
-    : "This is the view of one member. The full checks need the root role.";
-  if (findings.some(({ level }) => level === "blocker")) {
-    return { tone: "blocker", title: "The cluster needs attention", summary };
-  }
-  if (!isChecked) return { tone: "ok", title: "The cluster has a leader and no alarms", summary };
-  if (healthy < members.length) return { tone: "warning", title: "The cluster is degraded", summary };
-  const title = "The cluster is healthy";
-  return { tone: "ok", title, summary: warnings ? `${summary} · ${counted(warnings, "warning")}` : summary };
 }

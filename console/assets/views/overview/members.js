@@ -15,7 +15,7 @@ const capital = (word) => word.charAt(0).toUpperCase() + word.slice(1);
 
 /** @param {Member} member */
 function health({ health, alarms = [] }) {
-  const tone = health === "healthy" || health === "answering" ? "ok" : "blocker";
+  const tone = health === "healthy" || health === "answering" ? "ok" : health === "unknown" ? "info" : "blocker";
   return [health ? status(capital(health), tone) : unknown(), ...alarms.map((alarm) => badge(alarm, "blocker"))];
 }
 

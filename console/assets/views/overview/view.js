@@ -10,10 +10,11 @@ import { button, card, facts, muted, pageHeader } from "../../parts/controls.js"
 import { icon } from "../../parts/icons.js";
 import { explain, loading } from "../../parts/states.js";
 import { chartsSection } from "./charts.js";
-import { readCluster, verdict } from "./cluster.js";
+import { readCluster } from "./cluster.js";
 import { membersTable } from "./members.js";
+import { verdict } from "./verdict.js";
 
-/** @import { Finding } from "../../client/types.js" */
+/** @import { Finding, Member, Sample } from "../../client/types.js" */
 /** @import { Child } from "../../lib/dom.js" */
 /** @import { Cluster } from "./cluster.js" */
 
@@ -26,6 +27,12 @@ const PROOF_STATES = { ok: "Passed", unchecked: "Not run", warning: "Failed or o
 
 /** @param {Finding} finding */
 const isProblem = ({ level }) => level === "blocker" || level === "warning";
+
+/**
+ * A member as it was last seen. Its health may have changed since.
+ * @type {(member: Member) => Member}
+ */
+const past = (member) => ({ ...member, health: "unknown" });
 
 /** @type {(findings: Finding[], name: (finding: Finding) => string) => Finding[][]} */
 const groupBy = (findings, name) =>
@@ -50,7 +57,8 @@ function findingList(findings) {
     const { level, check, remedy } = group[0];
     const messages = group.map(({ message }) => h("p", {}, sentence(message)));
     const tone = level === "ok" || level === "warning" || level === "blocker" ? level : "info";
-    const name = h("strong", {}, icon(tone), check, h("span", { class: "hidden" }, `: ${level}`));
+    const title = check.replace("-", " ").replace("urls", "URLs");
+    const name = h("strong", {}, icon(tone), title, h("span", { class: "hidden" }, `: ${level}`));
     return h("li", { class: tone }, name, h("div", {}, messages, remedy && muted(sentence(remedy))));
   });
   return items.length > 0 && h("ul", { class: "findings" }, items);
@@ -63,16 +71,21 @@ function banner({ tone, title, summary }, figures, problems) {
   return h("section", { class: "card verdict" }, h("div", {}, headline, figures), findingList(problems));
 }
 
-/** @type {(cluster: Cluster, keys: string | undefined) => HTMLElement} */
-function figures({ members, status, findings, backupAge, isChecked }, keys) {
+/** @type {(cluster: Cluster, sample: Sample | undefined) => HTMLElement} */
+function figures({ members, status, findings, backupAge, isChecked }, sample) {
+  const unknown = () => muted("Unknown");
   const leader = members.find(({ role }) => role === "leader");
+  // A member that was not examined may be the leader, or have a backup.
+  const isComplete = members.every(({ kind }) => kind);
+  const noLeader = isComplete && status && !status.leader ? muted("None") : unknown();
   const hasBackup = findings.some((finding) => finding.check === "backup" && isProblem(finding));
-  const backup = backupAge === undefined ? muted(hasBackup ? "None yet" : "Not set up") : `${duration(backupAge)} ago`;
+  const noBackup = isComplete ? muted(hasBackup ? "None yet" : "Not set up") : unknown();
+  const backup = backupAge === undefined ? noBackup : `${duration(backupAge)} ago`;
   const proof = findings.find((finding) => finding.check === "backup-proof");
   return facts([
-    ["Leader", leader ? h("span", { class: "clipped" }, label(leader.name ?? leader.id)) : muted("None")],
-    isChecked && ["Keys", keys ?? muted("–")],
-    ["Revision", status ? integer(status.header.revision) : muted("–")],
+    ["Leader", leader ? h("span", { class: "clipped" }, label(leader.name ?? leader.id)) : noLeader],
+    isChecked && (sample ? [`Keys at ${clock(Number(sample.time_ms))}`, integer(sample.keys)] : ["Keys", unknown()]),
+    ["Revision", status ? integer(status.header.revision) : unknown()],
     isChecked && ["Last backup", backup],
     proof !== undefined && ["Restore test", PROOF_STATES[proof.level]],
   ]);
@@ -98,8 +111,8 @@ export function overviewView({ period }, signal) {
   const top = h("div", { class: "stack" }, h("div", { class: "card" }, loading()));
   const bottom = h("div", { class: "stack" });
   /**
-   * @type {{cluster?: Cluster, readAt: number, error?: unknown, keys?: string, data?: Finding[],
-   *   isComparing?: boolean}}
+   * @type {{cluster?: Cluster, readAt: number, error?: unknown, sample?: Sample, data?: Finding[],
+   *   isComparing?: boolean, known?: Cluster}}
    */
   const state = { readAt: 0 };
 
@@ -113,18 +126,22 @@ export function overviewView({ period }, signal) {
   }
 
   function draw() {
-    const { cluster, error, data } = state;
+    const { cluster, error, data, known } = state;
+    const stale = () => known && card("Members", `as of ${clock(state.readAt)}`, membersTable(known.members.map(past)));
     if (error) {
       const { title, advice } = explain(error);
-      const stale = cluster && card("Members", `as of ${clock(state.readAt)}`, membersTable(cluster.members));
-      patch(top, banner({ tone: "blocker", title: title.replace(/\.$/, ""), summary: advice }, null, []), stale);
+      patch(top, banner({ tone: "blocker", title: title.replace(/\.$/, ""), summary: advice }, null, []), stale());
       return patch(bottom);
     }
     if (!cluster) return;
+    if (!cluster.members.length) {
+      patch(top, banner(verdict(cluster), null, cluster.findings), stale());
+      return patch(bottom);
+    }
     const findings = [...(data ?? []), ...cluster.findings.filter(({ check }) => !data || check !== "data")];
     patch(
       top,
-      banner(verdict({ ...cluster, findings }), figures(cluster, state.keys), findings.filter(isProblem)),
+      banner(verdict({ ...cluster, findings }), figures(cluster, state.sample), findings.filter(isProblem)),
       card("Members", null, membersTable(cluster.members)),
     );
     const action = button(state.isComparing ? "Comparing…" : "Compare members’ data", compare);
@@ -133,13 +150,18 @@ export function overviewView({ period }, signal) {
   }
 
   // During a failure, the reader is waiting for the next change.
-  const isFailing = () => state.error || state.cluster?.members.some(({ health }) => health?.startsWith("un"));
+  const isFailing = () =>
+    state.error ||
+    !state.cluster?.members.length ||
+    state.cluster.members.some(({ health }) => health === "unhealthy" || health === "unreachable");
   poll(
     signal,
     () => (isFailing() ? 2000 : 10_000),
     async () => {
       try {
-        Object.assign(state, { cluster: await readCluster(signal), readAt: Date.now(), error: undefined });
+        const cluster = await readCluster(signal);
+        Object.assign(state, { cluster, error: undefined });
+        if (cluster.members.length) Object.assign(state, { known: cluster, readAt: Date.now() });
       } catch (error) {
         state.error = error;
       }
@@ -149,9 +171,7 @@ export function overviewView({ period }, signal) {
   const charts =
     identity.isRoot &&
     chartsSection(period, signal, (sample) => {
-      const keys = integer(sample.keys);
-      if (keys === state.keys) return;
-      state.keys = keys;
+      state.sample = sample;
       draw();
     });
   return { content: [pageHeader("Overview", "The health, members and load of this cluster."), top, charts, bottom] };

@@ -1,6 +1,7 @@
 // Quotas with their headroom, and rate limits.
 
 import { call } from "../../client/http.js";
+import { sourceOf } from "../../client/members.js";
 import { fromBase64, label, shortKey } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { integer, size } from "../../lib/format.js";
@@ -30,40 +31,44 @@ function subject({ prefix, user, dry_run: isDryRun }) {
 /** @param {{exceeded?: string}} status */
 const exceeded = ({ exceeded: count }) => (count ? integer(count) : muted("0"));
 
-/** @param {QuotaStatus[]} quotas */
-const quotaTable = (quotas) =>
+/** @type {(quotas: QuotaStatus[], member: string) => HTMLElement} */
+const quotaTable = (quotas, member) =>
   table(
     "Quotas",
     [
       ["Prefix", ({ quota }) => subject(quota), "fill"],
       ["Size", ({ bytes, quota }) => headroom(bytes, quota.max_bytes, size)],
       ["Keys", ({ keys, quota }) => headroom(keys, quota.max_keys, integer), "gap"],
-      ["Writes over quota", exceeded, "number"],
+      [`Writes over quota on ${member}`, exceeded, "number"],
     ],
     quotas,
   );
 
-/** @param {LimitStatus[]} limits */
-const limitTable = (limits) =>
+/** @type {(limits: LimitStatus[], member: string) => HTMLElement} */
+const limitTable = (limits, member) =>
   table(
     "Rate limits",
     [
       ["Rate limit on", ({ limit }) => subject(limit), "fill"],
       ["Requests", ({ limit: { requests_per_second: n } }) => (n ? `${integer(n)}/s` : muted("–")), "number"],
       ["Bytes", ({ limit: { bytes_per_second: n } }) => (n ? `${size(n)}/s` : muted("–")), "number"],
-      ["Requests over limit", exceeded, "number"],
+      [`Requests over limit on ${member}`, exceeded, "number"],
     ],
     limits,
   );
 
 /** @param {AbortSignal} signal */
 export async function quotasView(signal) {
-  const [{ quotas = [] }, { limits = [] }] = await Promise.all([
+  const [quotaList, limitList] = await Promise.all([
     call("rusd/policy/quota/list", { serializable: true }, signal),
     call("rusd/policy/limit/list", { serializable: true }, signal),
   ]);
+  const [{ quotas = [] }, { limits = [] }] = [quotaList, limitList];
   if (!quotas.length && !limits.length) {
     return empty("usage", "No quota is set.", ["Bound a prefix with ", h("code", {}, "rusdctl quota set"), "."]);
   }
-  return [quotas.length > 0 && quotaTable(quotas), limits.length > 0 && limitTable(limits)];
+  return [
+    quotas.length > 0 && quotaTable(quotas, await sourceOf(quotaList, signal)),
+    limits.length > 0 && limitTable(limits, await sourceOf(limitList, signal)),
+  ];
 }

@@ -2,6 +2,7 @@
 
 import { call } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
+import { sourceOf } from "../../client/members.js";
 import { fromBase64, toBase64 } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { counted, integer, size } from "../../lib/format.js";
@@ -59,11 +60,11 @@ function sizesCard(prefix, sizes) {
 async function sections(chosen, signal) {
   const [prefix, first] = await locate(chosen, signal);
   const fresh = [first];
-  const perSecond = "per second, on this member";
   return [
     live(signal, 30_000, async () => sizesCard(prefix, fresh.pop() ?? (await readSizes(prefix, signal)))),
     live(signal, 5000, async () => {
       const activity = await call("rusd/usage/activity", { prefix: toBase64(prefix), limit: ROWS }, signal);
+      const perSecond = `per second, on ${await sourceOf(activity, signal)}`;
       return h(
         "div",
         { class: "columns" },
@@ -71,11 +72,11 @@ async function sections(chosen, signal) {
         card("Hottest keys", perSecond, ratesTable("Hottest keys", "Key", activity.hot_keys)),
       );
     }),
-    card(
-      "Busiest clients",
-      `all keys, ${perSecond}`,
-      live(signal, 5000, async () => clientsTable((await call("rusd/usage/clients", { limit: ROWS }, signal)).clients)),
-    ),
+    live(signal, 5000, async () => {
+      const reply = await call("rusd/usage/clients", { limit: ROWS }, signal);
+      const scope = `all keys, per second, on ${await sourceOf(reply, signal)}`;
+      return card("Busiest clients", scope, clientsTable(reply.clients));
+    }),
     card(
       "Quotas",
       null,
