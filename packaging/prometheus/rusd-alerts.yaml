@@ -76,3 +76,27 @@ groups:
         annotations:
           summary: A single member has no usable checkpoint.
           description: 'Damaged storage on {{ $labels.instance }} could be recovered only from a backup.'
+      - alert: rusdMemoryPressure
+        expr: max_over_time(rusd_memory_pressure[2m]) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A member is near its memory limit.
+          description: '{{ $labels.instance }} delays or rejects writes for lack of memory.'
+      - alert: rusdConnectionsNearLimit
+        expr: rusd_client_connections >= 0.9 * (rusd_client_connections_limit > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member is near its connection limit.
+          description: '{{ $labels.instance }} has {{ $value }} client connections. `rusdctl top` shows whose they are.'
+      - alert: rusdPolicyRejectsRequests
+        expr: sum by (job, kind) (rate(rusd_policy_exceeded_total{mode="enforce"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A prefix quota or a rate limit rejects requests.
+          description: '`rusdctl doctor` names the {{ $labels.kind }} of "{{ $labels.job }}".'
