@@ -60,13 +60,9 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
     let args = args
         .subcommand_matches("now")
         .ok_or("a command is missing")?;
-    let settings = Settings::of(args)?;
+    let mut settings = Settings::of(args)?;
     let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
-    let mut client = Client::new(&settings)?;
-    let member = client.connect_first(&settings.endpoints).await?;
-    if let Some((name, password)) = &settings.user {
-        client.log_in(&member, name, password).await?;
-    }
+    let (mut client, mut member) = Client::open(&settings, Client::has_quorum).await?;
     let mut request = BackupNowRequest {
         ticket: 0,
         take_over: args.get_flag("take-over"),
@@ -75,7 +71,23 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
     let began = Instant::now();
     let (mut shown, mut worked) = (began, began);
     loop {
-        let response = ask(&client, &member, request).await?;
+        let response = match ask(&client, &member, request).await {
+            Ok(response) => response,
+            Err(error) => {
+                settings.endpoints.retain(|url| *url != member.url);
+                if settings.endpoints.is_empty() || client.has_quorum(&member).await.is_ok() {
+                    return Err(error);
+                }
+                eprintln!(
+                    "{}: {}. Trying the next endpoint",
+                    member.url,
+                    text::printable(&error)
+                );
+                (client, member) = Client::open(&settings, Client::has_quorum).await?;
+                request.ticket = 0;
+                continue;
+            }
+        };
         if response.done {
             let (revision, timeline) = (response.revision, response.timeline);
             return match settings.json {

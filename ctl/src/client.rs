@@ -1,11 +1,14 @@
 //! Connections to members: gRPC calls and HTTP GET, each with a timeout.
 
+mod endpoints;
 mod kv;
+
+pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX};
 
 use crate::Result;
 use crate::cli::Settings;
 use crate::tls::{Expiry, Presented, Purpose, Tls, checked_expiries};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use rusd_proto::etcdserverpb::auth_client::AuthClient;
 use rusd_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -21,6 +24,7 @@ use tokio::time::timeout;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
+use tower::ServiceExt;
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const READ_ATTEMPTS: usize = 3;
@@ -117,7 +121,7 @@ pub struct Connection {
 impl Connection {
     /// The server's certificate chain.
     pub fn certificates(&self) -> Result<Vec<Expiry>> {
-        checked_expiries(self.presented.get().map_or(&[], Vec::as_slice))
+        checked_expiries(self.presented.chain().unwrap_or_default())
     }
 }
 
@@ -184,27 +188,37 @@ impl Client {
         let endpoint = Endpoint::from_shared(format!("http://{}", url.authority()));
         let endpoint = endpoint.map_err(|error| cause(&error))?;
         let connect = endpoint.connect_with_connector(connector);
-        let channel = self
-            .dial(async { connect.await.map_err(|error| cause(&error)) })
-            .await?;
-        Ok(Connection {
+        let explain =
+            |error: tonic::transport::Error| self.tls.explain_failure(&presented, cause(&error));
+        let channel = self.dial(async { connect.await.map_err(explain) }).await?;
+        let connection = Connection {
             url: url.clone(),
             channel,
             presented,
-        })
+        };
+        // In TLS 1.3, the server judges the client certificate after the client has finished its handshake.
+        if connection.presented.has_certificate_request() {
+            self.ping(&connection).await?;
+        }
+        Ok(connection)
     }
 
-    /// Connects to the first endpoint that accepts.
-    pub async fn connect_first(&self, endpoints: &[Url]) -> Result<Connection> {
-        let mut errors = Vec::new();
-        for url in endpoints {
-            match self.connect(url).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => errors.push(format!("{url}: {error}")),
-            }
-        }
-        let errors = errors.join("; ");
-        Err(format!("cannot connect to --endpoints: {errors}"))
+    /// Checks that a new connection gets responses. It needs no login and no quorum, and any gRPC status passes.
+    pub async fn ping(&self, to: &Connection) -> Result<()> {
+        let empty_message = Full::new(bytes::Bytes::from_static(&[0; 5]));
+        let request = http::Request::post("/grpc.health.v1.Health/Check")
+            .version(http::Version::HTTP_2)
+            .header(http::header::CONTENT_TYPE, "application/grpc")
+            .header(http::header::TE, "trailers")
+            .body(tonic::body::Body::new(empty_message));
+        let response = to
+            .channel
+            .clone()
+            .oneshot(request.map_err(|error| cause(&error))?);
+        let explain =
+            |error: tonic::transport::Error| self.tls.explain_failure(&to.presented, cause(&error));
+        self.wait(async { response.await.map(drop).map_err(explain) })
+            .await
     }
 
     /// An election interrupts a login, so that error is retried.
@@ -349,7 +363,7 @@ impl Client {
             presented.clone(),
         );
         let outcome = self.dial(handshake).await;
-        match presented.get() {
+        match presented.chain() {
             Some(chain) => checked_expiries(chain),
             None => Err(outcome
                 .err()

@@ -3,13 +3,15 @@
 use crate::Result;
 use crate::cli::Settings;
 use rusd_x509::{Authorities, Certificate, ServerVerifier};
-use rustls::ClientConfig;
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, SignatureScheme};
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -17,8 +19,37 @@ use tokio_rustls::client::TlsStream;
 
 pub use rusd_doctor::observed::{Expiry, checked_expiries, expiries};
 
-/// Receives the chain that a server presents, even if the handshake then fails.
-pub type Presented = Arc<OnceLock<Vec<CertificateDer<'static>>>>;
+/// Receives what a server sends in a handshake, even if that then fails.
+#[derive(Clone, Debug, Default)]
+pub struct Presented {
+    chain: Arc<OnceLock<Vec<CertificateDer<'static>>>>,
+    certificate_request: Arc<AtomicBool>,
+}
+
+impl Presented {
+    pub fn chain(&self) -> Option<&[CertificateDer<'static>]> {
+        self.chain.get().map(Vec::as_slice)
+    }
+
+    pub fn has_certificate_request(&self) -> bool {
+        self.certificate_request.load(Ordering::Relaxed)
+    }
+}
+
+/// Responds to a request for a client certificate, and records it.
+#[derive(Debug)]
+struct Resolver(Option<Arc<CertifiedKey>>, Presented);
+
+impl ResolvesClientCert for Resolver {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.1.certificate_request.store(true, Ordering::Relaxed);
+        self.0.clone()
+    }
+
+    fn has_certs(&self) -> bool {
+        self.0.is_some()
+    }
+}
 
 /// The contents of `--cacert`, `--cert` and `--key`.
 #[derive(Debug)]
@@ -89,6 +120,20 @@ impl Tls {
         }))
     }
 
+    /// Names the client certificate if a new connection has failed after the server asked for one. The server's alert
+    /// cannot be relied on: a TCP reset may discard it.
+    pub fn explain_failure(&self, presented: &Presented, error: String) -> String {
+        if !presented.has_certificate_request() || error.contains("invalid peer certificate") {
+            return error;
+        }
+        match self.identity {
+            None => "the member requires a client certificate: set --cert and --key".into(),
+            Some(_) => format!(
+                "the member closed the connection at the client certificate of --cert: {error}"
+            ),
+        }
+    }
+
     /// Runs the handshake with `host`.
     pub async fn connect(
         &self,
@@ -114,21 +159,18 @@ impl Tls {
         let verifier = ServerVerifier {
             authorities: verifies.then(|| self.roots.clone().unwrap_or_else(Authorities::system)),
             host: Some(host.to_owned()),
-            presented,
+            presented: presented.chain.clone(),
         };
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match self
+        let identity = self
             .identity
             .clone()
-            .filter(|_| purpose != Purpose::Inspect)
-        {
-            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
-            None => builder.with_no_client_auth(),
-        };
+            .filter(|_| purpose != Purpose::Inspect);
+        let mut config = builder.with_client_cert_resolver(Arc::new(Resolver(identity, presented)));
         let protocol = if purpose == Purpose::Grpc {
             "h2"
         } else {

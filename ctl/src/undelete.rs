@@ -133,15 +133,14 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Connects to the first endpoint that accepts.
+    /// Connects to the first endpoint that has a quorum.
     fn connect(settings: &'a Settings) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build();
         let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-        let client = Client::new(settings)?;
-        let connection = runtime.block_on(client.connect_first(&settings.endpoints))?;
+        let (client, connection) = runtime.block_on(Client::open(settings, Client::has_quorum))?;
         Ok(Self {
             settings,
             client,

@@ -53,8 +53,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 pub fn run(settings: &Settings, args: &ArgMatches) -> Result<Vec<u8>> {
     let mut listing = Listing::new(args.get_one("limit").copied(), settings.json);
     block_on(async {
-        let mut client = Client::new(settings)?;
-        let to = first_with_usage(&mut client, settings).await?;
+        let (client, to) = Client::open(settings, has_usage).await?;
         // Afterwards the member has every acknowledged write. Without a quorum, its own state is all there is.
         let _caught_up = client.members(&to, true).await;
         let prefix = match prefix(args) {
@@ -101,23 +100,9 @@ async fn first_child(client: &Client, to: &Connection, prefix: Bytes) -> Result<
     sizes(client, to, request).await
 }
 
-/// Logs in at the first endpoint that has the Usage service.
-pub async fn first_with_usage(client: &mut Client, settings: &Settings) -> Result<Connection> {
-    let mut errors = Vec::new();
-    for url in &settings.endpoints {
-        let attempt = async {
-            let to = client.connect(url).await?;
-            if let Some((name, password)) = &settings.user {
-                client.log_in(&to, name, password).await?;
-            }
-            first_child(client, &to, Bytes::new()).await.map(|_| to)
-        };
-        match attempt.await {
-            Ok(to) => return Ok(to),
-            Err(error) => errors.push(format!("{url}: {error}")),
-        }
-    }
-    Err(errors.join("; "))
+/// Checks that a member serves the Usage service.
+pub async fn has_usage(client: &Client, to: &Connection) -> Result<()> {
+    first_child(client, to, Bytes::new()).await.map(drop)
 }
 
 /// The longest prefix of all keys that ends with a slash.

@@ -6,12 +6,14 @@
 
 mod checks;
 pub mod etcd_size;
+pub mod facts;
 pub mod metrics;
 pub mod observed;
+pub mod recent;
 pub mod report;
 pub mod units;
 
-pub use checks::diagnose;
+pub use checks::{diagnose, diagnose_with};
 
 /// An error says, for a person, why something could not be observed.
 pub type Result<T> = std::result::Result<T, String>;

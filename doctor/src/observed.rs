@@ -7,7 +7,7 @@ use rusd_x509::{Certificate, Malformed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The rules read only [`TLS_RELOAD_FAILING`] and metrics with these prefixes, once they know the kind of a member.
+/// A part of [`metric_prefixes`].
 pub const METRIC_PREFIXES: [&str; 6] = [
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_network_active_peers",
@@ -16,6 +16,19 @@ pub const METRIC_PREFIXES: [&str; 6] = [
     "etcd_server_quota_backend_bytes",
     "rusd_backup_",
 ];
+
+/// Once they know the kind of a member and its recent counts, the rules read only metrics with these prefixes.
+pub fn metric_prefixes() -> Vec<&'static str> {
+    let others = [
+        TLS_RELOAD_FAILING,
+        crate::etcd_size::RECORDS_METRIC,
+        "rusd_checkpoint_missing",
+        "rusd_client_connections",
+        "rusd_disk_",
+        "rusd_memory_",
+    ];
+    [&METRIC_PREFIXES[..], &others].concat()
+}
 
 /// The gauge that is 1 for each TLS file that a member cannot reload.
 pub const TLS_RELOAD_FAILING: &str = "rusd_tls_reload_failing";
@@ -220,6 +233,18 @@ impl Member {
         shown.or(self.probe.as_ref().ok()?.kind)
     }
 
+    /// The last value of a flag on its command line, in any of the forms that Go accepts.
+    pub(crate) fn flag(&self, name: &str) -> Option<&str> {
+        let words = self.probe.as_ref().ok()?.command_line.as_ref().ok()?;
+        words.iter().enumerate().rev().find_map(|(at, word)| {
+            let word = word.strip_prefix('-')?.trim_start_matches('-');
+            match word.strip_prefix(name)? {
+                "" => words.get(at + 1).map(String::as_str),
+                rest => rest.strip_prefix('='),
+            }
+        })
+    }
+
     /// Negative if the quota is disabled. etcd 3.5 has it only as a metric.
     pub fn quota(&self) -> Option<i64> {
         let metric = || {
@@ -277,6 +302,15 @@ impl Cluster {
         self.members
             .iter()
             .filter_map(|member| Some((member, member.probe.as_ref().ok()?)))
+    }
+
+    /// Whether a member that has responded reports a peer connection to this one.
+    pub(crate) fn is_connected(&self, member: &Member) -> bool {
+        let mut others = self
+            .members
+            .iter()
+            .filter(|it| it.listed.id != member.listed.id);
+        others.any(|it| it.metrics().is_some() && !it.is_disconnected_from(member))
     }
 
     /// Committed entries that a member has not applied.

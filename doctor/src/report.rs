@@ -33,7 +33,7 @@ pub struct MemberReport {
     pub version: Option<String>,
     /// `leader`, `voter` or `learner`.
     pub role: &'static str,
-    /// `healthy`, `unhealthy` or `unreachable`.
+    /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it.
     pub health: &'static str,
     /// Committed entries that it has not applied.
     pub lag_entries: Option<u64>,

@@ -20,6 +20,10 @@ macro_rules! own_rpcs {
         Backup = "rusdpb.Backup", backup_server::BackupServer {
             BackupNow = "Now", "backup/now", Root, now as backup_now: BackupNowRequest -> BackupNowResponse;
         }
+        Diagnosis = "rusdpb.Diagnosis", diagnosis_server::DiagnosisServer {
+            DiagnosisExamine = "Examine", "diagnosis/examine", Root,
+                examine as diagnosis_examine: ExamineRequest -> ExamineResponse;
+        }
         History = "rusdpb.History", history_server::HistoryServer {
             HistoryQuotaSet = "QuotaSet", "history/quota/set", Root,
                 quota_set as history_quota_set: HistoryQuotaSetRequest -> QuotaSetResponse;

@@ -4,12 +4,12 @@
 //! `/metrics` on its client port gives the rest if that can be read.
 
 use super::comparison::{HASH_PATH, HashRequest, HashResponse};
-use super::dial::{self, HASH_TIMEOUT};
+use super::dial::{self, DialError, HASH_TIMEOUT};
 use super::neighbours::Versions;
 use super::peers::Peers;
 use super::remote::Remote;
 use super::responses::{PeerBody, json, text};
-use crate::api::insight::{Facts, Observe};
+use crate::api::insight::Observe;
 use crate::api::{Api, Caller};
 use crate::config::{EtcdUrl, Security};
 use crate::tls::Connector;
@@ -17,11 +17,14 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use http::{Method, Response, StatusCode};
 use rusd_doctor::Result;
+use rusd_doctor::facts::{Details, DetailsById, Facts};
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Observer, Probe};
+use rusd_doctor::recent::{Counts, SCRAPE_GAP};
 use rusd_messages::MemberId;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_proto::etcdserverpb as pb;
+use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -29,6 +32,8 @@ use tokio::time::timeout;
 pub(super) const FACTS_PATH: &str = "/rusd/facts";
 /// For each request to a member. It exceeds the timeout of the member's own linearizable read.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// For a request of a member to itself, which is part of such a request.
+const SELF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Responds to another member.
 pub(super) async fn report(api: &Api) -> Response<PeerBody> {
@@ -39,7 +44,11 @@ pub(super) async fn report(api: &Api) -> Response<PeerBody> {
 }
 
 impl Observe for Peers {
-    fn cluster<'a>(&'a self, api: &'a Api, compare_data: bool) -> BoxFuture<'a, Cluster> {
+    fn cluster<'a>(
+        &'a self,
+        api: &'a Api,
+        compare_data: bool,
+    ) -> BoxFuture<'a, (Cluster, DetailsById)> {
         Box::pin(async move {
             let round = Round { peers: self, api };
             let first = round.cluster().await;
@@ -47,12 +56,45 @@ impl Observe for Peers {
                 return first;
             }
             // The lowest revision would hide a member that has lost the latest writes.
-            let headers = first.reachable().filter_map(|it| it.1.status.header);
+            let headers = first.0.reachable().filter_map(|it| it.1.status.header);
             let revision = headers.map(|it| it.revision).max().unwrap_or(1);
             // After the linearizable reads of a second round, each voter must have that revision.
-            let mut cluster = round.cluster().await;
+            let (mut cluster, details) = round.cluster().await;
             cluster.hashes = Some(round.hashes(&cluster, revision).await);
-            cluster
+            (cluster, details)
+        })
+    }
+
+    fn member<'a>(&'a self, api: &'a Api, member: &'a pb::Member) -> BoxFuture<'a, Result<Facts>> {
+        Box::pin(async move { Round { peers: self, api }.observe(member).await })
+    }
+
+    fn reach_self<'a>(&'a self, api: &'a Api, url: &'a EtcdUrl) -> BoxFuture<'a, Result<()>> {
+        use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
+        Box::pin(async move {
+            let connector = &self.shared().identity.connector;
+            let listing = dial::get(connector, url, "/members", Bytes::new(), SELF_TIMEOUT);
+            let response = timeout(SELF_TIMEOUT, listing).await;
+            // A member's certificate need not be one that the member itself accepts.
+            let is_tls_refusal = |error: &DialError| match error {
+                DialError::Connect(it) => matches!(
+                    it.kind(),
+                    InvalidData | ConnectionReset | BrokenPipe | UnexpectedEof
+                ),
+                other => matches!(other, DialError::Http(_)),
+            };
+            match response.unwrap_or(Err(DialError::Timeout(SELF_TIMEOUT))) {
+                Ok((_, _, body)) => {
+                    let listed: Vec<serde_json::Value> =
+                        serde_json::from_slice(&body).unwrap_or_default();
+                    match listed.iter().any(|it| it["id"] == api.context().member.0) {
+                        true => Ok(()),
+                        false => Err("another server responds there".into()),
+                    }
+                }
+                Err(error) if url.scheme().is_tls() && is_tls_refusal(&error) => Ok(()),
+                Err(error) => Err(reason(error)),
+            }
         })
     }
 }
@@ -63,7 +105,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    async fn cluster(&self) -> Cluster {
+    async fn cluster(&self) -> (Cluster, DetailsById) {
         let context = self.api.context();
         let mut listed = context.members();
         listed.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
@@ -75,30 +117,32 @@ impl Round<'_> {
             ..Cluster::default()
         };
         let is_unchanged = context.members().iter().all(|it| listed.contains(it));
-        for (listed, observed) in listed.into_iter().zip(observed) {
-            let (probe, chains) = match observed {
-                Ok((probe, chains)) => (Ok(probe), chains),
-                Err(error) => (Err(error), Vec::new()),
-            };
+        let mut details = DetailsById::new();
+        for (listed, facts) in listed.into_iter().zip(observed) {
+            let observed = facts.and_then(|it| it.observed(&listed));
+            let probe = observed.map(|(probe, chains, own)| {
+                cluster.certificates.extend(chains);
+                details.insert(listed.id, own);
+                probe
+            });
             let member = Member { listed, probe };
-            for mut chain in chains {
-                chain.place = format!("{} of {}", chain.place, member.name());
-                cluster.certificates.push(chain);
-            }
             if member.listed.id == context.member.0 {
                 cluster.list_is_current =
                     is_unchanged && member.is_healthy() && !member.listed.is_learner;
             }
             cluster.members.push(member);
         }
-        cluster
+        (cluster, details)
     }
 
-    async fn observe(&self, member: &pb::Member) -> Result<(Probe, Vec<Chain>)> {
+    async fn observe(&self, member: &pb::Member) -> Result<Facts> {
         let endpoint = member.client_ur_ls.first().cloned().unwrap_or_default();
         if member.id == self.api.context().member.0 {
-            let facts = self.api.facts().await.ok_or("it is stopping")?;
-            return facts.observed(endpoint);
+            return self
+                .api
+                .facts()
+                .await
+                .ok_or_else(|| "it is stopping".into());
         }
         let remote = self.peers.remote(MemberId(member.id));
         let remote = remote.filter(|_| !member.name.is_empty());
@@ -108,7 +152,7 @@ impl Round<'_> {
             && let (StatusCode::OK, body) = ask(&remote, FACTS_PATH).await?
             && let Ok(facts) = serde_json::from_slice::<Facts>(&body)
         {
-            return facts.observed(endpoint);
+            return Ok(facts);
         }
         let probe = self.probe_without_facts(member, &remote, endpoint).await?;
         let mut urls = member.peer_ur_ls.iter().chain(&member.client_ur_ls);
@@ -118,7 +162,22 @@ impl Round<'_> {
             has_leaf: true,
             certificates: Err("the member does not report it".into()),
         });
-        Ok((probe, Vec::from_iter(unknown)))
+        let mut details = Details::default();
+        if let Ok(first) = &probe.metrics {
+            let second = async {
+                tokio::time::sleep(SCRAPE_GAP).await;
+                self.metrics(member, &probe.endpoint).await
+            };
+            details.recent = Counts::measure(first, second).await;
+        }
+        Ok(Facts::new(probe, Vec::from_iter(unknown), details))
+    }
+
+    async fn metrics(&self, member: &pb::Member, endpoint: &str) -> Result<Metrics> {
+        match timeout(TIMEOUT, self.scrape(endpoint)).await {
+            Ok(metrics) => metrics?.of_member(member.id),
+            Err(_) => Err(format!("no response within {TIMEOUT:?}")),
+        }
     }
 
     async fn probe_without_facts(
@@ -130,10 +189,7 @@ impl Round<'_> {
         let (_, body) = ask(remote, "/version").await?;
         let versions: Versions =
             serde_json::from_slice(&body).map_err(|_| "its peer port reports no version")?;
-        let metrics = match timeout(TIMEOUT, self.scrape(&endpoint)).await {
-            Ok(metrics) => metrics.and_then(|it| it.of_member(member.id)),
-            Err(_) => Err(format!("no response within {TIMEOUT:?}")),
-        };
+        let metrics = self.metrics(member, &endpoint).await;
         let value = |name: &str| metrics.as_ref().ok()?.value(name);
         let number = |name: &str| value(name).unwrap_or(0.0);
         let kinds = [(remote.is_rusd(), "rusd"), (remote.is_etcd(), "etcd")];

@@ -2,10 +2,11 @@
 
 use super::ServeError;
 use crate::api::insight::{CertificateFile, Setup};
-use crate::config::{Listen, Security, Tls, Urls};
+use crate::config::{AutoCompaction, Config, Listen, Security, Tls, Urls};
 use crate::http::Origins;
 use crate::node::Node;
 use rusd_doctor::observed::Exposure;
+use std::collections::BTreeMap;
 
 pub(super) fn start(node: &Node, setup: Setup) -> Result<(), ServeError> {
     let started = node.api().start_insight(setup, node.peers().peers);
@@ -15,7 +16,35 @@ pub(super) fn start(node: &Node, setup: Setup) -> Result<(), ServeError> {
     })
 }
 
-pub(super) fn setup(listen: &Listen, tls: &Tls, origins: &Origins) -> Setup {
+/// The settings that `doctor` compares between members, spelled as flags.
+pub(super) type Compared = BTreeMap<String, String>;
+
+pub(super) fn compared(config: &Config) -> Compared {
+    let (mode, retention) = match config.compaction.auto {
+        AutoCompaction::Off => ("periodic", "0".to_owned()),
+        AutoCompaction::Periodic(period) => ("periodic", format!("{period:?}")),
+        AutoCompaction::Revisions(count) => ("revision", count.to_string()),
+    };
+    let (raft, limits) = (&config.raft, &config.limits);
+    let values = [
+        (
+            "election-timeout",
+            raft.election_timeout.as_millis().to_string(),
+        ),
+        (
+            "heartbeat-interval",
+            raft.heartbeat_interval.as_millis().to_string(),
+        ),
+        ("max-request-bytes", limits.max_request_bytes.to_string()),
+        ("max-txn-ops", limits.max_txn_ops.to_string()),
+        ("max-learners", config.cluster.learners_max.to_string()),
+        ("auto-compaction-mode", mode.to_owned()),
+        ("auto-compaction-retention", retention),
+    ];
+    values.map(|(name, value)| (name.to_owned(), value)).into()
+}
+
+pub(super) fn setup(listen: &Listen, tls: &Tls, origins: &Origins, settings: Compared) -> Setup {
     let with_http = match listen.client_http_urls.is_empty() {
         true => &listen.client_urls,
         false => &listen.client_http_urls,
@@ -36,6 +65,8 @@ pub(super) fn setup(listen: &Listen, tls: &Tls, origins: &Origins) -> Setup {
         exposure,
         certificates: [client, files("peer", &tls.peer, &[&listen.peer_urls])].concat(),
         command_line: crate::http::metrics::command_line(),
+        settings,
+        peer_listeners: listen.peer_urls.iter().cloned().collect(),
     }
 }
 

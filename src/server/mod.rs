@@ -54,13 +54,21 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     process::limit_memory(parts.memory_limit_bytes);
     let claim_id = restore::if_empty(&config)?;
     crate::node::backup::obstacles::report(&config);
+    let compared = insight::compared(&config);
     parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
     let locked = Directory::lock(&parts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
     let runtimes = Runtimes::start()?;
-    let serving = serve(parts, locked, &mut held, runtimes.clients(), &mut signal);
+    let serving = serve(
+        parts,
+        compared,
+        locked,
+        &mut held,
+        runtimes.clients(),
+        &mut signal,
+    );
     let ended = runtimes.shared.block_on(serving)?;
     runtimes.shut_down(DRAIN_TIMEOUT);
     Ok(ended)
@@ -96,6 +104,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 /// Serves until something ends it.
 async fn serve(
     parts: Parts,
+    compared: insight::Compared,
     locked: Directory,
     held: &mut Option<DataDir>,
     clients: Placement,
@@ -103,7 +112,7 @@ async fn serve(
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
-    let setup = insight::setup(&parts.listen, &parts.tls, &origins);
+    let setup = insight::setup(&parts.listen, &parts.tls, &origins, compared);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
     let pprof = operations.serves_pprof;

@@ -307,7 +307,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-doctor",
         ours: &["rusd-proto", "rusd-x509"],
-        foreign: &["jiff", "serde"],
+        foreign: &["jiff", "prost", "serde"],
         ours_for_tests: &[],
     },
     Room {

@@ -8,6 +8,7 @@ use super::quota;
 use crate::Result;
 use crate::cli::Settings;
 use crate::client::{Client, Connection, Url};
+use futures_util::future::join_all;
 use rusd_proto::etcdserverpb::kv_client::KvClient;
 use rusd_proto::etcdserverpb::lease_client::LeaseClient;
 use rusd_proto::etcdserverpb::{self as pb};
@@ -32,27 +33,24 @@ pub struct Session {
 impl Session {
     /// Connects, and checks that the run is safe. Writes no key.
     pub async fn open(
-        mut client: Client,
+        client: Client,
         settings: &Settings,
         options: &Options,
         prefix: &str,
     ) -> Result<Self> {
-        let mut connections = Vec::new();
-        for _ in 0..options.connections {
-            for url in &settings.endpoints {
-                connections.push(connect(&client, url).await?);
+        let (urls, user) = (&settings.endpoints, settings.user.as_ref());
+        let (client, _) = client.first_usable(urls, user, Client::has_quorum).await?;
+        let endpoints = &usable(&client, urls).await;
+        let first = endpoints.first().ok_or("none of --endpoints responds")?;
+        let mut connections = endpoints.clone();
+        for _ in 1..options.connections {
+            for endpoint in endpoints {
+                connections.push(connect(&client, &endpoint.url).await?);
             }
         }
-        let endpoints = &connections[..settings.endpoints.len()];
-        let first = endpoints.first().ok_or("--endpoints is empty")?;
-        log_in(&mut client, first, settings).await?;
         let mut cluster = None;
         for endpoint in endpoints {
             let url = &endpoint.url;
-            if client.has_token() {
-                // This waits until the member accepts the token.
-                let _may_need_root = client.status(endpoint).await;
-            }
             let found = count(&client, endpoint, prefix).await;
             let found = found
                 .map_err(|error| format!("cannot read {prefix} (--prefix) at {url}: {error}"))?;
@@ -109,6 +107,26 @@ impl Session {
     }
 }
 
+/// A connection to each endpoint that has a quorum. The others are reported.
+async fn usable(client: &Client, urls: &[Url]) -> Vec<Connection> {
+    let check = async |url| -> Result<_> {
+        let to = client.connect(url).await?;
+        if client.has_token() {
+            // This waits until the member accepts the token.
+            let _may_need_root = client.status(&to).await;
+        }
+        client.has_quorum(&to).await.map(|()| to)
+    };
+    let mut connections = Vec::new();
+    for (url, outcome) in urls.iter().zip(join_all(urls.iter().map(check)).await) {
+        match outcome {
+            Ok(to) => connections.push(to),
+            Err(error) => super::note(&format!("Warning: the run leaves out {url}: {error}")),
+        }
+    }
+    connections
+}
+
 /// Revokes the lease, and verifies that the prefix is empty. It connects and logs in anew, because the run may have
 /// ended by a broken connection or an expired token.
 pub async fn clean_up(settings: &Settings, lease: i64, prefix: &str) -> Result<()> {
@@ -117,27 +135,24 @@ pub async fn clean_up(settings: &Settings, lease: i64, prefix: &str) -> Result<(
         if round > 0 {
             tokio::time::sleep(CLEANUP_PAUSE).await;
         }
-        for url in &settings.endpoints {
-            outcome = revoke_at(url, settings, lease, prefix).await;
-            if outcome.is_ok() {
-                return outcome;
-            }
+        let revoke =
+            async |client: &Client, to: &Connection| revoke_at(client, to, lease, prefix).await;
+        outcome = Client::open(settings, revoke).await.map(drop);
+        if outcome.is_ok() {
+            break;
         }
     }
     outcome
 }
 
-async fn revoke_at(url: &Url, settings: &Settings, id: i64, prefix: &str) -> Result<()> {
-    let mut client = Client::new(settings)?;
-    let to = connect(&client, url).await?;
-    log_in(&mut client, &to, settings).await?;
+async fn revoke_at(client: &Client, to: &Connection, id: i64, prefix: &str) -> Result<()> {
     let mut leases = LeaseClient::new(to.channel.clone());
     let request = client.request(pb::LeaseRevokeRequest { id });
     match client.call(leases.lease_revoke(request)).await {
         Err(error) if error != LEASE_NOT_FOUND => return Err(error),
         _ => {}
     }
-    match count(&client, &to, prefix).await?.count {
+    match count(client, to, prefix).await?.count {
         0 => Ok(()),
         left => Err(format!("{left} keys that another client wrote are left")),
     }
@@ -146,14 +161,6 @@ async fn revoke_at(url: &Url, settings: &Settings, id: i64, prefix: &str) -> Res
 async fn connect(client: &Client, url: &Url) -> Result<Connection> {
     let connected = client.connect(url).await;
     connected.map_err(|error| format!("cannot connect to {url}: {error}"))
-}
-
-async fn log_in(client: &mut Client, to: &Connection, settings: &Settings) -> Result<()> {
-    let Some((name, password)) = &settings.user else {
-        return Ok(());
-    };
-    let logged_in = client.log_in(to, name, password).await;
-    logged_in.map_err(|error| format!("cannot log in at {}: {error}", to.url))
 }
 
 /// Counts the keys under a prefix that ends with a slash.

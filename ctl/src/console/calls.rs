@@ -49,7 +49,8 @@ const ETCD: &[(&str, &str, &str, IsRead)] = &[
 ];
 
 /// rusd's own calls that change nothing. Any other one counts as a write.
-const OWN_READS: [&str; 8] = [
+const OWN_READS: [&str; 9] = [
+    "Diagnosis.Examine",
     "History.QuotaList",
     "Insight.Doctor",
     "Insight.Metrics",

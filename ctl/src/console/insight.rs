@@ -130,13 +130,14 @@ impl Insight {
         let known = known.filter(|it| it.0.elapsed() < HANDSHAKES_INTERVAL);
         let known = known.as_ref().map(|it| &*it.1);
         let client = upstream.client(token);
-        let mut cluster = collect::cluster(client, &upstream.settings, !compare_data, known).await;
+        let (mut cluster, details) =
+            collect::cluster(client, &upstream.settings, !compare_data, known).await;
         cluster.observer = Observer::Console;
         if known.is_none() && cluster.reachable().next().is_some() {
             let made = (Instant::now(), Rc::new(Handshakes::of(&cluster)));
             self.handshakes.replace(Some(made));
         }
-        let response = DoctorResponse::from(rusd_doctor::diagnose(&cluster));
+        let response = DoctorResponse::from(rusd_doctor::diagnose_with(&cluster, &details));
         Ok(response.encode_to_vec().into())
     }
 }

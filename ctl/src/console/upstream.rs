@@ -49,26 +49,27 @@ pub struct Upstream {
 impl Upstream {
     /// Connects and logs in, so that wrong flags are reported at the start.
     pub async fn connect(mut settings: Settings) -> crate::Result<Self> {
-        let upstream = Self {
-            client: RefCell::new(Client::new(&settings)?),
+        let (client, connection) = Client::open(&settings, Client::ping).await?;
+        let mut upstream = Self {
+            client: RefCell::new(client),
             user: settings.user.take(),
             settings,
             link: Mutex::default(),
             next: Cell::new(0),
         };
-        let mut outcome = Ok(());
-        for _ in &upstream.settings.endpoints {
-            let link = upstream.link().await.map_err(|error| error.to_string())?;
-            outcome = upstream.log_in(&link).await;
-            match &outcome {
-                Err(error) if !error.contains("authentication failed") => {
-                    upstream.retire(&link).await
-                }
-                _ => break,
-            }
-        }
-        outcome.map_err(|error| format!("cannot log in with --user: {error}"))?;
+        upstream.link = Mutex::new(Some(upstream.link_to(connection)));
         Ok(upstream)
+    }
+
+    fn link_to(&self, connection: Connection) -> Rc<Link> {
+        let at = self
+            .settings
+            .endpoints
+            .iter()
+            .position(|url| *url == connection.url);
+        self.next.set(at.map_or(0, |at| at + 1));
+        let alive = watch::Sender::new(());
+        Rc::new(Link { connection, alive })
     }
 
     /// A client with the page's token if it has one, and otherwise with the operator's.
@@ -89,28 +90,17 @@ impl Upstream {
         Ok(())
     }
 
-    /// The current link, or one to the next endpoint that accepts a connection.
+    /// The current link, or one to the next endpoint that responds.
     pub async fn link(&self) -> Result<Rc<Link>, EtcdError> {
         let mut current = self.link.lock().await;
         if let Some(link) = &*current {
             return Ok(link.clone());
         }
-        let (endpoints, mut errors) = (&self.settings.endpoints, Vec::new());
-        for _ in endpoints {
-            let url = &endpoints[self.next.replace((self.next.get() + 1) % endpoints.len())];
-            match self.client(None).connect(url).await {
-                Ok(connection) => {
-                    let alive = watch::Sender::new(());
-                    return Ok(current.insert(Rc::new(Link { connection, alive })).clone());
-                }
-                Err(error) => errors.push(format!("{url}: {error}")),
-            }
-        }
-        let message = format!(
-            "cannot connect to any of --endpoints: {}",
-            errors.join("; ")
-        );
-        Err(refusal(Code::Unavailable, message))
+        let (client, mut endpoints) = (self.client(None), self.settings.endpoints.clone());
+        endpoints.rotate_left(self.next.get());
+        let found = client.first_usable(&endpoints, None, Client::ping).await;
+        let (_, connection) = found.map_err(|error| refusal(Code::Unavailable, error))?;
+        Ok(current.insert(self.link_to(connection)).clone())
     }
 
     async fn retire(&self, link: &Rc<Link>) {

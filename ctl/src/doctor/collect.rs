@@ -1,27 +1,18 @@
 //! Observes a cluster. Only the login enters the Raft log: alarms come from Status, since listing them is a proposal.
 
+use super::member::{self, Seen};
 use crate::Result;
 use crate::cli::Settings;
-use crate::client::{Client, Connection, Url};
-use crate::metrics::Metrics;
+use crate::client::{Client, Connection, Contact, Given, MEMBERS_MAX, URLS_MAX, Url};
 use crate::tls::expiries;
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
+use rusd_doctor::facts::DetailsById;
 use rusd_doctor::observed::{Chain, Cluster, Exposure, Hash, Hashes, Member, Probe};
 use rusd_proto::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Bounds on the connections that a member list can cause.
-const MEMBERS_MAX: usize = 64;
-const URLS_MAX: usize = 8;
 /// A compaction during the comparison makes the hashes incomparable.
 const HASH_ATTEMPTS: usize = 3;
-
-/// A connection, and the member at its other end.
-#[derive(Clone)]
-struct Contact {
-    connection: Connection,
-    status: pb::StatusResponse,
-}
 
 fn header(status: &pb::StatusResponse) -> pb::ResponseHeader {
     status.header.unwrap_or_default()
@@ -50,34 +41,43 @@ pub async fn cluster(
     settings: &Settings,
     skip_hash: bool,
     known: Option<&Handshakes>,
-) -> Cluster {
+) -> (Cluster, DetailsById) {
     let mut cluster = Cluster {
         now: jiff::Timestamp::now().as_second(),
         certificates: known
             .map_or_else(|| local_certificates(&client), |it| it.certificates.clone()),
         ..Cluster::default()
     };
-    let seeds = contact_endpoints(&mut client, settings, &mut cluster).await;
+    let (seeds, given) = contact_endpoints(&mut client, settings, &mut cluster).await;
     let mut listed = member_list(&client, &seeds, &mut cluster).await;
     listed.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-    // A token must not leave TLS because of a URL that the user never gave.
-    let needs_tls = client.has_token() && settings.endpoints.iter().any(|url| url.tls);
     let (client, id) = (&client, cluster.id);
-    let found = join_all(
-        listed
-            .iter()
-            .map(|it| find(client, it, id, &seeds, needs_tls)),
-    )
-    .await;
-    let observed = join_all(
-        listed
-            .into_iter()
-            .zip(&found)
-            .map(|(listed, found)| observe(client, listed, found, known)),
-    );
-    for (member, chains) in observed.await {
-        cluster.members.push(member);
-        cluster.certificates.extend(chains);
+    let found = join_all(listed.iter().map(|it| client.find(it, id, &given))).await;
+    let observed = listed.into_iter().zip(&found).map(async |(listed, found)| {
+        let exposure = known.and_then(|it| it.exposures.get(&listed.id).copied());
+        let mut seen = member::observe(client, listed, found, exposure).await;
+        if known.is_none() {
+            seen.chains = certificates(client, &seen.member, found).await;
+        }
+        seen
+    });
+    let mut observed: Vec<Seen> = join_all(observed).await;
+    let relays = observed.iter().zip(&found).filter(|it| it.0.can_relay);
+    if let Some((_, Ok(relay))) = relays.max_by_key(|it| it.0.member.is_healthy()) {
+        join_all(
+            observed
+                .iter_mut()
+                .map(|it| it.complete_through(client, &relay.connection)),
+        )
+        .await;
+    }
+    let mut details = DetailsById::new();
+    for seen in observed {
+        details.insert(seen.member.listed.id, seen.details);
+        cluster.members.push(seen.member);
+        if known.is_none() {
+            cluster.certificates.extend(seen.chains);
+        }
     }
     if !skip_hash {
         let pairs = cluster
@@ -90,7 +90,7 @@ pub async fn cluster(
             .collect();
         cluster.hashes = Some(hashes(client, &healthy).await);
     }
-    cluster
+    (cluster, details)
 }
 
 fn local_certificates(client: &Client) -> Vec<Chain> {
@@ -109,18 +109,13 @@ fn local_certificates(client: &Client) -> Vec<Chain> {
     .collect()
 }
 
-async fn identify(client: &Client, connection: Result<Connection>) -> Result<Contact> {
-    let connection = connection?;
-    let status = client.status(&connection).await?;
-    Ok(Contact { connection, status })
-}
-
-/// Connects to the given endpoints, and logs in at the first one that can serve a login.
+/// Connects to the given endpoints, and logs in at the first one that can serve a login. Returns the contacts in
+/// the cluster, and the outcome at each endpoint.
 async fn contact_endpoints(
     client: &mut Client,
     settings: &Settings,
     cluster: &mut Cluster,
-) -> Vec<Contact> {
+) -> (Vec<Contact>, Given) {
     let connections = join_all(settings.endpoints.iter().map(|url| client.connect(url))).await;
     let mut login = Ok(());
     if let Some((name, password)) = &settings.user {
@@ -145,9 +140,15 @@ async fn contact_endpoints(
     let contacts = join_all(
         connections
             .iter()
-            .map(|it| identify(client, logged_in(it.clone()))),
+            .map(|it| client.identify(logged_in(it.clone()))),
     )
     .await;
+    let given = settings
+        .endpoints
+        .iter()
+        .cloned()
+        .zip(contacts.clone())
+        .collect();
     let (mut seeds, mut failed) = (Vec::new(), Vec::new());
     for ((url, connection), contact) in settings.endpoints.iter().zip(connections).zip(contacts) {
         match contact {
@@ -176,7 +177,7 @@ async fn contact_endpoints(
             _ => cluster.failed_endpoints.push((url, error)),
         }
     }
-    seeds
+    (seeds, given)
 }
 
 /// Prefers a linearizable list. Without a quorum, a member's own list is all there is.
@@ -209,55 +210,9 @@ async fn member_list(client: &Client, seeds: &[Contact], cluster: &mut Cluster) 
     Vec::new()
 }
 
-/// Finds a member among the given endpoints, or at a URL that it advertises.
-async fn find(
-    client: &Client,
-    member: &pb::Member,
-    cluster: u64,
-    seeds: &[Contact],
-    needs_tls: bool,
-) -> Result<Contact> {
-    let is_member = |contact: &Contact| {
-        let header = header(&contact.status);
-        (header.cluster_id, header.member_id) == (cluster, member.id)
-    };
-    if let Some(seed) = seeds.iter().find(|it| is_member(it)) {
-        return Ok(seed.clone());
-    }
-    let mut errors = Vec::new();
-    for text in member.client_ur_ls.iter().take(URLS_MAX) {
-        let connection = match Url::parse(text, false) {
-            Ok(url) if needs_tls && !url.tls => Err("the token is not sent without TLS".into()),
-            Ok(url) => client.connect(&url).await,
-            Err(error) => Err(error),
-        };
-        match identify(client, connection).await {
-            Ok(contact) if is_member(&contact) => return Ok(contact),
-            Ok(_) => errors.push(format!("{text}: another member responds there")),
-            Err(error) => errors.push(format!("{text}: {error}")),
-        }
-    }
-    match errors.is_empty() {
-        true => Err("it was added, but has not started".into()),
-        false => Err(errors.join("; ")),
-    }
-}
-
-async fn observe(
-    client: &Client,
-    listed: pb::Member,
-    found: &Result<Contact>,
-    known: Option<&Handshakes>,
-) -> (Member, Vec<Chain>) {
-    let probe = match found {
-        Ok(contact) => Ok(probe(client, &listed, contact, known).await),
-        Err(error) => Err(error.clone()),
-    };
-    let member = Member { listed, probe };
+/// The certificates of a member's ports.
+async fn certificates(client: &Client, member: &Member, found: &Result<Contact>) -> Vec<Chain> {
     let mut chains = Vec::new();
-    if known.is_some() {
-        return (member, chains);
-    }
     let mut add = |port: &str, certificates| {
         let place = format!("the {port} port of {}", member.name());
         chains.push(Chain {
@@ -288,53 +243,7 @@ async fn observe(
             }
         }
     }
-    (member, chains)
-}
-
-async fn probe(
-    client: &Client,
-    member: &pb::Member,
-    contact: &Contact,
-    known: Option<&Handshakes>,
-) -> Probe {
-    let Contact { connection, status } = contact;
-    let url = &connection.url;
-    let health = match member.is_learner {
-        true if status.leader == 0 => Err("it has no leader".into()),
-        true => Ok(()),
-        false => {
-            let read = client.members(connection, true).await;
-            read.map(drop)
-                .map_err(|error| format!("a linearizable read failed: {error}"))
-        }
-    };
-    let (metrics, vars) = join(client.get(url, "/metrics"), client.get(url, "/debug/vars")).await;
-    let metrics = metrics.and_then(|text| Metrics(text).of_member(member.id));
-    let command_line = vars.and_then(|text| {
-        let vars: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        serde_json::from_value(vars["cmdline"].clone())
-            .map_err(|_| "no command line in the response".into())
-    });
-    // Without its metrics, this URL may not be where the member serves HTTP.
-    let exposure = match known.and_then(|it| it.exposures.get(&member.id)) {
-        Some(exposure) if url.tls => Some(*exposure),
-        _ if metrics.is_ok() => super::exposure::probe(client, url).await,
-        _ => None,
-    };
-    // The read may have waited for an election.
-    let status = client
-        .status(connection)
-        .await
-        .unwrap_or_else(|_| status.clone());
-    Probe {
-        endpoint: url.to_string(),
-        status,
-        health,
-        metrics,
-        command_line,
-        kind: None,
-        exposure,
-    }
+    chains
 }
 
 /// Hashes at the highest revision of any member. The lowest would hide a member that has lost the latest writes.

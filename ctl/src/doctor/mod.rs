@@ -2,6 +2,7 @@
 
 pub mod collect;
 mod exposure;
+mod member;
 mod tables;
 
 pub use tables::tables;
@@ -17,8 +18,8 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<Report> {
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let cluster = runtime.block_on(collect::cluster(client, settings, skip_hash, None));
+    let (cluster, details) = runtime.block_on(collect::cluster(client, settings, skip_hash, None));
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
-    Ok(rusd_doctor::diagnose(&cluster))
+    Ok(rusd_doctor::diagnose_with(&cluster, &details))
 }

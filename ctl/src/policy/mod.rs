@@ -6,13 +6,13 @@ pub mod quota;
 mod service;
 
 use crate::cli::Settings;
-use crate::client::{Client, Connection};
+use crate::client::{Client, Connection, MEMBERS_MAX, Url};
 use crate::{Result, text};
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use futures_util::future::join_all;
 use rusd_proto::etcdserverpb::ResponseHeader;
+use rusd_proto::rusdpb::LimitListRequest;
 use service::Service;
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use tonic::{Code, Request, Response, Status};
@@ -77,92 +77,85 @@ fn deleted(settings: &Settings, policy: &str, kind: &str, name: &str) -> Result<
     }
 }
 
-/// The endpoints that accept connections, in the order given.
+/// A connection to the first endpoint that has policies and a quorum.
 struct Session {
     client: Client,
     first: Connection,
-    others: Vec<Result<Connection>>,
+    endpoints: Vec<Url>,
+}
+
+async fn call_at<Q, T>(
+    client: &Client,
+    to: &Connection,
+    request: Q,
+    method: impl Method<Q, T>,
+) -> Result<T> {
+    let mut service = Service::new(to.channel.clone());
+    let explain = |status: Status| match status.code() {
+        Code::Unimplemented => Status::unimplemented(
+            "it runs etcd or rusd release d290ad7, which have no quotas and limits",
+        ),
+        _ => status,
+    };
+    let call = async {
+        method(&mut service, client.request(request))
+            .await
+            .map_err(explain)
+    };
+    client.call(call).await
+}
+
+async fn has_policies(client: &Client, to: &Connection) -> Result<()> {
+    let list =
+        async |it: &mut Service, request: Request<LimitListRequest>| it.limit_list(request).await;
+    call_at(client, to, LimitListRequest::default(), list)
+        .await
+        .map(drop)
 }
 
 impl Session {
     async fn open(settings: &Settings) -> Result<Self> {
-        let mut client = Client::new(settings)?;
-        let dialer = &client;
-        let attempts = settings.endpoints.iter().map(|url| async move {
-            let connected = dialer.connect(url).await;
-            connected.map_err(|error| format!("{url}: {error}"))
-        });
-        let mut others = join_all(attempts).await;
-        let Some(at) = others.iter().position(|it| it.is_ok()) else {
-            let errors: Vec<String> = others.into_iter().filter_map(|it| it.err()).collect();
-            return Err(format!(
-                "cannot connect to --endpoints: {}",
-                errors.join("; ")
-            ));
-        };
-        let first = others.remove(at)?;
-        if let Some((name, password)) = &settings.user {
-            client.log_in(&first, name, password).await?;
-        }
+        let (client, first) = Client::open(settings, has_policies).await?;
+        let endpoints = settings.endpoints.clone();
         Ok(Self {
             client,
             first,
-            others,
+            endpoints,
         })
     }
 
-    async fn call_at<Q, T>(
-        &self,
-        to: &Connection,
-        request: Q,
-        method: impl Method<Q, T>,
-    ) -> Result<T> {
-        let mut service = Service::new(to.channel.clone());
-        let explain = |status: Status| match status.code() {
-            Code::Unimplemented => Status::unimplemented(format!(
-                "{} runs etcd or rusd release d290ad7, which have no quotas and limits",
-                to.url
-            )),
-            _ => status,
-        };
-        let call = async {
-            method(&mut service, self.client.request(request))
-                .await
-                .map_err(explain)
-        };
-        self.client.call(call).await
-    }
-
     async fn call<Q, T>(&self, request: Q, method: impl Method<Q, T>) -> Result<T> {
-        self.call_at(&self.first, request, method).await
+        call_at(&self.client, &self.first, request, method).await
     }
 
-    /// The response of the first endpoint, and one of each other member among the endpoints. Each member counts for
-    /// itself, so the caller adds up their counts.
+    /// The response of the first endpoint, and one of each other voter. Each member counts for itself, so the caller
+    /// adds up their counts.
     async fn call_all<Q: Clone, T>(
         &self,
         request: Q,
         method: impl Method<Q, T> + Copy,
         header: fn(&T) -> Option<ResponseHeader>,
     ) -> Result<(T, Vec<T>)> {
-        let first = self.call(request.clone(), method).await?;
+        let (client, first) = (&self.client, self.call(request.clone(), method).await?);
         let own = header(&first).unwrap_or_default();
-        let (mut seen, mut responses) = (BTreeSet::from([own.member_id]), Vec::new());
-        for other in &self.others {
-            let response = match other {
-                Ok(to) => {
-                    let response = self.call_at(to, request.clone(), method).await;
-                    response.map_err(|error| format!("{}: {error}", to.url))
-                }
-                Err(error) => Err(error.clone()),
-            };
-            match response.map(|it| (header(&it).unwrap_or_default(), it)) {
-                Ok((from, it))
-                    if from.cluster_id == own.cluster_id && seen.insert(from.member_id) =>
-                {
-                    responses.push(it)
-                }
-                Ok(_) => {}
+        let mut others = client.members(&self.first, false).await?.members;
+        others.retain(|it| it.id != own.member_id && !it.is_learner);
+        others.truncate(MEMBERS_MAX);
+        if others.is_empty() {
+            return Ok((first, Vec::new()));
+        }
+        let given = client.identify_all(&self.endpoints).await;
+        let ask = async |member| {
+            let to = client
+                .find(member, own.cluster_id, &given)
+                .await?
+                .connection;
+            call_at(client, &to, request.clone(), method).await
+        };
+        let mut responses = Vec::new();
+        for (member, response) in others.iter().zip(join_all(others.iter().map(ask)).await) {
+            match response.map_err(|error| format!("member {:?}: {error}", member.name)) {
+                Ok(response) => responses.push(response),
                 Err(error) => {
                     eprintln!("Warning: the counts leave out {}", text::printable(&error))
                 }

@@ -2,7 +2,7 @@
 
 use super::sample::{Response, Sample};
 use crate::cli::Settings;
-use crate::client::{Client, Connection, Url};
+use crate::client::{Client, Connection, Given, MEMBERS_MAX};
 use crate::{Result, usage};
 use futures_util::future::{join, join_all};
 use prost::bytes::Bytes;
@@ -11,9 +11,6 @@ use rusd_proto::rusdpb::usage_client::UsageClient;
 use rusd_proto::rusdpb::{ActivityRequest, ClientsRequest, SizesRequest};
 use std::collections::BTreeMap;
 
-/// Bounds on the connections that a member list can cause.
-const MEMBERS_MAX: usize = 64;
-const URLS_MAX: usize = 8;
 /// Each member is asked for at least so many rows, so that an entry that is high in the sum is in every response.
 const ROWS_MIN: usize = 200;
 const CONNECTIONS: u32 = 10;
@@ -25,6 +22,7 @@ pub struct Members<'a> {
     limit: usize,
     /// A member that has the Usage service, and that responded last time.
     contact: Connection,
+    cluster: u64,
     listed: Vec<pb::Member>,
     /// By member ID. A channel reconnects by itself.
     connections: BTreeMap<u64, Connection>,
@@ -32,20 +30,19 @@ pub struct Members<'a> {
 
 impl<'a> Members<'a> {
     pub async fn connect(settings: &'a Settings, limit: usize) -> Result<Self> {
-        let mut client = Client::new(settings)?;
-        let contact = usage::first_with_usage(&mut client, settings).await?;
+        let (client, contact) = Client::open(settings, usage::has_usage).await?;
         let list = client.members(&contact, false).await;
         let list =
             list.map_err(|error| format!("{}: cannot list the members: {error}", contact.url))?;
-        // The given URLs come first: a tunnel may be the only way to a member.
-        let given = join_all(settings.endpoints.iter().map(|url| identify(&client, url))).await;
+        let header = list.header.unwrap_or_default();
         Ok(Self {
             settings,
             client,
             limit,
-            contact,
+            cluster: header.cluster_id,
             listed: list.members,
-            connections: given.into_iter().flatten().collect(),
+            connections: BTreeMap::from([(header.member_id, contact.clone())]),
+            contact,
         })
     }
 
@@ -59,7 +56,14 @@ impl<'a> Members<'a> {
             prefix: prefix.clone(),
             ..SizesRequest::default()
         };
-        let asked = self.listed.iter().map(|member| self.ask(member, &prefix));
+        let given = match self.connections.len() < self.listed.len() {
+            true => self.client.identify_all(&self.settings.endpoints).await,
+            false => Given::new(),
+        };
+        let asked = self
+            .listed
+            .iter()
+            .map(|member| self.ask(member, &prefix, &given));
         let (responses, sizes) = join(
             join_all(asked),
             usage::sizes(&self.client, &self.contact, request),
@@ -101,8 +105,17 @@ impl<'a> Members<'a> {
             .retain(|id, _| listed.iter().any(|member| member.id == *id));
     }
 
-    async fn ask(&self, member: &pb::Member, prefix: &Bytes) -> Result<(Connection, Response)> {
-        let (to, client) = (self.find(member).await?, &self.client);
+    async fn ask(
+        &self,
+        member: &pb::Member,
+        prefix: &Bytes,
+        given: &Given,
+    ) -> Result<(Connection, Response)> {
+        let client = &self.client;
+        let to = match self.connections.get(&member.id) {
+            Some(known) => known.clone(),
+            None => client.find(member, self.cluster, given).await?.connection,
+        };
         let mut service = UsageClient::new(to.channel.clone());
         let (prefix, limit) = (prefix.clone(), self.limit.max(ROWS_MIN) as u32);
         let request = client.request(ActivityRequest { prefix, limit });
@@ -115,35 +128,4 @@ impl<'a> Members<'a> {
         let clients = client.call(service.clients(request)).await?;
         Ok((to, Response { activity, clients }))
     }
-
-    /// The connection to a member, at a URL that it advertises if there is none yet.
-    async fn find(&self, member: &pb::Member) -> Result<Connection> {
-        if let Some(connection) = self.connections.get(&member.id) {
-            return Ok(connection.clone());
-        }
-        // A token must not leave TLS because of a URL that the user never gave.
-        let needs_tls =
-            self.client.has_token() && self.settings.endpoints.iter().any(|url| url.tls);
-        let mut error = "it was added, but has not started".to_owned();
-        for text in member.client_ur_ls.iter().take(URLS_MAX) {
-            let found = match Url::parse(text, false) {
-                Ok(url) if needs_tls && !url.tls => Err("the token is not sent without TLS".into()),
-                Ok(url) => identify(&self.client, &url).await,
-                Err(error) => Err(error),
-            };
-            error = match found {
-                Ok((id, connection)) if id == member.id => return Ok(connection),
-                Ok(_) => format!("{text}: another member responds there"),
-                Err(error) => format!("{text}: {error}"),
-            };
-        }
-        Err(error)
-    }
-}
-
-/// Connects, and returns the ID of the member at the other end.
-async fn identify(client: &Client, url: &Url) -> Result<(u64, Connection)> {
-    let connection = client.connect(url).await?;
-    let status = client.status(&connection).await?;
-    Ok((status.header.unwrap_or_default().member_id, connection))
 }

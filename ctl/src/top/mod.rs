@@ -1,6 +1,7 @@
 //! `rusdctl top`: the busiest prefixes, keys and clients of all members. `members` asks them, `sample` adds their
 //! responses up, `tables` formats the sum, and `screen` is the interactive view.
 
+mod layout;
 mod members;
 mod sample;
 mod screen;
@@ -39,6 +40,17 @@ pub fn command() -> Command {
         ])
 }
 
+/// A pipe gets every column and whole names.
+fn output_width() -> usize {
+    match stdout()
+        .is_terminal()
+        .then(ratatui::crossterm::terminal::size)
+    {
+        Some(Ok((columns @ 1.., _))) => columns.into(),
+        _ => usize::MAX,
+    }
+}
+
 /// Returns the output and the exit status.
 pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
     let interval: Duration = *args.get_one("interval").ok_or("--interval is missing")?;
@@ -60,7 +72,7 @@ pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)
         }
         let output = match settings.json {
             true => text::json(&sample)?,
-            false => tables::text(&sample, has_connections),
+            false => tables::text(&sample, has_connections, output_width()),
         };
         let is_partial = sample.members.iter().any(|member| member.error.is_some());
         Ok((output.into_bytes(), u8::from(is_partial).into()))

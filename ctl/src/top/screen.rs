@@ -78,7 +78,7 @@ impl View {
     }
 
     fn draw(&self, frame: &mut Frame<'_>) {
-        let sample = &self.sample;
+        let (sample, width) = (&self.sample, frame.area().width.into());
         let [members, prefixes, clients, keys, help] = Layout::vertical([
             Constraint::Length(sample.members.len() as u16 + 1),
             Constraint::Fill(3),
@@ -87,17 +87,17 @@ impl View {
             Constraint::Length(1),
         ])
         .areas(frame.area());
-        draw_table(frame, members, &tables::members(sample), None);
+        draw_table(frame, members, &tables::members(sample, width), None);
         // The total comes before the children.
         let selected = (!sample.prefixes.is_empty()).then(|| self.position() + 1);
-        draw_table(frame, prefixes, &tables::prefixes(sample), selected);
+        draw_table(frame, prefixes, &tables::prefixes(sample, width), selected);
         draw_table(
             frame,
             clients,
-            &tables::clients(sample, self.has_connections),
+            &tables::clients(sample, self.has_connections, width),
             None,
         );
-        draw_table(frame, keys, &tables::hot_keys(sample), None);
+        draw_table(frame, keys, &tables::hot_keys(sample, width), None);
         frame.render_widget(Line::from(HELP).dim(), help);
     }
 
@@ -217,7 +217,10 @@ mod tests {
         let mut view = view();
         assert!(!screen(&view, 120, 30).contains("192.0.2.1:1"));
         assert_eq!(view.press(KeyCode::Char('c').into()), None);
-        for shown in [screen(&view, 120, 30), tables::text(&view.sample, true)] {
+        for shown in [
+            screen(&view, 120, 30),
+            tables::text(&view.sample, true, usize::MAX),
+        ] {
             assert!(
                 !shown.contains(|c: char| c.is_control() && c != '\n'),
                 "{shown:?}"
@@ -231,6 +234,20 @@ mod tests {
             }
         }
         assert_eq!(screen(&view, 1, 1).chars().count(), 1);
+    }
+
+    #[test]
+    fn long_names_stay_distinct_in_80_columns() {
+        let mut view = view();
+        let parent = "/registry/apiextensions.k8s.io/customresourcedefinitions/";
+        view.sample.prefix = parent.into();
+        view.sample.prefixes[0].name = format!("{parent}kube-system/").into();
+        view.sample.prefixes[1].name = format!("{parent}{}-child/", "界".repeat(40)).into();
+        view.sample.hot_keys[0].name = format!("{parent}kube-system/web-1").into();
+        let shown = screen(&view, 80, 24);
+        for name in [" kube-system/ ", "-child/", "/web-1", "SIZE"] {
+            assert!(shown.contains(name), "{name} in {shown}");
+        }
     }
 
     #[test]

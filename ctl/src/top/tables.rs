@@ -1,8 +1,11 @@
-//! A sample as aligned lines of text, the same on the screen and in a pipe. The first line of a table is its heading.
+//! A sample as aligned lines of text of at most `width` columns. The first line of a table is its heading.
 
+use super::layout::table;
 use super::sample::{Prefix, Sample, Traffic};
 use crate::text;
 use rusd_proto::text::key_text;
+
+const TRAFFIC_OPTIONAL: [&str; 3] = ["BUSY", "OUT/S", "IN/S"];
 
 fn rate(per_second: f64) -> String {
     let decimals = usize::from(per_second > 0.0 && per_second < 100.0);
@@ -29,7 +32,7 @@ fn traffic_row(traffic: &Traffic, [count, name]: [String; 2]) -> [String; 7] {
     ]
 }
 
-pub fn members(sample: &Sample) -> String {
+pub fn members(sample: &Sample, width: usize) -> String {
     let mut rows = heading(["REQ/S", "IN/S", "OUT/S", "BUSY", "REJECTED/S", "MEMBER", ""]);
     for member in &sample.members {
         let last = [
@@ -42,10 +45,10 @@ pub fn members(sample: &Sample) -> String {
         }
         rows.push(row);
     }
-    text::table(&rows)
+    table(&rows, &TRAFFIC_OPTIONAL, width)
 }
 
-pub fn clients(sample: &Sample, has_connections: bool) -> String {
+pub fn clients(sample: &Sample, has_connections: bool, width: usize) -> String {
     let mut rows = heading([
         "REQ/S",
         "IN/S",
@@ -66,11 +69,11 @@ pub fn clients(sample: &Sample, has_connections: bool) -> String {
             rows.push(traffic_row(&connection.traffic, [String::new(), name]));
         }
     }
-    text::table(&rows)
+    table(&rows, &TRAFFIC_OPTIONAL, width)
 }
 
 /// The total, and then the children.
-pub fn prefixes(sample: &Sample) -> String {
+pub fn prefixes(sample: &Sample, width: usize) -> String {
     let names = [
         "READ/S", "WRITE/S", "EVENT/S", "IN/S", "OUT/S", "WATCHERS", "KEYS", "SIZE", "PREFIX",
     ];
@@ -88,15 +91,37 @@ pub fn prefixes(sample: &Sample) -> String {
         ]
     };
     let mut rows = heading(names);
-    rows.push(row(
-        &sample.total,
-        format!("total {}", key_text(&sample.prefix)),
-    ));
+    let counted = sample
+        .members
+        .iter()
+        .filter(|it| it.error.is_none())
+        .count();
+    let scope = match sample.members.len() {
+        all if counted < all => format!(" ({counted} of {all} members)"),
+        _ => String::new(),
+    };
+    let parent = key_text(&sample.prefix);
+    rows.push(row(&sample.total, format!("total {parent}{scope}")));
     rows.extend(sample.prefixes.iter().map(|it| row(it, key_text(&it.name))));
-    text::table(&rows)
+    // The total names the parent, so the children can omit it.
+    if text::table(&rows)
+        .lines()
+        .any(|it| it.chars().count() > width)
+    {
+        for [.., name] in rows.iter_mut().skip(2) {
+            if let Some(own) = name.strip_prefix(&parent).filter(|it| !it.is_empty()) {
+                *name = own.to_owned();
+            }
+        }
+    }
+    table(
+        &rows,
+        &["WATCHERS", "OUT/S", "IN/S", "EVENT/S", "KEYS"],
+        width,
+    )
 }
 
-pub fn hot_keys(sample: &Sample) -> String {
+pub fn hot_keys(sample: &Sample, width: usize) -> String {
     let mut rows = heading(["READ/S", "WRITE/S", "EVENT/S", "HOT KEY"]);
     for key in &sample.hot_keys {
         let rates = [
@@ -107,11 +132,17 @@ pub fn hot_keys(sample: &Sample) -> String {
         let [reads, writes, events] = rates.map(rate);
         rows.push([reads, writes, events, key_text(&key.name)]);
     }
-    text::table(&rows)
+    table(&rows, &["EVENT/S"], width)
 }
 
 /// All four tables.
-pub fn text(sample: &Sample, has_connections: bool) -> String {
-    let clients = clients(sample, has_connections);
-    [members(sample), prefixes(sample), clients, hot_keys(sample)].join("\n")
+pub fn text(sample: &Sample, has_connections: bool, width: usize) -> String {
+    let clients = clients(sample, has_connections, width);
+    [
+        members(sample, width),
+        prefixes(sample, width),
+        clients,
+        hot_keys(sample, width),
+    ]
+    .join("\n")
 }

@@ -33,7 +33,10 @@ impl Mock {
         let recorded = calls.clone();
         let respond = service_fn(move |request: Request<Incoming>| {
             let method = request.uri().path().rsplit('/').next().unwrap();
-            recorded.lock().unwrap().push(method.to_owned());
+            // Each new connection begins with a health check.
+            if method != "Check" {
+                recorded.lock().unwrap().push(method.to_owned());
+            }
             async move {
                 request.into_body().collect().await.unwrap();
                 let mut trailers = HeaderMap::new();

@@ -1,6 +1,6 @@
 //! The patches of the etcd members, whether rusd can adopt a member, and whether etcd could take one back.
 
-use super::{Findings, Groups};
+use super::{Findings, Groups, Observed};
 use crate::etcd_size::{self, RECORDS_METRIC};
 use crate::observed::{Cluster, Member};
 use crate::report::{Finding, Level};
@@ -19,7 +19,7 @@ fn mode(version: &str) -> Option<ApplyMode> {
 }
 
 /// A problem blocks a mixed cluster. In a cluster of etcd alone it only prevents adoption.
-pub fn patches(cluster: &Cluster, found: &mut Findings) {
+pub fn patches(cluster: &Observed<'_>, found: &mut Findings) {
     let is_mixed = cluster.members.iter().any(|it| it.kind() == Some("rusd"));
     let level = if is_mixed {
         Level::Blocker
@@ -57,7 +57,7 @@ fn range(version: &str) -> Option<String> {
 }
 
 /// Warns if the data of a rusd member would not fit its quota in etcd's format. Otherwise there is no finding.
-pub fn quota(cluster: &Cluster, found: &mut Findings) {
+pub fn quota(cluster: &Observed<'_>, found: &mut Findings) {
     let excess = |member: &Member| {
         let metrics = member.metrics().filter(|_| member.kind() == Some("rusd"))?;
         // Release 2ff4538 exports only the number of live keys.

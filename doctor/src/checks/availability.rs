@@ -1,6 +1,6 @@
 //! Reachability, health, the quorum, and whether a member can be restarted.
 
-use super::{Findings, names};
+use super::{Findings, Observed, names};
 use crate::observed::{Cluster, Member, Observer};
 use crate::report::{Finding, Level};
 
@@ -19,12 +19,15 @@ const REMEDIES: &[(&str, &str)] = &[
     ("it has expired", "Renew the member's certificate, or the CA that the error names."),
     ("malformed certificate", "Reissue the member's certificate."),
     ("invalid peer certificate", "Set --cacert to the member's CA, and use a host name that is in its certificate."),
+    ("client certificate", "Set --cert and --key to a valid certificate that the member trusts."),
     ("fatal alert", "Set --cert and --key to a valid certificate that the member trusts."),
     ("TLS handshake", "Check that the port serves TLS. If it does not, use an http:// URL."),
     ("without TLS", "Advertise an https:// client URL, or add the member's URL to --endpoints."),
     ("not started", "Start the member, or remove it with `etcdctl member remove`."),
     ("Connection refused", "Start the member. If it runs at another address, add that address to --endpoints."),
+    ("no response within", "Check the member's log. It may be stalled, still starting, or at its connection limit."),
 ];
+pub const ADD_ENDPOINT: &str = "Add an address at which you can reach the member to --endpoints.";
 
 fn remedy(cluster: &Cluster, error: &str) -> &'static str {
     if cluster.observer == Observer::Member && !error.contains("not started") {
@@ -37,20 +40,31 @@ fn remedy(cluster: &Cluster, error: &str) -> &'static str {
     )
 }
 
-pub fn endpoints(cluster: &Cluster, found: &mut Findings) {
+pub fn endpoints(cluster: &Observed<'_>, found: &mut Findings) {
     let level = if cluster.members.is_empty() {
         Level::Blocker
     } else {
         Level::Warning
     };
     for (url, error) in &cluster.failed_endpoints {
-        let is_reported = |it: &Member| it.probe.is_err() && it.listed.client_ur_ls.contains(url);
+        let is_reported = |it: &Member| {
+            it.probe.is_err() && !cluster.is_unknown(it) && it.listed.client_ur_ls.contains(url)
+        };
         if !cluster.members.iter().any(is_reported) {
             found.add(
                 level,
                 format!("Cannot use {url}: {error}."),
                 remedy(cluster, error),
             );
+        }
+    }
+    for (member, _) in cluster.reachable() {
+        if let Some(error) = cluster.relayed_after(member) {
+            let name = member.name();
+            let message = format!(
+                "{name} was examined through a peer. Its client URL fails from here: {error}."
+            );
+            found.add(Level::Unchecked, message, ADD_ENDPOINT);
         }
     }
     for url in &cluster.foreign_endpoints {
@@ -62,7 +76,7 @@ pub fn endpoints(cluster: &Cluster, found: &mut Findings) {
     }
 }
 
-pub fn health(cluster: &Cluster, found: &mut Findings) {
+pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
     for member in &cluster.members {
         let name = member.name();
         let level = if member.listed.is_learner {
@@ -72,6 +86,13 @@ pub fn health(cluster: &Cluster, found: &mut Findings) {
         };
         let probe = match &member.probe {
             Ok(probe) => probe,
+            Err(error) if cluster.is_unknown(member) => {
+                let message = format!(
+                    "{name} is connected to a peer, but cannot be examined from here: {error}."
+                );
+                found.add(Level::Unchecked, message, ADD_ENDPOINT);
+                continue;
+            }
             Err(error) => {
                 let message =
                     format!("{name} is unreachable, so the other checks omit it: {error}.");
@@ -95,20 +116,38 @@ pub fn health(cluster: &Cluster, found: &mut Findings) {
     found.otherwise_ok("Every member is healthy.");
 }
 
-pub fn quorum(cluster: &Cluster, found: &mut Findings) {
+pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
     let (voters, quorum) = (cluster.voters().count(), cluster.quorum());
     let healthy = cluster.voters().filter(|it| it.is_healthy()).count();
-    let counts = format!("Healthy voters: {healthy} of {voters}. The quorum is {quorum}.");
-    let repair = || {
-        format!(
-            "Start or reconnect {}.",
-            names(cluster.voters().filter(|it| !it.is_healthy()))
-        )
+    let unknown = cluster.voters().filter(|it| cluster.is_unknown(it)).count();
+    let counts = match unknown {
+        0 => format!("Healthy voters: {healthy} of {voters}. The quorum is {quorum}."),
+        _ => format!(
+            "Healthy voters: {healthy} of {voters}, and {unknown} unknown. The quorum is {quorum}."
+        ),
     };
-    match healthy.checked_sub(quorum) {
+    let repair = || {
+        let failed = cluster
+            .voters()
+            .filter(|it| !it.is_healthy() && !cluster.is_unknown(it));
+        format!("Start or reconnect {}.", names(failed))
+    };
+    // A linearizable read proves a quorum, however few of its members have responded.
+    let is_proven = cluster.list_is_current && healthy > 0;
+    let possible = if is_proven {
+        healthy + unknown
+    } else {
+        healthy
+    };
+    match possible.checked_sub(quorum) {
+        margin if is_proven && healthy <= quorum && margin != Some(0) => found.add(
+            Level::Unchecked,
+            format!("A linearizable read has confirmed the quorum. It is unknown how many voters can fail. {counts}"),
+            "Run again when every voter can be reached.",
+        ),
         None => found.add(Level::Blocker, counts, repair()),
         Some(0) => {
-            let remedy = if healthy < voters {
+            let remedy = if healthy + unknown < voters {
                 repair()
             } else {
                 "Run three or five voters.".into()
@@ -119,7 +158,7 @@ pub fn quorum(cluster: &Cluster, found: &mut Findings) {
                 remedy,
             );
         }
-        Some(margin) => found.ok(format!("{counts} {margin} can fail.")),
+        Some(_) => found.ok(format!("{counts} {} can fail.", healthy.saturating_sub(quorum))),
     }
     if !cluster.list_is_current {
         let message = "No quorum confirmed the member list, so it may be stale.";
@@ -133,7 +172,7 @@ pub fn quorum(cluster: &Cluster, found: &mut Findings) {
 
 /// Whether the member can be restarted now, and why. An unreachable member may still be voting, so it gets the same
 /// test as the others: the remaining voters must be able to elect a leader.
-pub fn restart(cluster: &Cluster, member: &Member, findings: &[Finding]) -> (bool, String) {
+pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> (bool, String) {
     let is_other = |it: &&Member| it.is_healthy() && it.listed.id != member.listed.id;
     let others: Vec<&Member> = cluster.voters().filter(is_other).collect();
     let (remaining, quorum) = (others.len(), cluster.quorum());
@@ -149,7 +188,14 @@ pub fn restart(cluster: &Cluster, member: &Member, findings: &[Finding]) -> (boo
             .any(|it| it.level == Level::Blocker && it.check == check)
     };
     let counts = format!("Healthy voters without it: {remaining}. The quorum is {quorum}.");
-    if remaining < quorum && member.probe.is_err() {
+    let unknown = names(
+        cluster
+            .voters()
+            .filter(|it| cluster.is_unknown(it) && it.listed.id != member.listed.id),
+    );
+    if remaining < quorum && !unknown.is_empty() {
+        (false, format!("The health of {unknown} is unknown."))
+    } else if remaining < quorum && member.probe.is_err() {
         (false, format!("{counts} If it is stopped, start it."))
     } else if remaining < quorum {
         (false, counts)

@@ -1,6 +1,6 @@
 //! The continuous backup. There is no finding if no member has one.
 
-use super::Findings;
+use super::{Findings, Observed};
 use crate::observed::{Cluster, Member};
 use crate::report::Level;
 
@@ -113,7 +113,7 @@ fn examine(member: &Member, found: &mut Findings) {
     }
 }
 
-pub fn continuous(cluster: &Cluster, found: &mut Findings) {
+pub fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
     let members = || cluster.members.iter();
     let values = |name| members().filter_map(move |member| value(member, name));
     if values("rusd_backup_age_seconds").next().is_none() {
@@ -156,7 +156,7 @@ fn span(seconds: f64) -> String {
 }
 
 /// When the backup was last proven. There is no finding without a restorable point, or if no member has proofs.
-pub fn proof(cluster: &Cluster, found: &mut Findings) {
+pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
     let of = |member, name| value(member, name).unwrap_or(0.0);
     let times = |it| {
         let replayed = of(it, "rusd_backup_proof_timestamp_seconds");

@@ -1,6 +1,6 @@
 //! Alarms, and whether the members have the same keys.
 
-use super::{Findings, Groups, names};
+use super::{Findings, Groups, Observed, names};
 use crate::observed::{Cluster, Hash, Hashes, Member, Observer};
 use crate::report::Level;
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ pub fn is_corrupt(cluster: &Cluster) -> bool {
     raised(cluster).iter().any(|it| it.0 == "CORRUPT")
 }
 
-pub fn alarms(cluster: &Cluster, found: &mut Findings) {
+pub fn alarms(cluster: &Observed<'_>, found: &mut Findings) {
     for (alarm, id) in raised(cluster) {
         let member = cluster.members.iter().find(|it| it.listed.id == id);
         let name = member.map_or_else(|| format!("member {id:x}"), |it| it.name());
@@ -60,7 +60,7 @@ pub fn alarms(cluster: &Cluster, found: &mut Findings) {
     found.otherwise_ok("No alarm is raised.");
 }
 
-pub fn agreement(cluster: &Cluster, found: &mut Findings) {
+pub fn agreement(cluster: &Observed<'_>, found: &mut Findings) {
     let Some(hashes) = &cluster.hashes else {
         let remedy = match cluster.observer {
             Observer::Command => "Run without --skip-hash.",
@@ -100,11 +100,11 @@ pub fn agreement(cluster: &Cluster, found: &mut Findings) {
             }
             None => {
                 let message = format!("The data of {name} was not compared.");
-                found.add(
-                    Level::Unchecked,
-                    message,
-                    "Run again when the member is healthy.",
-                );
+                let remedy = match member.is_healthy() || cluster.is_unknown(member) {
+                    true => super::availability::ADD_ENDPOINT,
+                    false => "Run again when the member is healthy.",
+                };
+                found.add(Level::Unchecked, message, remedy);
             }
         }
     }

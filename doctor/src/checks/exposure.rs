@@ -1,10 +1,10 @@
 //! Whether any web page can use a member's JSON gateway through a visitor's browser.
 
-use super::{Findings, Groups, names};
-use crate::observed::{Cluster, Exposure};
+use super::{Findings, Groups, Observed, names};
+use crate::observed::Exposure;
 use crate::report::Level;
 
-pub fn gateway(cluster: &Cluster, found: &mut Findings) {
+pub fn gateway(cluster: &Observed<'_>, found: &mut Findings) {
     let open = Groups::by(cluster, |it| {
         let exposure = it.probe.as_ref().ok()?.exposure?;
         exposure.open_flags().map(String::from)

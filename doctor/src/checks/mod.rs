@@ -5,6 +5,8 @@ mod availability;
 mod backup;
 mod data;
 mod exposure;
+mod peer_urls;
+mod requests;
 mod resources;
 mod settings;
 mod space;
@@ -12,9 +14,40 @@ mod space;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-use super::observed::{Cluster, Member};
+use super::facts::{Details, DetailsById};
+use super::observed::{Cluster, Member, Observer};
 use super::report::{Finding, Level, MemberReport, Report};
 use std::collections::BTreeMap;
+
+/// A cluster with the details of its members.
+struct Observed<'a> {
+    cluster: &'a Cluster,
+    details: &'a DetailsById,
+}
+
+impl std::ops::Deref for Observed<'_> {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        self.cluster
+    }
+}
+
+impl Observed<'_> {
+    fn details(&self, member: &Member) -> Option<&Details> {
+        self.details.get(&member.listed.id)
+    }
+
+    fn relayed_after(&self, member: &Member) -> Option<&str> {
+        self.details(member)?.relayed_after.as_deref()
+    }
+
+    /// Whether only its client URL is known to fail: nobody has tried its peer port, and a peer is connected to it.
+    fn is_unknown(&self, member: &Member) -> bool {
+        let was_tried = self.observer == Observer::Member || self.relayed_after(member).is_some();
+        member.probe.is_err() && !was_tried && self.is_connected(member)
+    }
+}
 
 /// The findings of one check.
 struct Findings {
@@ -51,14 +84,20 @@ impl Findings {
     }
 }
 
-type Check = fn(&Cluster, &mut Findings);
+type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 17] = [
+const CHECKS: [(&str, Check); 23] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
     ("quorum", availability::quorum),
     ("alarms", data::alarms),
+    ("memory", requests::memory),
+    ("connections", requests::connections),
+    ("prefix-quotas", requests::prefix_quotas),
+    ("rate-limits", requests::rate_limits),
+    ("errors", requests::errors),
+    ("peer-urls", peer_urls::listening),
     ("data", data::agreement),
     ("versions", settings::versions),
     ("patches", adoption::patches),
@@ -73,8 +112,14 @@ const CHECKS: [(&str, Check); 17] = [
     ("exposure", exposure::gateway),
 ];
 
-/// Runs every check.
+/// As [`diagnose_with`], without details.
 pub fn diagnose(cluster: &Cluster) -> Report {
+    diagnose_with(cluster, &DetailsById::new())
+}
+
+/// Runs every check.
+pub fn diagnose_with(cluster: &Cluster, details: &DetailsById) -> Report {
+    let cluster = &Observed { cluster, details };
     let is_reachable = cluster.reachable().next().is_some();
     let mut findings = Vec::new();
     let mut skipped = Vec::new();
@@ -115,21 +160,29 @@ pub fn diagnose(cluster: &Cluster) -> Report {
     }
 }
 
-fn describe(cluster: &Cluster, member: &Member, findings: &[Finding]) -> MemberReport {
+fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> MemberReport {
     let (can_restart, restart_reason) = availability::restart(cluster, member, findings);
     let (can_adopt, adopt_reason) = adoption::verdict(cluster, member, can_restart, findings);
+    let follows = |it: &Member| {
+        it.is_healthy() && it.status().is_some_and(|it| it.leader == member.listed.id)
+    };
+    let is_unseen_leader = cluster.is_unknown(member) && cluster.members.iter().any(follows);
     MemberReport {
         name: member.name(),
         id: format!("{:x}", member.listed.id),
         endpoint: member.probe.as_ref().ok().map(|it| it.endpoint.clone()),
         kind: member.kind(),
         version: member.status().map(|it| it.version.clone()),
-        role: match (member.listed.is_learner, member.is_leader()) {
+        role: match (
+            member.listed.is_learner,
+            member.is_leader() || is_unseen_leader,
+        ) {
             (true, _) => "learner",
             (_, true) => "leader",
             _ => "voter",
         },
         health: match (member.probe.is_ok(), member.is_healthy()) {
+            _ if cluster.is_unknown(member) => "unknown",
             (false, _) => "unreachable",
             (_, false) => "unhealthy",
             _ => "healthy",

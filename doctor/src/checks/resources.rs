@@ -1,6 +1,6 @@
 //! Quota headroom, latency and certificate expiry.
 
-use super::{Findings, names};
+use super::{Findings, Observed, names};
 use crate::observed::{Cluster, MALFORMED_CERTIFICATE, Observer, TLS_RELOAD_FAILING};
 use crate::report::Level;
 use crate::units::{bytes, millis};
@@ -14,7 +14,7 @@ const DAY: i64 = 24 * 60 * 60;
 
 pub const SERVE_METRICS: &str = "Make /metrics available on the member's client URL.";
 
-pub fn quota(cluster: &Cluster, found: &mut Findings) {
+pub fn quota(cluster: &Observed<'_>, found: &mut Findings) {
     let mut highest = None;
     for (member, probe) in cluster.reachable() {
         let (name, status) = (member.name(), &probe.status);
@@ -56,7 +56,7 @@ pub fn quota(cluster: &Cluster, found: &mut Findings) {
     });
 }
 
-pub fn disk(cluster: &Cluster, found: &mut Findings) {
+pub fn disk(cluster: &Observed<'_>, found: &mut Findings) {
     for (member, probe) in cluster.reachable() {
         let name = member.name();
         let metrics = match &probe.metrics {
@@ -101,7 +101,7 @@ pub fn disk(cluster: &Cluster, found: &mut Findings) {
     ));
 }
 
-pub fn network(cluster: &Cluster, found: &mut Findings) {
+pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
     if cluster.members.len() == 1 {
         return found.ok("A single member has no peers.");
     }
@@ -172,7 +172,7 @@ fn failing_reloads(cluster: &Cluster, found: &mut Findings) {
     }
 }
 
-pub fn certificates(cluster: &Cluster, found: &mut Findings) {
+pub fn certificates(cluster: &Observed<'_>, found: &mut Findings) {
     failing_reloads(cluster, found);
     let mut first: Option<(i64, &str)> = None;
     for chain in &cluster.certificates {

@@ -1,26 +1,28 @@
 //! Versions and settings that differ between members.
 
 use super::resources::SERVE_METRICS;
-use super::{Findings, Groups, names};
-use crate::observed::{Cluster, Member};
+use super::{Findings, Groups, Observed, names};
+use crate::observed::Member;
 use crate::report::Level;
 use crate::units::quota_text;
 
-/// Flags that should be equal on all members, and that only the command line reveals.
-const FLAGS: [&str; 7] = [
-    "election-timeout",
-    "heartbeat-interval",
-    "max-request-bytes",
-    "max-txn-ops",
-    "max-learners",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
+/// Flags that should be equal on all members, with their defaults.
+const FLAGS: [(&str, &str); 7] = [
+    ("election-timeout", "1000"),
+    ("heartbeat-interval", "100"),
+    ("max-request-bytes", "1572864"),
+    ("max-txn-ops", "128"),
+    ("max-learners", "1"),
+    (MODE, "periodic"),
+    (RETENTION, "0"),
 ];
+const MODE: &str = "auto-compaction-mode";
+const RETENTION: &str = "auto-compaction-retention";
 /// Feature gates that change replicated state.
 const GATES: [&str; 2] = ["LeaseCheckpoint", "LeaseCheckpointPersist"];
 const ABSENT: &str = "not on the command line";
 
-pub fn versions(cluster: &Cluster, found: &mut Findings) {
+pub fn versions(cluster: &Observed<'_>, found: &mut Findings) {
     let version = |it: &Member| Some(it.status()?.version.clone());
     let all = Groups::by(cluster, |it| {
         Some(format!(
@@ -68,7 +70,7 @@ pub fn versions(cluster: &Cluster, found: &mut Findings) {
     }
 }
 
-pub fn differences(cluster: &Cluster, found: &mut Findings) {
+pub fn differences(cluster: &Observed<'_>, found: &mut Findings) {
     if cluster.members.len() == 1 {
         return found.ok("A single member has no other settings to compare with.");
     }
@@ -87,11 +89,17 @@ pub fn differences(cluster: &Cluster, found: &mut Findings) {
             Groups::by(cluster, |it| gate(it, name)),
         )
     });
-    let flags = FLAGS.map(|name| {
-        (
-            format!("--{name}"),
-            Groups::by(cluster, |it| flag(it, name)),
-        )
+    let flags = FLAGS.map(|(name, default)| {
+        let mut groups = Groups::by(cluster, |it| value(cluster, it, name));
+        // An absent flag is no sign of a difference from the default.
+        if groups.0.contains_key(default) {
+            groups.0.remove(ABSENT);
+        }
+        // Nor is it one from a value that the other members also have from a file or a variable.
+        if cluster.members.iter().all(|it| it.flag(name).is_none()) {
+            groups.0.remove(ABSENT);
+        }
+        (format!("--{name}"), groups)
     });
     for (setting, groups) in [quota].into_iter().chain(gates).chain(flags) {
         let known: usize = groups
@@ -131,18 +139,43 @@ fn gate(member: &Member, name: &str) -> Option<String> {
     Some((gate.value != 0.0).to_string())
 }
 
-/// The last value of a flag, in any of the forms that Go accepts.
-fn flag(member: &Member, name: &str) -> Option<String> {
-    let words = member.probe.as_ref().ok()?.command_line.as_ref().ok()?;
-    let value = words.iter().enumerate().rev().find_map(|(at, word)| {
-        match word
-            .strip_prefix('-')?
-            .trim_start_matches('-')
-            .strip_prefix(name)?
-        {
-            "" => words.get(at + 1).map(String::as_str),
-            rest => rest.strip_prefix('='),
+/// The value of a setting in one spelling. What the member reports comes before its command line.
+fn value(cluster: &Observed<'_>, member: &Member, name: &str) -> Option<String> {
+    let given = |name: &str| {
+        let reported = cluster.details(member).and_then(|it| it.settings.get(name));
+        reported.map(String::as_str).or(member.flag(name))
+    };
+    let Some(text) = given(name) else {
+        return member
+            .probe
+            .as_ref()
+            .ok()?
+            .command_line
+            .is_ok()
+            .then(|| ABSENT.into());
+    };
+    let is_off = given(RETENTION)
+        .is_some_and(|it| it.is_empty() || period(it).is_some_and(|it| it.is_zero()));
+    let value = match name {
+        MODE if is_off => Some("periodic".into()),
+        RETENTION if is_off => Some("0".into()),
+        RETENTION if given(MODE) == Some("revision") => {
+            text.parse().ok().map(|it: u64| it.to_string())
         }
-    });
-    Some(value.unwrap_or(ABSENT).to_owned())
+        RETENTION => period(text).map(|it| format!("{it:#}").replace(' ', "")),
+        _ => integer(text).map(|it| it.to_string()),
+    };
+    Some(value.unwrap_or_else(|| text.into()))
+}
+
+/// A number without a unit counts hours.
+fn period(text: &str) -> Option<jiff::SignedDuration> {
+    text.parse().or_else(|_| format!("{text}h").parse()).ok()
+}
+
+/// As Go reads an integer flag.
+fn integer(text: &str) -> Option<u64> {
+    let text = text.replace('_', "").to_ascii_lowercase();
+    let mut bases = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)].into_iter();
+    bases.find_map(|(prefix, radix)| u64::from_str_radix(text.strip_prefix(prefix)?, radix).ok())
 }

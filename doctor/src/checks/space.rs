@@ -1,9 +1,13 @@
 //! Free disk space and the checkpoint. Only rusd reports them, so there is no finding for a cluster of etcd.
 
-use super::{Findings, names};
-use crate::observed::{Cluster, Member};
+use super::{Findings, Observed, names};
+use crate::observed::Member;
 use crate::report::Level;
 use crate::units::bytes;
+
+/// A disk is nearly full if its free space is below both of these.
+const FREE_SHARE_MIN: f64 = 0.1;
+const FREE_BYTES_MIN: f64 = (2_u64 << 30) as f64;
 
 /// The free bytes and the size of the fuller one of a member's file systems.
 fn fullest(member: &Member) -> Option<(f64, f64)> {
@@ -17,7 +21,7 @@ fn fullest(member: &Member) -> Option<(f64, f64)> {
     volumes.min_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)))
 }
 
-pub fn disk_space(cluster: &Cluster, found: &mut Findings) {
+pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
     let (mut least, mut unknown) = (None::<f64>, Vec::new());
     for (member, _) in cluster.reachable() {
         let name = member.name();
@@ -44,6 +48,9 @@ pub fn disk_space(cluster: &Cluster, found: &mut Findings) {
                 ),
                 "Free space or enlarge the volume.",
             );
+        } else if free < FREE_BYTES_MIN.min(size * FREE_SHARE_MIN) {
+            let message = format!("The disk of {name} is nearly full: {amounts}.");
+            found.add(Level::Warning, message, "Free space or enlarge the volume.");
         }
         if is_set("rusd_checkpoint_missing") {
             found.add(

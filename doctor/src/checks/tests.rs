@@ -1,10 +1,16 @@
-use super::diagnose;
+use crate::facts::{Details, DetailsById, QuotaUse};
 use crate::metrics::Metrics;
 use crate::observed::{Chain, Cluster, Expiry, Exposure, Hash, Hashes, Member, Probe};
+use crate::recent::Counts;
 use crate::report::Level::{self, Blocker, Unchecked, Warning};
+use crate::report::Report;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::rusdpb::{Quota, QuotaStatus};
 
 const METRICS: &str = r#"rusd_port_depth 0
+rusd_memory_pressure 0
+rusd_client_connections 1
+rusd_client_connections_limit 100
 rusd_disk_free_bytes{part="storage"} 1000
 rusd_disk_size_bytes{part="storage"} 9000
 etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 9
@@ -19,6 +25,24 @@ const HASH: Hash = Hash::Value {
     compacted: 2,
     hash: 7,
 };
+
+/// Every count in a member's metrics is recent.
+fn details(cluster: &Cluster) -> DetailsById {
+    let of = |it: &Member| Details {
+        recent: it.metrics().map(Counts::of),
+        quotas: Some(Vec::new()),
+        ..Details::default()
+    };
+    cluster
+        .members
+        .iter()
+        .map(|it| (it.listed.id, of(it)))
+        .collect()
+}
+
+fn diagnose(cluster: &Cluster) -> Report {
+    super::diagnose_with(cluster, &details(cluster))
+}
 
 fn healthy(size: u64) -> Cluster {
     let member = |id| Member {
@@ -74,7 +98,49 @@ fn set_hash(cluster: &mut Cluster, id: u64, hash: Hash) {
     cluster.hashes.as_mut().unwrap().by_member.insert(id, hash);
 }
 
+/// The first series of a name counts.
+fn set_metric(cluster: &mut Cluster, line: &str) {
+    probe(cluster, 2).metrics = Ok(Metrics(format!("{line}\n{METRICS}")));
+}
+
+fn add_calls(cluster: &mut Cluster, method: &str, code: &str, count: u64) {
+    let labels = format!(r#"grpc_code="{code}",grpc_method="{method}""#);
+    add_metric(
+        cluster,
+        2,
+        &format!("grpc_server_handled_total{{{labels}}} {count}"),
+    );
+}
+
+fn exceed(cluster: &mut Cluster, kind: &str, mode: &str) {
+    let line = format!(r#"rusd_policy_exceeded_total{{kind="{kind}",mode="{mode}"}} 2"#);
+    (1..=2).for_each(|id| add_metric(cluster, id, &line));
+}
+
+fn set_flags(cluster: &mut Cluster, id: usize, flags: &str) {
+    probe(cluster, id).command_line = Ok(flags.split(' ').map(String::from).collect());
+}
+
+fn move_peer(cluster: &mut Cluster, to: &str) {
+    cluster.members[1].listed.peer_ur_ls = vec!["http://192.0.2.1:1".into()];
+    set_flags(
+        cluster,
+        2,
+        &format!("--listen-peer-urls={to} --initial-advertise-peer-urls={to}"),
+    );
+}
+
 fn stop(cluster: &mut Cluster, id: u64) {
+    hide(cluster, id);
+    for other in 1..=cluster.members.len() {
+        if cluster.members[other - 1].probe.is_ok() {
+            replace_link(cluster, other, id, "");
+        }
+    }
+}
+
+/// Only its peers can reach the member.
+fn hide(cluster: &mut Cluster, id: u64) {
     cluster.members[id as usize - 1].probe = Err("Connection refused".into());
     cluster.hashes.as_mut().unwrap().by_member.remove(&id);
 }
@@ -147,7 +213,23 @@ type Case = (
 const CASES: &[Case] = &[
     (|c| stop(c, 3), Blocker, "health", "m3 is unreachable", "nny"),
     (|c| probe(c, 3).health = Err("timeout".into()), Blocker, "health", "m3 is unhealthy", "nny"),
-    (|c| { stop(c, 2); stop(c, 3) }, Blocker, "quorum", "1 of 3", "nnn"),
+    (|c| { stop(c, 2); stop(c, 3); c.list_is_current = false }, Blocker, "quorum", "1 of 3", "nnn"),
+    (|c| { hide(c, 2); hide(c, 3) }, Unchecked, "quorum", "has confirmed the quorum", "nnn"),
+    (|c| hide(c, 3), Unchecked, "health", "m3 is connected", "nny"),
+    (|c| set_metric(c, "rusd_memory_pressure 1"), Warning, "memory", "m2 delays writes", "yyy"),
+    (|c| set_metric(c, "rusd_memory_pressure 2"), Blocker, "memory", "m2 rejects writes", "yyy"),
+    (|c| set_metric(c, r#"rusd_write_refusals_total{reason="memory"} 3"#), Warning, "memory", "3 requests", "yyy"),
+    (|c| set_metric(c, r#"rusd_write_refusals_total{reason="queue"} 3"#), Warning, "errors", "overloaded", "yyy"),
+    (|c| set_metric(c, "rusd_client_connections 90"), Warning, "connections", "m2 has 90", "yyy"),
+    (|c| set_metric(c, "rusd_client_connection_limit_reached_total 2"), Warning, "connections", "2 times", "yyy"),
+    (|c| set_metric(c, r#"rusd_disk_free_bytes{part="storage"} 800"#), Warning, "space", "nearly full", "yyy"),
+    (|c| exceed(c, "quota", "enforce"), Warning, "prefix-quotas", "rejected 4 requests", "yyy"),
+    (|c| exceed(c, "limit", "enforce"), Warning, "rate-limits", "on m1, m2", "yyy"),
+    (|c| { add_calls(c, "Range", "OK", 999); add_calls(c, "Put", "Unknown", 9) }, Warning, "errors", "9 of 9", "yyy"),
+    (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "errors", "m2", "yyy"),
+    (|c| probe(c, 2).metrics = Ok(Metrics(METRICS.replace("rusd_memory", "other"))), Unchecked, "memory", "m2", "yyy"),
+    (|c| move_peer(c, "http://192.0.2.2:1"), Warning, "peer-urls", "listens on http://192.0.2.2:1", "yyy"),
+    (|c| move_peer(c, "http://0.0.0.0:1"), Unchecked, "peer-urls", "m2", "yyy"),
     (|c| c.list_is_current = false, Unchecked, "quorum", "stale", "nnn"),
     (|c| c.members[2].listed.is_learner = true, Warning, "quorum", "2 of 2", "nny"),
     (|c| { c.members[2].listed.is_learner = true; stop(c, 3) }, Warning, "health", "m3", "nny"),
@@ -230,12 +312,74 @@ fn each_problem_has_a_finding_with_a_remedy() {
 
 #[test]
 fn a_healthy_cluster_has_only_its_hidden_settings_unchecked() {
-    let report = diagnose(&healthy(3));
+    let mut cluster = healthy(3);
+    exceed(&mut cluster, "limit", "dry-run");
+    for (code, count) in [("OK", 100), ("Canceled", 100), ("Unavailable", 9)] {
+        add_calls(&mut cluster, "Put", code, count);
+    }
+    let report = diagnose(&cluster);
     let open = report.findings.iter().filter(|it| it.level != Level::Ok);
     assert_eq!(
         open.map(|it| (it.level, it.check)).collect::<Vec<_>>(),
         [(Unchecked, "settings")]
     );
+}
+
+#[test]
+#[rustfmt::skip]
+fn settings_are_compared_by_value() {
+    for (first, second, differ) in [
+        ("--auto-compaction-retention=1h", "--auto-compaction-retention 60m", false),
+        ("--auto-compaction-retention=1", "--auto-compaction-retention=3600s", false),
+        ("--auto-compaction-retention=1.5h", "--auto-compaction-retention=1h30m0s", false),
+        ("--auto-compaction-retention=0s", "", false),
+        ("--auto-compaction-retention=1h", "--auto-compaction-retention=1m", true),
+        ("--auto-compaction-retention=1", "--auto-compaction-retention=1 --auto-compaction-mode=revision", true),
+        ("--max-txn-ops=0x100", "--max-txn-ops=256", false),
+        ("--max-txn-ops=128", "", false),
+    ] {
+        let mut cluster = healthy(2);
+        set_flags(&mut cluster, 1, first);
+        set_flags(&mut cluster, 2, second);
+        let mut findings = diagnose(&cluster).findings.into_iter();
+        assert_eq!(findings.any(|it| (it.level, it.check) == (Warning, "settings")), differ, "{first}, {second}");
+    }
+}
+
+#[test]
+fn a_full_quota_is_named_unless_it_is_a_dry_run() {
+    let status = |(prefix, keys, dry_run): (&'static str, _, _)| QuotaStatus {
+        quota: Some(Quota {
+            prefix: prefix.into(),
+            max_keys: 10,
+            dry_run,
+            ..Quota::default()
+        }),
+        keys,
+        ..QuotaStatus::default()
+    };
+    let quotas = [("/a", 8, false), ("/`b\x1b", 10, false), ("/c", 10, true)].map(status);
+    let cluster = healthy(1);
+    let mut details = details(&cluster);
+    details.get_mut(&1).unwrap().quotas = Some(QuotaUse::fullest(quotas));
+    let findings = super::diagnose_with(&cluster, &details)
+        .findings
+        .into_iter();
+    let found = findings
+        .filter(|it| it.check == "prefix-quotas")
+        .map(|it| it.message);
+    assert_eq!(
+        Vec::from_iter(found),
+        [r#"The quota of prefix "/\x60b\u001b" is full: 10 of 10 keys."#]
+    );
+}
+
+#[test]
+fn the_followers_name_a_leader_that_cannot_be_examined() {
+    let mut cluster = healthy(3);
+    hide(&mut cluster, 1);
+    let leader = &diagnose(&cluster).members[0];
+    assert_eq!((leader.role, leader.health), ("leader", "unknown"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The Policy and History services, which manage quotas and rate limits. [`enforce`] applies them to requests.
 
+mod diagnosis;
 mod enforce;
 mod meters;
 mod support;

@@ -1,22 +1,23 @@
 //! What a member reports about itself for a diagnosis.
 
+use super::{Observe, locked, scrape};
 use crate::api::Api;
 use crate::api::services::maintenance::Maintenance;
-use prost::Message;
-use rusd_doctor::etcd_size::RECORDS_METRIC;
-use rusd_doctor::metrics::Metrics;
-use rusd_doctor::observed::{
-    Chain, Exposure, METRIC_PREFIXES, Probe, TLS_RELOAD_FAILING, checked_expiries,
-};
-use rusd_proto::etcdserverpb::StatusResponse;
+use crate::config::EtcdUrl;
+use futures_util::future::{join, join_all};
+use rusd_doctor::facts::{Details, Facts};
+use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
+use rusd_doctor::recent::{self, Counts};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// A member is unhealthy if a linearizable read takes longer.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member tries at most so many of its peer URLs.
+const URLS_MAX: usize = 8;
 
 /// The facts that only the server around the node knows.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +27,9 @@ pub(crate) struct Setup {
     pub(crate) certificates: Vec<CertificateFile>,
     /// Without passwords.
     pub(crate) command_line: Vec<String>,
+    /// The values in effect, by the name of their flag.
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) peer_listeners: Vec<EtcdUrl>,
 }
 
 /// A PEM file in use. It is read for each diagnosis, because it may be replaced while the member runs.
@@ -50,58 +54,63 @@ impl CertificateFile {
     }
 }
 
-/// Its JSON is the response of `GET /rusd/facts` on the peer port.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Facts {
-    /// A marshalled `StatusResponse`.
-    status: Vec<u8>,
-    /// Why it is unhealthy.
-    problem: Option<String>,
-    metrics: String,
-    command_line: Vec<String>,
-    exposure: Exposure,
-    certificates: Vec<Chain>,
-}
-
-impl Facts {
-    /// The facts as the rules take them.
-    pub(crate) fn observed(self, endpoint: String) -> Result<(Probe, Vec<Chain>), String> {
-        let probe = Probe {
-            endpoint,
-            status: StatusResponse::decode(&self.status[..]).map_err(|error| error.to_string())?,
-            health: self.problem.map_or(Ok(()), Err),
-            metrics: Ok(Metrics(self.metrics)),
-            command_line: Ok(self.command_line),
-            kind: Some("rusd"),
-            exposure: Some(self.exposure),
-        };
-        Ok((probe, self.certificates))
-    }
-}
-
 impl Api {
     /// None until [`Api::start_insight`], and while the process stops.
     pub(crate) async fn facts(&self) -> Option<Facts> {
-        let setup = self.insight.started.get()?.0.clone();
-        let problem = self.problem().await;
-        let status = Maintenance::of(&self.context).status().encode_to_vec();
-        let exposure = Some(setup.exposure).filter(|_| !self.context.auth_enabled());
-        let collect = move || Facts {
-            status,
-            problem,
-            metrics: super::scrape(
-                &[&METRIC_PREFIXES[..], &[TLS_RELOAD_FAILING, RECORDS_METRIC]].concat(),
+        let (setup, peers) = self.insight.started.get()?;
+        let (problem, dead_peer_urls) =
+            join(self.problem(), self.dead_peer_urls(setup, &**peers)).await;
+        let files = setup.certificates.clone();
+        let collect = move || {
+            let chains = files.into_iter().map(CertificateFile::read).collect();
+            (
+                scrape(&metric_prefixes()),
+                Counts::of(&scrape(recent::METRICS)),
+                chains,
             )
-            .0,
-            command_line: setup.command_line,
-            exposure: exposure.unwrap_or_default(),
-            certificates: setup
-                .certificates
-                .into_iter()
-                .map(CertificateFile::read)
-                .collect(),
         };
-        tokio::task::spawn_blocking(collect).await.ok()
+        // Totals that are older than the window's would look like a restart of the counters.
+        let window = locked(&self.insight.samples).window.clone();
+        let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
+        let totals = self.policies.add_rejections(totals);
+        let mut details = Details::default();
+        details.recent = Some(window.recent(self.insight.created.elapsed(), &totals));
+        details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
+        details.dead_peer_urls = Some(dead_peer_urls);
+        details.settings.clone_from(&setup.settings);
+        let exposure = Some(setup.exposure).filter(|_| !self.context.auth_enabled());
+        let probe = Probe {
+            endpoint: String::new(),
+            status: Maintenance::of(&self.context).status(),
+            health: problem.map_or(Ok(()), Err),
+            metrics: Ok(metrics),
+            command_line: Ok(setup.command_line.clone()),
+            kind: Some("rusd"),
+            exposure: Some(exposure.unwrap_or_default()),
+        };
+        Some(Facts::new(probe, chains, details))
+    }
+
+    /// Tries each recorded URL that is not that of a listener. A name or a proxy may still lead to one.
+    async fn dead_peer_urls(&self, setup: &Setup, peers: &dyn Observe) -> Vec<(String, String)> {
+        let own = self.listed(self.context.member.0).unwrap_or_default();
+        let attempts = own
+            .peer_ur_ls
+            .into_iter()
+            .take(URLS_MAX)
+            .map(|text| async move {
+                let url = text
+                    .parse()
+                    .ok()
+                    .filter(|it| !setup.peer_listeners.contains(it))?;
+                let error = peers.reach_self(self, &url).await.err()?;
+                let listeners = Vec::from_iter(setup.peer_listeners.iter().map(EtcdUrl::to_string));
+                Some((
+                    text,
+                    format!("{error}. It listens on {}", listeners.join(", ")),
+                ))
+            });
+        join_all(attempts).await.into_iter().flatten().collect()
     }
 
     async fn problem(&self) -> Option<String> {

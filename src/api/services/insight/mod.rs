@@ -1,20 +1,26 @@
-//! The Insight service: the last hour of this member's metrics, and the findings of `doctor`.
+//! The Insight and Diagnosis services: the last hour of this member's metrics, and the findings of `doctor`.
 
 mod facts;
 mod sampler;
 
-pub(crate) use facts::{CertificateFile, Facts, Setup};
+pub(crate) use facts::{CertificateFile, Setup};
 
-use crate::api::own::OwnRpc;
+use crate::api::own::{OwnRpc, invalid};
 use crate::api::{Api, Caller};
+use crate::config::EtcdUrl;
 use futures_util::future::BoxFuture;
 use prometheus::TextEncoder;
-use rusd_console::history::History;
+use rusd_doctor::facts::{DetailsById, Facts};
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::Cluster;
-use rusd_proto::rusdpb::{DoctorRequest, DoctorResponse, MetricsRequest, MetricsResponse};
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::rusdpb::{
+    DoctorRequest, DoctorResponse, ExamineRequest, ExamineResponse, MetricsRequest, MetricsResponse,
+};
 use rusd_proto::{Code, EtcdError};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use sampler::Samples;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 use std::{fmt, io};
 use tokio::sync::Semaphore;
 
@@ -23,12 +29,30 @@ const DIAGNOSES_MAX: usize = 4;
 
 /// Observes all members. The peer transport implements it.
 pub(crate) trait Observe: Send + Sync {
-    fn cluster<'a>(&'a self, api: &'a Api, compare_data: bool) -> BoxFuture<'a, Cluster>;
+    fn cluster<'a>(
+        &'a self,
+        api: &'a Api,
+        compare_data: bool,
+    ) -> BoxFuture<'a, (Cluster, DetailsById)>;
+
+    fn member<'a>(
+        &'a self,
+        api: &'a Api,
+        member: &'a Member,
+    ) -> BoxFuture<'a, Result<Facts, String>>;
+
+    /// Fails if a peer URL is seen not to lead to this member.
+    fn reach_self<'a>(
+        &'a self,
+        api: &'a Api,
+        url: &'a EtcdUrl,
+    ) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// The state of the service.
 pub(in crate::api) struct Insight {
-    history: Arc<Mutex<History>>,
+    samples: Arc<Mutex<Samples>>,
+    created: Instant,
     started: OnceLock<(Setup, Arc<dyn Observe>)>,
     diagnoses: Semaphore,
     /// A comparison reads all keys, so only one runs at a time.
@@ -38,7 +62,8 @@ pub(in crate::api) struct Insight {
 impl Default for Insight {
     fn default() -> Self {
         Self {
-            history: Arc::default(),
+            samples: Arc::default(),
+            created: Instant::now(),
             started: OnceLock::new(),
             diagnoses: Semaphore::new(DIAGNOSES_MAX),
             comparisons: Semaphore::new(1),
@@ -54,9 +79,13 @@ impl fmt::Debug for Insight {
 
 impl Api {
     /// Starts sampling, and enables diagnoses.
-    pub(crate) fn start_insight(&self, setup: Setup, peers: Arc<dyn Observe>) -> io::Result<()> {
+    pub(crate) fn start_insight(
+        self: &Arc<Self>,
+        setup: Setup,
+        peers: Arc<dyn Observe>,
+    ) -> io::Result<()> {
         match self.insight.started.set((setup, peers)) {
-            Ok(()) => sampler::start(Arc::downgrade(&self.insight.history)),
+            Ok(()) => sampler::start(Arc::downgrade(self)),
             Err(_) => Ok(()),
         }
     }
@@ -69,13 +98,8 @@ impl Api {
     ) -> Result<MetricsResponse, EtcdError> {
         self.own_unary(OwnRpc::InsightMetrics, caller, request, async {
             let member_id = self.context.member.0;
-            let own = self
-                .context
-                .members()
-                .into_iter()
-                .find(|it| it.id == member_id);
-            let history = self.insight.history.lock();
-            let history = history.unwrap_or_else(PoisonError::into_inner);
+            let own = self.listed(member_id);
+            let history = &locked(&self.insight.samples).history;
             Ok(MetricsResponse {
                 member_id,
                 member_name: own.map(|it| it.name).unwrap_or_default(),
@@ -92,20 +116,63 @@ impl Api {
         request: DoctorRequest,
     ) -> Result<DoctorResponse, EtcdError> {
         self.own_unary(OwnRpc::InsightDoctor, caller, request, async {
-            let Some((_, peers)) = self.insight.started.get() else {
-                let text = "rusd: a node without a server cannot examine its cluster: run `rusdctl doctor`".into();
-                let code = Code::Unimplemented;
-                return Err(EtcdError::Unreadable { code, text });
-            };
+            let peers = self.observer()?;
             let _turn = match request.compare_data {
                 true => self.insight.comparisons.acquire().await,
                 false => self.insight.diagnoses.acquire().await,
             };
-            let cluster = peers.cluster(self, request.compare_data).await;
-            Ok(rusd_doctor::diagnose(&cluster).into())
+            let (cluster, details) = peers.cluster(self, request.compare_data).await;
+            Ok(rusd_doctor::diagnose_with(&cluster, &details).into())
         })
         .await
     }
+
+    /// Examines this member, or one of its peers.
+    pub async fn diagnosis_examine(
+        &self,
+        caller: &Caller,
+        request: ExamineRequest,
+    ) -> Result<ExamineResponse, EtcdError> {
+        self.own_unary(OwnRpc::DiagnosisExamine, caller, request, async {
+            let id = match request.member_id {
+                0 => self.context.member.0,
+                id => id,
+            };
+            let unknown = || {
+                invalid(format!(
+                    "rusd: member_id {id} is not a member: see `etcdctl member list`"
+                ))
+            };
+            let member = self.listed(id).ok_or_else(unknown)?;
+            let _turn = self.insight.diagnoses.acquire().await;
+            let facts = self.observer()?.member(self, &member).await;
+            let (facts, error) = match facts
+                .and_then(|it| serde_json::to_string(&it).map_err(|it| it.to_string()))
+            {
+                Ok(facts) => (facts, String::new()),
+                Err(error) => (String::new(), error),
+            };
+            Ok(ExamineResponse { facts, error })
+        })
+        .await
+    }
+
+    fn listed(&self, id: u64) -> Option<Member> {
+        self.context.members().into_iter().find(|it| it.id == id)
+    }
+
+    fn observer(&self) -> Result<&dyn Observe, EtcdError> {
+        let started = self.insight.started.get().map(|it| &*it.1);
+        started.ok_or_else(|| EtcdError::Unreadable {
+            code: Code::Unimplemented,
+            text: "rusd: a node without a server cannot examine its cluster: run `rusdctl doctor`"
+                .into(),
+        })
+    }
+}
+
+fn locked(samples: &Mutex<Samples>) -> MutexGuard<'_, Samples> {
+    samples.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The metrics of this process whose names have one of the prefixes.

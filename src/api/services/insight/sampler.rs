@@ -1,14 +1,28 @@
 //! Samples the metrics on a thread of its own, so that no request waits for a scrape.
 
-use rusd_console::history::{History, METRICS};
-use std::sync::{Mutex, PoisonError, Weak};
+use super::{locked, scrape};
+use crate::api::Api;
+use rusd_console::history::{self, History};
+use rusd_doctor::metrics::Metrics;
+use rusd_doctor::recent::{self, Counts, Window};
+use std::sync::Weak;
 use std::time::Duration;
 use std::{io, thread};
 
-/// The thread ends when the history is dropped.
-pub(super) fn start(history: Weak<Mutex<History>>) -> io::Result<()> {
+#[derive(Default)]
+pub(super) struct Samples {
+    /// For the charts.
+    pub(super) history: History,
+    /// For `doctor`.
+    pub(super) window: Window,
+}
+
+/// The thread ends when the API is dropped.
+pub(super) fn start(api: Weak<Api>) -> io::Result<()> {
     let run = move || {
-        while let Some(pause) = history.upgrade().map(|history| sample(&history)) {
+        let names = [&history::METRICS[..], recent::METRICS].concat();
+        let sample = || record(&api, &scrape(&names));
+        while let Some(pause) = sample() {
             thread::sleep(pause);
         }
     };
@@ -19,9 +33,20 @@ pub(super) fn start(history: Weak<Mutex<History>>) -> io::Result<()> {
 }
 
 /// Returns the time until the next sample.
-fn sample(history: &Mutex<History>) -> Duration {
-    let metrics = super::scrape(&METRICS);
-    let mut history = history.lock().unwrap_or_else(PoisonError::into_inner);
-    history.record(jiff::Timestamp::now().as_millisecond(), &metrics);
-    history.pause()
+fn record(api: &Weak<Api>, metrics: &Metrics) -> Option<Duration> {
+    let totals = Counts::of(metrics);
+    // The API is held only briefly, because it keeps the storage open.
+    let (shared, now, totals) = api.upgrade().map(|api| {
+        (
+            api.insight.samples.clone(),
+            api.insight.created.elapsed(),
+            api.policies.add_rejections(totals),
+        )
+    })?;
+    let mut samples = locked(&shared);
+    samples.window.record(now, totals);
+    samples
+        .history
+        .record(jiff::Timestamp::now().as_millisecond(), metrics);
+    Some(samples.history.pause())
 }

@@ -1,0 +1,131 @@
+//! Chooses one of `--endpoints`, and finds the other members.
+
+use super::{Client, Connection, Url};
+use crate::Result;
+use crate::cli::Settings;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use rusd_proto::etcdserverpb as pb;
+use tokio::time::timeout;
+
+/// Bounds on the connections that a member list can cause.
+pub const MEMBERS_MAX: usize = 64;
+pub const URLS_MAX: usize = 8;
+
+/// A connection, and the member at its other end.
+#[derive(Clone)]
+pub struct Contact {
+    pub connection: Connection,
+    pub status: pb::StatusResponse,
+}
+
+impl Contact {
+    pub fn header(&self) -> pb::ResponseHeader {
+        self.status.header.unwrap_or_default()
+    }
+}
+
+/// What has responded at each of `--endpoints`.
+pub type Given = Vec<(Url, Result<Contact>)>;
+
+impl Client {
+    /// Connects and logs in at the first endpoint that passes `check`. Returns a client with that login.
+    ///
+    /// The next endpoint is tried after a failure, or after `--dial-timeout` without a result. The slow attempt
+    /// continues meanwhile, so `check` must be safe to run on several members at once.
+    pub async fn first_usable(
+        &self,
+        endpoints: &[Url],
+        user: Option<&(String, String)>,
+        check: impl AsyncFn(&Self, &Connection) -> Result<()>,
+    ) -> Result<(Self, Connection)> {
+        let attempt = async |url: &Url| -> Result<_> {
+            let (mut client, to) = (self.clone(), self.connect(url).await?);
+            if let Some((name, password)) = user {
+                let login = client.log_in(&to, name, password).await;
+                login.map_err(|error| format!("cannot log in with --user: {error}"))?;
+            }
+            check(&client, &to).await?;
+            Ok((client, to))
+        };
+        let attempt = &attempt;
+        let mut untried = endpoints
+            .iter()
+            .map(|url| async move { (url, attempt(url).await) });
+        let (mut running, mut errors) = (FuturesUnordered::new(), Vec::new());
+        // Every request of an attempt has a timeout.
+        while errors.len() < endpoints.len() {
+            running.extend(untried.next());
+            match timeout(self.dial_timeout, running.next()).await {
+                Ok(Some((_, Ok(found)))) => return Ok(found),
+                // The password is equally wrong on every member.
+                Ok(Some((url, Err(error)))) if error.contains("authentication failed") => {
+                    return Err(format!("{url}: {error}"));
+                }
+                Ok(Some((url, Err(error)))) => errors.push(format!("{url}: {error}")),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        Err(format!("cannot use --endpoints: {}", errors.join("; ")))
+    }
+
+    /// [`first_usable`](Self::first_usable) for a new client.
+    pub async fn open(
+        settings: &Settings,
+        check: impl AsyncFn(&Self, &Connection) -> Result<()>,
+    ) -> Result<(Self, Connection)> {
+        Self::new(settings)?
+            .first_usable(&settings.endpoints, settings.user.as_ref(), check)
+            .await
+    }
+
+    /// The check of a command that needs a quorum. Without one, a member accepts requests and lets them wait.
+    pub async fn has_quorum(&self, to: &Connection) -> Result<()> {
+        let read = self.members(to, true).await;
+        read.map(drop)
+            .map_err(|error| format!("a linearizable read failed: {error}"))
+    }
+
+    pub async fn identify(&self, connection: Result<Connection>) -> Result<Contact> {
+        let connection = connection?;
+        let status = self.status(&connection).await?;
+        Ok(Contact { connection, status })
+    }
+
+    pub async fn identify_all(&self, endpoints: &[Url]) -> Given {
+        let identify =
+            async |url: &Url| (url.clone(), self.identify(self.connect(url).await).await);
+        join_all(endpoints.iter().map(identify)).await
+    }
+
+    /// Finds a member among the given endpoints, which may be tunnels, or else at another URL that it advertises.
+    pub async fn find(&self, member: &pb::Member, cluster: u64, given: &Given) -> Result<Contact> {
+        let is_member =
+            |it: &Contact| (it.header().cluster_id, it.header().member_id) == (cluster, member.id);
+        if let Some(contact) = given.iter().flat_map(|it| &it.1).find(|it| is_member(it)) {
+            return Ok(contact.clone());
+        }
+        // A token must not leave TLS because of a URL that the user never gave.
+        let needs_tls = self.has_token() && given.iter().any(|it| it.0.tls);
+        let contact = async |text: &str| {
+            let url = Url::parse(text, false)?;
+            match given.iter().find(|it| it.0 == url) {
+                Some((_, known)) => known.clone(),
+                None if needs_tls && !url.tls => Err("the token is not sent without TLS".into()),
+                None => self.identify(self.connect(&url).await).await,
+            }
+        };
+        let mut errors = Vec::new();
+        for text in member.client_ur_ls.iter().take(URLS_MAX) {
+            match contact(text).await {
+                Ok(contact) if is_member(&contact) => return Ok(contact),
+                Ok(_) => errors.push(format!("{text}: another member responds there")),
+                Err(error) => errors.push(format!("{text}: {error}")),
+            }
+        }
+        match errors.is_empty() {
+            true => Err("it was added, but has not started".into()),
+            false => Err(errors.join("; ")),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! What is known about one member, in the form that is sent to its peers and to `rusdctl`.
+
+use crate::Result;
+use crate::metrics::Metrics;
+use crate::observed::{Chain, Exposure, Probe};
+use crate::recent::Counts;
+use prost::Message;
+use rusd_proto::etcdserverpb::StatusResponse;
+use rusd_proto::rusdpb::QuotaStatus;
+use rusd_proto::text::key_text;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A member reports its fullest quotas, up to this number.
+const QUOTAS_MAX: usize = 20;
+
+/// The [`Details`] of the members, by ID.
+pub type DetailsById = BTreeMap<u64, Details>;
+
+/// Observations beyond a [`Probe`]. None means unknown.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Details {
+    /// Its recent calls and rejections.
+    pub recent: Option<Counts>,
+    /// The fullest of the enforced prefix quotas.
+    pub quotas: Option<Vec<QuotaUse>>,
+    /// The recorded peer URLs at which it cannot reach itself, each with the error.
+    pub dead_peer_urls: Option<Vec<(String, String)>>,
+    /// The values in effect, by the name of their flag.
+    pub settings: BTreeMap<String, String>,
+    /// Why its client URL has failed, if another member was then asked to examine it and has responded.
+    #[serde(skip)]
+    pub relayed_after: Option<String>,
+}
+
+/// The use of one bound of a prefix quota.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct QuotaUse {
+    pub(crate) subject: String,
+    pub(crate) used: u64,
+    pub(crate) max: u64,
+    pub(crate) is_bytes: bool,
+}
+
+impl QuotaUse {
+    /// The fullest bounds of the enforced quotas.
+    pub fn fullest(quotas: impl IntoIterator<Item = QuotaStatus>) -> Vec<Self> {
+        let mut all = Vec::new();
+        for status in quotas {
+            let Some(quota) = status.quota.filter(|it| !it.dry_run) else {
+                continue;
+            };
+            let bounds = [
+                (status.bytes, quota.max_bytes, true),
+                (status.keys, quota.max_keys, false),
+            ];
+            for (used, max, is_bytes) in bounds.into_iter().filter(|it| it.1 > 0) {
+                let subject = subject("", &quota.prefix);
+                all.push(Self {
+                    subject,
+                    used,
+                    max,
+                    is_bytes,
+                });
+            }
+        }
+        all.sort_by_key(|it| std::cmp::Reverse(it.percent()));
+        all.truncate(QUOTAS_MAX);
+        all
+    }
+
+    pub(crate) fn percent(&self) -> u128 {
+        u128::from(self.used) * 100 / u128::from(self.max.max(1))
+    }
+}
+
+/// Names the user of a policy, or its prefix if the user is empty.
+pub fn subject(user: &str, prefix: &[u8]) -> String {
+    let (kind, name) = match user {
+        "" => ("prefix", prefix),
+        user => ("user", user.as_bytes()),
+    };
+    // In a finding, backticks enclose a command.
+    format!("{kind} \"{}\"", key_text(name).replace('`', r"\x60"))
+}
+
+/// A [`Probe`] with its certificates and details. Release 2ff4538 reads and writes the fields up to `certificates`,
+/// so a member's own facts must have all of those.
+#[derive(Serialize, Deserialize)]
+pub struct Facts {
+    /// A marshalled `StatusResponse`.
+    status: Vec<u8>,
+    /// Why it is unhealthy.
+    problem: Option<String>,
+    metrics: String,
+    command_line: Option<Vec<String>>,
+    exposure: Option<Exposure>,
+    certificates: Vec<Chain>,
+    metrics_error: Option<String>,
+    /// Empty if it is unknown. Absent from release 2ff4538.
+    kind: Option<String>,
+    #[serde(default)]
+    details: Details,
+}
+
+impl Facts {
+    /// The place of a chain does not name the member yet.
+    pub fn new(probe: Probe, certificates: Vec<Chain>, details: Details) -> Self {
+        Self {
+            status: probe.status.encode_to_vec(),
+            problem: probe.health.err(),
+            metrics_error: probe.metrics.as_ref().err().cloned(),
+            metrics: probe.metrics.unwrap_or_default().0,
+            command_line: probe.command_line.ok(),
+            exposure: probe.exposure,
+            certificates,
+            kind: Some(probe.kind.unwrap_or_default().into()),
+            details,
+        }
+    }
+
+    /// The facts as the rules take them.
+    pub fn observed(
+        mut self,
+        of: &rusd_proto::etcdserverpb::Member,
+    ) -> Result<(Probe, Vec<Chain>, Details)> {
+        let kind = self.kind.as_deref().unwrap_or("rusd");
+        let probe = Probe {
+            endpoint: of.client_ur_ls.first().cloned().unwrap_or_default(),
+            status: StatusResponse::decode(&self.status[..]).map_err(|error| error.to_string())?,
+            health: self.problem.map_or(Ok(()), Err),
+            metrics: self.metrics_error.map_or(Ok(Metrics(self.metrics)), Err),
+            command_line: self
+                .command_line
+                .ok_or_else(|| "the member does not report it".into()),
+            kind: ["rusd", "etcd"].into_iter().find(|it| *it == kind),
+            exposure: self.exposure,
+        };
+        for chain in &mut self.certificates {
+            chain.place = format!("{} of {}", chain.place, of.name);
+        }
+        Ok((probe, self.certificates, self.details))
+    }
+}
