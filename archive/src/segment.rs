@@ -129,7 +129,7 @@ impl Mark {
 
 impl Entry {
     /// This entry as the anchor of a log, if it has a request ID.
-    pub(crate) fn anchor(&self, index: u64) -> Option<Anchor> {
+    pub fn anchor(&self, index: u64) -> Option<Anchor> {
         let id = request_id(&self.data).filter(|id| !self.is_conf_change && id.0 != 0)?;
         Some(Anchor {
             index,

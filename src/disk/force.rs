@@ -37,7 +37,7 @@ pub(super) fn run(
     offline::keep_only(&mut machine, own, peer_urls)?;
     engines.engine().close()?;
     note_others(store, own, machine.members().list());
-    super::lineage::note_forced(store);
+    super::lineage::note_forced(store, log);
     log.finish_force(own)?;
     engines.remove_checkpoint()?;
     let removed: Vec<String> = former.iter().map(|peer| peer.id.to_string()).collect();

@@ -399,3 +399,21 @@ async fn a_forced_cluster_starts_a_new_timeline_and_so_does_a_restored_one() {
     assert_eq!(archived(&url, 3, put(&restored, "other key", "v").await), 3);
     assert_eq!(tool(&["get", &url, "k"]).unwrap(), "k\nof two\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_member_that_has_never_seen_the_archive_proves_its_origin_by_its_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = url(directory.path());
+    let flag = format!("--backup-url={url}");
+    let flags = [QUICK[0], &flag, "--force-new-cluster"];
+    let mut cluster = Cluster::with_flags(2, &[]);
+    let revision = put(cluster.server(0), "k", "of two").await;
+    cluster.kill(1);
+    cluster.launch_with(1, &flags[..2]);
+    archived(&url, 1, revision);
+    (0..2).for_each(|member| cluster.kill(member));
+    cluster.launch_with(0, &flags);
+    cluster.server(0).wait_for_log(READY);
+    let revision = put(cluster.server(0), "k", "forced").await;
+    assert_eq!(archived(&url, 2, revision), 2);
+}

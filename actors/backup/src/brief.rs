@@ -50,6 +50,8 @@ pub struct Facts {
     pub(crate) store_clock: Option<Reading>,
     /// Of a survey.
     pub(crate) news: Option<News>,
+    /// Whether the surveyed timeline has an entry of the log that the member had before it was forced.
+    pub(crate) is_of_former_log: bool,
     /// Of a survey that has listed everything.
     pub(crate) overview: Option<Overview>,
     /// Of `List`.

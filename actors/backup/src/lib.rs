@@ -26,6 +26,6 @@ mod worker;
 pub use self::core::{Config, Core, Effect, Health, Options, Sample, Status, Surroundings};
 pub use brief::{Brief, Facts, Reading};
 pub use job::{Head, Job, Maintained, Outcome, Proof, Proved, Uploaded, Verdict};
-pub use lineage::Lineage;
+pub use lineage::{FormerLog, Lineage};
 pub use start::{Ports, Settings, start, start_with};
 pub use worker::{Member, Worker};

@@ -2,7 +2,8 @@
 //!
 //! A *history* is a run of timelines that differ only by gaps. Its ID is the upper half of the IDs of their claims.
 
-use rusd_archive::Claim;
+use rusd_archive::{Anchor, Claim};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// See the module. The member stores it with its data, as the text that `Display` gives.
@@ -66,5 +67,52 @@ impl fmt::Display for Lineage {
             Self::Own(id) => writeln!(f, "own {id:08x}"),
             Self::Forced(id) => writeln!(f, "forced {id:08x}"),
         }
+    }
+}
+
+/// The last anchors of a log that `--force-new-cluster` has discarded. A member that has no [`Lineage`] yet stores them
+/// in its place. A timeline with one of these anchors is of the member's former cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FormerLog(BTreeSet<Anchor>);
+
+impl FormerLog {
+    /// With this many anchors, the text stays below 1 MiB.
+    pub const ANCHORS_MAX: usize = 30_000;
+
+    /// Reads the stored text. None if it is another text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let anchor = |line: &str| {
+            let (index, request) = line.split_once(' ')?;
+            Some(Anchor {
+                index: u64::from_str_radix(index, 16).ok()?,
+                request: u64::from_str_radix(request, 16).ok()?,
+            })
+        };
+        let mut log = Self::default();
+        log.extend(text.strip_prefix("anchors\n")?.lines().filter_map(anchor));
+        Some(log)
+    }
+
+    /// Whether the log had this entry.
+    pub fn contains(&self, anchor: Anchor) -> bool {
+        anchor != Anchor::default() && self.0.contains(&anchor)
+    }
+}
+
+impl Extend<Anchor> for FormerLog {
+    fn extend<T: IntoIterator<Item = Anchor>>(&mut self, anchors: T) {
+        for anchor in anchors {
+            self.0.insert(anchor);
+            if self.0.len() > Self::ANCHORS_MAX {
+                self.0.pop_first();
+            }
+        }
+    }
+}
+
+impl fmt::Display for FormerLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "anchors")?;
+        (self.0.iter()).try_for_each(|it| writeln!(f, "{:x} {:x}", it.index, it.request))
     }
 }

@@ -8,13 +8,14 @@ use super::graph::Unlinked;
 use super::millis;
 use super::threads::Threads;
 use crate::config;
+use crate::disk::lineage::{Stored, archived};
 use crate::disk::{self, DataDir, Disk};
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{ArchiveError, Guard, Result, base};
+use rusd_archive::{Anchor, ArchiveError, Guard, Result, base};
 use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::mvcc::{CommittedEntry, Digest, DigestAt, EntryKind, PinState};
+use rusd_messages::mvcc::{Digest, DigestAt, PinState};
 use rusd_messages::raft::ReadIndex;
 use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
 use rusd_mvcc::Publications;
@@ -80,10 +81,11 @@ impl Prepared {
         info!(url = %location, encrypted = !recipients.is_empty(), "continuous backup is enabled");
         let mut options = Options::default();
         options.verify_interval_ms = verify_interval.map(millis);
-        options.lineage = disk::lineage::read(&store);
+        let stored = disk::lineage::read(&store);
+        options.lineage = stored.lineage();
         let member = LiveMember {
             store,
-            lineage: Mutex::new(options.lineage),
+            lineage: Mutex::new(stored),
             connections: actors.connections.clone(),
             id: config.member,
             log,
@@ -140,7 +142,7 @@ struct LiveMember {
     id: u64,
     /// The storage directory, and the lineage that it has.
     store: PathBuf,
-    lineage: Mutex<Option<Lineage>>,
+    lineage: Mutex<Stored>,
     connections: Arc<Connections>,
     log: LogReader,
     status: Arc<RaftStatus>,
@@ -194,14 +196,9 @@ impl Member for LiveMember {
     }
 
     fn entries(&self, after: u64, through: u64, bytes_max: u64) -> Result<Option<Vec<Entry>>> {
-        let entry = |entry: CommittedEntry| Entry {
-            term: entry.term.0,
-            is_conf_change: entry.kind == EntryKind::ConfChange,
-            data: entry.data,
-        };
         let entries = self.log.entries(Index(after), Index(through), bytes_max);
         let entries = entries.map_err(ArchiveError::local)?;
-        Ok(entries.map(|entries| entries.into_iter().map(entry).collect()))
+        Ok(entries.map(|entries| entries.into_iter().map(archived).collect()))
     }
 
     fn commit_index(&self) -> Option<u64> {
@@ -253,14 +250,19 @@ impl Member for LiveMember {
 
     fn remember(&self, lineage: Lineage) {
         let mut stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
-        if *stored != Some(lineage) && (stored.is_some() || lineage != Lineage::Unknown) {
+        if stored.lineage().unwrap_or_default() != lineage {
             match disk::lineage::write(&self.store, lineage) {
-                Ok(()) => *stored = Some(lineage),
+                Ok(()) => *stored = Stored::Lineage(lineage),
                 Err(error) => {
                     warn!(%error, "cannot record which backup this member's data belongs to")
                 }
             }
         }
+    }
+
+    fn had_anchor(&self, anchor: Anchor) -> bool {
+        let stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
+        matches!(&*stored, Stored::Undecided(log) if log.contains(anchor))
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {

@@ -9,6 +9,8 @@ use tracing::info;
 
 /// The longest pause between two runs.
 const PAUSE_MS_MAX: u64 = 600_000;
+/// The longest wait of a new cluster's first base snapshot for an anchor.
+const ANCHOR_WAIT_MS: u64 = 5_000;
 /// A run reads back at most so many objects, and on average so many bytes.
 const PIECES_MAX: usize = 8;
 const CREDIT_BYTES: u64 = 512 << 10;
@@ -61,10 +63,19 @@ impl Core {
         self.role == Role::Uploading && !self.is_stopping && self.announcement().is_none()
     }
 
+    /// A new cluster may claim a timeline before its first request. Until the timeline has an anchor, no member could
+    /// prove after a crash that a base snapshot there is its own.
+    fn awaits_anchor(&self) -> bool {
+        self.head.is_some_and(|head| head.tip.anchor.index == 0)
+            && self.sample.log_begins_after == 0
+            && self.now_ms < self.rival_ms + ANCHOR_WAIT_MS
+    }
+
     pub(super) fn maintain(&mut self) {
         // A base snapshot reads the whole store, which is wasted while the archive is unreachable.
         let is_reachable = !self.failures.has(Activity::Survey);
-        let may_start = self.may_maintain() && is_reachable && !self.marks.is_behind();
+        let may_start =
+            self.may_maintain() && is_reachable && !self.marks.is_behind() && !self.awaits_anchor();
         if may_start && !self.maintenance.is_running && self.now_ms >= self.maintenance.due_ms {
             self.maintenance.is_running = true;
             self.maintenance.due_ms =

@@ -119,6 +119,11 @@ impl Core {
             self.confirm_request();
         }
         self.maintain_soon_if_needed();
+        if let Some(claim) = head.claim.filter(|_| facts.is_of_former_log)
+            && self.lineage == Lineage::Unknown
+        {
+            self.set_lineage(Lineage::Forced(history(&claim)));
+        }
         self.judge(&head, is_known);
         if self.marks.needs_end() && self.role == Role::Uploading {
             self.survey_in(2);

@@ -52,6 +52,11 @@ pub trait Member {
     /// Stores its lineage with its data, if that has changed.
     fn remember(&self, _lineage: Lineage) {}
 
+    /// Whether it has stored a [`FormerLog`](crate::FormerLog) with this anchor, and no lineage since then.
+    fn had_anchor(&self, _anchor: Anchor) -> bool {
+        false
+    }
+
     /// A directory for temporary files, and a guard that fails when the member needs that disk's space.
     fn scratch(&self) -> Option<(PathBuf, Guard)> {
         None

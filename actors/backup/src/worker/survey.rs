@@ -38,6 +38,9 @@ impl Worker<'_> {
             Err(error) if error.kind == Kind::Missing => None,
             claim => Some(claim?),
         };
+        let tips = timeline.logs.iter().map(|it| it.tip);
+        let mut tips = tips.chain(claim.map(|it| it.start));
+        facts.is_of_former_log = tips.any(|it| self.member.had_anchor(it.anchor));
         let tip = timeline.tip().max(claim.map(|it| it.start));
         let (tip, trusted) = (tip.unwrap_or_default(), inventory.trusted());
         let mut uploads = timeline.logs.iter().filter(|it| it.shape != Shape::Pack);

@@ -4,7 +4,8 @@ use crate::store::{EPOCH_MS, Store};
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
 use rusd_archive::{
-    Archive, ArchiveError, Guard, Identities, KeyRange, Recipients, Restored, Result, Target, base,
+    Anchor, Archive, ArchiveError, Guard, Identities, KeyRange, Recipients, Restored, Result,
+    Target, base,
 };
 use rusd_model::{Model, request};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -13,8 +14,8 @@ use rusd_state::{EntryKind, StateMachine};
 use rusd_storage::engine::Memory;
 use rusd_storage::{MvccOptions, MvccStore, ReadAt};
 use rusd_uploader::{
-    Brief, Config, Core, Effect, Facts, Job, Lineage, Member, Options, Outcome, Reading, Sample,
-    Surroundings, Worker,
+    Brief, Config, Core, Effect, Facts, FormerLog, Job, Lineage, Member, Options, Outcome, Reading,
+    Sample, Surroundings, Worker,
 };
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ pub struct Node {
     /// The entries that it applies in a step.
     pub pace: u64,
     pub lineage: Cell<Option<Lineage>>,
+    former: FormerLog,
     /// Replaces the cluster's.
     pub recipients: Option<Recipients>,
     pub begins_after: u64,
@@ -163,6 +165,7 @@ impl<'a> Cluster<'a> {
             skew_ms: 0,
             pace: u64::MAX,
             lineage: Cell::new(None),
+            former: FormerLog::default(),
             recipients: None,
             begins_after: 0,
             hold: 0,
@@ -227,6 +230,20 @@ impl<'a> Cluster<'a> {
             .for_each(|node| node.lineage.set(Some(Lineage::Restored)));
         self.restart_all();
         self
+    }
+
+    /// Forces the first member, which has stored no lineage and has only the entries that it has applied.
+    pub fn force_without_lineage(&mut self) {
+        self.nodes.truncate(1);
+        let node = &mut self.nodes[0];
+        self.log.truncate(node.applied() as usize);
+        let entries = (1..).zip(&self.log).skip(node.begins_after as usize);
+        node.former
+            .extend(entries.filter_map(|(index, it)| it.entry.anchor(index)));
+        (node.begins_after, node.is_cut_off) = (node.applied(), false);
+        node.lineage.set(None);
+        self.restart(0);
+        self.elect(1);
     }
 
     pub fn elect(&mut self, leader: u64) {
@@ -505,6 +522,11 @@ impl Member for View<'_> {
 
     fn remember(&self, lineage: Lineage) {
         self.1.lineage.set(Some(lineage));
+    }
+
+    fn had_anchor(&self, anchor: Anchor) -> bool {
+        let is_undecided = self.1.lineage.get().unwrap_or_default() == Lineage::Unknown;
+        is_undecided && self.1.former.contains(anchor)
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {

@@ -4,9 +4,9 @@ use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
 use crate::scenarios::{failure, started, timelines};
 use crate::store::Store;
 use age::secrecy::ExposeSecret;
-use rusd_archive::{Archive, Identities, Kind, Recipients, Target};
+use rusd_archive::{Anchor, Archive, Identities, Kind, Recipients, Target};
 use rusd_messages::backup::{Order, Standing};
-use rusd_uploader::{Config, Lineage};
+use rusd_uploader::{Config, FormerLog, Lineage};
 use std::path::{Path, PathBuf};
 
 /// Gives a member an order, and runs the cluster until it has ended.
@@ -109,6 +109,57 @@ fn an_old_copy_of_a_disk_takes_the_archive_only_if_it_was_forced() {
         copy.run(RETENTION_MS, 1);
         assert_eq!(timelines(&store).last(), Some(&(1 + u32::from(is_forced))));
     }
+}
+
+#[test]
+fn a_member_that_is_forced_before_it_has_a_lineage_takes_only_its_own_archive() {
+    for (is_own, is_behind) in [(true, false), (true, true), (false, false), (false, true)] {
+        let store = Store::new(0);
+        let mut cluster = started(&store, 3);
+        if !is_own {
+            cluster = Cluster::new(&store, 3, config());
+            cluster.run(3_000, 1);
+        }
+        cluster.nodes[0].is_cut_off = is_behind;
+        cluster.elect(2);
+        cluster.run(1_000, 1);
+        cluster.force_without_lineage();
+        cluster.run(RETENTION_MS + 3_000, 0);
+        let expected = match is_own {
+            true => (vec![1, 2], None),
+            false => (vec![1], Some(Kind::Foreign)),
+        };
+        assert_eq!((timelines(&store), failure(&cluster)), expected);
+    }
+}
+
+#[test]
+fn the_first_base_of_a_new_cluster_waits_for_an_anchor_but_not_for_ever() {
+    for (ms, writes) in [(300, 1), (5_000, 0)] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, 1, config());
+        cluster.log.clear();
+        cluster.commit(None);
+        cluster.run(1_000, 0);
+        assert_eq!(
+            (timelines(&store), store.names("/base/").len()),
+            (vec![1], 0)
+        );
+        cluster.run(ms, writes);
+        assert_eq!(store.names("/base/").len(), 1);
+    }
+}
+
+#[test]
+fn the_text_of_a_former_log_is_stable_and_bounded() {
+    let text = "anchors\n1f d30b9e1c2a4b0001\n";
+    let mut log = FormerLog::parse(text).unwrap();
+    let request = 0xd30b_9e1c_2a4b_0001;
+    let at = |index| Anchor { index, request };
+    assert!(log.contains(at(31)) && !log.contains(at(32)));
+    assert_eq!(log.to_string(), text);
+    log.extend((u64::MAX - 40_000..=u64::MAX).map(at));
+    assert!(log.contains(at(u64::MAX)) && log.to_string().len() < (1 << 20) - 100);
 }
 
 #[test]
