@@ -80,7 +80,7 @@ impl<'a> Archive<'a> {
             scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
         };
-        // A listing is not atomic: it may have a new note and lack its base.
+        // A listing is not atomic: it may have a new note and lack its object.
         let newest = archive.catalog().windows().pop();
         if newest.is_some_and(|it| archive.inventory.check_noted(&it).is_err()) {
             archive.list_again()?;
@@ -110,7 +110,7 @@ impl<'a> Archive<'a> {
 
     /// Whether no cluster has had data here: there are at most claims of empty clusters.
     pub fn is_empty(&self) -> Result<bool> {
-        if self.inventory.has_had_base() {
+        if self.inventory.has_had_data() {
             return Ok(false);
         }
         for (&number, timeline) in &self.catalog().timelines {

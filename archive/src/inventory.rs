@@ -126,15 +126,21 @@ impl Inventory {
         Err(ArchiveError::new(Kind::Target, text))
     }
 
-    /// Fails if a note shows that the timeline has had a base snapshot after its last window.
+    /// Fails if a note shows that the timeline has had an object after its last window.
     pub(crate) fn check_noted(&self, last: &Window) -> Result<()> {
-        let is_later =
-            |it: &Note| matches!(it.remark, Remark::Sum { index, .. } if index > last.end.index);
+        let is_later = |it: &Note| match it.remark {
+            Remark::Sum { index, .. } => index > last.end.index,
+            // A cluster that was reset together with its archive continues below the index.
+            Remark::Reach { index } => {
+                index > last.end.index && it.time_ms + AHEAD_MS_MAX > last.end.time_ms
+            }
+            _ => false,
+        };
         let Some(note) = self.notes(last.timeline).rfind(is_later) else {
             return Ok(());
         };
         let text = format!(
-            "the newest objects are missing: {} tells of a later base snapshot. The last good point is {}: to \
+            "the newest objects are missing: {} tells of a later object. The last good point is {}: to \
              restore that, give --to-revision",
             note.name(),
             last.end
@@ -142,8 +148,8 @@ impl Inventory {
         Err(ArchiveError::new(Kind::Damaged, text))
     }
 
-    /// Whether a note tells of a base snapshot, which may be lost.
-    pub(crate) fn has_had_base(&self) -> bool {
+    /// Whether a note tells of data, which may be lost.
+    pub(crate) fn has_had_data(&self) -> bool {
         (self.notes.iter()).any(|it| !matches!(it.remark, Remark::Keys { .. }))
     }
 

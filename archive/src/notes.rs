@@ -8,6 +8,7 @@
 //!                 attempt-TIME                 a member has begun the proof that was due at TIME; it holds its ID
 //!                 proof-TIME-DURATION          a replay matched the live cluster, and took DURATION milliseconds
 //!                 check-TIME                   all objects of the newest point matched their checksums
+//!                 reach-TIME-INDEX             a log object that ends at this time and index was uploaded
 //! ```
 
 use crate::{Objects, Result};
@@ -56,6 +57,11 @@ pub enum Remark {
     },
     /// The checksums have matched.
     Check,
+    /// A log object was uploaded. If the log ends before it, objects are lost.
+    Reach {
+        /// Its last entry.
+        index: u64,
+    },
 }
 
 /// The size and the CRC-32C of an object.
@@ -87,6 +93,7 @@ impl Note {
             Remark::Attempt => format!("attempt-{time_ms}"),
             Remark::Proof { took_ms } => format!("proof-{time_ms}-{took_ms}"),
             Remark::Check => format!("check-{time_ms}"),
+            Remark::Reach { index } => format!("reach-{time_ms}-{index}"),
         };
         format!("{:08}/note/{file}", self.timeline)
     }
@@ -118,6 +125,7 @@ impl Note {
             "damage" => Remark::Damage { index: next()? },
             "attempt" => Remark::Attempt,
             "proof" => Remark::Proof { took_ms: next()? },
+            "reach" => Remark::Reach { index: next()? },
             _ => Remark::Check,
         };
         let note = Self {

@@ -36,6 +36,8 @@ pub struct Brief {
     pub(crate) asks_commit: bool,
     /// A survey first writes this note.
     pub(crate) announces: Option<Note>,
+    /// A log object that ends after this timeline and index gets a note.
+    pub(crate) notes_after: Option<(u32, u64)>,
     /// What the last survey found.
     pub(crate) news: News,
     /// The objects that maintenance reads back.
@@ -54,6 +56,8 @@ pub struct Facts {
     pub(crate) is_of_former_log: bool,
     /// Of a survey that has listed everything.
     pub(crate) overview: Option<Overview>,
+    /// The timeline and the index of a log object that has got a note.
+    pub(crate) noted: Option<(u32, u64)>,
     /// Of `List`.
     pub(crate) inventory: Option<Inventory>,
     /// Whether the base snapshot of `Maintain` was read back whole.

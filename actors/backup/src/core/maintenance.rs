@@ -155,6 +155,7 @@ impl Core {
                 "uploaded a base snapshot"
             );
             self.status.bases += 1;
+            self.note_after_base(base);
             self.overview.base_ms = self.overview.base_ms.max(base.point.time_ms);
             if let Some(head) = (self.head.as_mut()).filter(|it| it.timeline == base.timeline) {
                 head.is_restorable = true;

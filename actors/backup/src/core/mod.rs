@@ -24,6 +24,7 @@ mod maintenance;
 mod marks;
 mod ownership;
 mod proofs;
+mod reach;
 mod request;
 mod sampling;
 
@@ -39,6 +40,7 @@ use failures::{Activity, Failures};
 use maintenance::Maintenance;
 use marks::Marks;
 use proofs::Proofs;
+use reach::Reach;
 use request::Request;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::Mark;
@@ -163,6 +165,7 @@ pub struct Core {
     alive_due_ms: u64,
     request: Option<Request>,
     proofs: Proofs,
+    reach: Reach,
     /// As of the last survey and the uploads after it.
     head: Option<Head>,
     /// The timeline and the tip that the last survey found.
@@ -233,6 +236,7 @@ impl Core {
             alive_due_ms: 0,
             request: None,
             proofs: Proofs::default(),
+            reach: Reach::default(),
             head: None,
             surveyed: None,
             own_timeline: None,
@@ -265,6 +269,7 @@ impl Core {
             lineage: Some(self.lineage),
             asks_commit: self.marks.needs_end() && self.sample.leader.is_some(),
             announces: self.announcement(),
+            notes_after: self.notes_after(),
             news: self.news,
             pieces: self.maintenance.pieces.clone(),
         }
@@ -289,6 +294,9 @@ impl Core {
         }
         if let Some((asked_ms, index)) = facts.commit {
             self.marks.learn_end(asked_ms, index);
+        }
+        if let Some(position) = facts.noted {
+            self.take_noted(position);
         }
         match outcome {
             Outcome::Surveyed(head) => self.take_survey(head, &facts),

@@ -143,7 +143,7 @@ impl Core {
         self.follow();
         (self.head, self.surveyed, self.status.newest_ms) = (None, None, None);
         (self.own_timeline, self.other_timeline) = (None, None);
-        (self.news, self.overview) = Default::default();
+        (self.news, self.overview, self.reach) = Default::default();
         self.survey_all();
     }
 

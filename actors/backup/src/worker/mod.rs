@@ -10,7 +10,8 @@ use crate::job::{Job, Outcome, Uploaded, Verdict};
 use crate::lineage::Lineage;
 use rusd_archive::segment::{self, Entry, Mark, Segment, last_anchor};
 use rusd_archive::{
-    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, Objects, Recipients, Result, Tip, base,
+    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, LogObject, Note, Objects, Recipients,
+    Remark, Result, Tip, base,
 };
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,7 +133,22 @@ impl Worker<'_> {
                 Outcome::Maintained(self.maintain((&claim, base_from_ms, &plan), brief, &mut facts))
             }
         };
+        if let Outcome::Uploaded(Ok(Uploaded::Object(object))) = &outcome {
+            facts.noted = self.note_reach(object, brief);
+        }
         (outcome, facts)
+    }
+
+    /// Writes the note for an object, if one is due. After a failure it stays due for the next object.
+    fn note_reach(&self, object: &LogObject, brief: &Brief) -> Option<(u32, u64)> {
+        let (timeline, index) = (object.timeline, object.last());
+        let note = Note {
+            timeline,
+            time_ms: object.tip.point.time_ms,
+            remark: Remark::Reach { index },
+        };
+        let is_due = (timeline, index) > brief.notes_after?;
+        (is_due && note.write(self.objects).is_ok()).then_some((timeline, index))
     }
 
     /// The present time. It does not follow a step of the wall clock.

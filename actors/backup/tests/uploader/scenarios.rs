@@ -121,7 +121,8 @@ fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
     let writes = store.writes.get();
     cluster.run(600 * INTERVAL_MS, 0);
     assert_eq!(store.writes.get() - writes, 10);
-    assert!(store.objects.borrow().len() - store.names("/note/sum").len() <= 4);
+    assert_eq!(store.names("/note/reach").len(), 1);
+    assert!(store.objects.borrow().len() - store.names("/note/sum").len() <= 5);
     for node in &cluster.nodes {
         let age_ms = EPOCH_MS + store.now_ms.get() - node.core.status().newest_ms.unwrap();
         assert!(age_ms <= 120 * INTERVAL_MS, "{age_ms}");

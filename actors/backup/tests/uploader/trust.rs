@@ -383,8 +383,8 @@ fn the_requests_of_ten_minutes_are_as_documented() {
     for (size, writes, puts, others) in [
         (1, 0, 10, 80),
         (3, 0, 10, 120),
-        (1, 1, 610, 950),
-        (3, 1, 610, 1_430),
+        (1, 1, 620, 950),
+        (3, 1, 620, 1_430),
     ] {
         let store = Store::new(0);
         let mut cluster = Cluster::new(&store, size, with_interval(1_000));
@@ -479,6 +479,31 @@ fn the_newest_point_is_refused_if_a_note_tells_of_a_later_one() {
     store.objects.replace(objects);
     let error = restore(&store, Identities::default(), Target::Newest, None).err();
     assert_eq!(error.map(|it| it.kind), Some(Kind::Damaged));
+}
+
+#[test]
+fn the_newest_point_is_refused_if_the_log_after_the_newest_base_is_lost() {
+    for (bases, keeps_earlier) in [(1, false), (2, false), (2, true)] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, 1, with_interval(INTERVAL_MS));
+        cluster.run(1_000, bases - 1);
+        if bases > 1 {
+            order(&mut cluster, 0, Order::default());
+        }
+        let (earlier, revision) = (store.names("/log/"), cluster.model.revision);
+        cluster.run(INTERVAL_MS, 20);
+        let is_left = |name: &String, _: &mut _| {
+            !name.contains("/log/") || keeps_earlier && earlier.contains(name)
+        };
+        store.objects.borrow_mut().retain(is_left);
+        let restore = |target| restore(&store, Identities::default(), target, None);
+        let text = restore(Target::Newest).err().unwrap().text;
+        assert!(
+            text.contains("00000001/note/reach-") && text.contains("--to-revision"),
+            "{text}"
+        );
+        cluster.check(&restore(Target::Revision(revision)).unwrap());
+    }
 }
 
 #[test]
