@@ -8,7 +8,8 @@
 //!     "member": u64,       the member that made the claim
 //!     "is_restored": bool, the start is a restore of the archive's newest point; false if absent
 //!     "start": { "point":  { "index", "time_ms", "revision" },       the log continues from here
-//!                "anchor": { "index", "request" } } }
+//!                "anchor": { "index", "request" } },
+//!     "crc": u32 }         CRC-32C of the fields from timeline to start, as a compact JSON object; may be absent
 //! ```
 
 use crate::names::claim_name;
@@ -43,6 +44,14 @@ struct Versioned<T> {
     rest: T,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Checked {
+    #[serde(flatten)]
+    claim: Claim,
+    /// Release 2ff4538 neither writes nor reads it.
+    crc: Option<u32>,
+}
+
 #[derive(Deserialize)]
 struct Nothing {}
 
@@ -52,8 +61,13 @@ impl Claim {
         objects.create_once(&claim_name(self.timeline), self.encode()?.into())
     }
 
+    fn crc(&self) -> Option<u32> {
+        serde_json::to_vec(self).ok().map(|it| crc32c::crc32c(&it))
+    }
+
     pub(crate) fn encode(&self) -> Result<Vec<u8>> {
-        let (format, rest) = (FORMAT, self);
+        let (claim, crc) = (*self, self.crc());
+        let (format, rest) = (FORMAT, Checked { claim, crc });
         serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)
     }
 
@@ -75,7 +89,10 @@ impl Claim {
             );
             return Err(ArchiveError::new(Kind::Damaged, text));
         }
-        let claim: Self = serde_json::from_slice(json).map_err(damaged)?;
+        let Checked { claim, crc } = serde_json::from_slice(json).map_err(damaged)?;
+        if crc.is_some() && crc != claim.crc() {
+            return Err(ArchiveError::damaged(name, "it does not match its checksum").and(remedy));
+        }
         let Tip { point, anchor } = claim.start;
         let is_possible = anchor.index <= point.index && point.index.max(point.time_ms) < 1 << 62;
         if claim.timeline != timeline || !is_possible {

@@ -78,6 +78,9 @@ impl Core {
     }
 
     pub(super) fn take_survey(&mut self, head: Result<Head>, facts: &Facts) {
+        if head.as_ref().is_err_and(|it| it.kind == Kind::Damaged) {
+            self.distrust_head();
+        }
         let Some(head) = self.failures.note(Activity::Survey, head, self.now_ms) else {
             self.outage_ms = self.now_ms;
             if self.request().is_some() {
@@ -127,6 +130,14 @@ impl Core {
         self.judge(&head, is_known);
         if self.marks.needs_end() && self.role == Role::Uploading {
             self.survey_in(2);
+        }
+    }
+
+    /// The claim is damaged, so a restore fails. Uploads continue: they are restorable once the claim is removed.
+    fn distrust_head(&mut self) {
+        self.status.newest_ms = None;
+        if let Some(head) = &mut self.head {
+            (head.is_restorable, head.newest_ms) = (false, None);
         }
     }
 

@@ -205,6 +205,33 @@ fn every_member_reports_that_a_base_or_a_segment_is_lost() {
 }
 
 #[test]
+fn no_member_reports_a_restorable_point_while_the_claim_is_damaged() {
+    // The second change leaves valid JSON.
+    for (old, new) in [("{", "["), (r#""member":1"#, r#""member":3"#)] {
+        let (store, name) = (Store::new(0), "00000001/timeline.json");
+        let mut cluster = started(&store, 3);
+        let (json, stored_ms) = store.objects.borrow()[name].clone();
+        let damaged = (
+            str::from_utf8(&json).unwrap().replace(old, new).into(),
+            stored_ms,
+        );
+        store.objects.borrow_mut().insert(name.to_owned(), damaged);
+        cluster.run(2_000, 1);
+        for status in cluster.nodes.iter().map(|node| node.core.status()) {
+            assert_eq!(
+                (status.failure, status.newest_ms),
+                (Some(Kind::Damaged), None)
+            );
+        }
+        store.objects.borrow_mut().remove(name);
+        cluster.check_newest();
+        cluster.run(3_000, 1);
+        cluster.check_newest();
+        assert!(has_no_failure(&cluster) && cluster.nodes[0].core.health().age_ms < 1_000);
+    }
+}
+
+#[test]
 fn damage_is_found_without_a_key_and_starts_a_base() {
     let keys = tempfile::tempdir().unwrap();
     let (recipients, key) = new_key(keys.path(), "key");
