@@ -89,6 +89,14 @@ fn remove(member: &Path) -> Result<(), OfflineError> {
     Ok(engine::destroy(member)?)
 }
 
+/// Removes all that a restore has made. The directory of the log was empty before it.
+fn undo(member: &Path, dir: &DataDir) -> Result<(), OfflineError> {
+    for file in contents(&dir.log)? {
+        engine::destroy(&file)?;
+    }
+    remove(member)
+}
+
 impl Restoring {
     /// Whether no member has ever had data in the directory. Removes what a failed start or an interrupted
     /// `--restore-if-empty` has left.
@@ -195,12 +203,10 @@ impl Restoring {
         }
         let dir = DataDir::open(path, log_dir)?;
         let path = path.join("member");
-        replace_file(&path, UNFINISHED, mark).map_err(OfflineError::at(&path))?;
-        Ok(Self {
-            path,
-            engines: EngineDir::open(&dir.store, options)?,
-            dir,
-        })
+        let marked = replace_file(&path, UNFINISHED, mark).map_err(OfflineError::at(&path));
+        let engines = marked.and_then(|()| Ok(EngineDir::open(&dir.store, options)?));
+        let engines = engines.inspect_err(|_| drop(undo(&path, &dir)))?;
+        Ok(Self { path, dir, engines })
     }
 
     /// The engine to fill.
@@ -209,6 +215,7 @@ impl Restoring {
     }
 
     /// The engine has these members, and stands at `applied`: makes all of it durable, and fit to be served.
+    /// After a failure the directories are empty again.
     pub fn finish(
         self,
         cluster: ClusterId,
@@ -216,11 +223,20 @@ impl Restoring {
         members: Vec<Member>,
         applied: LogPosition,
     ) -> Result<(), OfflineError> {
+        let completed = self.complete(Identity { cluster, member }, members, applied);
+        completed.inspect_err(|_| drop(undo(&self.path, &self.dir)))
+    }
+
+    fn complete(
+        &self,
+        identity: Identity,
+        members: Vec<Member>,
+        LogPosition { index, term }: LogPosition,
+    ) -> Result<(), OfflineError> {
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
         let noted = lineage::write(&self.dir.store, rusd_uploader::Lineage::Restored);
         noted.map_err(OfflineError::at(&self.dir.store))?;
-        let (identity, LogPosition { index, term }) = (Identity { cluster, member }, applied);
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
         log.bootstrap(&Bootstrap { identity, members })?;
         log.reset(Truncated { index, term })?;
@@ -241,6 +257,6 @@ impl Restoring {
     pub fn abandon(self) -> Result<(), OfflineError> {
         // A full disk may be why: nobody wants what cannot be written.
         let _closed = self.engine().close();
-        remove(&self.path)
+        undo(&self.path, &self.dir)
     }
 }

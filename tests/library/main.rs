@@ -8,4 +8,5 @@ mod config_files;
 mod config_fuzz;
 mod configurations;
 mod fuzz_seeded;
+mod restoring;
 mod scripts;
