@@ -33,8 +33,8 @@ use std::io::{self, Read, Write};
 /// No segment is larger, compressed or not. It is the limit of a protobuf message.
 const BYTES_MAX: u64 = 1 << 31;
 
-/// A mark whose time must be raised by more than this, so that times never go back, is undated.
-const RAISED_MS_MAX: u64 = 1_000;
+/// A mark or a base snapshot whose time must be raised by more than this, so that times never go back, is undated.
+pub const RAISED_MS_MAX: u64 = 1_000;
 
 /// A committed entry.
 #[derive(Clone, PartialEq, Message)]

@@ -1,8 +1,9 @@
 //! Restores before a start: `--restore-if-empty`, and the conversion of restored data to another engine.
 
 use super::ServeError;
-use crate::config::{Backup, Config, InitialClusterState, StorageEngine};
+use crate::config::{Backup, Config, StorageEngine};
 use crate::disk::Restoring;
+use crate::node::backup::obstacles::sole_member;
 use rusd_archive::{
     Access, Archive, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
 };
@@ -19,6 +20,9 @@ use tracing::{info, warn};
 
 /// Raises the revision beyond any that the lost member may have returned, so that every watcher starts again.
 const BUMP: u64 = 1_000_000_000;
+
+const NOT_SOLE: &str = "it needs a new single-member cluster: list only this member in --initial-cluster, or restore \
+                        each member with `rusdutl backup restore`";
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -62,7 +66,7 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
     if !Restoring::clear_if_unused(path, wal_dir)? {
         return Ok(None);
     }
-    let own = sole_member(config)?;
+    let own = sole_member(config).ok_or(NOT_SOLE)?;
     let keys = Identities::read(backup.identity.as_deref())?;
     let store = Store::open(&backup.location, Access::Restore)?;
     let store = store.with_notice(|text| warn!("{text}"));
@@ -124,18 +128,6 @@ fn restore(config: &Config, backup: &Backup) -> Result<Option<u64>> {
             let _left = dir.abandon();
             Err(error)
         }
-    }
-}
-
-/// This member, if it is configured to bootstrap a cluster of its own.
-fn sole_member(config: &Config) -> Result<Member> {
-    let cluster = &config.cluster;
-    let is_new = cluster.discovery.is_none() && cluster.initial_state == InitialClusterState::New;
-    match &cluster.initial.founders(&cluster.token)[..] {
-        [own] if is_new && own.name == config.member.name => Ok(own.clone()),
-        _ => Err("it needs a new single-member cluster: list only this member in --initial-cluster, or restore each \
-                  member with `rusdutl backup restore`"
-            .into()),
     }
 }
 

@@ -4,6 +4,7 @@ use crate::config::{Config, InitialClusterState};
 use prometheus::IntGaugeVec;
 use rusd_archive::Identities;
 use rusd_messages::metrics::gauges;
+use rusd_proto::etcdserverpb::Member;
 use std::path::Path;
 use std::sync::LazyLock;
 use tracing::warn;
@@ -32,6 +33,16 @@ fn is_inside(inner: &Path, outer: &Path) -> bool {
     both.is_some_and(|(inner, outer)| inner.0.starts_with(outer.0) && inner.1 == outer.1)
 }
 
+/// This member, if it is configured to bootstrap a cluster of its own. `--restore-if-empty` needs that.
+pub(crate) fn sole_member(config: &Config) -> Option<Member> {
+    let cluster = &config.cluster;
+    let is_new = cluster.discovery.is_none() && cluster.initial_state == InitialClusterState::New;
+    match &cluster.initial.founders(&cluster.token)[..] {
+        [own] if is_new && own.name == config.member.name => Some(own.clone()),
+        _ => None,
+    }
+}
+
 /// Logs each one, and shows it in a metric. The member still starts: it may have run like this for long.
 pub(crate) fn report(config: &Config) {
     let Some(backup) = config.backup() else {
@@ -44,11 +55,7 @@ pub(crate) fn report(config: &Config) {
             Err(error) => Some(error.text),
         }
     });
-    let cluster = &config.cluster;
-    let is_sole = cluster.discovery.is_none()
-        && cluster.initial_state == InitialClusterState::New
-        && cluster.initial.founders(&cluster.token).len() == 1;
-    let members = (backup.restore_if_empty && !is_sole).then(|| {
+    let members = (backup.restore_if_empty && sole_member(config).is_none()).then(|| {
         "--restore-if-empty restores only a new single-member cluster, so this member would not start without its \
          data: remove the flag, or list only this member in --initial-cluster with --initial-cluster-state=new"
             .to_owned()

@@ -8,16 +8,13 @@ use rusd_archive::plan::Plan;
 use rusd_archive::{ArchiveError, Claim, Kind, Piece, Result, segment};
 use tracing::info;
 
-/// A base snapshot whose time must be raised by more than this, so that times never go back, is undated.
-const RAISED_MS_MAX: u64 = 1_000;
-
 impl Worker<'_> {
     fn prepare(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Prepared> {
         let mut source = self.member.pin()?;
         let time_ms = self.time_ms(brief);
         source.time_ms = time_ms.max(from_ms);
-        let is_undated =
-            brief.belief.is_some_and(|it| !it.is_certain) || from_ms > time_ms + RAISED_MS_MAX;
+        let is_undated = brief.belief.is_some_and(|it| !it.is_certain)
+            || from_ms > time_ms + segment::RAISED_MS_MAX;
         source.prepare((claim, self.recipients), is_undated, &|| {
             self.check_running()
         })
