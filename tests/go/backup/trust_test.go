@@ -114,6 +114,8 @@ func TestUndeleteWritesAValueOfTheMaximumSize(t *testing.T) {
 	// A transaction has the key twice, so it is 400 bytes larger.
 	value := strings.Repeat("v", 10_000-len(key)-100)
 	revision := h.Need(m.Client.Put(m.Ctx, key, value))(t).Header.Revision
+	// The first base snapshot must precede the deletion.
+	m.awaitArchived(t, url)
 	h.Need(m.Client.Delete(m.Ctx, "/", clientv3.WithPrefix()))(t)
 	m.awaitArchived(t, url)
 	status, out := m.rusdctl(t, "", "undelete", "/k/", "--from", url, "--to-revision", fmt.Sprint(revision), "--yes")
