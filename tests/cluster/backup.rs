@@ -417,3 +417,18 @@ async fn a_forced_member_that_has_never_seen_the_archive_proves_its_origin_by_it
     let revision = put(cluster.server(0), "k", "forced").await;
     assert_eq!(archived(&url, 2, revision), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn get_prints_kubernetes_objects_as_yaml_and_fails_for_other_values() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = url(&directory.path().join("archive"));
+    let options = Options::args(&[QUICK[0], &format!("--backup-url={url}")]);
+    let mut server = Server::start(&directory.path().join("data"), &options);
+    put(&server, "/a", r#"{"apiVersion":"v1","kind":"A"}"#).await;
+    archived(&url, 1, put(&server, "/b", "text").await);
+    server.kill();
+    let get = |key| tool(&["get", &url, key, "--prefix", "-wyaml"]);
+    assert_eq!(get("/a").unwrap(), "---\n# /a\napiVersion: v1\nkind: A\n");
+    assert!(get("/").unwrap_err().contains("1 of 2 keys"));
+    assert!(get("/c").unwrap_err().contains("no such key"));
+}

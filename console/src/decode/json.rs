@@ -6,7 +6,12 @@ use serde::de::IgnoredAny;
 
 /// Whether a text is one JSON object or array.
 pub(super) fn is_document(text: &str) -> bool {
-    text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    text.trim_start().starts_with(['{', '[']) && is_value(text)
+}
+
+/// Whether a text is one JSON value.
+pub(super) fn is_value(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// A JSON string.

@@ -1,66 +1,30 @@
-//! How the Kubernetes API server stores objects. The field numbers are those of `runtime` and `meta/v1` in
-//! `k8s.io/apimachinery`.
+//! How the Kubernetes API server stores objects.
 
-use super::protobuf::Shape::{self, Bool, Json, List, Map, Text, Time, Unknown};
-use super::protobuf::{Message, Schema};
-use super::{Encryption, Object};
+use super::protobuf::Decoder;
+use super::wire::Message;
+use super::{Encryption, Object, json, schema};
 use serde::Deserialize;
 
 pub(super) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
-const OBJECT: Schema = &[(1, "metadata", Shape::Message(OBJECT_META))];
-const OBJECT_META: Schema = &[
-    (1, "name", Text),
-    (2, "generateName", Text),
-    (3, "namespace", Text),
-    (4, "selfLink", Text),
-    (5, "uid", Text),
-    (6, "resourceVersion", Text),
-    (7, "generation", Unknown),
-    (8, "creationTimestamp", Time),
-    (9, "deletionTimestamp", Time),
-    (10, "deletionGracePeriodSeconds", Unknown),
-    (11, "labels", Map),
-    (12, "annotations", Map),
-    (13, "ownerReferences", List(&Shape::Message(OWNER))),
-    (14, "finalizers", List(&Text)),
-    (17, "managedFields", List(&Shape::Message(MANAGED_FIELDS))),
-];
-const OWNER: Schema = &[
-    (1, "kind", Text),
-    (3, "name", Text),
-    (4, "uid", Text),
-    (5, "apiVersion", Text),
-    (6, "controller", Bool),
-    (7, "blockOwnerDeletion", Bool),
-];
-const MANAGED_FIELDS: Schema = &[
-    (1, "manager", Text),
-    (2, "operation", Text),
-    (3, "apiVersion", Text),
-    (4, "time", Time),
-    (6, "fieldsType", Text),
-    (7, "fieldsV1", Json),
-    (8, "subresource", Text),
-];
-
 /// Decodes a `runtime.Unknown`, which has the type in field 1 and the object in field 2.
-pub(super) fn protobuf_to_json(envelope: &[u8]) -> Option<String> {
+pub(super) fn protobuf_to_json(envelope: &[u8], decoder: &mut Decoder) -> Option<String> {
     let envelope = Message::parse(envelope)?;
     let of = Message::parse(envelope.bytes(1)).filter(|it| !it.bytes(2).is_empty())?;
-    let mut members = vec![
-        format!("\"apiVersion\":{}", of.string(1)),
-        format!("\"kind\":{}", of.string(2)),
-    ];
-    match Message::parse(envelope.bytes(2)) {
-        Some(object) => members.extend(object.members(OBJECT, 0)),
-        None => members.push(format!(
-            "\"raw\":{}",
-            super::json::base64(envelope.bytes(2))
-        )),
-    }
-    Some(format!("{{{}}}", members.join(",")))
+    let [api_version, kind] = [1, 2].map(|number| String::from_utf8_lossy(of.bytes(number)));
+    let schema = schema::of(&format!("{api_version}.{kind}")).unwrap_or(schema::OBJECT);
+    let members = decoder
+        .members(envelope.bytes(2), schema)
+        .unwrap_or_else(|| {
+            decoder.unnamed.with_value.insert("raw".to_owned());
+            format!("\"raw\":{}", json::base64(envelope.bytes(2)))
+        });
+    let (api_version, kind) = (json::string(&api_version), json::string(&kind));
+    let comma = if members.is_empty() { "" } else { "," };
+    Some(format!(
+        "{{\"apiVersion\":{api_version},\"kind\":{kind}{comma}{members}}}"
+    ))
 }
 
 /// The identity of an object, if its JSON has an `apiVersion` and a `kind`.

@@ -5,7 +5,13 @@
 mod cbor;
 mod json;
 mod kubernetes;
+mod manifest;
 mod protobuf;
+mod schema;
+mod wire;
+mod yaml;
+
+pub use manifest::{Manifest, manifest};
 
 use serde::Serialize;
 
@@ -106,7 +112,7 @@ fn by_format(value: &[u8]) -> Decoded {
         };
     }
     if let Some(envelope) = value.strip_prefix(kubernetes::PROTOBUF_PREFIX) {
-        return match kubernetes::protobuf_to_json(envelope) {
+        return match kubernetes::protobuf_to_json(envelope, &mut protobuf::Decoder::default()) {
             Some(json) => structured(Format::Protobuf, &json),
             None => damaged("Kubernetes protobuf", "its envelope is not valid"),
         };

@@ -3,7 +3,7 @@
 
 use ciborium::Value as Cbor;
 use prost::encoding::encode_varint;
-use rusd_console::decode::{Decoded, Format, TEXT_BYTES_MAX, decode};
+use rusd_console::decode::{Decoded, Format, TEXT_BYTES_MAX, decode, manifest};
 use rusd_console::diff::{Diff, diff};
 use serde_json::{Value, json};
 
@@ -77,7 +77,7 @@ fn json_keeps_its_order_digits_and_strings() {
 }
 
 #[test]
-fn protobuf_has_named_metadata_and_numbered_fields() {
+fn protobuf_of_an_unknown_kind_has_named_metadata_and_numbered_fields() {
     let metadata: [&[u8]; 7] = [
         &field(1, &[b"web"]),
         &field(2, &[]),
@@ -97,11 +97,11 @@ fn protobuf_has_named_metadata_and_numbered_fields() {
     ];
     let decoded = decode(
         b"",
-        &stored("Pod", &[&field(1, &metadata), &field(2, &spec)]),
+        &stored("Widget", &[&field(1, &metadata), &field(2, &spec)]),
     );
     let expected = json!({
         "apiVersion": "v1",
-        "kind": "Pod",
+        "kind": "Widget",
         "metadata": {
             "name": "web",
             "namespace": "shop",
@@ -113,9 +113,123 @@ fn protobuf_has_named_metadata_and_numbered_fields() {
         "2": {"2": [{"1": "nginx"}, {"1": "proxy"}], "4": -1, "5": "two\nlines", "6": "//8=", "7": 257},
     });
     assert_eq!(parsed(&decoded), expected);
-    let identity = json!({"api_version": "v1", "kind": "Pod", "name": "web", "namespace": "shop"});
+    let identity =
+        json!({"api_version": "v1", "kind": "Widget", "name": "web", "namespace": "shop"});
     assert_eq!(json!(decoded.kubernetes), identity);
     assert_eq!((decoded.format, decoded.secret), (Format::Protobuf, false));
+}
+
+fn entry(number: u64, key: &str, value: &[u8]) -> Vec<u8> {
+    field(number, &[&field(1, &[key.as_bytes()]), &field(2, &[value])])
+}
+
+fn pod(more_spec: &[u8]) -> Vec<u8> {
+    let metadata = field(
+        1,
+        &[
+            &field(1, &[b"web"]),
+            &field(5, &[b"uid"]),
+            &field(8, &[&number(1, 1)]),
+            &field(17, &[]),
+        ],
+    );
+    let probe = |at, port: &[&[u8]]| field(at, &[&field(1, &[&field(3, &[&field(1, port)])])]);
+    let container: [&[u8]; 6] = [
+        &field(1, &[b"on"]),
+        &field(5, &[]),
+        &field(8, &[&entry(1, "cpu", &field(1, &[b"500m"]))]),
+        &probe(10, &[&number(1, 0), &number(2, 80), &field(3, &[])]),
+        &probe(11, &[&number(1, 1), &number(2, 0), &field(3, &[b"http"])]),
+        &number(16, 0),
+    ];
+    let volume = field(1, &[&field(1, &[b"tmp"]), &field(2, &[&field(2, &[])])]);
+    let spec = field(
+        2,
+        &[&volume, &field(2, &container), &number(21, 0), more_spec],
+    );
+    stored("Pod", &[&metadata, &spec])
+}
+
+#[test]
+fn a_built_in_kind_has_the_names_and_values_of_its_api() {
+    let expected = r#"apiVersion: v1
+kind: Pod
+metadata:
+  name: web
+spec:
+  volumes:
+    - name: tmp
+      emptyDir: {}
+  containers:
+    - name: "on"
+      resources:
+        limits:
+          cpu: "500m"
+      livenessProbe:
+        tcpSocket:
+          port: 80
+      readinessProbe:
+        tcpSocket:
+          port: http
+  automountServiceAccountToken: false
+"#;
+    let whole = manifest(&pod(&[])).unwrap();
+    assert_eq!((whole.yaml.as_str(), whole.warnings.len()), (expected, 0));
+    let shown = parsed(&decode(b"", &pod(&number(999, 7))));
+    assert_eq!(shown["spec"]["containers"][0]["name"], "on");
+    assert_eq!(shown["spec"]["999"], 7);
+
+    let secret = stored("Secret", &[&entry(2, "password", b"abc")]);
+    assert_eq!(parsed(&decode(b"", &secret))["data"]["password"], "abc");
+    assert!(
+        manifest(&secret)
+            .unwrap()
+            .yaml
+            .ends_with("password: YWJj\n")
+    );
+    let event = stored(
+        "Event",
+        &[
+            &field(6, &[]),
+            &field(10, &[&number(1, 1), &number(2, 5_000)]),
+        ],
+    );
+    let expected =
+        json!({"apiVersion": "v1", "kind": "Event", "eventTime": "1970-01-01T00:00:01.000005Z"});
+    assert_eq!(parsed(&decode(b"", &event)), expected);
+}
+
+#[test]
+fn a_manifest_leaves_out_nothing_silently() {
+    for (value, reason) in [
+        (pod(&number(999, 7)), "spec.999"),
+        (pod(&field(3, &[b"\xff"])), "spec.3"),
+        (stored("Widget", &[&field(2, &[b"x"])]), "Widget"),
+        (stored("Pod", &[b"\xff"]), "raw"),
+        (b"k8s:enc:aescbc:v1:key1:\xff".to_vec(), "encrypted"),
+        (b"{}".to_vec(), "not a Kubernetes object"),
+    ] {
+        let error = manifest(&value).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+    assert!(manifest(&pod(&number(999, 0))).unwrap().warnings[0].ends_with("spec.999"));
+}
+
+#[test]
+fn a_manifest_keeps_strings_and_digits() {
+    let json =
+        br#"{"kind":"A","apiVersion":"v1","No":[[0.10, null],[],"1e3","a: b\n\u0085",{"<<":""}]}"#;
+    let expected = r#"kind: A
+apiVersion: v1
+"No":
+  - - 0.10
+    - null
+  - []
+  - "1e3"
+  - "a: b\n\u0085"
+  - "<<": ""
+"#;
+    assert_eq!(manifest(json).unwrap().yaml, expected);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use clap::{Arg, ArgGroup, Command, value_parser};
 use rusd_archive::{
     Access, Archive, Identities, KeyChange, Location, Point, Restored, Store, Target, Window, time,
 };
+use rusd_console::decode::{Manifest, manifest};
 use rusd_proto::mvccpb::KeyValue;
 use rusd_storage::KeyRange;
 use serde_json::{Value, json};
@@ -89,7 +90,10 @@ pub fn command() -> Command {
                 "verify",
                 "Replays every window and compares it with the hashes that the cluster recorded",
             ),
-            with_key(with_target(replaying("get", "Prints keys as they were"))),
+            with_key(with_target(replaying(
+                "get",
+                "Prints keys as they were; with -w yaml, as Kubernetes objects for `kubectl apply`",
+            ))),
             with_key(replaying(
                 "history",
                 "Prints the changes of keys, including compacted ones",
@@ -107,6 +111,7 @@ pub fn run(args: Args<'_>) -> Result {
         "restore" => restore_directory(args, &store, &location),
         "list" => list(args, &store),
         "verify" => verify(args, &store),
+        "get" if args.get::<String>("write-out")? == "yaml" => get_manifests(args, &store),
         "get" => get(args, &store),
         _ => history(args, &store),
     }
@@ -348,6 +353,43 @@ fn get(args: Args<'_>, store: &Store) -> Result {
             writeln!(output, r#"],"count":{count}}}"#)?;
         }
         Ok(output.flush()?)
+    })
+}
+
+fn write_manifest(key: &[u8], manifest: &Manifest) -> io::Result<()> {
+    let (mut output, key) = (stdout().lock(), key.escape_ascii());
+    writeln!(output, "---\n# {key}")?;
+    for warning in &manifest.warnings {
+        eprintln!("Warning: {key}: {warning}");
+        writeln!(output, "# Warning: {warning}")?;
+    }
+    output.write_all(manifest.yaml.as_bytes())
+}
+
+fn get_manifests(args: Args<'_>, store: &Store) -> Result {
+    let range = range(args)?;
+    with_state(args, store, &temp_dir(), |restored| {
+        let (mut count, mut refused, mut written) = (0_u64, 0_u64, Ok(()));
+        restored.read(&range, &mut |kv| {
+            count += 1;
+            match manifest(&kv.value) {
+                Ok(manifest) => written = write_manifest(&kv.key, &manifest),
+                Err(reason) => {
+                    refused += 1;
+                    eprintln!("cannot print {}: {reason}", kv.key.escape_ascii());
+                }
+            }
+            written.is_ok()
+        })?;
+        written?;
+        match (count, refused) {
+            (0, _) => Err("no such key at that point: `rusdutl backup history` shows when it existed".into()),
+            (_, 0) => Ok(()),
+            _ => Err(format!(
+                "{refused} of {count} keys were not printed: use -w json for their stored bytes, or `rusdctl undelete` \
+                 to write them back"
+            ).into()),
+        }
     })
 }
 

@@ -237,11 +237,11 @@ pub fn command() -> Command {
         .subcommand_required(true)
         .args_override_self(true)
         .args([
-            flag("write-out", "Output format")
+            flag("write-out", "Output format; yaml is only for `backup get`")
                 .short('w')
                 .global(true)
                 .default_value("simple")
-                .value_parser(["simple", "json", "table", "fields", "protobuf"]),
+                .value_parser(["simple", "json", "table", "fields", "protobuf", "yaml"]),
             flag("timeout", "How long to wait for a file lock; 0: no limit")
                 .global(true)
                 .default_value("10s")

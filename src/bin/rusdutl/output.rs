@@ -80,8 +80,8 @@ pub fn print(args: Args<'_>, fields: &[Field], sentence: Option<String>) -> Resu
             format!("┌{top}┐\n│{heads}│\n├{middle}┤\n│{values}│\n└{bottom}┘")
         }
         // As in etcdutl, only the commands that print values refuse it.
-        "protobuf" if sentence.is_none() => {
-            return Err("protobuf not supported as output format".into());
+        format @ ("protobuf" | "yaml") if sentence.is_none() => {
+            return Err(format!("{format} not supported as output format").into());
         }
         _ => sentence.unwrap_or_else(|| join(", ", &|field| field.shown.clone())),
     };
