@@ -1,7 +1,7 @@
 //! Stored values, as the console decodes and compares them. Each part is a value.
 
 use super::{Case, Outcome, Target};
-use rusd_console::decode::{Format, decode};
+use rusd_console::decode::{Format, decode, manifest};
 use rusd_console::diff::diff;
 use serde::de::IgnoredAny;
 
@@ -32,6 +32,7 @@ fn run(values: &[Vec<u8>]) -> Outcome {
     let mut outcome = Outcome::Accepted;
     for value in values {
         let decoded = decode(b"", value);
+        assert!(manifest(value).is_err() || decoded.text.is_some());
         match decoded.format {
             Format::Json | Format::Cbor | Format::Protobuf if !decoded.truncated => {
                 serde_json::from_str::<IgnoredAny>(&decoded.text.unwrap()).unwrap();

@@ -22,6 +22,11 @@
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
 //! | `discovery` | answers of the DNS and of a discovery service | a cluster that this member is in, or refused |
 //! | `console_values` | stored values that the console shows | valid JSON if decoded; a diff that counts its lines |
+//! | `archive_names` | the listing of a backup archive | retention keeps what the newest point needs |
+//! | `archive_objects` | a claim, a base snapshot's header, a pack | restored to the last entry, or refused |
+//! | `key_index` | the stored key index | loaded, or rebuilt from the records |
+//! | `checkpoint_parts` | the list and the parts of a checkpoint | verified, or refused as damaged; continued |
+//! | `amounts` | sizes, durations and times | refused or accepted; a duration or time is printed as it is read |
 //!
 //! Common to all: no panic, and no work out of proportion.
 //!
@@ -39,8 +44,12 @@
 //! An input is a list of *parts* (records, files, requests): [`parts`] says how it becomes one string of bytes, and
 //! [`mutate`] how it is changed.
 
+pub mod amounts;
+pub mod archive_names;
+pub mod archive_objects;
 pub mod authority;
 pub mod certificates;
+pub mod checkpoint_parts;
 pub mod configuration;
 pub mod connection;
 pub mod console_values;
@@ -50,7 +59,9 @@ pub mod engine_blocks;
 pub mod entries;
 pub mod etcd_image;
 pub mod etcd_log;
+pub mod frames;
 pub mod gateway;
+pub mod key_index;
 pub mod log_directory;
 pub mod log_records;
 pub mod mutate;
@@ -87,7 +98,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 22] = [
+pub const ALL: [Target; 27] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -110,6 +121,11 @@ pub const ALL: [Target; 22] = [
     peer_stream::TARGET,
     discovery::TARGET,
     console_values::TARGET,
+    archive_names::TARGET,
+    archive_objects::TARGET,
+    key_index::TARGET,
+    checkpoint_parts::TARGET,
+    amounts::TARGET,
 ];
 
 /// The target of this name.

@@ -520,6 +520,7 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "protoc-bin-vendored-macos-x86_64"),
     ("rusd", "raft"),
     ("rusd", "toml"),
+    ("rusd", "zstd"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),
     ("rusd-x509", "rcgen"),

@@ -63,6 +63,16 @@ fn fuzz(target: &Target) {
     assert!(accepted > 0 && refused > 0, "{}: one-sided", target.name);
 }
 
+#[test]
+fn a_file_number_without_a_successor_is_refused() {
+    for (name, at) in [("checkpoint_parts", 0), ("key_index", 16)] {
+        let target = targets::target(name);
+        let mut case = (target.corpus)().remove(0);
+        case[0][at..at + 8].fill(0xff);
+        assert_eq!((target.run)(&case), Outcome::Refused, "{name}");
+    }
+}
+
 macro_rules! seeded {
     ($($name:ident)*) => {
         $(#[test]
@@ -101,4 +111,9 @@ seeded! {
     peer_stream
     discovery
     console_values
+    archive_names
+    archive_objects
+    key_index
+    checkpoint_parts
+    amounts
 }

@@ -48,6 +48,9 @@ impl BaseReader {
             sum: u128::from_be_bytes(take_array(fields)?),
             next_journal: u64::from_be_bytes(take_array(fields)?),
         };
+        if head.next_journal >= 1 << 62 {
+            return Err(invalid("the base names an impossible journal"));
+        }
         Ok(Self {
             head,
             frames,

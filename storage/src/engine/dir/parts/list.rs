@@ -62,6 +62,18 @@ pub(super) fn read(dir: &Path, checkpoint: &str) -> io::Result<Vec<Part>> {
             stamp: None,
         });
     }
+    let numbers = |it: &Part| {
+        [
+            it.number,
+            it.tally.bytes,
+            it.loaded_bytes,
+            it.position.bytes,
+        ]
+    };
+    // The numbers are later added up and counted on.
+    if parts.iter().flat_map(numbers).fold(0, u64::saturating_add) >= 1 << 62 {
+        return Err(invalid("a part has an impossible number or size"));
+    }
     let bounds = parts.iter().flat_map(|part| [&part.start, &part.end]);
     match bounds.is_sorted() {
         true => Ok(parts),
