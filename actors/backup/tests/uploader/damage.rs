@@ -272,3 +272,25 @@ fn history_has_compacted_changes_and_survives_a_merge_during_the_replay() {
     );
     assert!(cluster.model.compacted > 2);
 }
+
+#[test]
+fn a_stored_claim_with_a_checksum_and_a_stored_reach_note_are_read() {
+    let store = Store::new(0);
+    let claim = r#"{"format":1,"timeline":1,"id":17300053856597411916,"cluster":14841639068965178418,
+        "member":10276657743932975437,"is_restored":false,
+        "start":{"point":{"index":4,"time_ms":1798435384833,"revision":1},
+        "anchor":{"index":4,"request":7587899871670952450}},"crc":2771436018}"#;
+    store
+        .create("00000001/timeline.json", claim.into())
+        .unwrap();
+    store
+        .create("00000001/note/reach-4000-9", "".into())
+        .unwrap();
+    Claim::read(&store, 1).unwrap();
+    let inventory = rusd_archive::Inventory::new(store.list(None).unwrap());
+    let note = inventory.notes(1).next().unwrap();
+    assert_eq!(
+        (note.time_ms, note.remark),
+        (4_000, rusd_archive::Remark::Reach { index: 9 })
+    );
+}
