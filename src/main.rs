@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 // Without huge pages, which cost an idle member 60 MB (sled) or 25 MB (redb) of memory that it had touched a little of.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: process::Allocator = process::Allocator;
 
 fn main() -> ExitCode {
     process::install_panic_hook();

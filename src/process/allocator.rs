@@ -4,12 +4,80 @@
 //! program that embeds the server and has another allocator.
 
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+use mimalloc::MiMalloc;
+use std::alloc::{GlobalAlloc, Layout};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// `mi_option_purge_delay` of mimalloc.h, for which the crate has no name.
 const PURGE_DELAY_MS: mi_option_t = 15;
 
+/// mimalloc puts blocks above this size into shared pages of 4 MiB. One live block keeps such a page resident.
+const SHARED_BYTES_MAX: usize = 64 << 10;
+/// From this size on, a block has a page of its own.
+const OWN_PAGE_BYTES: usize = (512 << 10) + 1;
+
+static IS_TIGHT: AtomicBool = AtomicBool::new(false);
+
+/// mimalloc, as the server uses it. Under a tight memory limit, each large block is padded until it gets a page of its
+/// own. The padding is never touched, so it takes no memory.
+#[derive(Debug)]
+pub struct Allocator;
+
+#[inline(always)]
+fn padded(layout: Layout) -> Layout {
+    match layout.size() > SHARED_BYTES_MAX
+        && layout.size() < OWN_PAGE_BYTES
+        && IS_TIGHT.load(Ordering::Relaxed)
+    {
+        true => Layout::from_size_align(OWN_PAGE_BYTES, layout.align()).unwrap_or(layout),
+        false => layout,
+    }
+}
+
+// SAFETY: Each call goes to mimalloc with the caller's alignment and at least its size. mimalloc finds the size of a
+// block from its address, so it accepts the caller's layout for a padded block.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline(always)]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: See the impl.
+        unsafe { MiMalloc.alloc(padded(layout)) }
+    }
+
+    #[inline(always)]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: See the impl. The bytes that are zeroed lie within the new block.
+        unsafe {
+            if padded(layout).size() == layout.size() {
+                return MiMalloc.alloc_zeroed(layout);
+            }
+            // mimalloc would zero the padding too.
+            let block = self.alloc(layout);
+            if !block.is_null() {
+                block.write_bytes(0, layout.size());
+            }
+            block
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: See the impl. The caller guarantees that the new size and the alignment form a layout.
+        unsafe {
+            let new = Layout::from_size_align_unchecked(new_size, layout.align());
+            MiMalloc.realloc(block, layout, padded(new).size())
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: See the impl.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
+
 /// From now on, freed pages go back at once. That costs page faults when they are needed again.
 pub(super) fn keep_no_free_pages() {
+    IS_TIGHT.store(true, Ordering::Relaxed);
     release(true);
     // SAFETY: It takes no pointer, and stores one aligned word in a static table. A thread that reads the option
     // meanwhile gets the old delay or the new one, and either is valid.

@@ -15,6 +15,7 @@ mod pressure;
 #[allow(unsafe_code)]
 mod signals;
 
+pub use allocator::Allocator;
 pub use end::{install_panic_hook, storage_is_open};
 pub(crate) use files::has_record_lock;
 pub use files::{make_files_private, socket_mode};

@@ -220,7 +220,8 @@ service! {
         fn watch(services, request: Streaming<WatchRequest>) -> Messages<WatchResponse> {
             let (caller, requests) = services.received(request);
             let answers = services.api.watch(&caller, requests.map(|request| request.map_err(error))).await;
-            Ok(streams::response(services.share.clone(), answers.map_err(status)?.in_parts(services.share.clone())))
+            let parts = answers.map_err(status)?.in_parts(services.share.clone(), 1);
+            Ok(streams::response(services.share.clone(), parts))
         }
     }
 }

@@ -106,8 +106,9 @@ async fn call_at<Q, T>(
 }
 
 async fn has_policies(client: &Client, to: &Connection) -> Result<()> {
-    let list =
-        async |it: &mut Service, request: Request<LimitListRequest>| it.limit_list(request).await;
+    let list = async |it: &mut Service, request: Request<LimitListRequest>| {
+        it.policy.limit_list(request).await
+    };
     call_at(client, to, LimitListRequest::default(), list)
         .await
         .map(drop)

@@ -4,7 +4,7 @@ use super::replies::{Answer, check_text, reserve};
 use super::requests::Requests;
 use super::{before, json};
 use crate::api::own::{OwnRpc, own_rpcs};
-use crate::api::{Api, CallType, Caller, Rpc};
+use crate::api::{Api, CallType, Caller, REPLY_COPIES_MAX, Rpc};
 use crate::listen::memory::Call;
 use futures_util::future::{BoxFuture, FutureExt};
 use prost_reflect::MethodDescriptor;
@@ -112,9 +112,9 @@ fn watch<'a>(
 ) -> BoxFuture<'a, Result<Answer, EtcdError>> {
     let opened = api.watch(caller, requests.all());
     Box::pin(opened.map(|opened| {
-        Ok(Answer::parts(
-            opened.map(|it| it.in_parts(call.share().clone())),
-        ))
+        Ok(Answer::parts(opened.map(|it| {
+            it.in_parts(call.share().clone(), REPLY_COPIES_MAX)
+        })))
     }))
 }
 

@@ -42,6 +42,7 @@ const REQUESTS: Limits = Limits {
     part_waiting: 1536,
     // Their windows hold as much as the pool.
     waiting: 8192,
+    always_bytes: 4 << 20,
 };
 /// Replies.
 const REPLIES: Limits = Limits {
@@ -50,11 +51,13 @@ const REPLIES: Limits = Limits {
     part_waiting: 100_000,
     // They hold nothing yet, and open calls are bounded.
     waiting: usize::MAX,
+    always_bytes: 4 << 20,
 };
 /// Messages of streams. They have a pool of their own, so that watchers that do not read delay no reply.
 const STREAMS: Limits = Limits {
     bytes: 512 << 20,
     part_bytes: 128 << 20,
+    always_bytes: 10 << 20,
     ..REPLIES
 };
 /// Calls that are open, on all connections: what a call itself takes is some kilobytes.

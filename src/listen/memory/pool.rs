@@ -29,8 +29,8 @@ const UNIT_BYTES: usize = 1024;
 /// How often somebody who waits for what others hold shows that he still does.
 const SIGN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// While a pool holds no more than this, it admits a message without regard to the spare memory of the process.
-const ALWAYS_BYTES: usize = 4 << 20;
+/// What a response takes that is expected not to fit.
+const UNFITTING_BYTES: usize = 4 << 20;
 /// How often the first in line looks for spare memory. Nothing announces that.
 const SPARE_INTERVAL: Duration = Duration::from_millis(2);
 /// It looks this many times. Then it passes, and its request is rejected if it still does not fit.
@@ -52,6 +52,8 @@ pub struct Limits {
     pub part_waiting: usize,
     /// How many of all connections may wait. A connection that has none waiting may always add one.
     pub waiting: usize,
+    /// While the pool holds no more than this, it admits a message without regard to the spare memory of the process.
+    pub always_bytes: usize,
 }
 
 impl Limits {
@@ -61,6 +63,7 @@ impl Limits {
             bytes: memory.scale_usize(self.bytes),
             part_bytes: memory.scale_usize(self.part_bytes),
             part_waiting: self.part_waiting,
+            always_bytes: self.always_bytes,
             waiting: memory.scale_usize(self.waiting),
         }
     }
@@ -154,7 +157,7 @@ impl Pool {
     fn has_spare_for(&self, bytes: usize) -> bool {
         let held_bytes = self.held_bytes.load(Ordering::Relaxed);
         let needed_bytes = held_bytes.saturating_add(bytes) as u64;
-        held_bytes <= ALWAYS_BYTES || needed_bytes <= MemoryUse::now().spare_bytes()
+        held_bytes <= self.limits.always_bytes || needed_bytes <= MemoryUse::now().spare_bytes()
     }
 
     /// The part of a connection.
@@ -236,10 +239,10 @@ impl Part {
     /// behind it: it will be rejected, unless the estimate is too high. No response waits for the whole pool.
     pub(super) fn bytes_to_reserve(&self, bytes: usize) -> usize {
         let held_bytes = self.whole.held_bytes.load(Ordering::Relaxed) as u64;
-        match bytes > ALWAYS_BYTES
+        match bytes > UNFITTING_BYTES
             && bytes as u64 > MemoryUse::now().spare_bytes().saturating_add(held_bytes)
         {
-            true => ALWAYS_BYTES,
+            true => UNFITTING_BYTES,
             false => bytes.min(self.whole.limits.bytes - self.whole.limits.part_bytes),
         }
     }
@@ -289,6 +292,7 @@ mod tests {
                 part_bytes: 6 * KIB,
                 part_waiting: 1,
                 waiting: 100,
+                always_bytes: 0,
             },
         )
     }

@@ -1,14 +1,12 @@
 //! The guards by which the backup gives way to the member: for disk space, for memory, and for compactions.
 
-use crate::process;
+use crate::process::MemoryUse;
 use rusd_archive::{ArchiveError, Guard};
 use rusd_storage::engine::Volume;
 use rusd_storage::{ReadAt, Views};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A replay ends when the process has this share of its memory limit. Writes are slowed down at 90 %.
-const MEMORY_PERCENT_MAX: u64 = 80;
 /// What a replay may allocate between two calls of its guard: a pack, and a segment before and after decoding.
 const STEP_BYTES: u64 = 32 << 20;
 
@@ -30,14 +28,13 @@ pub(super) fn disk(dir: PathBuf) -> Guard {
     })
 }
 
+/// Fails before the member would have to slow down writes.
 pub(super) fn memory() -> Guard {
-    let limit = process::memory_limit();
-    Arc::new(move || match process::anonymous_bytes().zip(limit) {
-        Some((used, limit)) if used + STEP_BYTES > limit / 100 * MEMORY_PERCENT_MAX => {
-            Err(ArchiveError::local(format!(
-                "a replay does not fit in memory: the member uses {used} of {limit} bytes"
-            )))
-        }
+    Arc::new(|| match MemoryUse::now() {
+        memory if memory.spare_bytes() < STEP_BYTES => Err(ArchiveError::local(format!(
+            "a replay does not fit in memory: the member uses {} of {} bytes",
+            memory.used_bytes, memory.limit_bytes
+        ))),
         _ => Ok(()),
     })
 }

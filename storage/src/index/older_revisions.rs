@@ -65,9 +65,17 @@ pub(crate) struct Removed {
     pub revision: RecordRevision,
     pub tombstone: bool,
     pub record_bytes: u32,
+    /// It leaves only the index. The engine keeps it until the next compaction.
+    pub is_released: bool,
 }
 
 impl Removed {
+    /// Whether it is a tombstone, and those before it in its revision take about 256 KiB of the index or more.
+    fn is_of_large_delete(&self) -> bool {
+        let slot_bytes = i64::from(self.record_bytes) + size_of::<Slot>() as i64;
+        self.tombstone && self.revision.sub.saturating_mul(slot_bytes) >= 256 << 10
+    }
+
     fn older(older: &OlderRevision) -> Self {
         Self {
             revision: RecordRevision {
@@ -75,6 +83,7 @@ impl Removed {
                 sub: older.sub.get(),
             },
             tombstone: older.is_tombstone(),
+            is_released: false,
             record_bytes: older.record_bytes,
         }
     }
@@ -83,6 +92,7 @@ impl Removed {
         Self {
             revision: slot.revision(),
             tombstone: !slot.is_alive(),
+            is_released: false,
             record_bytes: slot.record_bytes,
         }
     }
@@ -273,7 +283,7 @@ impl OlderRevisions {
 
     /// Removes, oldest first and at most `budget` of them, the revisions of a key that nobody can read once the
     /// store is compacted at `limit` (KV-C02): all older than the newest not above `limit`, and that one too if it
-    /// is a tombstone below `limit`.
+    /// is a tombstone below `limit`. So are the tombstones of a large delete at `limit`, which only history needs.
     pub(super) fn prune(
         &self,
         latest: &Slot,
@@ -305,9 +315,14 @@ impl OlderRevisions {
         // A view that reads between `limit` and the newest revision still looks here, and must not find another key.
         let keeps_cell = !latest.older.is_none() && latest.main > limit;
         let garbage_since = garbage_since(rest, latest, keeps_cell);
-        let mut gone = rest.is_empty() && !readable(latest.main, !latest.is_alive());
+        let is_released = latest.main == limit && Removed::latest(latest).is_of_large_delete();
+        let mut gone =
+            rest.is_empty() && (is_released || !readable(latest.main, !latest.is_alive()));
         if gone && taken < budget {
-            removed.push(Removed::latest(latest));
+            removed.push(Removed {
+                is_released,
+                ..Removed::latest(latest)
+            });
         } else {
             gone = false;
         }

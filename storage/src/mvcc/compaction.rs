@@ -94,10 +94,15 @@ impl MvccStore {
         let max_records = max_records.max(1);
         let floor = self.shared.pins.raise(self.compacted);
         let mut found = 0;
-        if self.removal.is_sweeping() {
+        if self.removal.is_sweeping()
+            && let Some(due) = self.removal.take_due(floor)
+        {
+            self.removal.collect(due, true);
+        } else if self.removal.is_sweeping() {
             let swept_max = max_records.saturating_mul(SWEPT_PER_REMOVED);
-            let records = self.index.compact(floor, swept_max);
+            let mut records = self.index.compact(floor, swept_max);
             found = records.len();
+            self.removal.postpone(&mut records);
             self.removal
                 .collect(records, self.index.garbage_since() > floor);
         }
@@ -113,7 +118,7 @@ impl MvccStore {
             *largest = record.record_bytes.max(*largest);
         }
         let left_since = self.index.garbage_since();
-        let removed_all_found = self.removal.is_empty();
+        let removed_all_found = self.removal.is_empty() && !self.removal.has_due(floor);
         let finished = removed_all_found && floor == self.compacted && left_since > self.compacted;
         if finished {
             self.compact_finished = self.compacted;
@@ -174,5 +179,33 @@ mod tests {
         }
         assert_eq!(removed.len(), REVISIONS - KEYS);
         assert!(removed.is_sorted());
+    }
+
+    #[test]
+    fn compaction_at_a_large_delete_frees_the_index_and_keeps_the_history() {
+        let engine = std::sync::Arc::new(crate::engine::Memory::new());
+        let mut store = MvccStore::open(engine, Default::default()).unwrap();
+        let compact = |store: &mut MvccStore, revision: i64| {
+            store.compact(revision).unwrap();
+            assert!((0..1000).any(|_| store.compact_step(50).unwrap().finished));
+            store.check();
+        };
+        let mut txn = store.begin();
+        for n in 0..1000 {
+            txn.put(format!("{n:<4000}").as_bytes(), b"", 0);
+        }
+        txn.end();
+        let full_bytes = store.index.heap_bytes();
+        let mut txn = store.begin();
+        txn.delete(&crate::KeyRange::all()).unwrap();
+        txn.end();
+        compact(&mut store, 3);
+        assert!(store.index.heap_bytes() < full_bytes / 4);
+        assert_eq!(store.sizes().records, 1000);
+        let mut txn = store.begin();
+        txn.put(format!("{:<4000}", 999).as_bytes(), b"", 0);
+        txn.end();
+        compact(&mut store, 4);
+        assert_eq!(store.sizes().records, 1);
     }
 }

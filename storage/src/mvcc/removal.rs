@@ -13,10 +13,14 @@
 //! in the index, again. Since the oldest leave first, a tombstone outlives what it deleted.
 //!
 //! Collecting takes less memory than the index gives back for the same records.
+//!
+//! Tombstones at the compacted revision stay in the engine, because a watch may start there. The index releases those
+//! of a large delete all the same, so that "delete and compact" frees memory. They wait here for the next compaction.
 
 use std::collections::BTreeSet;
 
 use crate::index::Removed;
+use rusd_proto::ids::Revision;
 
 /// Collected at most before they are removed.
 const COLLECTED_MAX: usize = 1 << 21;
@@ -29,6 +33,8 @@ pub(super) const SWEPT_PER_REMOVED: usize = 4;
 pub(super) struct Removal {
     collected: BTreeSet<Removed>,
     draining: bool,
+    /// Released tombstones of one revision, as the sweeps found them.
+    postponed: Vec<Vec<Removed>>,
 }
 
 impl Removal {
@@ -37,7 +43,28 @@ impl Removal {
     }
 
     pub(super) fn collected(&self) -> impl Iterator<Item = &Removed> {
-        self.collected.iter()
+        self.collected.iter().chain(self.postponed.iter().flatten())
+    }
+
+    /// Moves the released tombstones out of `found`, until the floor has risen.
+    pub(super) fn postpone(&mut self, found: &mut Vec<Removed>) {
+        let is_kept = |it: &mut Removed| it.is_released;
+        let mut kept: Vec<Removed> = found.extract_if(.., is_kept).collect();
+        if !kept.is_empty() {
+            kept.shrink_to_fit();
+            self.postponed.push(kept);
+        }
+    }
+
+    /// Whether postponed records are below `floor` now.
+    pub(super) fn has_due(&self, floor: Revision) -> bool {
+        let any = self.postponed.last().and_then(|some| some.first());
+        any.is_some_and(|record| record.revision.main < floor)
+    }
+
+    /// Some of the postponed records, if they are due. They leave before the next sweep, which finds newer ones.
+    pub(super) fn take_due(&mut self, floor: Revision) -> Option<Vec<Removed>> {
+        self.has_due(floor).then(|| self.postponed.pop())?
     }
 
     /// Whether the next records are to be found before any is removed.
@@ -82,6 +109,7 @@ mod tests {
                 sub: 0,
             },
             tombstone: false,
+            is_released: false,
             record_bytes: 10,
         };
         mains.into_iter().map(record).collect()

@@ -5,9 +5,16 @@ use super::outbox::{BulkRevision, Outbox};
 use bytes::Bytes;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_proto::ids::Revision;
-use rusd_storage::Change;
+use rusd_storage::{Change, ReadAt};
 
 impl Core {
+    /// A bulk delete holds its keys until its tombstones are written. Compacting them earlier would only add memory.
+    pub(super) fn compaction_awaits_bulk_delete(&self) -> bool {
+        let revision = Revision(self.bulk_revision);
+        revision <= self.machine.keys().compacted_revision()
+            && !self.machine.store().bulk_deletes(revision).is_empty()
+    }
+
     pub(super) fn note_bulk_revision(
         &self,
         revision: Revision,

@@ -71,6 +71,8 @@ pub struct Core {
     withheld_through: Option<Index>,
     unwritten_bytes_max: usize,
     memory: MemoryLimit,
+    /// The newest revision with a bulk delete, or 0.
+    bulk_revision: i64,
     /// The engine is being replaced, and must get nothing of this state.
     is_frozen: bool,
 }
@@ -94,6 +96,7 @@ impl Core {
             withheld_through: None,
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
             memory: MemoryLimit::NONE,
+            bulk_revision: 0,
             is_frozen: false,
         }
     }
@@ -209,6 +212,10 @@ impl Core {
         self.publish(effects);
         self.credit(!outbox.conf_changes.is_empty(), effects);
         self.revision_unreported |= outbox.newest_revision.is_some() || !outbox.bulk.is_empty();
+        self.bulk_revision = outbox
+            .bulk
+            .last()
+            .map_or(self.bulk_revision, |it| it.span.revision);
         outbox.empty_into(&mut self.hub, effects);
         self.write_out(effects);
         self.check();
@@ -369,7 +376,11 @@ impl Core {
 
     /// Removes up to `max_records` superseded records, or looks for as many.
     pub fn compact_step(&mut self, max_records: usize, effects: &mut Vec<Effect>) {
-        let step = match self.machine.compact_step(max_records) {
+        let step = match self.compaction_awaits_bulk_delete() {
+            true => Ok(Default::default()),
+            false => self.machine.compact_step(max_records),
+        };
+        let step = match step {
             Ok(step) => step,
             Err(error) => fatal("removing compacted records", &error),
         };

@@ -1,6 +1,6 @@
 //! The server's side of a watch stream: from the hub's responses to messages.
 
-use super::unread::{Failure, Reading};
+use super::unread::{Failure, Reading, Transport};
 use super::{Watches, pieces};
 use crate::api::context::TRANSPORT_OVERHEAD_BYTES;
 use crate::api::observe::durations::SendLoop;
@@ -41,8 +41,8 @@ pub struct Responses {
     compacted: BTreeSet<i64>,
     /// The parts so far, for a caller that takes whole messages.
     collected: Option<Box<WatchResponse>>,
-    /// The memory of the client's connection. None within the process.
-    share: Option<Arc<Share>>,
+    /// None for a caller within the process.
+    transport: Option<Transport>,
     over: JoinHandle<EtcdError>,
     ended: bool,
     responses_until_look: u32,
@@ -69,7 +69,7 @@ impl Responses {
             reading: None,
             compacted: BTreeSet::new(),
             collected: None,
-            share: None,
+            transport: None,
             over,
             ended: false,
             responses_until_look: RESPONSES_BETWEEN_LOOKS,
@@ -184,7 +184,7 @@ impl Responses {
         }
         let (message, may_be_split) = self.message(response);
         if let Some(unread) = self.sending.as_ref().and_then(Events::unread) {
-            let client = (self.caller.clone(), self.share.clone());
+            let client = (self.caller.clone(), self.transport.clone());
             let reading = Reading::start(
                 self.context.clone(),
                 client,
@@ -211,9 +211,13 @@ impl Responses {
 }
 
 impl Answers<Responses> {
-    /// For a transport that sends a message while its parts are read, with memory of `share`.
-    pub(crate) fn in_parts(mut self, share: Arc<Share>) -> impl Stream<Item = Next> + Unpin {
-        self.stream.share = Some(share);
+    /// For a transport that sends a message while its parts are read. It takes `copies` of each from `share`.
+    pub(crate) fn in_parts(
+        mut self,
+        share: Arc<Share>,
+        copies: usize,
+    ) -> impl Stream<Item = Next> + Unpin {
+        self.stream.transport = Some(Transport { share, copies });
         futures_util::stream::poll_fn(move |context| {
             let next = ready!(self.stream.poll_part(context));
             let is_last = matches!(&next, Some(Ok(part)) if part.rest_bytes == 0);

@@ -5,7 +5,7 @@
 
 use super::pieces::event_len;
 use crate::api::reading::{Readers, Step};
-use crate::api::{Caller, Context, Part, PartMemory, REPLY_COPIES_MAX};
+use crate::api::{Caller, Context, Part, PartMemory};
 use crate::listen::memory::{Reserved, Share};
 use bytes::Bytes;
 use rusd_messages::watch::Unread;
@@ -27,6 +27,14 @@ use tokio::task::JoinHandle;
 const PART_BYTES: usize = 128 << 10;
 /// How long a client may take for one part.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The connection that sends the parts.
+#[derive(Clone, Debug)]
+pub(super) struct Transport {
+    pub(super) share: Arc<Share>,
+    /// The memory that a part takes there, in multiples of its size.
+    pub(super) copies: usize,
+}
 
 /// Why the events were not sent.
 #[derive(Debug)]
@@ -56,7 +64,7 @@ impl Reading {
     /// `head` is the response without events. With `fragment`, each part is a message of its own.
     pub(super) fn start(
         context: Arc<Context>,
-        (caller, share): (Caller, Option<Arc<Share>>),
+        (caller, transport): (Caller, Option<Transport>),
         unread: Unread,
         (head, fragment): (WatchResponse, bool),
     ) -> Self {
@@ -64,7 +72,7 @@ impl Reading {
         let job = Job {
             context,
             caller,
-            share,
+            transport,
             sender,
         };
         let task = tokio::spawn(async move { job.run(unread, head, fragment).await });
@@ -97,7 +105,7 @@ impl Drop for Reading {
 struct Job {
     context: Arc<Context>,
     caller: Caller,
-    share: Option<Arc<Share>>,
+    transport: Option<Transport>,
     sender: mpsc::Sender<Part<WatchResponse>>,
 }
 
@@ -117,7 +125,7 @@ impl Job {
         while rest_bytes > 0 {
             let slot = tokio::time::timeout(SEND_TIMEOUT, async {
                 let slot = self.sender.reserve().await.ok()?;
-                Some((slot, self.reserve(largest_bytes * REPLY_COPIES_MAX).await))
+                Some((slot, self.reserve(largest_bytes).await))
             });
             let slot = slot.await.ok().flatten();
             let (slot, reserved) =
@@ -152,7 +160,8 @@ impl Job {
     }
 
     async fn reserve(&self, bytes: usize) -> Option<Reserved> {
-        self.share.clone()?.hold(bytes).await
+        let Transport { share, copies } = self.transport.clone()?;
+        share.hold(bytes * copies).await
     }
 
     /// The encoded size of all events, and the memory of the largest part.
@@ -184,8 +193,8 @@ impl Job {
     ) -> Result<T, Failure> {
         let answer =
             Readers::of(&self.context).in_turns(&self.caller, move |_| Ok(Step::of(step()?, || 0)));
-        let answer = match &self.share {
-            Some(share) => share.working(answer).await,
+        let answer = match &self.transport {
+            Some(transport) => transport.share.working(answer).await,
             None => answer.await,
         };
         answer.map_err(unavailable)
