@@ -1,7 +1,10 @@
 //! The codec of the gRPC services: prost's, and it counts bytes as etcd does (P-13): of messages, as they are before
 //! compression, without the frames around them.
 
+use crate::etcdserverpb::TxnRequest;
+use crate::{EtcdError, txn_parts};
 use prost::Message;
+use std::any::TypeId;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -55,7 +58,10 @@ where
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        CountingDecoder(self.0.decoder())
+        CountingDecoder(
+            self.0.decoder(),
+            TypeId::of::<U>() == TypeId::of::<TxnRequest>(),
+        )
     }
 }
 
@@ -79,9 +85,9 @@ impl<T: Message> Encoder for CountingEncoder<T> {
     }
 }
 
-/// Counts and decodes.
+/// Counts and decodes. The flag says that the message is a transaction.
 #[derive(Debug)]
-pub struct CountingDecoder<U>(ProstDecoder<U>);
+pub struct CountingDecoder<U>(ProstDecoder<U>, bool);
 
 impl<U: Message + Default> Decoder for CountingDecoder<U> {
     type Item = U;
@@ -89,6 +95,9 @@ impl<U: Message + Default> Decoder for CountingDecoder<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         count_received(bytes::Buf::remaining(buffer));
+        if self.1 && txn_parts::are_too_many(bytes::Buf::chunk(buffer)) {
+            return Err(Status::invalid_argument(EtcdError::TooManyOps.to_string()));
+        }
         self.0.decode(buffer)
     }
 

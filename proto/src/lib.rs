@@ -32,6 +32,7 @@ pub mod request;
 pub mod response;
 pub mod shell;
 pub mod text;
+pub mod txn_parts;
 pub mod units;
 pub mod usage;
 

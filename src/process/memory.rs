@@ -7,6 +7,9 @@ use std::path::Path;
 /// Below this limit, the pages that the allocator keeps after they are freed could fill the reserve.
 const TIGHT_BYTES: u64 = 1 << 30;
 
+/// A transaction may have one compare or operation for each so many bytes of the limit.
+const BYTES_PER_TXN_PART: u64 = 8 << 10;
+
 /// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
 /// bytes. None if none of them is known.
 pub fn memory_limit() -> Option<u64> {
@@ -17,6 +20,7 @@ pub fn memory_limit() -> Option<u64> {
 pub(crate) fn limit_memory(configured_bytes: Option<u64>) {
     if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
         MemoryLimit::of_bytes(bytes).install();
+        rusd_proto::txn_parts::limit(MemoryLimit::of_process().share(BYTES_PER_TXN_PART));
         if bytes < TIGHT_BYTES {
             super::allocator::keep_no_free_pages();
         }

@@ -6,7 +6,7 @@ use crate::listen::memory::{Full, Held, SMALL_BYTES, Share};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 
@@ -112,9 +112,18 @@ impl Requests {
 
     async fn decode<M: Message + Default>(&mut self, text: Bytes) -> Result<M, EtcdError> {
         let of = self.method.input();
-        let message = translate(&self.share, text.len(), move || json::read(of, &text)).await?;
+        let message = translate(&self.share, text.len(), move || read(of, &text)).await?;
         check_size(message.len(), self.message_bytes_max)?;
         rusd_proto::codec::count_received(message.len());
         M::decode(message).map_err(invalid)
     }
+}
+
+/// Reflection takes about 100 bytes for each item of a list, however short. An operation has a few fields.
+fn read(of: MessageDescriptor, text: &[u8]) -> Result<Bytes, EtcdError> {
+    let items_max = rusd_proto::txn_parts::max().saturating_mul(2);
+    if text.len() > items_max && text.split(|byte| *byte == b',').nth(items_max).is_some() {
+        return Err(EtcdError::TooManyOps);
+    }
+    json::read(of, text)
 }

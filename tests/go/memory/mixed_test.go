@@ -55,7 +55,9 @@ func runLoads(t *testing.T, c *harness.Cluster, during func()) {
 						counts[i].served.Add(1)
 					} else if ctx.Err() == nil {
 						counts[i].failed.Add(1)
-						errors[i].Store(err.Error())
+						if !isRefusal(err) {
+							errors[i].Store(err.Error())
+						}
 						pause(ctx, 300*time.Millisecond)
 					}
 					cancel()

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -133,5 +134,14 @@ func TestAMemberCatchesUpFromALeaderWithoutALimit(t *testing.T) {
 			restart()
 			harness.Check(t, late.CatchUp(leader))
 		})
+	}
+}
+
+func TestATransactionOfEmptyOperationsIsRefusedBeforeItIsDecoded(t *testing.T) {
+	m, txn := one(t), &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{{}}, 900_000)}
+	for _, conn := range []*grpc.ClientConn{m.Conn, harness.Need(gateway(m))(t)} {
+		if _, err := pb.NewKVClient(conn).Txn(t.Context(), txn); err == nil || !strings.Contains(err.Error(), "too many operations") {
+			t.Error(err)
+		}
 	}
 }
