@@ -436,6 +436,8 @@ fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Build
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HTTP1_HEADER_TIMEOUT)
+        // Otherwise each piece of a response is copied into a buffer that never shrinks.
+        .writev(true)
         .max_buf_size(HTTP1_HEAD_BYTES_MAX);
     builder
         .http2()

@@ -7,7 +7,7 @@ use super::large_reply::{LARGE_BYTES, PIECE_BYTES, Pieces, Records};
 use super::status::status;
 use crate::api::{Part, PartMemory};
 use crate::listen::memory::{Reserved, SMALL_BYTES, Share};
-use crate::process::MemoryUse;
+use crate::process::{MemoryUse, Pressure};
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compression, write::GzEncoder};
 use futures_core::Stream;
@@ -25,7 +25,7 @@ use tonic::{Response, Status};
 
 /// gRPC's prefix of a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
-/// Unless memory is ample, only messages up to this size are sent without memory of the connection.
+/// While writes are rejected, only messages up to this size are sent without memory of the connection.
 const TINY_BYTES: usize = 1 << 10;
 
 /// What tonic gets in place of the messages.
@@ -132,8 +132,8 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
             };
             let bytes = part.message.encoded_len();
             rusd_proto::codec::count_sent(bytes);
-            let is_small =
-                bytes <= TINY_BYTES || bytes <= SMALL_BYTES && MemoryUse::now().is_ample();
+            let is_small = bytes <= TINY_BYTES
+                || bytes <= SMALL_BYTES && MemoryUse::now().pressure() <= Pressure::Slowed;
             if !is_small || !self.is_whole(&part) {
                 self.state = self.wait_for_memory(part, bytes);
                 break;

@@ -36,9 +36,13 @@ var noise = func() []byte {
 	return data
 }()
 
-// limited describes a member with the limit. It runs in a cgroup below this process's, if one can be created.
+// limited describes a member with the limit. The long form runs in a child cgroup, if one can be created.
 func limited(t *testing.T) harness.Options {
 	kind := harness.Options{Bin: harness.SubjectBin(), Flags: append(strings.Fields(*moreFlags), fmt.Sprint("--memory-limit=", limitBytes))}
+	if testing.Short() {
+		// The code of the debug build alone would take half of the cgroup.
+		return kind
+	}
 	own, _ := os.ReadFile("/proc/self/cgroup")
 	for _, line := range regexp.MustCompile(`(?m)^\d+:(memory|):(.*)$`).FindAllStringSubmatch(string(own), -1) {
 		if group, err := harness.LimitedGroup(filepath.Join("/sys/fs/cgroup", line[1], line[2]), limitBytes); err == nil {

@@ -1,7 +1,9 @@
 package memory
 
 import (
+	"bufio"
 	"bytes"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -98,6 +100,24 @@ func TestWatchersAndReadersOfOneLargeValue(t *testing.T) {
 	}
 	clients.Wait()
 	harness.Need(kv.Put(ctx, &pb.PutRequest{Key: []byte("after"), Value: value}))(t)
+}
+
+func TestWatchersOverHTTP1KeepNoBuffer(t *testing.T) {
+	m, ctx := one(t), t.Context()
+	var clients sync.WaitGroup
+	for range 100 {
+		create := strings.NewReader(`{"create_request": {"key": "aw=="}}`)
+		request := harness.Need(http.NewRequestWithContext(ctx, "POST", m.ClientURL+"/v3/watch", create))(t)
+		lines := bufio.NewReader(harness.Need(http.DefaultClient.Do(request))(t).Body)
+		harness.Need(lines.ReadBytes('\n'))(t)
+		clients.Go(func() {
+			if line, err := lines.ReadBytes('\n'); err != nil || len(line) < 1_000_000 {
+				t.Errorf("a watcher has read %d bytes: %v", len(line), err)
+			}
+		})
+	}
+	harness.Need(pb.NewKVClient(m.Conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: noise[:1_000_000]}))(t)
+	clients.Wait()
 }
 
 func TestAFullMemberRecoversByADeleteAndACompaction(t *testing.T) {

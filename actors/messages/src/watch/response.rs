@@ -132,7 +132,6 @@ pub enum WatchRefusal {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use std::sync::Arc;
 
     /// The id in responses that are not about one watch.
     const NO_WATCH: i64 = -1;

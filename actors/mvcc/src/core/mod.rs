@@ -323,22 +323,27 @@ impl Core {
         if applied.unlisted_deletes() > 0 {
             return self.note_bulk_revision(revision, &applied.changes, outbox);
         }
+        // Looked at once: a revision's events all have their previous records looked up, or none.
+        let with_previous = self.hub.wants_previous();
+        if outbox.revisions.is_some() {
+            let bytes = |change| events::expected_bytes(self.machine.keys(), change, with_previous);
+            let is_too_many = with_previous && applied.changes.len() > PREVIOUS_MAX;
+            let all_bytes = (!is_too_many)
+                .then(|| outbox.event_bytes + applied.changes.iter().map(bytes).sum::<usize>());
+            // Events that would take too long or too much memory are left to the reader of history.
+            match all_bytes.filter(|bytes| *bytes <= events::bytes_max(self.memory)) {
+                Some(bytes) => outbox.event_bytes = bytes,
+                // Watchers of other keys stay synced. The hub knows only the latest span.
+                None if outbox.bulk.is_empty() => {
+                    return self.note_bulk_revision(revision, &applied.changes, outbox);
+                }
+                None => outbox.revisions = None,
+            }
+        }
         outbox.newest_revision = Some(revision.0);
         let Some(revisions) = &mut outbox.revisions else {
             return;
         };
-        // Looked at once: a revision's events all have their previous records looked up, or none.
-        let with_previous = self.hub.wants_previous();
-        let is_too_many = with_previous && applied.changes.len() > PREVIOUS_MAX;
-        if !is_too_many {
-            let bytes = |change| events::expected_bytes(self.machine.keys(), change, with_previous);
-            outbox.event_bytes += applied.changes.iter().map(bytes).sum::<usize>();
-        }
-        if is_too_many || outbox.event_bytes > events::bytes_max(self.memory) {
-            // The events would take too long or too much memory, so the hub reads this batch from history.
-            outbox.revisions = None;
-            return;
-        }
         let changes = applied.changes.iter();
         revisions.push(RevisionEvents {
             revision: revision.0,

@@ -3,7 +3,6 @@
 use super::cost::{KEY_COST, Weight};
 use super::metrics::METRICS;
 use super::rations::Rations;
-use super::scheduler::SMALL_COST_MAX;
 use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::api::ClientKey;
 use crate::process::Pressure;
@@ -60,9 +59,7 @@ impl Gate {
 
     /// Admits a write if there is no contention.
     pub(super) fn try_enter(&self, weight: Weight) -> Option<Pass<'_>> {
-        if weight.cost > SMALL_COST_MAX {
-            self.rations.refresh();
-        }
+        self.rations.refresh();
         let is_held = self.is_held(Pressure::None);
         let ticket = self.lock().scheduler.admit(weight.cost, is_held)?;
         Some(self.pass(ticket))
@@ -219,7 +216,6 @@ impl Pass<'_> {
         let gate = self.gate;
         let sample = self.proposed_us.filter(|_| shows_latency).map(|since_us| {
             let (now_us, load) = (gate.now_us(), &gate.raft.apply_load);
-            gate.rations.refresh();
             Sample {
                 now_us,
                 latency_us: now_us.saturating_sub(since_us),
