@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 /// The reserve is this, plus a sixteenth of the limit.
-const RESERVE_BYTES_MIN: u64 = 24 << 20;
+const RESERVE_BYTES_MIN: u64 = 32 << 20;
 /// A response of this size is served whatever the spare memory. It holds two values of the default maximum size.
 const REPLY_BYTES_MIN: u64 = 4 << 20;
 /// A reading is reused until the spare memory could be gone at this rate, which is 16 GB a second.
@@ -74,7 +74,7 @@ impl MemoryUse {
 
     /// The use that leaves so many quarters of the reserve.
     fn leaving(self, quarters: u64) -> u64 {
-        let reserve = (RESERVE_BYTES_MIN + self.limit_bytes / 16).min(self.limit_bytes / 4);
+        let reserve = (RESERVE_BYTES_MIN + self.limit_bytes / 16).min(self.limit_bytes / 3);
         self.limit_bytes - reserve / 4 * quarters
     }
 
@@ -126,18 +126,18 @@ mod tests {
         use Pressure::*;
         let levels = [None, Slowed, Rationed, Full, Critical];
         assert_eq!(
-            [87, 88, 96, 104, 112].map(|used| of(used, 128).pressure()),
+            [77, 78, 88, 98, 108].map(|used| of(used, 128).pressure()),
             levels
         );
         assert_eq!(
-            [3745, 3746, 3816, 3886, 3956].map(|used| of(used, 4096).pressure()),
+            [3735, 3736, 3808, 3880, 3952].map(|used| of(used, 4096).pressure()),
             levels
         );
     }
 
     #[test]
     fn a_response_may_take_half_of_the_memory_limit_if_that_is_free() {
-        let cases = [(64, 20), (65, 20), (40, 50), (4, 111), (5, 88), (1, 112)];
+        let cases = [(64, 10), (65, 10), (40, 40), (4, 107), (5, 78), (1, 108)];
         let fits = cases.map(|(mib, used)| of(used, 128).fits_reply(mib << 20, mib << 20));
         assert_eq!(fits, [true, false, false, true, false, false]);
     }

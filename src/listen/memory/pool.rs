@@ -1,6 +1,6 @@
 //! Memory that may be held at a time: one pool for all connections, and a part of it for each.
 
-use crate::process::MemoryUse;
+use crate::process::{MemoryUse, Pressure};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::MemoryLimit;
 use rusd_messages::metrics::{counters, gauges};
@@ -52,7 +52,7 @@ pub struct Limits {
     pub part_waiting: usize,
     /// How many of all connections may wait. A connection that has none waiting may always add one.
     pub waiting: usize,
-    /// While the pool holds no more than this, it admits a message without regard to the spare memory of the process.
+    /// While the pool holds no more than this, it admits a message without spare memory. Pressure lowers it.
     pub always_bytes: usize,
 }
 
@@ -157,7 +157,13 @@ impl Pool {
     fn has_spare_for(&self, bytes: usize) -> bool {
         let held_bytes = self.held_bytes.load(Ordering::Relaxed);
         let needed_bytes = held_bytes.saturating_add(bytes) as u64;
-        held_bytes <= self.limits.always_bytes || needed_bytes <= MemoryUse::now().spare_bytes()
+        let memory = MemoryUse::now();
+        let always_bytes = match memory.pressure() {
+            Pressure::None | Pressure::Slowed => self.limits.always_bytes,
+            Pressure::Rationed => self.limits.always_bytes / 4,
+            Pressure::Full | Pressure::Critical => 0,
+        };
+        held_bytes <= always_bytes || needed_bytes <= memory.spare_bytes()
     }
 
     /// The part of a connection.
