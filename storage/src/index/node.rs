@@ -373,7 +373,8 @@ impl Inner {
         let [left, right] = &mut self.children[at..at + 2] else {
             return false;
         };
-        if !left.node.fits_with(&right.node) {
+        // An empty inner node still has an empty leaf. It is removed whole instead.
+        if right.node.is_empty() || !left.node.fits_with(&right.node) {
             return false;
         }
         match (&mut left.node, &right.node) {
