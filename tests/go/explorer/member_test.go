@@ -80,7 +80,7 @@ func (m *member) setClock(offset time.Duration) {
 }
 
 func (m *member) measureMemory() {
-	if used := harness.Anonymous(int(m.gauged.Load())); used > m.peak.Load() {
+	if used := h.Anonymous(int(m.gauged.Load())); used > m.peak.Load() {
 		m.peak.Store(used)
 	}
 }

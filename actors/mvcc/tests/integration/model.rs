@@ -256,6 +256,8 @@ impl World {
             lagged: false,
         });
         while self.core.machine().compaction_pending().is_some() {
+            // A compaction waits until a bulk delete is written, and a small batch waits for a tick.
+            self.run(Input::Tick(50));
             self.run(Input::Step);
             self.wrote();
         }
