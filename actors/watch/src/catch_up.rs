@@ -215,7 +215,7 @@ impl Hub {
         {
             return Served::Elsewhere;
         }
-        let events = if part.is_oversized() {
+        let events = if self.streams_read_history && part.is_oversized() {
             // Each stream would scan the whole revision. A later page, of single keys only, serves them together.
             if matches!(group.range(), Range::One(_)) && part.keys.is_some_and(KeySet::has_ranges) {
                 return Served::Elsewhere;

@@ -118,6 +118,8 @@ pub struct Hub {
     pub(crate) groups: Groups,
     pub(crate) ring: Ring,
     pub(crate) budget: EventBudget,
+    /// Whether streams can read events from history themselves.
+    pub(crate) streams_read_history: bool,
     /// Told by the state machine and not passed on yet: what comes in one burst is sent together.
     pending: Vec<RevisionEvents>,
     pending_bytes: usize,
@@ -153,6 +155,7 @@ impl Hub {
             groups: Groups::new(config.seed),
             ring: Ring::new(config.ring_bytes, config.ring_revisions),
             budget: EventBudget::new(usize::MAX),
+            streams_read_history: false,
             pending: Vec::new(),
             pending_bytes: 0,
             ready: VecDeque::new(),
@@ -173,9 +176,11 @@ impl Hub {
         }
     }
 
-    /// Bounds the events in the queues of all streams. Beyond that, streams read their events from history.
+    /// Bounds the events in the queues of all streams. Beyond that, streams read their events from history. They also
+    /// read a revision that a page of history lists without events.
     pub fn limit_queued_events(&mut self, bytes_max: usize) {
         self.budget = EventBudget::new(bytes_max);
+        self.streams_read_history = true;
     }
 
     /// How many watchers want previous records: the state machine looks them up only if there is one.
