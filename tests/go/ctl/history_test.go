@@ -103,16 +103,23 @@ func TestHistoryBoundsBesideTheLastRelease(t *testing.T) {
 	m, old := g.Members[0], h.Need(g.Reserve(release))(t)
 	g.ctl(m, bounded)
 	request := &pb.MemberAddRequest{PeerURLs: []string{old.PeerURL}, IsLearner: true}
-	h.Need(pb.NewClusterClient(m.Conn).MemberAdd(t.Context(), request))(t)
+	added := h.Need(pb.NewClusterClient(m.Conn).MemberAdd(t.Context(), request))(t)
 	h.Check(t, g.Launch(old, m))
 	h.Check(t, h.Until(h.Patience, func() error { return lacks(m.LogTail(200), "this cluster has quotas") }))
 
 	// Without the bound it joins, and replays the entry that had one.
 	g.ctl(m, "quota delete /a/")
 	h.Check(t, old.CatchUp(m))
-	for _, at := range g.Members {
-		g.await(at, bounded, "upgrade it")
-	}
+	g.await(m, bounded, "upgrade it")
 	old.Kill()
 	g.await(m, bounded, "its support is unknown")
+
+	// Only a voter serves policy calls.
+	h.Check(t, old.Restart())
+	h.Check(t, old.CatchUp(m))
+	h.Check(t, h.Until(h.Patience, func() error {
+		_, err := pb.NewClusterClient(m.Conn).MemberPromote(t.Context(), &pb.MemberPromoteRequest{ID: added.Member.ID})
+		return err
+	}))
+	g.await(old, bounded, "upgrade it")
 }
