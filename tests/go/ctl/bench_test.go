@@ -103,10 +103,7 @@ func (s benchServer) leftovers() error {
 }
 
 func TestBench(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has no rusdctl")
-	}
-	t.Parallel()
+	needRusdctl(t)
 	for name, bin := range map[string]string{"etcd": harness.EtcdBin(), "rusd": harness.SubjectBin()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

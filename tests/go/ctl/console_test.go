@@ -68,10 +68,7 @@ func startConsole(t *testing.T, flags ...string) page {
 
 // TestConsoleOfEtcd uses an etcd that requires client certificates, has auth enabled, and serves no gateway.
 func TestConsoleOfEtcd(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has no rusdctl")
-	}
-	t.Parallel()
+	needRusdctl(t)
 	cert := harness.NewAuthority(t, "ca").Issue(t, "root")
 	cluster := harness.Need(harness.StartCluster([]harness.Options{{Bin: harness.EtcdBin(), TLS: cert}},
 		"--bcrypt-cost=4", "--enable-grpc-gateway=false"))(t)
@@ -110,10 +107,7 @@ func TestConsoleOfEtcd(t *testing.T) {
 
 // TestConsoleOfMixedCluster compares a member's own diagnosis with rusdctl's, before and after a member is killed.
 func TestConsoleOfMixedCluster(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has no rusdctl")
-	}
-	t.Parallel()
+	needRusdctl(t)
 	cluster := harness.Need(harness.StartCluster([]harness.Options{
 		{Bin: harness.EtcdBin()}, {Bin: harness.SubjectBin()}, {Bin: harness.SubjectBin()},
 	}))(t)

@@ -55,10 +55,7 @@ func doctor(env []string, status int, members string, findings ...string) error 
 
 // TestDoctor examines a mixed cluster with TLS and authentication through one endpoint.
 func TestDoctor(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has no rusdctl")
-	}
-	t.Parallel()
+	needRusdctl(t)
 	soon := time.Now().Add(48 * time.Hour)
 	cert := harness.NewAuthority(t, "ca").Issue(t, "member", func(c *harness.Certificate) { c.NotAfter = soon })
 	cluster := harness.Need(harness.StartCluster([]harness.Options{

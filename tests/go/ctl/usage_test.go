@@ -34,10 +34,7 @@ func output(status int, program string, args ...string) (string, error) {
 
 // TestUsageAndTop runs the commands on a mixed cluster, and on a snapshot that its etcd member wrote.
 func TestUsageAndTop(t *testing.T) {
-	if harness.SelfCheck() {
-		t.Skip("etcd has no rusdctl")
-	}
-	t.Parallel()
+	needRusdctl(t)
 	cluster := harness.Need(harness.StartCluster([]harness.Options{
 		{Bin: harness.EtcdBin()}, {Bin: harness.SubjectBin()}, {Bin: harness.SubjectBin()},
 	}))(t)
