@@ -252,7 +252,7 @@ impl Stream for Responses {
     }
 }
 
-/// The call is over, whoever ended it: the hub forgets the stream, and its requests are no longer read.
+/// When either side ends the call, this removes the stream from the hub and stops reading its requests.
 impl Drop for Responses {
     fn drop(&mut self) {
         self.over.abort();
