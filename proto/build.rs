@@ -30,6 +30,14 @@ const MARSHALLED: [(&str, &str); 6] = [
     ("Event", "prev_kv"),
 ];
 
+/// Messages that members also exchange in JSON.
+const WITH_JSON: [&str; 4] = [
+    "MembershipIntent",
+    "MembershipSeat",
+    "MembershipStatus",
+    "MembershipDecision",
+];
+
 /// The services of rusd's own: every `.proto` file in `rusd/`.
 fn own_files() -> std::io::Result<Vec<PathBuf>> {
     let mut names = Vec::new();
@@ -68,7 +76,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(replaced, MARSHALLED.len(), "a marshalled field is misspelt");
 
     let with_grpc = std::env::var_os("CARGO_FEATURE_GRPC").is_some();
-    tonic_prost_build::configure()
+    let json = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]";
+    WITH_JSON
+        .iter()
+        .fold(tonic_prost_build::configure(), |builder, name| {
+            builder.type_attribute(format!(".rusdpb.{name}"), json)
+        })
         .build_client(with_grpc)
         .build_server(with_grpc)
         .bytes(".")

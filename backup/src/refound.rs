@@ -45,6 +45,7 @@ pub fn refound(
     for (key, _) in snapshot.small_tree(Tree::Member) {
         batch.delete(Tree::Member.key(key));
     }
+    rusd_state::intent::erase(&mut batch);
     // `etcdutl` keeps the versions, and a leader that it restored does not set them again. A single member has no such
     // leader, and decides anew.
     let versions = match members.len() {

@@ -130,9 +130,9 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), RusdOnly> {
         | (Tree::Lease, [_, _, _, _, _, _, _, _])
         | (Tree::Alarm, _)
         | (Tree::Meta, b"applied" | b"compact_scheduled" | b"compact_finished") => Ok(()),
-        // These are dropped: the apply mode, incarnations, and notes of the storage.
+        // These are dropped: the apply mode, incarnations, the intended members, and notes of the storage.
         (Tree::Member, b"a" | [b'i', _, _, _, _, _, _, _, _])
-        | (Tree::Meta, b"format" | b"installed") => Ok(()),
+        | (Tree::Meta, b"format" | b"installed" | rusd_state::intent::RECORD) => Ok(()),
         _ => Err(unknown()),
     }
 }

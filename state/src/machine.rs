@@ -7,6 +7,7 @@
 //!
 //! An entry at or below the applied index was applied before the last restart and is passed over.
 
+pub mod intent;
 mod modes;
 mod policies;
 
@@ -168,6 +169,7 @@ pub struct StateMachine {
     auth_views: AuthViews,
     mode_view: ModeView,
     policies: PolicyView,
+    intent: intent::IntentView,
     digests: Digests,
     /// The last entry applied.
     applied: LogPosition,
@@ -186,6 +188,7 @@ impl StateMachine {
         let mut machine = Self {
             mode_view: Arc::new(Arc::new(members.modes).into()),
             policies: Policies::load(&*engine)?.into(),
+            intent: intent::load(&*engine)?,
             leases,
             alarms,
             members,
@@ -255,6 +258,9 @@ impl StateMachine {
         let Some(request) = request::read(index, &data, &self.auth)? else {
             return Ok(Applied::reply(ApplyReply::Done));
         };
+        if let Some(applied) = request.auth_status.and_then(|_| self.apply_intent(&data)) {
+            return Ok(applied);
+        }
         if let Err(refused) = self.admit(&request) {
             return Ok(Applied::error(refused));
         }
@@ -514,6 +520,7 @@ impl StateMachine {
     /// reach this state by replaying the log, so the caller must truncate the log through that entry.
     pub fn force_sole_member(&mut self, own: pb::Member) {
         self.members.force(own, self.store.batch());
+        self.forget_intent();
         self.note_digest(&[Effect::MembersChanged]);
     }
 
@@ -683,6 +690,7 @@ impl StateMachine {
         self.mode_view = older.mode_view();
         self.mode_view.store(Arc::new(self.members.modes));
         self.succeed_policies(older);
+        self.succeed_intent(older);
         self.store.succeed(&older.store, last_read);
     }
 }

@@ -15,6 +15,11 @@ pub struct Fatal {
     pub error: String,
 }
 
+impl Fatal {
+    /// What a member was doing when it learned that it has lost data. Its log has recorded that.
+    pub const TAKING_PART: &str = "taking part in the cluster";
+}
+
 /// Ends the process with one line in the log and exit code 1: what was being done, and the error.
 pub fn fatal(doing: &'static str, error: &dyn Display) -> ! {
     std::panic::panic_any(Fatal {

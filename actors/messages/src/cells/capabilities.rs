@@ -16,6 +16,8 @@ pub enum Capability {
     LeaderPriority,
     /// Bounds on the history of a quota's prefix.
     HistoryBounds,
+    /// The intended members of `--auto-membership` in the log.
+    Membership,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -25,6 +27,7 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::Policies, "policies"),
     (Capability::LeaderPriority, "leader-priority"),
     (Capability::HistoryBounds, "history-bounds"),
+    (Capability::Membership, "membership"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

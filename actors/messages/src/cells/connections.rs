@@ -4,6 +4,7 @@
 use super::capabilities::{Capabilities, Capability};
 use crate::MemberId;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 /// A member that a stream stands with.
@@ -23,6 +24,7 @@ pub struct Connections(
     RwLock<BTreeMap<MemberId, Connection>>,
     RwLock<BTreeMap<MemberId, Capabilities>>,
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
+    AtomicU64,
 );
 
 impl Connections {
@@ -66,6 +68,16 @@ impl Connections {
     pub fn clocks(&self) -> Vec<(u64, u64)> {
         let clocks = self.2.read().unwrap_or_else(PoisonError::into_inner);
         clocks.values().copied().collect()
+    }
+
+    /// Sets the history ID of this member's data. Members of different histories do not connect. 0 is unknown.
+    pub fn set_history(&self, history: u64) {
+        self.3.store(history, Ordering::Relaxed);
+    }
+
+    /// The history ID, if it is known.
+    pub fn history(&self) -> Option<u64> {
+        Some(self.3.load(Ordering::Relaxed)).filter(|it| *it != 0)
     }
 
     /// The connection with a member, if there is one.
