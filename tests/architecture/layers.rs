@@ -261,7 +261,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-members",
         ours: &["rusd-messages", "rusd-proto"],
-        foreign: &["actix", "prometheus", "tracing"],
+        foreign: &["actix", "prometheus", "serde", "tracing"],
         ours_for_tests: &["rusd-kit"],
     },
     Room {

@@ -19,6 +19,7 @@
 //! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
 //! A fourth, `modes`, decides when the apply mode changes. A fifth, [`priority`], decides when leadership moves to a
 //! member with a higher `--leader-priority`; `prioritizing` performs its effects.
+//! [`autopilot`] is the core of `--auto-membership`, and `piloting` is its actor.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
 //! `version` compares versions, `report` tells operators what changed, `start` is how it is started, and `actor`
@@ -28,10 +29,12 @@
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
+pub mod autopilot;
 mod metrics;
 mod modes;
 mod nospace;
 pub mod participation;
+mod piloting;
 mod prioritizing;
 pub mod priority;
 mod proposal;
@@ -44,11 +47,12 @@ mod waiting;
 
 pub use modes::ModeFacts;
 pub use nospace::{Clearing, Space};
+pub use piloting::{PilotLinks, PilotMessage, Resized};
 pub use prioritizing::PriorityLinks;
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;
 pub use report::removed as report_removal;
-pub use start::{Links, Ports, Started, start};
+pub use start::{Links, Ports, Started, start, start_pilot};
 pub use supervision::SupervisionLinks;
 
 // Paths of release 0f808c7.

@@ -1,0 +1,264 @@
+//! The leader's next change. The intent changes first and the membership follows it, so that a new leader can finish
+//! any replacement or resize.
+
+use super::{Autopilot, Member, Report, Step, Task, View, draw, quorum};
+use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
+
+/// A learner is dropped when it has been unreachable for this many times `--auto-membership-timeout`.
+const LEARNER_TIMEOUTS: u64 = 12;
+/// IDs that were never added stay in the intent, because their addition may still be committed.
+const UNADDED_MAX: usize = 32;
+
+/// The next version of an intent.
+pub(super) fn revised(
+    view: &View,
+    intent: &MembershipIntent,
+    edit: impl FnOnce(&mut MembershipIntent),
+) -> MembershipIntent {
+    let mut next = MembershipIntent {
+        version: intent.version.saturating_add(1),
+        ..intent.clone()
+    };
+    edit(&mut next);
+    next.leaving
+        .retain(|id| *id != 0 && !view.removed.contains(id));
+    let (present, mut unadded): (Vec<u64>, Vec<u64>) =
+        next.leaving.iter().partition(|id| view.get(**id).is_some());
+    next.leaving = [
+        unadded.split_off(unadded.len().saturating_sub(UNADDED_MAX)),
+        present,
+    ]
+    .concat();
+    next
+}
+
+/// Gives a name to a member, and has its previous holder removed. 0 leaves the name vacant.
+pub(super) fn reseat(intent: &mut MembershipIntent, name: &str, member: u64) {
+    match intent.seats.iter_mut().find(|it| it.name == name) {
+        Some(seat) => intent
+            .leaving
+            .push(std::mem::replace(&mut seat.member, member)),
+        None => intent.seats.push(MembershipSeat {
+            name: name.to_owned(),
+            member,
+        }),
+    }
+}
+
+fn is_seated(intent: &MembershipIntent, member: &Member) -> bool {
+    intent.seats.iter().any(|it| it.member == member.id)
+}
+
+impl Autopilot {
+    pub(super) fn lead(&self, view: &View) -> Option<Step> {
+        if !view.leads() || !self.health.is_healthy(view.member) || self.off(view).is_some() {
+            return None;
+        }
+        let (task, decision) = self.replicate_intent(view).or_else(|| {
+            let intent = view
+                .intent
+                .as_ref()
+                .filter(|_| self.health.leader_age_ms() >= self.config.election_ms)?;
+            follow_operator(view, intent)
+                .or_else(|| self.remove(view, intent))
+                .or_else(|| self.update_urls(view))
+                .or_else(|| self.settle_learner(view, intent))
+                .or_else(|| self.admit(view, intent))
+        })?;
+        Some((task, Some(decision)))
+    }
+
+    /// Whether these voters have a healthy quorum.
+    pub(super) fn is_safe<'a>(&self, voters: impl Iterator<Item = &'a Member> + Clone) -> bool {
+        voters
+            .clone()
+            .filter(|it| self.health.is_healthy(it.id))
+            .count()
+            >= quorum(voters.count())
+    }
+
+    /// Creates the intent. A member loses it while it runs etcd, so this also repeats it.
+    fn replicate_intent(&self, view: &View) -> Option<(Task, String)> {
+        let healthy = view
+            .members
+            .iter()
+            .filter(|it| self.health.is_healthy(it.id) && it.id != view.member);
+        let reports = healthy.filter_map(|it| self.peers.at(&it.urls));
+        let views = reports.clone().filter_map(Report::view).chain([view]);
+        if let Some(newest) = views
+            .clone()
+            .filter_map(|it| it.intent.as_ref())
+            .max_by_key(|it| it.version)
+        {
+            let lacks_it = |it: &View| {
+                it.applied >= self.health.intent_index() && it.intent.as_ref() != Some(newest)
+            };
+            let decision = "repeat the intended members, because a member lacks them".to_owned();
+            return { views }
+                .any(lacks_it)
+                .then(|| (Task::Intend(revised(view, newest, |_| ())), decision));
+        }
+        let mut known = reports
+            .map(|it| it.owner.history)
+            .chain([self.owner_in(view).history]);
+        let history = known.find(|it| *it != 0);
+        // A member that lags may know a history.
+        let has_heard_all = view
+            .members
+            .iter()
+            .all(|it| !it.has_started || self.health.is_healthy(it.id));
+        let history = history.or(has_heard_all.then(|| draw(self.config.process, view.cluster)))?;
+        let mut named: Vec<&Member> = view
+            .members
+            .iter()
+            .filter(|it| !it.name.is_empty())
+            .collect();
+        named.sort_by_key(|member| {
+            self.config
+                .list
+                .iter()
+                .take_while(|it| it.name != member.name)
+                .count()
+        });
+        let seat = |it: &&Member| MembershipSeat {
+            name: it.name.clone(),
+            member: it.id,
+        };
+        let intent = MembershipIntent {
+            history,
+            version: 1,
+            seats: named.iter().map(seat).collect(),
+            leaving: Vec::new(),
+        };
+        let decision = format!(
+            "manage the members {}, because all have --auto-membership",
+            super::names(named)
+        );
+        self.is_safe(view.voters())
+            .then_some((Task::Intend(intent), decision))
+    }
+
+    /// Unhealthy members go first, and otherwise the last of the list.
+    fn remove(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+        let leaving = intent.leaving.iter().rev().filter_map(|id| view.get(*id));
+        let member = leaving.min_by_key(|it| !it.is_learner && self.health.is_healthy(it.id))?;
+        let is_replaced = intent.seats.iter().any(|it| it.name == member.name);
+        let others = view.voters().filter(|it| it.id != member.id);
+        // A resize that swaps members adds the new ones first.
+        let is_needed = !member.is_learner
+            && !is_replaced
+            && view.reaches(member.id)
+            && others.clone().count() < intent.seats.len();
+        if is_needed || !self.is_safe(others.clone()) {
+            return None;
+        }
+        if view.is_leaving(view.member) {
+            let healthy = others.filter(|it| self.health.is_healthy(it.id));
+            let successor = healthy.min_by_key(|it| !is_seated(intent, it))?;
+            if is_seated(intent, successor) || member.id == view.member {
+                let decision = format!(
+                    "move the leader to {}, because this member is leaving",
+                    successor.label()
+                );
+                return Some((Task::Transfer(successor.id), decision));
+            }
+        }
+        let reason = if is_replaced {
+            "it is being replaced"
+        } else {
+            "it is no longer intended"
+        };
+        Some((
+            Task::Remove(member.id),
+            format!("remove {}, because {reason}", member.label()),
+        ))
+    }
+
+    fn update_urls(&self, view: &View) -> Option<(Task, String)> {
+        self.peers.running().find_map(|(report, theirs)| {
+            let (member, urls) = (view.get(theirs.member)?, &report.own.urls);
+            // The same process may listen at both.
+            let answers_at_old = self
+                .peers
+                .at(&member.urls)
+                .is_some_and(|it| it.process == report.process);
+            let has_moved = member.urls != *urls
+                && report.owner.history == self.owner_in(view).history
+                && !member.is_learner
+                && self.peers.is_reachable(report)
+                && self.occupant(view, urls, member.id).is_none()
+                && (answers_at_old
+                    || self.health.unreached_ms(member.id) >= self.config.timeout_ms);
+            let (new, old) = (urls.join(","), member.urls.join(","));
+            let reason = if answers_at_old {
+                "it advertises that".to_owned()
+            } else {
+                format!("{old} is silent")
+            };
+            let decision = format!("move {} to {new}, because {reason}", member.label());
+            has_moved.then(|| (Task::Update(member.id, urls.clone()), decision))
+        })
+    }
+
+    fn settle_learner(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+        let mut learners = view
+            .members
+            .iter()
+            .filter(|it| it.is_learner && !view.is_leaving(it.id));
+        learners.find_map(|learner| {
+            let (id, label, is_seated) = (learner.id, learner.label(), is_seated(intent, learner));
+            if is_seated
+                && self.health.is_stable(id)
+                && self.is_safe(view.voters().chain([learner]))
+            {
+                return Some((
+                    Task::Promote(id),
+                    format!("promote {label}, because it has caught up and is stable"),
+                ));
+            }
+            let limit_ms = LEARNER_TIMEOUTS * self.config.timeout_ms;
+            (self.health.unreached_ms(id) >= limit_ms).then(|| {
+                let next = revised(view, intent, |next| match is_seated {
+                    true => reseat(next, &learner.name, 0),
+                    false => next.leaving.push(id),
+                });
+                let seconds = limit_ms / 1000;
+                (
+                    Task::Intend(next),
+                    format!("drop the learner {label}, because it has not run for {seconds} s"),
+                )
+            })
+        })
+    }
+}
+
+/// Takes a manual `member remove`, `member add` or change of `--name` into the intent.
+fn follow_operator(view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+    for seat in &intent.seats {
+        let is_renamed = view.get(seat.member).is_some_and(|it| it.name != seat.name);
+        if is_renamed || view.removed.contains(&seat.member) {
+            let next = revised(view, intent, |next| next.seats.retain(|it| it != seat));
+            let verb = if is_renamed { "renamed" } else { "removed" };
+            let decision = format!(
+                "drop the name {} until the next resize, because an operator has {verb} it",
+                seat.name
+            );
+            return Some((Task::Intend(next), decision));
+        }
+    }
+    let is_held = |name: &str| {
+        intent
+            .seats
+            .iter()
+            .any(|it| it.name == name && view.get(it.member).is_some())
+    };
+    let added = view
+        .members
+        .iter()
+        .find(|it| it.has_started && !is_held(&it.name) && !view.is_leaving(it.id))?;
+    let next = revised(view, intent, |next| reseat(next, &added.name, added.id));
+    Some((
+        Task::Intend(next),
+        format!("manage {}, because an operator has added it", added.label()),
+    ))
+}
