@@ -82,6 +82,7 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
         }
         Ok(Ended::Removed) => {
             info!("closed the server");
+            process::restart_if_allowed();
             ExitCode::SUCCESS
         }
         Err(error) => {

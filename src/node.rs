@@ -19,6 +19,7 @@ mod clock;
 mod disk_monitor;
 mod embedded;
 mod graph;
+mod membership;
 mod parts;
 mod peering;
 mod supervision;
@@ -38,6 +39,7 @@ pub(crate) use adoption::adopt;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use disk_monitor::{DiskMonitor, LogFiles};
 use graph::{Graph, Unlinked};
+pub(crate) use membership::Membership;
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
 use peering::Peering;
@@ -134,6 +136,7 @@ pub struct Node {
     stops: Vec<Port<Stop>>,
     marker: PromiseMarker,
     monitor: DiskMonitor,
+    intent: rusd_state::intent::IntentView,
     /// Dropping it ends the clock.
     _clock: flume::Sender<()>,
     /// Runs the tasks of a member that [`Node::start`] started.
@@ -170,6 +173,7 @@ impl Node {
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let (incarnation, has_grown) = (disk.incarnation, disk.has_grown);
+        let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
         let participation = supervision::participation(&disk, &requests, clock);
@@ -209,6 +213,7 @@ impl Node {
             stops,
             marker,
             monitor,
+            intent,
             _clock: ticking,
             _runtime: None,
         })
@@ -301,10 +306,7 @@ async fn open_disk(
         settings.cluster.force_new = log.last_index() > 0;
     }
     let (identity, listed) = match log.identity() {
-        Some(identity) => {
-            bootstrap.pass_over(identity);
-            (identity, Vec::new())
-        }
+        Some(identity) => (identity, bootstrap.pass_over(identity)),
         None => {
             let Beginning {
                 bootstrap,

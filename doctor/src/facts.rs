@@ -30,6 +30,8 @@ pub struct Details {
     pub dead_peer_urls: Option<Vec<(String, String)>>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
+    /// None also without `--auto-membership`.
+    pub membership: Option<rusd_proto::rusdpb::MembershipStatus>,
     /// Why its client URL has failed, if another member was then asked to examine it and has responded.
     #[serde(skip)]
     pub relayed_after: Option<String>,

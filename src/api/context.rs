@@ -23,6 +23,7 @@ use rusd_messages::{
     Refused, Renewer, Reply, fatal,
 };
 use rusd_proto::EtcdError;
+use rusd_proto::conf_change::Change;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::RequestIds;
 use rusd_state::KvError;
@@ -229,6 +230,20 @@ impl Context {
     /// Promotes a learner, if this member leads. Returns the new member list.
     pub async fn promote_here(&self, member: MemberId) -> Result<Vec<pb::Member>, EtcdError> {
         Cluster::of(self).promote_here(member).await
+    }
+
+    /// Changes the membership without the checks of `--strict-reconfig-check`.
+    pub(crate) async fn change_member(
+        &self,
+        id: MemberId,
+        change: Change,
+    ) -> Result<(), EtcdError> {
+        Cluster::of(self).change(id, change).await
+    }
+
+    /// Transfers leadership, and overrides `--leader-priority` for a while.
+    pub(crate) async fn move_leader(&self, target: MemberId) -> Result<(), EtcdError> {
+        Cluster::of(self).move_leader(target).await
     }
 
     /// Transfers leadership, if this member leads and there is a successor.

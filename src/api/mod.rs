@@ -67,6 +67,7 @@ pub use admit::fairness;
 pub(crate) use observe::usage;
 pub use observe::{durations, metrics, slow};
 pub(crate) use services::insight;
+pub(crate) use services::membership::Steering;
 pub use services::{
     cluster, health, kv, lease, maintenance, range_stream, recipes, snapshot, watch,
 };
@@ -102,6 +103,7 @@ pub struct Api {
     policies: policy::Enforcer,
     disk: Arc<DiskBudget>,
     backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
+    steering: std::sync::OnceLock<Arc<dyn Steering>>,
 }
 
 impl Api {
@@ -121,6 +123,7 @@ impl Api {
             policies: policy::Enforcer::default(),
             disk: Arc::new(DiskBudget::new().0),
             backup: None,
+            steering: Default::default(),
         }
     }
 

@@ -35,6 +35,12 @@ macro_rules! own_rpcs {
                 metrics as insight_metrics: MetricsRequest -> MetricsResponse;
             InsightDoctor = "Doctor", "insight/doctor", Root, doctor as insight_doctor: DoctorRequest -> DoctorResponse;
         }
+        Membership = "rusdpb.Membership", membership_server::MembershipServer {
+            MembershipResize = "Resize", "membership/resize", Root,
+                resize as membership_resize: ResizeRequest -> ResizeResponse;
+            MembershipStatus = "Status", "membership/status", Root,
+                status as membership_status: MembershipStatusRequest -> MembershipStatus;
+        }
         Policy = "rusdpb.Policy", policy_server::PolicyServer {
             QuotaSet = "QuotaSet", "policy/quota/set", Root,
                 quota_set as quota_set: QuotaSetRequest -> QuotaSetResponse;

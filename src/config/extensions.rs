@@ -1,7 +1,7 @@
 //! rusd's own settings. A new one goes here: programs construct the other sections, so those cannot get new fields.
 
 use super::settings::Settings;
-use super::{Backup, Config, ConfigError, ReadMode, Usage};
+use super::{AutoMembership, Backup, Config, ConfigError, ReadMode, Usage};
 
 /// The settings of rusd that no other section of [`Config`] has.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,6 +23,8 @@ pub struct Extensions {
     pub backup: Option<Backup>,
     /// `--enable-console`.
     pub has_console: bool,
+    /// `--auto-membership`, if it is set.
+    pub auto_membership: Option<AutoMembership>,
 }
 
 impl Extensions {
@@ -36,6 +38,7 @@ impl Extensions {
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,
             has_console: settings.get("enable-console")?,
+            auto_membership: super::membership::read(settings)?,
         })
     }
 }

@@ -378,7 +378,12 @@ pub(super) fn in_use(lock: &File, root: &Path) -> DataDirError {
 fn warn_of_guests(dir: &Path) -> Result<(), DataDirError> {
     let mut guests = names(dir)?;
     // `fixtures` holds the certificates of --auto-tls.
-    guests.retain(|name| !matches!(name.as_str(), "member" | "fixtures"));
+    guests.retain(|name| {
+        !matches!(
+            name.as_str(),
+            "member" | "fixtures" | super::membership::DIR
+        )
+    });
     guests.truncate(GUESTS_SHOWN_MAX);
     if !guests.is_empty() {
         let guests = guests.join(", ");

@@ -8,6 +8,7 @@ use rusd_messages::MemberId;
 use rusd_mvcc::offline;
 use rusd_raft::{Identity, Log};
 use rusd_state::StateMachine;
+use rusd_storage::engine::EngineError;
 use std::path::Path;
 use tracing::info;
 
@@ -30,6 +31,10 @@ pub(super) fn run(
     peer_urls: Vec<String>,
 ) -> Result<(), DiskError> {
     let own = identity.member;
+    let history = super::membership::history_file(store);
+    history
+        .remove()
+        .map_err(|error| EngineError::io("storage", &history.path(), "remove", &error))?;
     log.begin_force()?;
     replay(log, &mut machine)?;
     let former = offline::former_peers(&machine, own);

@@ -57,6 +57,11 @@ pub(super) fn open_read_only(data_dir: &DataDir) -> Result<Option<Log>, DiskErro
     }
 }
 
+/// Whether no member has ever had a log or a storage here.
+pub(super) fn is_unused(data_dir: &DataDir) -> bool {
+    check_is_new(data_dir).is_ok() && matches!(open_read_only(data_dir), Ok(None))
+}
+
 /// The log is set up before the storage. So if there is any storage, an empty log is one that was lost, and a damaged
 /// storage must not be rebuilt from it.
 fn check_is_new(data_dir: &DataDir) -> Result<(), DiskError> {

@@ -26,6 +26,7 @@ pub(crate) mod inherited;
 mod layout;
 pub(crate) mod lineage;
 mod log;
+pub(crate) mod membership;
 mod migration;
 mod note;
 mod offline;

@@ -37,7 +37,7 @@ pub struct Restoring {
     engines: EngineDir,
 }
 
-/// What is in a directory, but for what a fresh file system has.
+/// What is in a directory, but for what a fresh file system has and what `--auto-membership` keeps.
 fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
     let listed = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let entries = match listed {
@@ -45,7 +45,9 @@ fn contents(dir: &Path) -> Result<Vec<PathBuf>, OfflineError> {
         listed => listed.map_err(OfflineError::at(dir))?,
     };
     let paths = entries.iter().map(fs::DirEntry::path);
-    Ok(paths.filter(|path| !path.ends_with("lost+found")).collect())
+    let is_kept =
+        |path: &PathBuf| path.ends_with("lost+found") || path.ends_with(super::membership::DIR);
+    Ok(paths.filter(|path| !is_kept(path)).collect())
 }
 
 /// The cluster whose archive this member was restored from, and which it may therefore continue.
@@ -145,6 +147,14 @@ impl Restoring {
         Ok(is_unused || is_interrupted)
     }
 
+    /// Removes only what an interrupted `--restore-if-empty` has left.
+    pub(super) fn clear_if_interrupted(
+        path: &Path,
+        log_dir: Option<&Path>,
+    ) -> Result<bool, OfflineError> {
+        Ok(path.join("member").join(UNFINISHED).exists() && Self::clear_if_unused(path, log_dir)?)
+    }
+
     /// As [`begin`](Self::begin), but the next start discards this restore if it is interrupted.
     pub(crate) fn begin_unattended(
         path: &Path,
@@ -197,7 +207,11 @@ impl Restoring {
             .into_iter()
             .chain(Some("wal-dir").zip(log_dir))
         {
-            if !contents(dir)?.is_empty() {
+            // A server with --auto-tls has made its certificates already.
+            if contents(dir)?
+                .iter()
+                .any(|it| mark.is_empty() || !it.ends_with("fixtures"))
+            {
                 return Err(OfflineError::NotEmpty(flag, dir.to_owned()));
             }
         }

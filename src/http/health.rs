@@ -206,6 +206,29 @@ impl Probe {
     }
 }
 
+/// Says why a member with `--auto-membership` does not serve yet. A restart would not help it.
+#[derive(Clone)]
+pub(crate) struct Waiting(pub(crate) std::sync::Arc<dyn Fn() -> String + Send + Sync>);
+
+impl std::fmt::Debug for Waiting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0())
+    }
+}
+
+impl Waiting {
+    pub(super) fn answer(&self, probe: Probe) -> Response<Body> {
+        let reason = rusd_proto::text::printable(&self.0());
+        not_sniffed(match probe.kind {
+            "livez" => text(StatusCode::OK, "ok\n"),
+            _ => text(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("[-]membership failed: {reason}\n"),
+            ),
+        })
+    }
+}
+
 /// Runs a probe's checks.
 pub async fn probe(context: Option<&Context>, probe: Probe, query: &Query) -> Response<Body> {
     let mut report = String::new();

@@ -107,7 +107,10 @@ pub(super) fn prefers_gzip(headers: &HeaderMap) -> bool {
 }
 
 fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
-    let is_secret = |flag: &str| flag.starts_with('-') && flag.ends_with("-password");
+    let is_secret = |flag: &str| {
+        flag.starts_with('-')
+            && (flag.ends_with("-password") || flag.ends_with("-membership-token"))
+    };
     let mut follows = false;
     let shown = |word: String| match word.split_once('=') {
         _ if std::mem::replace(&mut follows, is_secret(&word)) => "***".to_owned(),

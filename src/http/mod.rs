@@ -59,6 +59,7 @@ pub struct Http {
     origins: Arc<Origins>,
     has_gateway: bool,
     has_console: bool,
+    waiting: Option<health::Waiting>,
 }
 
 /// As HTTP/2 counts them (RFC 9113, 6.5.2).
@@ -80,6 +81,7 @@ impl Http {
             origins,
             has_gateway: false,
             has_console: false,
+            waiting: None,
         }
     }
 
@@ -93,6 +95,11 @@ impl Http {
     pub fn with_console(mut self, enabled: bool) -> Self {
         self.has_console = enabled;
         self
+    }
+
+    /// Until the member has joined, it is alive and `/readyz` says why it waits.
+    pub(crate) fn with_waiting(self, waiting: Option<health::Waiting>) -> Self {
+        Self { waiting, ..self }
     }
 
     pub(crate) fn serves_console(&self) -> bool {
@@ -189,7 +196,10 @@ impl Http {
             "/version" if self.surface == Surface::Client => json(StatusCode::OK, version(context)),
             "/debug/vars" if self.surface == Surface::Client => metrics::vars(),
             _ => match Probe::at(path) {
-                Some(probe) => health::probe(context, probe, &query).await,
+                Some(probe) => match self.waiting.as_ref().filter(|_| context.is_none()) {
+                    Some(waiting) => waiting.answer(probe),
+                    None => health::probe(context, probe, &query).await,
+                },
                 None => self
                     .redirect(request.uri())
                     .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "404 page not found\n")),

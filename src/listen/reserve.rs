@@ -12,7 +12,7 @@ use rusd_messages::Seldom;
 use rusd_messages::metrics::{counter, gauge};
 use std::sync::{Arc, LazyLock};
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::warn;
 
 /// Enough of a request line to recognize a probe.
@@ -64,6 +64,8 @@ pub(crate) struct Reserve {
     /// Apart from `waiting`, so that only a probe can evict a probe.
     probing: Arc<Guests>,
     logged: Seldom,
+    /// While it is true, every connection is treated as over the limit.
+    is_held: watch::Sender<bool>,
 }
 
 /// What an open connection counts against.
@@ -111,11 +113,20 @@ impl Reserve {
             waiting: Guests::new(connections / 2),
             probing: Guests::new(connections / 2),
             logged: Seldom::default(),
+            is_held: watch::Sender::new(false),
         })
+    }
+
+    /// Has all connections but probes wait, or lets them in.
+    pub(crate) fn hold_clients(&self, is_held: bool) {
+        self.is_held.send_replace(is_held);
     }
 
     /// The slot of a new connection. It waits only for an evicted connection to close.
     pub(super) async fn slot(self: &Arc<Self>) -> Option<Slot> {
+        if *self.is_held.borrow() {
+            return self.overflow().await;
+        }
         if let Ok(held) = self.clients.clone().try_acquire_owned() {
             return Some(Slot::Regular(Permit::new(held, true)));
         }
@@ -128,6 +139,10 @@ impl Reserve {
                  connections, or raise the open file limit and the memory limit"
             );
         }
+        self.overflow().await
+    }
+
+    async fn overflow(self: &Arc<Self>) -> Option<Slot> {
         Some(Slot::Over(Overflow {
             guest: self.waiting.enter(),
             socket: self.sockets.clone().acquire_owned().await.ok()?,
@@ -162,6 +177,7 @@ impl Overflow {
             if reserve.probes == Probes::All || first.strip_prefix(b"GET ").is_some_and(is_probe) {
                 return Some((io, peer, None));
             }
+            reserve.is_held.subscribe().wait_for(|it| !it).await.ok()?;
             let held = reserve.clients.clone().acquire_owned().await.ok()?;
             Some((io, peer, Some(Permit::new(held, true))))
         };

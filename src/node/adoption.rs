@@ -6,8 +6,6 @@ use crate::disk::{DataDir, DataDirError};
 use crate::peer::Survey;
 use crate::tls::Connector;
 use std::path::Path;
-use std::{io, thread};
-use tokio::sync::oneshot;
 
 /// Checks etcd's directory and the other members, converts the directory and opens the result.
 pub(crate) async fn adopt(
@@ -39,7 +37,6 @@ pub(crate) async fn adopt(
     on_thread(&path, move || checked.convert(survey.inheritance())).await
 }
 
-/// Unlike a blocking task, the thread does not delay the exit of the process. The work may be killed at any point.
 async fn on_thread<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> Result<T, DataDirError> + Send + 'static,
@@ -50,12 +47,7 @@ async fn on_thread<T: Send + 'static>(
         source,
         remedy: "",
     };
-    let (sender, result) = oneshot::channel();
-    let builder = thread::Builder::new().name("adoption".to_owned());
-    builder
-        .spawn(move || drop(sender.send(work())))
-        .map_err(failed)?;
-    result
+    super::threads::detached("adoption", work)
         .await
-        .map_err(|gone| failed(io::Error::other(gone)))?
+        .map_err(failed)?
 }

@@ -32,6 +32,8 @@ pub struct BootstrapParts {
     pub cluster: Cluster,
     pub newcomer: Newcomer,
     pub is_version_given: bool,
+    /// With `--auto-membership`, which creates the log itself: the members that this one has just joined.
+    pub prepared: Option<Vec<MemberJson>>,
 }
 
 /// How the log of a member without data begins, and what the member has learned from its peers.
@@ -43,8 +45,8 @@ pub struct Beginning {
 }
 
 impl BootstrapParts {
-    /// There is a log, which has begun.
-    pub fn pass_over(self, Identity { cluster, member }: Identity) {
+    /// There is a log, which has begun. Returns the members that it does not have yet.
+    pub fn pass_over(self, Identity { cluster, member }: Identity) -> Vec<MemberJson> {
         info!("cluster-id" = %cluster, "local-member-id" = %member, "restarting local member");
         if let Some(Discovery::Service(_)) = self.cluster.discovery {
             // etcd's words.
@@ -52,6 +54,7 @@ impl BootstrapParts {
                 "discovery token is ignored since cluster already initialized; valid logs are found"
             );
         }
+        self.prepared.unwrap_or_default()
     }
 
     /// How the log begins: with the first entries of a cluster, which every founder makes by itself, or with none, if
@@ -69,7 +72,12 @@ impl BootstrapParts {
             cluster,
             newcomer,
             is_version_given,
+            prepared,
         } = self;
+        if prepared.is_some() {
+            let text = "the data directory was emptied during the start: start the member again";
+            return Err(ConfigError::Rule(text.to_owned()).into());
+        }
         let cluster = discovery::find(&name, cluster).await?;
         net::check_with_names(|resolve| cluster.check_bootstrap(&name, resolve)).await?;
         let own = cluster.initial.member(&name);

@@ -47,6 +47,10 @@ impl Node {
         crate::process_metrics::init();
         on_own_thread(|| {
             let parts = Parts::of(config.clone());
+            if parts.auto_membership.is_some() {
+                let text = "--auto-membership needs the listeners of `rusd::server::run`: use that, or remove the flag";
+                return Err(ConfigError::Rule(text.to_owned()).into());
+            }
             crate::process::limit_memory(parts.memory_limit_bytes);
             let tls = Endpoints::load(&parts.tls, &parts.listen)
                 .map_err(|error| ConfigError::Rule(error.to_string()))?;

@@ -44,6 +44,7 @@ pub(crate) struct Parts {
     pub(crate) memory_limit_bytes: Option<u64>,
     pub(crate) adopts_etcd_data: bool,
     pub(crate) has_console: bool,
+    pub(crate) auto_membership: Option<config::AutoMembership>,
     pub(crate) operations: (config::Operations, config::Values),
     pub(crate) node: NodeParts,
 }
@@ -72,6 +73,8 @@ pub(super) struct PeerParts {
     pub(super) visitor: Visitor,
     /// Whether this member compares its data with that of the others before it serves.
     pub(super) compares_at_start: bool,
+    /// The history ID of its data. 0 is unknown.
+    pub(super) history: u64,
 }
 
 /// What each actor is told.
@@ -134,7 +137,7 @@ impl Parts {
         let version = (config.reported_version, config.given_version().is_some());
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console,
+            has_console, auto_membership,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -180,6 +183,7 @@ impl Parts {
             memory_limit_bytes,
             adopts_etcd_data,
             has_console,
+            auto_membership,
             operations: (operations, values),
             node,
         }
@@ -232,6 +236,7 @@ fn bootstrap_parts(
         cluster,
         newcomer,
         is_version_given: requests.is_version_given,
+        prepared: None,
     }
 }
 
@@ -277,6 +282,7 @@ fn peer_parts(
             user: cluster.compare_user.clone(),
         },
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
+        history: 0,
     }
 }
 

@@ -89,7 +89,9 @@ impl Peering {
             takes_etcd: _,
             visitor: _,
             compares_at_start,
+            history,
         } = parts;
+        graph.connections.set_history(history);
         let shared = Shared {
             identity,
             published: graph.publications.published.clone(),

@@ -69,3 +69,15 @@ fn arbiter(name: &'static str) -> ArbiterHandle {
     arbiter.spawn_fn(move || drop(std::fs::write("/proc/thread-self/comm", name)));
     arbiter
 }
+
+/// Unlike a blocking task, the thread does not delay the exit of the process. The work may be killed at any point.
+pub async fn detached<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || drop(sender.send(work())))?;
+    result.await.map_err(io::Error::other)
+}

@@ -24,6 +24,8 @@ const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
 const HAS_MODES: HeaderName = HeaderName::from_static("x-rusd-has-apply-modes");
 /// In the response to `/version`: the modes of the sender's log.
 pub(super) const MODES: HeaderName = HeaderName::from_static("x-rusd-apply-modes");
+/// The history ID of the sender's data, in decimal.
+pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-rusd-history");
 /// On a poll of a former peer: the sender has removed the addressee by `--force-new-cluster`.
 const FORCED_OUT: HeaderName = HeaderName::from_static("x-rusd-forced-out");
 
@@ -75,6 +77,8 @@ pub(super) const fn refusal(status: StatusCode, body: &'static str) -> Refusal {
 pub const INCOMPATIBLE: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "incompatible version");
 /// The other side is of another cluster.
 pub const OTHER_CLUSTER: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+/// It has the same cluster ID, but from another bootstrap, restore or forced recovery.
+pub const OTHER_HISTORY: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "history ID mismatch");
 /// It asks for a stream that there is not.
 pub const BAD_PATH: Refusal = refusal(StatusCode::NOT_FOUND, "invalid path");
 /// It says no id of its own.

@@ -76,7 +76,7 @@ pub enum JoinError {
 
 /// A cluster as one of its members describes it.
 pub(super) struct Found {
-    cluster: ClusterId,
+    pub(super) cluster: ClusterId,
     pub(super) members: Vec<MemberJson>,
 }
 
@@ -113,7 +113,7 @@ pub(crate) async fn join_with_survey(
     name: &str,
     cluster: &Cluster,
     founder: MemberId,
-    mut newcomer: Newcomer,
+    newcomer: Newcomer,
     is_version_given: bool,
 ) -> Result<(Option<Joined>, Survey), JoinError> {
     let default = (!is_version_given).then_some(newcomer.version);
@@ -148,10 +148,8 @@ pub(crate) async fn join_with_survey(
             let found = fetch(connector, &others().collect::<Vec<_>>()).await?;
             let matched = net::check_with_names(|resolve| find(name, cluster, &found, resolve));
             let own = check_own(cluster, &found, matched.await?)?;
-            let met = meet(connector, &members, newcomer.takes_etcd, TIMEOUT).await?;
-            let survey = Survey::for_joining(&met, default)?;
-            newcomer.version = survey.version.unwrap_or(newcomer.version);
-            newcomer.may_join(connector, &met, TIMEOUT).await?;
+            let survey = newcomer.survey(connector, &members, is_version_given, TIMEOUT);
+            let survey = survey.await?.unwrap_or_default();
             let Found { cluster, members } = found;
             Ok((
                 Some(Joined {
@@ -162,6 +160,23 @@ pub(crate) async fn join_with_survey(
                 survey,
             ))
         }
+    }
+}
+
+impl Newcomer {
+    /// Checks that it may join these members, and finds what it takes over from them. None if none answers.
+    pub(crate) async fn survey(
+        mut self,
+        connector: &Connector,
+        members: &[&Urls],
+        is_version_given: bool,
+        timeout: Duration,
+    ) -> Result<Option<Survey>, Misfit> {
+        let met = meet(connector, members, self.takes_etcd, timeout).await?;
+        let survey = Survey::for_joining(&met, (!is_version_given).then_some(self.version))?;
+        self.version = survey.version.unwrap_or(self.version);
+        self.may_join(connector, &met, timeout).await?;
+        Ok((!met.is_empty()).then_some(survey))
     }
 }
 

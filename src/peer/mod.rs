@@ -22,6 +22,7 @@
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
 //! | `policy_gate` | peers that do not support quotas and rate limits |
+//! | `greeting` | the reports of `--auto-membership` |
 //! | `leadership` | the notices of `--leader-priority` |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
@@ -32,6 +33,7 @@ mod diagnosis;
 mod dial;
 mod events;
 mod frame;
+mod greeting;
 mod handshake;
 mod join;
 mod leadership;
@@ -58,6 +60,7 @@ mod visit;
 
 pub use comparison::{Differs, check as check_data};
 pub use frame::Frame;
+pub(crate) use greeting::{Greeted, Greeter, not_started};
 pub use handshake::Identity;
 pub(crate) use join::join_with_survey;
 pub use join::{JoinError, join};

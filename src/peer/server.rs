@@ -187,6 +187,7 @@ impl PeerServer {
         if has_forced_out {
             return Err(handshake::FORCED);
         }
+        self.peers.shared().check_history(headers)?;
         self.identity.takes(headers)?;
         self.peers.modes().admits(headers)?;
         if self.peers.shared().has_lost_data(from, headers) {
@@ -228,6 +229,7 @@ impl PeerServer {
         if !handshake::is_rusd(headers) {
             return Err(handshake::NOT_RUSD);
         }
+        self.peers.shared().check_history(headers)?;
         self.peers.modes().admits(headers)?;
         if self.peers.remote(from).is_none() {
             return Err(handshake::STRANGER);
@@ -244,6 +246,7 @@ impl PeerServer {
         let from = handshake::sender(headers).ok_or(handshake::BAD_FROM)?;
         self.identity.takes(headers)?;
         self.peers.modes().admits(headers)?;
+        self.peers.shared().check_history(headers)?;
         match self.was_removed(from) {
             true => Err(UNPROCESSED),
             false => Ok(from),
@@ -345,7 +348,7 @@ async fn read(request: Request<impl RequestBody>) -> Result<Bytes, Refusal> {
     collect(request.into_body(), QUESTION_BYTES_MAX).await
 }
 
-async fn collect(body: impl RequestBody, bytes_max: usize) -> Result<Bytes, Refusal> {
+pub(super) async fn collect(body: impl RequestBody, bytes_max: usize) -> Result<Bytes, Refusal> {
     let body = Limited::new(body, bytes_max).collect();
     let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
     let body = body.map_err(|_| UNREADABLE)?.map_err(|_| UNREADABLE)?;

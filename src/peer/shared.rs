@@ -48,7 +48,24 @@ impl Shared {
         if let Some(urls) = urls {
             headers.insert(handshake::PEER_URLS, urls);
         }
+        headers.extend(
+            self.connections
+                .history()
+                .map(|it| (handshake::HISTORY, it.into())),
+        );
         headers
+    }
+
+    /// Refuses a sender of another history, if both are known.
+    pub(super) fn check_history(&self, headers: &HeaderMap) -> Result<(), handshake::Refusal> {
+        match self
+            .connections
+            .history()
+            .zip(headers.get(handshake::HISTORY))
+        {
+            Some((own, theirs)) if *theirs != own.to_string() => Err(handshake::OTHER_HISTORY),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a member has started with less data than it has had: it may have voted for somebody else before, and

@@ -34,6 +34,10 @@ pub fn install_panic_hook() {
 fn end_unless_caught(info: &PanicHookInfo<'_>) {
     if let Some(Fatal { doing, error }) = info.payload().downcast_ref() {
         only_the_first_passes();
+        if *doing == Fatal::TAKING_PART && super::may_restart() {
+            tracing::warn!("this member has lost data, and is to be replaced");
+            super::restart_if_allowed();
+        }
         tracing::error!(fatal = true, doing, error, "{LAST_WORDS}");
         crate::audit::flush();
         crate::logging::flush();

@@ -12,6 +12,7 @@ mod limits;
 mod memory;
 mod notify;
 mod pressure;
+mod restart;
 #[allow(unsafe_code)]
 mod signals;
 
@@ -27,4 +28,6 @@ pub use memory::memory_limit;
 pub(crate) use memory::{anonymous_bytes, limit_memory};
 pub use notify::{ServiceState, notify_service_manager};
 pub(crate) use pressure::{MemoryUse, Pressure};
+pub use restart::restart_if_allowed;
+pub(crate) use restart::{allow_restart, may_restart};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

@@ -1,17 +1,19 @@
 //! Accepts connections on the bound listeners, and drains them at shutdown.
 
-use super::bind::Bound;
+use super::bind::{Bound, Listeners, announce};
 use super::dispatch::{App, PeerApp};
 use super::limits::{peer_connection_limit, reserve_connections};
 use crate::api::Peer;
+use crate::config::Listen;
 use crate::http::{Client, Http};
 use crate::listen::guests::Guests;
 use crate::listen::memory::Memory;
 use crate::listen::reserve::{Probes, Reserve};
 use crate::listen::{self, Placement, Sequel, ServeOptions};
+use crate::node::Membership;
 use crate::peer::PeerServer;
 use crate::rpc::{self, Grpc};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -36,6 +38,9 @@ pub(super) struct Server {
     stop: watch::Sender<bool>,
     /// Never set: peers are served until this is dropped.
     stop_peers: watch::Sender<bool>,
+    /// What answers peers and clients. Listeners may accept before these exist.
+    peer_server: watch::Sender<Option<PeerServer>>,
+    grpc: Arc<OnceLock<Arc<Grpc>>>,
 }
 
 impl Server {
@@ -53,11 +58,21 @@ impl Server {
             peers: JoinSet::new(),
             stop: watch::Sender::new(false),
             stop_peers: watch::Sender::new(false),
+            peer_server: watch::Sender::new(None),
+            grpc: Arc::default(),
         }
     }
 
-    pub(super) fn accept_metrics(&mut self, listener: Bound, http: Http) {
-        self.accept(listener, self.metrics_reserve.clone(), None, Some(http));
+    pub(super) fn accept_metrics(&mut self, listeners: &mut Listeners, http: &Http) {
+        for listener in listeners.metrics.drain(..) {
+            info!(address = %listener.urls, "serving metrics");
+            self.accept(
+                listener,
+                self.metrics_reserve.clone(),
+                None,
+                Some(http.clone()),
+            );
+        }
     }
 
     /// Serves gRPC, HTTP or both on a listener.
@@ -65,7 +80,7 @@ impl Server {
         &mut self,
         listener: Bound,
         reserve: Arc<Reserve>,
-        grpc: Option<Arc<Grpc>>,
+        grpc: Option<Arc<OnceLock<Arc<Grpc>>>>,
         http: Option<Http>,
     ) {
         let placement = match grpc {
@@ -75,7 +90,7 @@ impl Server {
         let (memory, probe_memory) = (self.memory.clone(), self.probe_memory.clone());
         let app = move |peer: Arc<Peer>| {
             let share = memory.share();
-            let grpc = grpc.clone();
+            let grpc = grpc.as_ref().and_then(|it| it.get().cloned());
             App {
                 client: Client {
                     peer: peer.clone(),
@@ -99,7 +114,30 @@ impl Server {
         ));
     }
 
-    pub(super) fn accept_peers(&mut self, listener: Bound, peers: PeerServer) {
+    /// For a member that may wait long: its peers need its report, and probes may come to a client URL.
+    pub(super) fn accept_early(
+        &mut self,
+        listeners: &mut Listeners,
+        membership: &Arc<Membership>,
+        http: &Http,
+    ) {
+        for listener in listeners.peer.drain(..) {
+            self.accept_peers(listener, Some(membership.clone()));
+        }
+        self.client_reserve.hold_clients(true);
+        self.accept_clients(listeners, http);
+    }
+
+    pub(super) fn serve_peers(&mut self, listeners: &mut Listeners, peers: PeerServer) {
+        self.peer_server.send_replace(Some(peers));
+        for listener in listeners.peer.drain(..) {
+            self.accept_peers(listener, None);
+        }
+    }
+
+    fn accept_peers(&mut self, listener: Bound, membership: Option<Arc<Membership>>) {
+        info!(address = %listener.urls, "serving peer traffic");
+        let peers = self.peer_server.subscribe();
         // Members get in however many clients there are.
         let options = ServeOptions {
             connections: Arc::new(Semaphore::new(peer_connection_limit())),
@@ -110,7 +148,8 @@ impl Server {
         let guests = Guests::new(peer_connection_limit() / 2);
         let serve = move |_| PeerApp {
             peers: peers.clone(),
-            guest: guests.enter(),
+            membership: membership.clone(),
+            guest: Arc::new(guests.enter()),
         };
         self.peers.spawn(listen::serve_on(
             Placement::Eager,
@@ -123,44 +162,52 @@ impl Server {
         ));
     }
 
-    pub(super) fn accept_clients(
+    fn accept_clients(&mut self, listeners: &mut Listeners, http: &Http) {
+        let (split, reserve) = (
+            !listeners.client_http.is_empty(),
+            self.client_reserve.clone(),
+        );
+        for listener in listeners.client.drain(..) {
+            self.accept(
+                listener,
+                reserve.clone(),
+                Some(self.grpc.clone()),
+                (!split).then(|| http.clone()),
+            );
+        }
+        for listener in listeners.client_http.drain(..) {
+            self.accept(listener, reserve.clone(), None, Some(http.clone()));
+        }
+    }
+
+    pub(super) fn serve_clients(
         &mut self,
-        client: Vec<Bound>,
-        client_http: Vec<Bound>,
-        grpc: Arc<Grpc>,
-        http: Http,
+        mut listeners: Listeners,
+        listen: &Listen,
+        grpc: Grpc,
+        http: &Http,
     ) {
-        let split = !client_http.is_empty();
+        let split = !listen.client_http_urls.is_empty();
         if !split {
             warn!(
                 "Running http and grpc server on single port. This is not recommended for production."
             );
         }
-        let with_http = if split { &client_http } else { &client };
-        let urls = with_http.iter().flat_map(|listener| &listener.urls);
-        let consoles = urls.filter(|url| http.serves_console() && url.host().is_some());
-        let consoles: Vec<_> = consoles.map(|url| format!("{url}/ui/")).collect();
-        for listener in client {
-            listener.announce("grpc+http");
-            let http = (!split).then(|| http.clone());
-            self.accept(
-                listener,
-                self.client_reserve.clone(),
-                Some(grpc.clone()),
-                http,
-            );
-        }
-        for listener in client_http {
-            listener.announce("http");
-            self.accept(
-                listener,
-                self.client_reserve.clone(),
-                None,
-                Some(http.clone()),
-            );
-        }
-        for url in consoles {
-            info!(url, "serving the web console");
+        announce(&listen.client_urls, "grpc+http");
+        announce(&listen.client_http_urls, "http");
+        self.grpc.get_or_init(|| Arc::new(grpc));
+        self.client_reserve.hold_clients(false);
+        self.accept_clients(&mut listeners, http);
+        let with_http = if split {
+            &listen.client_http_urls
+        } else {
+            &listen.client_urls
+        };
+        for url in with_http
+            .iter()
+            .filter(|url| http.serves_console() && url.host().is_some())
+        {
+            info!(url = format!("{url}/ui/"), "serving the web console");
         }
     }
 

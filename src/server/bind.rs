@@ -32,13 +32,11 @@ pub(super) struct Bound {
     pub(super) tls: Option<Arc<Handshakes>>,
 }
 
-impl Bound {
-    pub(super) fn announce(&self, traffic: &str) {
-        for url in &self.urls {
-            match url.scheme().is_tls() {
-                true => info!(traffic, address = %url, "serving client traffic securely"),
-                false => info!(traffic, address = %url, "{INSECURE}"),
-            }
+pub(super) fn announce(urls: &Urls, traffic: &str) {
+    for url in urls {
+        match url.scheme().is_tls() {
+            true => info!(traffic, address = %url, "serving client traffic securely"),
+            false => info!(traffic, address = %url, "{INSECURE}"),
         }
     }
 }

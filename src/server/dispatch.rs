@@ -5,7 +5,8 @@ use crate::listen::guests::Guest;
 use crate::listen::memory::{Call, Full, Memory, Share};
 use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
-use crate::peer::{PeerBody, PeerServer};
+use crate::node::Membership;
+use crate::peer::{Greeter, PeerBody, PeerServer, not_started};
 use crate::rpc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -16,6 +17,11 @@ use hyper::body::Incoming;
 use rusd_proto::EtcdError;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a peer's request waits for the node, as it would in the backlog of the listener.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What answers on a connection: gRPC, HTTP, or both, told apart by the content type.
 pub(super) struct App {
@@ -99,8 +105,10 @@ impl hyper::service::Service<Request<Incoming>> for App {
 
 /// What answers on the connection of another member.
 pub(super) struct PeerApp {
-    pub(super) peers: PeerServer,
-    pub(super) guest: Guest,
+    /// None until the node runs. Only `--auto-membership` accepts peers before that.
+    pub(super) peers: watch::Receiver<Option<PeerServer>>,
+    pub(super) membership: Option<Arc<Membership>>,
+    pub(super) guest: Arc<Guest>,
 }
 
 impl ConnectionService for PeerApp {
@@ -122,11 +130,36 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let peers = self.peers.clone();
-        if peers.knows(request.headers()) {
-            self.guest.stays();
+        if let Some(membership) = self
+            .membership
+            .clone()
+            .filter(|_| Greeter::serves(&request))
+        {
+            return Box::pin(async move {
+                Ok(membership
+                    .greeter
+                    .answer(request, |it| membership.exchange(it))
+                    .await)
+            });
         }
-        Box::pin(async move { Ok(peers.call(request).await) })
+        let (mut peers, guest) = (self.peers.clone(), self.guest.clone());
+        Box::pin(async move {
+            let mut running = peers.borrow_and_update().clone();
+            if running.is_none()
+                && tokio::time::timeout(START_TIMEOUT, peers.changed())
+                    .await
+                    .is_ok()
+            {
+                running.clone_from(&peers.borrow());
+            }
+            let Some(peers) = running else {
+                return Ok(not_started());
+            };
+            if peers.knows(request.headers()) {
+                guest.stays();
+            }
+            Ok(peers.call(request).await)
+        })
     }
 }
 

@@ -7,6 +7,7 @@ mod disk_waits;
 mod dispatch;
 mod error;
 mod insight;
+mod launch;
 mod limits;
 mod restore;
 mod runtimes;
@@ -16,16 +17,17 @@ pub use error::ServeError;
 use crate::api;
 use crate::config::{Config, MetricsDetail};
 use crate::disk::DataDir;
-use crate::disk::adoption::Locked;
+use crate::http::health::Waiting;
 use crate::http::{Http, Surface};
 use crate::listen::Placement;
-use crate::node::{self, Node, NodeParts, Parts};
+use crate::node::{Membership, Node, Parts};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
-use crate::tls::{Connector, Endpoints};
+use crate::tls::Endpoints;
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
-use directory::Directory;
+use futures_util::future::OptionFuture;
+use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -52,12 +54,10 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::process_metrics::init();
     let mut parts = Parts::of(config.clone());
     process::limit_memory(parts.memory_limit_bytes);
-    let claim_id = restore::if_empty(&config)?;
     crate::node::backup::obstacles::report(&config);
     let compared = insight::compared(&config);
-    parts.node.continue_claim(claim_id);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
-    let locked = Directory::lock(&parts)?;
+    let locked = Held::lock(config, &mut parts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
     let runtimes = Runtimes::start()?;
@@ -71,24 +71,39 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     );
     let ended = runtimes.shared.block_on(serving)?;
     runtimes.shut_down(DRAIN_TIMEOUT);
+    // A restart in place would lose a signal that came meanwhile.
+    if matches!(ended, Ended::Removed) && signal.is_finished() {
+        process::allow_restart(false);
+    }
     Ok(ended)
 }
 
 /// What ends a server.
 struct End<'a> {
     signal: &'a mut JoinHandle<io::Result<StopSignal>>,
+    /// Closed until the node runs.
     removed: watch::Receiver<bool>,
+    membership: Option<Arc<Membership>>,
 }
 
 impl End<'_> {
     /// Waits for it.
     async fn comes(&mut self) -> Result<Ended, ServeError> {
-        // The sender lives as long as the node.
-        let signal = tokio::select! {
-            signal = &mut *self.signal => signal,
-            Ok(_) = self.removed.wait_for(|removed| *removed) => return Ok(Ended::Removed),
-        };
-        Ok(Ended::Signal(caught(signal)?))
+        let decided = OptionFuture::from(self.membership.as_deref().map(Membership::ends));
+        tokio::select! {
+            signal = &mut *self.signal => return Ok(Ended::Signal(caught(signal)?)),
+            Ok(_) = self.removed.wait_for(|removed| *removed) => {}
+            Some(decided) = decided => decided.map_err(membership_error)?,
+        }
+        self.by_removal()
+    }
+
+    fn by_removal(&self) -> Result<Ended, ServeError> {
+        let noted = self
+            .membership
+            .as_deref()
+            .map_or(Ok(()), Membership::note_removal);
+        noted.map(|()| Ended::Removed).map_err(membership_error)
     }
 }
 
@@ -105,62 +120,61 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 async fn serve(
     parts: Parts,
     compared: insight::Compared,
-    locked: Directory,
+    locked: Held,
     held: &mut Option<DataDir>,
     clients: Placement,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
-    let (listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
+    let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
     let setup = insight::setup(&parts.listen, &parts.tls, &origins, compared);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
-    let pprof = operations.serves_pprof;
-    let joined = Arc::new(OnceLock::new());
-    // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
-    let probes = Http::new(joined.clone(), Surface::Metrics, origins.clone());
-    for listener in listeners.metrics {
-        info!(address = %listener.urls, "serving metrics");
-        server.accept_metrics(listener, probes.clone());
-    }
     let connector = tls.connector.with_local_address(parts.local_address);
+    let launch = locked.start(&connector)?;
+    let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
+    let waiting = membership
+        .clone()
+        .map(|it| Waiting(Arc::new(move || it.waiting())));
+    let http =
+        |surface| Http::new(joined.clone(), surface, origins.clone()).with_waiting(waiting.clone());
+    // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
+    server.accept_metrics(&mut listeners, &http(Surface::Metrics));
+    let http = http(Surface::Client)
+        .with_gateway(parts.listen.gateway)
+        .with_console(parts.has_console)
+        .with_pprof(operations.serves_pprof);
+    if let Some(membership) = &membership {
+        server.accept_early(&mut listeners, membership, &http);
+    }
+    let mut end = End {
+        signal,
+        removed: watch::channel(false).1,
+        membership: membership.clone(),
+    };
     // An adoption may take long, and a member without data may wait long for others.
     let mut node = tokio::select! {
-        node = launch(parts.node, locked, held, connector) => match node {
-            Err(ServeError::Node(error)) if error.report_removal() => return Ok(Ended::Removed),
+        node = launch.run(parts.node, held, connector) => match node {
+            Err(ServeError::Node(error)) if error.report_removal() => return end.by_removal(),
             node => node?,
         },
-        signal = &mut *signal => return Ok(Ended::Signal(caught(signal)?)),
+        ended = end.comes() => return ended,
     };
     process::storage_is_open();
     insight::start(&node, setup)?;
     tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
-    for listener in listeners.peer {
-        info!(address = %listener.urls, "serving peer traffic");
-        server.accept_peers(listener, node.peers());
-    }
-    let mut end = End {
-        signal,
-        removed: node.removed(),
-    };
+    server.serve_peers(&mut listeners, node.peers());
+    end.removed = node.removed();
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
-    let early = tokio::select! {
-        joined = node.joined() => joined.map(|()| None)?,
-        ended = end.comes() => Some(ended?),
-    };
-    let ended = match early {
-        Some(ended) => ended,
-        None => {
+    let ended = tokio::select! {
+        ended = end.comes() => ended?,
+        ready = ready(&mut node, membership.as_deref()) => {
+            ready?;
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
-            let http = Http::new(joined, Surface::Client, origins)
-                .with_gateway(parts.listen.gateway)
-                .with_console(parts.has_console)
-                .with_pprof(pprof);
-            let grpc = Arc::new(node.grpc());
-            server.accept_clients(listeners.client, listeners.client_http, grpc, http);
+            server.serve_clients(listeners, &parts.listen, node.grpc(), &http);
             process::notify_service_manager(ServiceState::Ready);
             end.comes().await?
         }
@@ -169,18 +183,11 @@ async fn serve(
     Ok(ended)
 }
 
-/// Adopts etcd's directory if there is one, and starts the node.
-async fn launch(
-    parts: NodeParts,
-    locked: Directory,
-    held: &mut Option<DataDir>,
-    connector: Connector,
-) -> Result<Node, ServeError> {
-    let data_dir = match locked.open(&parts)? {
-        Locked::Rusd(data_dir) => data_dir,
-        Locked::Etcd(etcd) => node::adopt(etcd, &parts, &connector).await?,
-    };
-    Ok(Node::launch(parts, held.insert(data_dir), connector).await?)
+/// With `--auto-membership`, a learner serves no clients, which would only get errors from it.
+async fn ready(node: &mut Node, membership: Option<&Membership>) -> Result<(), ServeError> {
+    node.joined().await?;
+    OptionFuture::from(membership.map(Membership::serves)).await;
+    Ok(())
 }
 
 /// Stops serving, so that the other members can continue without this one.
@@ -190,9 +197,11 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         info!(signal = signal.name(), "received signal; shutting down");
         node.api().context().hand_over().await;
     }
-    process::notify_service_manager(ServiceState::Stopping);
+    if matches!(ended, Ended::Signal(_)) || !process::may_restart() {
+        process::notify_service_manager(ServiceState::Stopping);
+    }
     server.drain_clients().await;
-    if let Ended::Removed = ended {
+    if matches!(ended, Ended::Removed) && *node.removed().borrow() {
         node.may_exit().await;
     }
     drop(server);

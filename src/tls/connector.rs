@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 
 /// Connects to URLs of any scheme. By default it shows no certificate, and trusts whom the system trusts.
 #[derive(Clone, Debug, Default)]
-pub struct Connector(Arc<Credentials>, Option<IpAddr>);
+pub struct Connector(Arc<Credentials>, Option<IpAddr>, Option<IpAddr>);
 
 impl Connector {
     /// Reads the files. `of` says in errors whose they are; `alpn` are the protocols to offer.
@@ -28,7 +28,7 @@ impl Connector {
             .as_ref()
             .or(security.key_pair.as_ref());
         let credentials = Credentials::load(security, own, alpn).map_err(TlsError::of(of))?;
-        Ok(Self(Arc::new(credentials), None))
+        Ok(Self(Arc::new(credentials), None, None))
     }
 
     pub(super) fn credentials(&self) -> &Arc<Credentials> {
@@ -37,7 +37,12 @@ impl Connector {
 
     /// Makes TCP connections come from this address. With None the system chooses it.
     pub fn with_local_address(self, address: Option<IpAddr>) -> Self {
-        Self(self.0, address)
+        Self(self.0, address, self.2)
+    }
+
+    /// Connects to this one address of a URL's host. The certificate must still name the host.
+    pub(crate) fn at(self, address: IpAddr) -> Self {
+        Self(self.0, self.1, Some(address))
     }
 
     /// Connects, with TLS if the URL asks for it. The caller bounds the time.
@@ -63,8 +68,9 @@ impl Connector {
         let stream = match url.unix_path() {
             Some(path) => boxed(UnixStream::connect(path).await?, runtime)?,
             None => {
+                let address = self.2.map(|it| it.to_string());
                 let (host, port) = (
-                    url.host().unwrap_or_default(),
+                    address.as_deref().or(url.host()).unwrap_or_default(),
                     url.port().unwrap_or_default(),
                 );
                 boxed(crate::net::connect(host, port, self.1).await?, runtime)?

@@ -23,7 +23,9 @@ mod metrics;
 mod start;
 mod worker;
 
-pub use self::core::{Config, Core, Effect, Health, Options, Sample, Status, Surroundings};
+pub use self::core::{
+    Config, Core, Effect, Health, Options, Sample, Status, Surroundings, silence_ms,
+};
 pub use brief::{Brief, Facts, Reading};
 pub use job::{Head, Job, Maintained, Outcome, Proof, Proved, Uploaded, Verdict};
 pub use lineage::{FormerLog, Lineage};

@@ -161,7 +161,7 @@ impl Raft {
             }
             Effect::LostData(lost) => {
                 let error = running.writer.lost_data(lost.to_string());
-                fatal("taking part in the cluster", &error)
+                fatal(rusd_messages::Fatal::TAKING_PART, &error)
             }
             Effect::Send(messages) => sending::send(messages, &connected.links, &mut running.core),
             Effect::Stopped(reply) => {

@@ -145,7 +145,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A linearizable read has confirmed the quorum. It is unknown how many voters can fail. {counts}"),
             "Run again when every voter can be reached.",
         ),
-        None => found.add(Level::Blocker, counts, repair()),
+        None => found.add(Level::Blocker, counts, format!("{} {}", repair(), super::QUORUM_RUNBOOK)),
         Some(0) => {
             let remedy = if healthy + unknown < voters {
                 repair()

@@ -5,6 +5,7 @@ mod availability;
 mod backup;
 mod data;
 mod exposure;
+mod membership;
 mod peer_urls;
 mod requests;
 mod resources;
@@ -84,13 +85,17 @@ impl Findings {
     }
 }
 
+const QUORUM_RUNBOOK: &str =
+    "If a majority is lost for good, follow \"Recovering from quorum loss\" in docs/runbooks.md.";
+
 type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 23] = [
+const CHECKS: [(&str, Check); 24] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
     ("quorum", availability::quorum),
+    ("membership", membership::automatic),
     ("alarms", data::alarms),
     ("memory", requests::memory),
     ("connections", requests::connections),
@@ -143,7 +148,9 @@ pub fn diagnose_with(cluster: &Cluster, details: &DetailsById) -> Report {
                 "No member could be examined. Not checked: {}.",
                 skipped.join(", ")
             ),
-            remedy: Some("Set --endpoints to the client URL of a running voter.".into()),
+            remedy: Some(format!(
+                "Set --endpoints to the client URL of a running voter. {QUORUM_RUNBOOK}"
+            )),
         });
     }
     findings.sort_by_key(|finding| finding.level);

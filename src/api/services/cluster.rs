@@ -185,7 +185,11 @@ impl Cluster<'_> {
     }
 
     /// Puts a change of the membership into the log, and waits until it is applied here.
-    async fn change(self, id: MemberId, change: Change) -> Result<(), EtcdError> {
+    pub(in crate::api) async fn change(
+        self,
+        id: MemberId,
+        change: Change,
+    ) -> Result<(), EtcdError> {
         let (reply, pending) = Reply::channel();
         let proposal = ProposeChange {
             id: self.request_ids().next(),

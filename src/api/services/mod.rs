@@ -8,6 +8,7 @@ pub(crate) mod insight;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;
+pub(super) mod membership;
 pub mod range_stream;
 pub mod recipes;
 pub mod snapshot;

@@ -42,7 +42,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         super::ReportedVersion::of_setting(&settings.get::<String>("report-version")?);
     let reported_version =
         reported_version.map_err(|reason| settings.bad("report-version", reason))?;
-    Ok(Config {
+    let mut config = Config {
         member,
         listen,
         tls,
@@ -61,7 +61,9 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         reported_version,
         as_given: summary::as_given(settings),
         values: super::Values::of(settings, super::Extensions::of(settings)?),
-    })
+    };
+    super::membership::apply(settings, &mut config)?;
+    Ok(config)
 }
 
 fn gates(settings: &mut Settings) -> Result<FeatureGates, ConfigError> {

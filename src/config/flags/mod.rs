@@ -100,7 +100,9 @@ impl Flag {
 
     /// Whether its value must not be shown.
     pub fn is_secret(&self) -> bool {
-        self.name.ends_with("-password") || self.name.ends_with("-user")
+        self.name.ends_with("-password")
+            || self.name.ends_with("-user")
+            || self.name == super::membership::TOKEN
     }
 
     /// What may be shown of its value.

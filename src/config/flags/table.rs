@@ -273,6 +273,17 @@ pub(super) const TABLE: &[Flag] = sections! {
         "leader-priority", Uint(32), "0", Works,
             "Leadership moves to the healthy, caught-up member with the highest priority. It does not move between \
              members of equal priority.";
+        "auto-membership", Bool, "false", Works,
+            "Bootstrap, join and replace members automatically. --initial-cluster lists the intended members, and \
+             --initial-cluster-state is ignored. `rusdctl resize` changes the size.";
+        "auto-membership-token", Text, "", Works,
+            "Secret that all members share. Needed unless the peer URLs are on loopback, or --peer-client-cert-auth \
+             verifies them against --peer-trusted-ca-file.";
+        "auto-membership-discovery", Urls, "", Works,
+            "Peer URL whose host name resolves to all members. A member without data asks each of its addresses.";
+        "auto-membership-timeout", Duration, "0s", Works,
+            "How long a member must be silent before a process of its name replaces it. 0: 5s, or twice \
+             --election-timeout if that is longer.";
         "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of each Raft log file, from 1 MiB to 1 GiB.";
         "reader-threads", Uint(32), "2", Works, "Number of threads that serve large ranges, history and hashes.";
         "watch-ring-bytes", Uint(64), "8388608", Works,
@@ -289,7 +300,7 @@ pub(super) const TABLE: &[Flag] = sections! {
         "backup-recipient", List, "", Works, "Encrypt the backup to these age public keys. Empty: no encryption.";
         "restore-if-empty", Bool, "false", Works,
             "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
-             dead. An unreadable archive stops the start.";
+             dead. An unreadable archive stops the start. With --auto-membership, all members restore together.";
         "backup-identity", Text, "", Works,
             "Path to the age private key for --restore-if-empty and --backup-verify-interval.";
         "backup-verify-interval", Duration, "24h", Works,

@@ -2,6 +2,7 @@
 
 mod guards;
 pub(crate) mod obstacles;
+pub(crate) mod restore;
 
 use super::clock::{COARSE_TICK, unix_ms};
 use super::graph::Unlinked;

@@ -55,7 +55,8 @@ pub(crate) fn report(config: &Config) {
             Err(error) => Some(error.text),
         }
     });
-    let members = (backup.restore_if_empty && sole_member(config).is_none()).then(|| {
+    let restores_alone = backup.restore_if_empty && config.extensions().auto_membership.is_none();
+    let members = (restores_alone && sole_member(config).is_none()).then(|| {
         "--restore-if-empty restores only a new single-member cluster, so this member would not start without its \
          data: remove the flag, or list only this member in --initial-cluster with --initial-cluster-state=new"
             .to_owned()

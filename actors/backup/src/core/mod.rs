@@ -535,3 +535,11 @@ impl Core {
 fn heartbeat_ms(policy: Policy) -> u64 {
     (policy.interval_ms.saturating_mul(HEARTBEAT_INTERVALS)).min(HEARTBEAT_MS_MAX)
 }
+
+/// A running cluster with this upload interval changes its archive within this time, even if it is idle.
+pub fn silence_ms(interval_ms: u64) -> u64 {
+    let heartbeat_ms = interval_ms
+        .saturating_mul(HEARTBEAT_INTERVALS)
+        .min(HEARTBEAT_MS_MAX);
+    2 * heartbeat_ms + interval_ms.min(PACE_MS_MAX) * SURVEY_INTERVALS
+}

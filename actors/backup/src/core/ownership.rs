@@ -48,7 +48,7 @@ impl Core {
                 .saturating_sub(last_ms),
             false => 0,
         };
-        let silence_ms = 2 * self.heartbeat_ms() + self.paces_ms(SURVEY_INTERVALS);
+        let silence_ms = super::silence_ms(self.config.policy.interval_ms);
         let is_own = self.own_timeline == Some(head.timeline);
         head.claim.is_some() && !is_own && watched_ms.max(age_ms) < silence_ms
     }

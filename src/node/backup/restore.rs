@@ -1,0 +1,247 @@
+//! `--restore-if-empty`: of a single member, and of all members of a cluster with `--auto-membership`.
+
+use super::obstacles::sole_member;
+use crate::config::{Config, StorageEngine};
+use crate::disk::Restoring;
+use rusd_archive::{
+    Access, Archive, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
+};
+use rusd_backup::refound;
+use rusd_members::autopilot::{Listing, Owner, RestorePoint};
+use rusd_proto::derived_ids;
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::{ClusterId, MemberId};
+use rusd_storage::engine::{EngineKind, EngineOptions};
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+use tracing::{info, warn};
+
+/// Raises the revision beyond any that the lost members may have returned, so that every watcher starts again.
+const BUMP: u64 = 1_000_000_000;
+
+const NOT_SOLE: &str = "it needs a new single-member cluster: list only this member in --initial-cluster, set \
+                        --auto-membership, or restore each member with `rusdutl backup restore`";
+const NO_TIMELINE: &str = "the archive has notes, but no timeline";
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The cluster that a restore creates.
+struct Plan {
+    cluster: ClusterId,
+    own: MemberId,
+    /// The first one owns the new timeline.
+    members: Vec<Member>,
+    claim_id: u64,
+    /// The point that all members have agreed on. None for a single member.
+    agreed: Option<RestorePoint>,
+}
+
+/// None for `auto`.
+pub(crate) fn named_engine(engine: StorageEngine) -> Option<EngineKind> {
+    engine.as_str().parse().ok()
+}
+
+fn with_archive<T>(
+    config: &Config,
+    work: impl FnOnce(&Store, &mut Archive<'_>) -> Result<T>,
+) -> Result<T> {
+    let backup = config.backup().ok_or("--backup-url is not set")?;
+    let keys = Identities::read(backup.identity.as_deref())?;
+    let store = Store::open(&backup.location, Access::Restore)?.with_notice(|text| warn!("{text}"));
+    let scratch = config.member.data_dir.join("member");
+    work(&store, &mut Archive::open(&store, keys, &scratch)?)
+}
+
+/// Restores a single member that has no data. Returns the ID of the claim of its new timeline.
+pub(crate) fn alone(config: &Config) -> Result<Option<u64>> {
+    if !Restoring::clear_if_unused(&config.member.data_dir, config.member.wal_dir.as_deref())? {
+        return Ok(None);
+    }
+    let member = sole_member(config).ok_or(NOT_SOLE)?;
+    let (own, claim_id) = (MemberId(member.id), rand::random());
+    let plan = Plan {
+        cluster: derived_ids::cluster_id(&[own]),
+        own,
+        members: vec![member.clone()],
+        claim_id,
+        agreed: None,
+    };
+    with_archive(config, |store, archive| {
+        if archive.is_empty()? {
+            info!(
+                url = url(config),
+                "the archive holds no backup; starting without data"
+            );
+            return Ok(None);
+        }
+        restore(config, store, archive, plan, &|it| {
+            check_membership(&member, it.machine.members().list())
+        })?;
+        Ok(Some(claim_id))
+    })
+}
+
+/// What the archive holds now.
+pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
+    with_archive(config, |_, archive| {
+        if archive.is_empty()? {
+            return Ok(Listing::Empty);
+        }
+        let catalog = archive.catalog();
+        let window = catalog
+            .windows()
+            .pop()
+            .ok_or("it has no restorable point: run `rusdutl backup verify`")?;
+        let point = RestorePoint {
+            timeline: window.timeline,
+            index: window.end.index,
+            last_timeline: *catalog.timelines.last_key_value().ok_or(NO_TIMELINE)?.0,
+            revision_reached: archive.revision_reached()?,
+        };
+        Ok(Listing::Backup(point, catalog.stored_ms))
+    })
+}
+
+/// Restores one member of a new cluster. `mark` runs before the data becomes usable. Returns the ID of the claim if this
+/// member owns the new timeline.
+pub(in crate::node) fn together(
+    config: &Config,
+    owner: Owner,
+    members: Vec<Member>,
+    agreed: RestorePoint,
+    mark: &dyn Fn() -> Result<()>,
+) -> Result<Option<u64>> {
+    Restoring::clear_if_unused(&config.member.data_dir, config.member.wal_dir.as_deref())?;
+    let (claim_id, is_first) = (
+        owner.history,
+        members.first().is_some_and(|it| it.id == owner.member),
+    );
+    let plan = Plan {
+        cluster: ClusterId(owner.cluster),
+        own: MemberId(owner.member),
+        members,
+        claim_id,
+        agreed: Some(agreed),
+    };
+    let check = |it: &Restored| match (it.claim.timeline, it.point.index)
+        == (agreed.timeline, agreed.index)
+    {
+        true => mark(),
+        false => Err(format!(
+            "the archive has changed since the members agreed on it, and ends at {}",
+            it.point
+        )
+        .into()),
+    };
+    with_archive(config, |store, archive| {
+        restore(config, store, archive, plan, &check)
+    })?;
+    Ok(is_first.then_some(claim_id))
+}
+
+fn url(config: &Config) -> Option<String> {
+    config.backup().map(|it| it.location.to_string())
+}
+
+/// The time by the member's clock or by the store's, whichever is earlier.
+fn earlier_clock_ms(store: &Store) -> u64 {
+    store.clock().unwrap_or(u64::MAX).min(time::now_ms())
+}
+
+fn restore(
+    config: &Config,
+    store: &Store,
+    archive: &mut Archive<'_>,
+    plan: Plan,
+    check: &dyn Fn(&Restored) -> Result<()>,
+) -> Result<()> {
+    info!(
+        url = url(config),
+        "restoring the newest point of the archive"
+    );
+    let engine = named_engine(config.storage.engine).unwrap_or(EngineKind::FOR_NEW_DATA);
+    let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
+    let dir = Restoring::begin_unattended(path, wal_dir, &EngineOptions::new(engine))?;
+    let mut fill = || -> Result<_> {
+        // The claim fails if another cluster starts a timeline after the listing.
+        let (&newest, timeline) = archive
+            .catalog()
+            .timelines
+            .last_key_value()
+            .ok_or(NO_TIMELINE)?;
+        // A tip that is dated after it was stored was stamped by a wrong clock.
+        let end_ms = timeline
+            .tip()
+            .map_or(0, |tip| tip.point.time_ms)
+            .min(archive.catalog().stored_ms);
+        // A faster member may have started the next timeline already.
+        let only = plan
+            .agreed
+            .filter(|it| it.last_timeline != newest)
+            .map(|it| it.timeline);
+        let restored = archive.restore((Target::Newest, only), dir.engine(), &|_| {})?;
+        check(&restored)?;
+        let Restored {
+            machine,
+            claim,
+            point,
+        } = restored;
+        dir.note_origin(claim.cluster)?;
+        let (last, reached) = match plan.agreed {
+            Some(agreed) => (agreed.last_timeline, agreed.revision_reached),
+            None => (newest, archive.revision_reached()?),
+        };
+        // An earlier restore may have served revisions of which the archive has only the first.
+        let skipped = u64::try_from(reached - point.revision).unwrap_or(0);
+        let standing = refound(
+            machine,
+            plan.members.clone(),
+            NonZeroU64::new(skipped + BUMP),
+        )?;
+        let start = Point {
+            index: standing.applied.index,
+            time_ms: earlier_clock_ms(store).max(end_ms + 1),
+            revision: standing.revision.0,
+        };
+        let claim = Claim {
+            timeline: last + 1,
+            id: plan.claim_id,
+            cluster: plan.cluster.0,
+            member: plan.members.first().map_or(plan.own.0, |it| it.id),
+            is_restored: true,
+            start: Tip {
+                point: start,
+                ..Tip::default()
+            },
+        };
+        let is_ours = || Claim::read(store, claim.timeline).is_ok_and(|it| it.id == claim.id);
+        claim
+            .write(store)
+            .or_else(|error| is_ours().then_some(()).ok_or(error))?;
+        warn!(restored = %point, revision = start.revision, timeline = claim.timeline, "restored from the archive");
+        Ok(standing.applied)
+    };
+    match fill() {
+        Ok(applied) => Ok(dir.finish(plan.cluster, plan.own, plan.members, applied)?),
+        Err(error) => {
+            // What stays is marked as unfinished.
+            let _left = dir.abandon();
+            Err(error)
+        }
+    }
+}
+
+/// Other members of the archived cluster could still be running, with newer data.
+fn check_membership(own: &Member, archived: &[Member]) -> Result<()> {
+    let urls = |member: &Member| member.peer_ur_ls.iter().cloned().collect::<BTreeSet<_>>();
+    if matches!(archived, [only] if only.name == own.name && urls(only) == urls(own)) {
+        return Ok(());
+    }
+    let show = |member: &Member| format!("{:?} at {:?}", member.name, member.peer_ur_ls);
+    let archived: Vec<String> = archived.iter().map(show).collect();
+    let (archived, own) = (archived.join(", "), show(own));
+    Err(format!(
+        "the archive's last members are {archived}, not {own} alone: restore with `rusdutl backup restore`"
+    )
+    .into())
+}

@@ -1,0 +1,182 @@
+//! Reads and changes the running cluster.
+
+use super::{Membership, sorted};
+use crate::api::{Context, Steering};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use rusd_members::PilotMessage;
+use rusd_members::autopilot::{Member, Refusal, View};
+use rusd_messages::cells::capabilities::Capability;
+use rusd_messages::{MemberId, Reply};
+use rusd_proto::conf_change::Change;
+use rusd_proto::etcdserverpb as pb;
+use rusd_proto::rusdpb::{MembershipIntent, MembershipStatus, ResizeRequest};
+use rusd_proto::{Code, EtcdError};
+use rusd_state::intent::{self, IntentView};
+use rusd_state::policy::{Support, error};
+use std::sync::Arc;
+
+pub(super) struct Cluster {
+    pub(super) context: Arc<Context>,
+    pub(super) intent: IntentView,
+}
+
+pub(super) fn member_of(member: &pb::Member) -> Member {
+    Member {
+        id: member.id,
+        name: member.name.clone(),
+        urls: sorted(member.peer_ur_ls.clone()),
+        is_learner: member.is_learner,
+        has_started: !member.client_ur_ls.is_empty(),
+    }
+}
+
+pub(super) fn record_of(member: &Member) -> pb::Member {
+    pb::Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_ur_ls: member.urls.clone(),
+        client_ur_ls: Vec::new(),
+        is_learner: member.is_learner,
+    }
+}
+
+impl Cluster {
+    /// The intent is at least as new as the members and the applied index, and the commit index covers it.
+    pub(super) fn view(&self) -> Box<View> {
+        let Context {
+            raft,
+            connections,
+            member: own,
+            ..
+        } = &*self.context;
+        let applied = self.context.applied.borrow().0;
+        let published = self.context.published.load();
+        let intent = self.intent.load().as_deref().cloned();
+        let connected = connections.all();
+        // Of a member that is down, its last start counts. Releases through 2ff4538 state no support in it.
+        let is_unsupported = |it: &&pb::Member| match MemberId(it.id) {
+            id if id == *own => false,
+            id if connected.contains_key(&id) => !connections.supports(id, Capability::Membership),
+            id => {
+                !it.client_ur_ls.is_empty()
+                    && published
+                        .incarnations
+                        .get(&id)
+                        .and_then(|it| Support::stated_by(*it))
+                        .is_none()
+            }
+        };
+        Box::new(View {
+            cluster: self.context.cluster.0,
+            member: own.0,
+            leader: raft.leader().map_or(0, |it| it.0),
+            committed: raft.committed().0,
+            applied,
+            is_sound: self.context.stalls.stall().is_none()
+                && !raft.is_stopping()
+                && !published.has_alarm_of(*own, pb::AlarmType::Corrupt),
+            members: published.members.iter().map(member_of).collect(),
+            removed: published.removed.iter().map(|it| it.0).collect(),
+            connected: connected.keys().map(|it| it.0).collect(),
+            unsupported: published
+                .members
+                .iter()
+                .filter(is_unsupported)
+                .map(|it| it.id)
+                .collect(),
+            intent,
+        })
+    }
+
+    pub(super) async fn intend(&self, intent: MembershipIntent) -> Result<(), EtcdError> {
+        let (request, extension) = intent::entry(intent);
+        let applied = self
+            .context
+            .proposer
+            .propose_extended(request, &extension)?;
+        let applied = tokio::time::timeout(self.context.limits.request_timeout, applied).await;
+        applied
+            .map_err(|_| EtcdError::Timeout)?
+            .map_err(|_| EtcdError::Stopped)?
+            .map(drop)
+    }
+
+    pub(super) async fn add(&self, member: &Member) -> Result<(), EtcdError> {
+        let change = Change::Add {
+            member: record_of(member),
+            learners_max: Some(1),
+        };
+        self.context
+            .change_member(MemberId(member.id), change)
+            .await
+    }
+
+    pub(super) async fn promote(&self, id: u64) -> Result<(), EtcdError> {
+        self.context.promote_here(MemberId(id)).await.map(drop)
+    }
+
+    pub(super) async fn remove(&self, id: u64) -> Result<(), EtcdError> {
+        self.context
+            .change_member(MemberId(id), Change::Remove)
+            .await
+    }
+
+    pub(super) async fn update(&self, id: u64, urls: Vec<String>) -> Result<(), EtcdError> {
+        let member = pb::Member {
+            id,
+            peer_ur_ls: urls,
+            ..pb::Member::default()
+        };
+        self.context
+            .change_member(MemberId(id), Change::Update(member))
+            .await
+    }
+
+    pub(super) async fn transfer(&self, id: u64) -> Result<(), EtcdError> {
+        self.context.move_leader(MemberId(id)).await
+    }
+}
+
+impl Steering for Membership {
+    fn status(&self) -> MembershipStatus {
+        self.published.load().1.clone()
+    }
+
+    fn resize(
+        &self,
+        ResizeRequest { size, members }: ResizeRequest,
+    ) -> BoxFuture<'_, Result<Vec<String>, EtcdError>> {
+        let resize = async move {
+            let cluster = self.cluster.get().ok_or(EtcdError::Stopped)?;
+            cluster.context.linearize().await?;
+            let (reply, plan) = Reply::channel();
+            let asked = PilotMessage::Resize {
+                view: cluster.view(),
+                size: size as usize,
+                members,
+                reply,
+            };
+            self.actor
+                .tell(asked)
+                .map_err(|_| EtcdError::TooManyRequests)?;
+            let (names, intent) =
+                plan.await
+                    .map_err(|_| EtcdError::Stopped)?
+                    .map_err(|refusal| match refusal {
+                        Refusal::Invalid(text) => error(Code::InvalidArgument, &text),
+                        Refusal::NotNow(text) => error(Code::Unavailable, &text),
+                    })?;
+            if let Some(intent) = intent {
+                cluster.intend(intent).await?;
+                let decision = format!(
+                    "intend the members {}, because an operator has resized the cluster",
+                    names.join(", ")
+                );
+                let _delivered = self.actor.deliver(PilotMessage::Decided(decision));
+            }
+            Ok(names)
+        };
+        resize.boxed()
+    }
+}

@@ -1,0 +1,40 @@
+//! With `--auto-membership`, a member that was removed or has lost data executes its command line again.
+//!
+//! A new process image holds no file, thread or metric of the old member. It keeps the process ID, so a supervisor
+//! sees no exit and applies no backoff.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn allow_restart(is_allowed: bool) {
+    IS_ALLOWED.store(is_allowed, Ordering::SeqCst);
+}
+
+pub(crate) fn may_restart() -> bool {
+    IS_ALLOWED.load(Ordering::SeqCst)
+}
+
+/// For a program whose server has ended with [`Ended::Removed`](crate::server::Ended::Removed). It returns only if the
+/// member is not to wait for its cluster.
+pub fn restart_if_allowed() {
+    if !may_restart() {
+        return;
+    }
+    tracing::info!("restarting in place, to wait for the cluster");
+    crate::audit::flush();
+    crate::logging::flush();
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    // A package upgrade replaces the file that is running.
+    let program = std::env::current_exe()
+        .ok()
+        .filter(|it| it.exists())
+        .unwrap_or(name.clone().into());
+    let error = Command::new(&program).arg0(name).args(words).exec();
+    tracing::error!(fatal = true, program = %program.display(), %error, "cannot restart: start the member again");
+    crate::logging::flush();
+    std::process::exit(1);
+}
