@@ -69,6 +69,7 @@ pub fn command() -> Command {
             crate::bench::command(),
             crate::console::command(),
             crate::backup::command(),
+            crate::resize::command(),
             crate::undelete::command(),
             crate::usage::command(),
             crate::top::command(),

@@ -9,6 +9,7 @@ mod client;
 mod console;
 mod doctor;
 mod policy;
+mod resize;
 mod text;
 mod tls;
 mod top;
@@ -51,6 +52,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             }
         }
         Some(("backup", args)) => output = block_on(backup::run(args))?.into(),
+        Some(("resize", args)) => output = block_on(resize::run(args))?.into(),
         Some(("bench", args)) => (output, status) = bench::run(args)?,
         Some(("console", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
