@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Holds the rows of tests/contract-ids.tsv against the tests, and docs/contract.md against both.
+"""Holds the rows of tests/contract-ids.tsv against the tests, and docs/dev/contract.md against both.
 
-Fails if a row that rusd keeps has no test, or if docs/contract.md is not what it would write now; `--write` writes it.
+Fails if a row that rusd keeps has no test, or if docs/dev/contract.md is not what it would write now; `--write` writes it.
 
 A test names a row in its name: in Rust as `fn kv_r03_...` or in the name or a comment line of a golden script, in Go as
 `TestX_KVR03` or in the title of a case (`## KV-R03 ...`) or of a table's row (`"F-01 version"`).
@@ -13,7 +13,7 @@ import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 ROWS = ROOT / "tests/contract-ids.tsv"
-PAGE = ROOT / "docs/contract.md"
+PAGE = ROOT / "docs/dev/contract.md"
 SKIP = {"target", "vendor", ".git"}
 
 SECTIONS = {
@@ -121,7 +121,7 @@ def read_rows():
 
 def link(test):
     name, path = test
-    return f"[{name}](../{path})"
+    return f"[{name}](../../{path})"
 
 
 def proof(row):
@@ -154,7 +154,7 @@ def main():
         PAGE.write_text(written)
     stale = not PAGE.exists() or PAGE.read_text() != written
     if stale:
-        print(f"docs/{PAGE.name} is stale: run scripts/contract-ids.py --write")
+        print(f"docs/dev/{PAGE.name} is stale: run scripts/contract-ids.py --write")
     kept = sum(1 for row in rows.values() if not row.left_out)
     print(f"{kept - len(missing)} of {kept} rows have tests, {len(rows) - kept} are left out with a reason")
     return 1 if missing or stale else 0

@@ -24,7 +24,9 @@ fn pages() -> Vec<PathBuf> {
             .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
             .collect()
     };
-    [markdown(root()), markdown(&root().join("docs"))].concat()
+    ["", "docs", "docs/dev"]
+        .map(|dir| markdown(&root().join(dir)))
+        .concat()
 }
 
 /// The targets of `[text](target)` and of `![text](target)`.
@@ -178,7 +180,7 @@ fn redrawn(page: &str) -> String {
 
 #[test]
 fn drawings_are_those_of_the_code() {
-    let page = root().join("docs/formats.md");
+    let page = root().join("docs/dev/formats.md");
     let text = fs::read_to_string(&page).unwrap();
     let redrawn = redrawn(&text);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
@@ -187,6 +189,6 @@ fn drawings_are_those_of_the_code() {
     }
     assert!(
         redrawn == text,
-        "docs/formats.md differs from the code: run this test with UPDATE_GOLDENFILES=1"
+        "docs/dev/formats.md differs from the code: run this test with UPDATE_GOLDENFILES=1"
     );
 }

@@ -1,6 +1,6 @@
 //! The rules by which each etcd patch applies the log, and the entry that tells rusd members to follow them.
 //!
-//! `docs/peer-protocol.md` describes the differences. `rusd_state` implements them.
+//! `docs/dev/peer-protocol.md` describes the differences. `rusd_state` implements them.
 
 use crate::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use crate::release::Release;
