@@ -35,6 +35,20 @@ def place(title: str, label: str, heading: str) -> Place:
     return plain(title), plain(label), plain(heading)
 
 
+def rounded(text: str) -> str:
+    """Runs vary too much for a ratio to have more than two digits.
+
+    >>> rounded("2861 (1.79x), (33.73x), (0.07x), (1.02x), (9.97x), (123.00x)")
+    '2861 (1.8x), (34x), (0.07x), (1.0x), (10x), (120x)'
+    """
+
+    def two_digits(match: re.Match[str]) -> str:
+        ratio = float(f"{float(match[1]):.2g}")
+        return f"({ratio:.{0 if ratio >= 10 else 1}f}x)"
+
+    return re.sub(r"\(([1-9]\d*\.\d+)x\)", two_digits, text)
+
+
 def figures(output: str) -> dict[Place, str]:
     r"""The cells of all tables. A ratio joins the figure before it.
 
@@ -81,7 +95,7 @@ def publish(page: str, first: str, last: str, found: dict[Place, str]) -> int:
     results, count = text[start:end], 0
     for table in TABLE.findall(results):
         try:
-            results = results.replace(table, filled(table, found))
+            results = results.replace(table, rounded(filled(table, found)))
             count += 1
         except KeyError as missing:
             print(f"{page}: a table is unchanged, because no output has the title, row and column {missing}")
@@ -99,7 +113,7 @@ def main(outputs: list[str]) -> None:
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
     count = sum(publish(*page, found) for page in PAGES)
-    print(f"filled {count} tables")
+    print(f"filled {count} tables; update the commit that each names")
     sys.exit(count == 0)
 
 
