@@ -76,7 +76,7 @@ func (w *world) checkMemory() {
 	}
 }
 
-// checkDiskUse applies the bounds of docs/operating.md: the engine, its copy, a checkpoint and the next, and the log.
+// checkDiskUse applies the bounds of docs/dev/storage.md: the engine, its copy, a checkpoint and the next, and the log.
 func (w *world) checkDiskUse() {
 	if !w.isCalm() || w.config.has("etcd") {
 		return

@@ -404,7 +404,7 @@ fn a_proof_that_finds_damage_fails_and_the_next_one_passes() {
     assert!(!health.has_proof_failed && health.proof.is_some());
 }
 
-/// The figures in docs/backup.md are these, for a day.
+/// The figures in docs/dev/backup.md are these, for a day.
 #[test]
 fn the_requests_of_ten_minutes_are_as_documented() {
     for (size, writes, puts, others) in [
