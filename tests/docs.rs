@@ -24,7 +24,9 @@ fn pages() -> Vec<PathBuf> {
             .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
             .collect()
     };
-    [markdown(root()), markdown(&root().join("docs"))].concat()
+    ["", "docs", "docs/dev", "docs/flags"]
+        .map(|dir| markdown(&root().join(dir)))
+        .concat()
 }
 
 /// The targets of `[text](target)` and of `![text](target)`.
@@ -110,6 +112,25 @@ fn a_link_that_leads_nowhere_is_found() {
     assert_eq!(broken(&page), ["page.md#three", "gone.md", "src/gone.rs"]);
 }
 
+/// The guide is the README and the pages of `docs`, without reference. Words are counted as by `wc -w`.
+#[test]
+fn the_guide_stays_short() {
+    const WORDS_MAX: usize = 18_000;
+    let reference = ["compatibility.md", "flags.md", "performance.md"];
+    let docs = root().join("docs");
+    let words: usize = pages()
+        .into_iter()
+        .filter(|page| page.parent() == Some(&docs))
+        .filter(|page| !reference.iter().any(|name| page.ends_with(name)))
+        .chain([root().join("README.md")])
+        .map(|page| fs::read_to_string(page).unwrap().split_whitespace().count())
+        .sum();
+    assert!(
+        words <= WORDS_MAX,
+        "the guide has {words} words, over {WORDS_MAX}: shorten it, or move internals to docs/dev"
+    );
+}
+
 /// The drawings and tables of some text, fences included, in order, each with where it begins and ends in lines.
 fn drawings(lines: &[&str]) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
@@ -178,7 +199,7 @@ fn redrawn(page: &str) -> String {
 
 #[test]
 fn drawings_are_those_of_the_code() {
-    let page = root().join("docs/formats.md");
+    let page = root().join("docs/dev/formats.md");
     let text = fs::read_to_string(&page).unwrap();
     let redrawn = redrawn(&text);
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
@@ -187,6 +208,6 @@ fn drawings_are_those_of_the_code() {
     }
     assert!(
         redrawn == text,
-        "docs/formats.md differs from the code: run this test with UPDATE_GOLDENFILES=1"
+        "docs/dev/formats.md differs from the code: run this test with UPDATE_GOLDENFILES=1"
     );
 }
