@@ -16,12 +16,17 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use rusd_messages::ClusterId;
 use rusd_proto::member_json::MemberJson;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 const PATH: &str = "/rusd/membership";
 const SIGNATURE: HeaderName = HeaderName::from_static("x-rusd-signature");
 const NONCE: HeaderName = HeaderName::from_static("x-rusd-nonce");
 const REPORT_BYTES_MAX: usize = 256 << 10;
+/// After this time a name is resolved again.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(15);
 const WRONG_TOKEN: Refusal = refusal(
     StatusCode::UNAUTHORIZED,
     "it has another --auto-membership-token",
@@ -39,7 +44,14 @@ pub(crate) enum Greeted {
 }
 
 /// Both ends of the exchange.
-pub(crate) struct Greeter(hmac::Key);
+pub(crate) struct Greeter {
+    key: hmac::Key,
+    /// With the time of their dial. A TLS handshake for each poll would starve a member that is short of CPU.
+    idle: Mutex<HashMap<Address, (Instant, dial::Connection)>>,
+}
+
+/// A URL, and the one address of its host to dial.
+pub(crate) type Address = (EtcdUrl, Option<IpAddr>);
 
 fn signed(direction: &str, context: &HeaderValue, body: &[u8]) -> Vec<u8> {
     [direction.as_bytes(), context.as_bytes(), body].join(&b'\n')
@@ -47,10 +59,20 @@ fn signed(direction: &str, context: &HeaderValue, body: &[u8]) -> Vec<u8> {
 
 impl Greeter {
     pub(crate) fn new(token: &str) -> Self {
-        Self(hmac::Key::new(
+        let key = hmac::Key::new(
             hmac::HMAC_SHA256,
             format!("rusd membership {token}").as_bytes(),
-        ))
+        );
+        Self {
+            key,
+            idle: Mutex::default(),
+        }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, HashMap<Address, (Instant, dial::Connection)>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(|_, (dialed, it)| dialed.elapsed() < CONNECTION_AGE_MAX && !it.is_closed());
+        idle
     }
 
     pub(crate) fn serves<B>(request: &Request<B>) -> bool {
@@ -59,7 +81,7 @@ impl Greeter {
 
     fn sign(&self, message: &[u8]) -> HeaderValue {
         // Base64 is always a valid header value.
-        HeaderValue::try_from(STANDARD.encode(hmac::sign(&self.0, message)))
+        HeaderValue::try_from(STANDARD.encode(hmac::sign(&self.key, message)))
             .unwrap_or(HeaderValue::from(0))
     }
 
@@ -72,7 +94,7 @@ impl Greeter {
         let is_valid = |it: &&HeaderValue| {
             STANDARD
                 .decode(it)
-                .is_ok_and(|tag| hmac::verify(&self.0, message, &tag).is_ok())
+                .is_ok_and(|tag| hmac::verify(&self.key, message, &tag).is_ok())
         };
         headers.get(SIGNATURE).filter(is_valid).ok_or(WRONG_TOKEN)
     }
@@ -96,26 +118,34 @@ impl Greeter {
         answer.unwrap_or_else(|refusal| text(refusal.status, format!("{}\n", refusal.body)))
     }
 
-    /// The caller bounds the whole exchange. `timeout` is for each of its steps.
+    /// The caller bounds the whole exchange. `timeout` is for a dial.
     pub(crate) async fn greet(
         &self,
         connector: &Connector,
-        url: &EtcdUrl,
+        address: Address,
         report: Bytes,
         timeout: Duration,
     ) -> Result<Greeted, String> {
+        let (url, connector) = (&address.0, &connector.clone().at(address.1));
         let nonce = HeaderValue::from(rand::random::<u64>());
         let signature = self.sign(&signed("request", &nonce, &report));
         let headers = HeaderMap::from_iter([(NONCE, nonce), (SIGNATURE, signature.clone())]);
         let exchange = async {
             let request = dial::compose(headers, url, Method::POST, PATH, report)?;
-            let response = dial::request(connector, url, request, timeout).await?;
+            let kept = self.idle().remove(&address);
+            let (dialed, mut connection) = match kept {
+                Some(kept) => kept,
+                None => (
+                    Instant::now(),
+                    dial::connect(connector, url, timeout).await?,
+                ),
+            };
+            connection.ready().await?;
+            let response = connection.send_request(request).await?;
             let (status, headers) = (response.status(), response.headers().clone());
-            Ok::<_, dial::DialError>((
-                status,
-                headers,
-                dial::body(response, REPORT_BYTES_MAX).await?,
-            ))
+            let body = dial::body(response, REPORT_BYTES_MAX).await?;
+            self.idle().insert(address.clone(), (dialed, connection));
+            Ok::<_, dial::DialError>((status, headers, body))
         };
         match exchange.await.map_err(|error| error.to_string())? {
             (StatusCode::OK, headers, body) if headers.contains_key(SIGNATURE) => {

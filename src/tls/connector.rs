@@ -41,8 +41,8 @@ impl Connector {
     }
 
     /// Connects to this one address of a URL's host. The certificate must still name the host.
-    pub(crate) fn at(self, address: IpAddr) -> Self {
-        Self(self.0, self.1, Some(address))
+    pub(crate) fn at(self, address: Option<IpAddr>) -> Self {
+        Self(self.0, self.1, address)
     }
 
     /// Connects, with TLS if the URL asks for it. The caller bounds the time.

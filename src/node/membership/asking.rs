@@ -4,11 +4,10 @@ use super::Membership;
 use super::cluster::member_of;
 use crate::config::EtcdUrl;
 use crate::peer::Greeted;
-use crate::tls::Connector;
 use futures_util::future::join_all;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Answer, Input, Target};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -37,12 +36,7 @@ impl Membership {
         let deadline = Instant::now() + self.ask_timeout();
         let answers = match &target {
             Target::Url(url) => {
-                async {
-                    Ok(vec![
-                        self.greet(&self.connector, &url.parse()?, deadline).await?,
-                    ])
-                }
-                .await
+                async { Ok(vec![self.greet(None, &url.parse()?, deadline).await?]) }.await
             }
             Target::Discovery => self.discover(deadline).await,
         };
@@ -65,18 +59,16 @@ impl Membership {
             ));
         }
         addresses.sort();
-        let ask = async |address: SocketAddr| {
-            let answer = self
-                .greet(&self.connector.clone().at(address.ip()), url, deadline)
-                .await;
+        let ask = |address: SocketAddr| async move {
+            let answer = self.greet(Some(address.ip()), url, deadline).await;
             answer.unwrap_or_else(|error| Answer::Failed(format!("{address}: {error}")))
         };
-        Ok(join_all(addresses.into_iter().map(|it| ask(it))).await)
+        Ok(join_all(addresses.into_iter().map(ask)).await)
     }
 
     async fn greet(
         &self,
-        connector: &Connector,
+        address: Option<IpAddr>,
         url: &EtcdUrl,
         deadline: Instant,
     ) -> Result<Answer, String> {
@@ -86,7 +78,12 @@ impl Membership {
         );
         let greeted = timeout_at(
             deadline,
-            self.greeter.greet(connector, url, report.into(), timeout),
+            self.greeter.greet(
+                &self.connector,
+                (url.clone(), address),
+                report.into(),
+                timeout,
+            ),
         )
         .await;
         match greeted.map_err(|_| format!("no response within {timeout:?}"))?? {
