@@ -182,7 +182,10 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
                 "the resize is not complete after {waited} s: {state}. {next}"
             ));
         }
-        if !state.is_empty() && (state != shown.0 || shown.1.elapsed() >= PROGRESS_INTERVAL) {
+        if waited > 0
+            && !state.is_empty()
+            && (state != shown.0 || shown.1.elapsed() >= PROGRESS_INTERVAL)
+        {
             eprintln!("{waited} s: {}", text::printable(&state));
             shown = (state, Instant::now());
         }

@@ -7,6 +7,8 @@ use tracing::{info, warn};
 
 /// An unchanged reason for waiting is logged again after this time.
 const REPEAT_MS: u64 = 30_000;
+/// A shorter wait is not logged, and reasons are logged no more often than this.
+const QUIET_MS: u64 = 1_000;
 
 /// The intended names, and the intent to commit if they are new.
 pub type Resized = Result<(Vec<String>, Option<MembershipIntent>), Refusal>;
@@ -105,6 +107,8 @@ impl Pilot {
             return;
         };
         match &self.logged {
+            None if failure.is_none() => return self.logged = Some((String::new(), now_ms)),
+            Some((_, at_ms)) if failure.is_none() && now_ms < at_ms + QUIET_MS => return,
             Some((last, at_ms)) if *last == reason && now_ms < at_ms + REPEAT_MS => return,
             _ if failure.is_some() => warn!(reason, "a membership step failed; it is retried"),
             Some((last, _)) if *last == reason => warn!(reason, "waiting for the cluster"),

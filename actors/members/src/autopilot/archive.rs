@@ -26,9 +26,10 @@ pub enum Listing {
 pub(super) struct Watch {
     is_listing: bool,
     asked_ms: u64,
+    arrived_ms: u64,
     /// The last listing, when it first arrived, and when it was last requested.
     last: Option<(Listing, u64, u64)>,
-    /// Whether all members have been empty since it arrived.
+    /// Whether it is recent, and no member has had data since.
     is_current: bool,
 }
 
@@ -40,7 +41,7 @@ impl Watch {
             .filter(|it| it.0 == listing)
             .map_or(now_ms, |it| it.1);
         self.last = Some((listing, since_ms, self.asked_ms));
-        (self.is_listing, self.is_current) = (false, true);
+        (self.is_listing, self.is_current, self.arrived_ms) = (false, true, now_ms);
     }
 
     /// A bootstrap needs a new listing.
@@ -52,6 +53,8 @@ impl Watch {
 impl Autopilot {
     pub(super) fn watch_archive(&mut self) {
         let watch = &mut self.archive;
+        watch.is_current &=
+            watch.is_listing || self.now_ms < watch.arrived_ms + 2 * self.config.timeout_ms;
         let is_due = !watch.is_current || self.now_ms >= watch.asked_ms + self.config.timeout_ms;
         if self.config.archive.is_some() && is_due && !watch.is_listing {
             (watch.is_listing, watch.asked_ms) = (true, self.now_ms);

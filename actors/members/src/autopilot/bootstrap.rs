@@ -9,10 +9,7 @@ use super::{
 
 impl Autopilot {
     pub(super) fn bootstrap(&mut self) -> Result<Step, String> {
-        if let Err(reason) = self.empty_members() {
-            self.archive.forget();
-            return Err(reason);
-        }
+        self.empty_members()?;
         self.watch_archive();
         let (source, reports) = (self.source()?, self.empty_members()?);
         let mut members = Vec::new();
@@ -31,7 +28,7 @@ impl Autopilot {
                     });
                 }
                 State::Empty { source: None, .. } => {
-                    return Err(format!("{name} waits for its archive: see its log"));
+                    return Err(format!("{name} has yet to report its archive"));
                 }
                 _ => {
                     return Err(format!(

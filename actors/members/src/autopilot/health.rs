@@ -24,8 +24,8 @@ pub(super) struct Health {
     leader: Option<(u64, u64)>,
     /// Recent commit indexes, each with its time.
     commits: VecDeque<(u64, u64)>,
-    /// The version of the intent, and an index by which it was committed.
-    intent: (u64, u64),
+    /// The version of the intent, an index by which it was committed, and when it was first seen.
+    intent: (u64, u64, u64),
     members: BTreeMap<u64, Seen>,
 }
 
@@ -49,7 +49,7 @@ impl Health {
         }
         let version = view.intent.as_ref().map_or(0, |it| it.version);
         if version != self.intent.0 {
-            self.intent = (version, view.committed);
+            self.intent = (version, view.committed, now_ms);
         }
         self.commits
             .retain(|it| it.0 + self.window_ms >= now_ms && it.0 < now_ms);
@@ -89,9 +89,10 @@ impl Health {
         self.leader.map_or(0, |it| self.now_ms - it.1)
     }
 
-    /// A member that has applied this index has the current intent, unless it has lost it.
-    pub(super) fn intent_index(&self) -> u64 {
-        self.intent.1
+    /// Whether a member at this applied index has the current intent, unless it has lost it. The delay bounds the rate
+    /// of repetitions.
+    pub(super) fn should_have_intent(&self, applied: u64) -> bool {
+        applied >= self.intent.1 && self.now_ms >= self.intent.2 + self.window_ms
     }
 
     pub(super) fn silent_ms(&self, id: u64) -> u64 {

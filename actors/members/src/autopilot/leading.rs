@@ -91,7 +91,7 @@ impl Autopilot {
             .max_by_key(|it| it.version)
         {
             let lacks_it = |it: &View| {
-                it.applied >= self.health.intent_index() && it.intent.as_ref() != Some(newest)
+                self.health.should_have_intent(it.applied) && it.intent.as_ref() != Some(newest)
             };
             let decision = "repeat the intended members, because a member lacks them".to_owned();
             return { views }

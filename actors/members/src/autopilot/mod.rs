@@ -255,7 +255,13 @@ impl Autopilot {
     pub fn handle(&mut self, input: Input) -> Vec<Effect> {
         match input {
             Input::Tick(now_ms) => self.tick(now_ms),
-            Input::View(view) => self.phase = Phase::Running(view),
+            Input::View(mut view) => {
+                // A learner starts no election, and so never forgets a leader that is gone.
+                if !view.reaches(view.leader) {
+                    view.leader = 0;
+                }
+                self.phase = Phase::Running(view);
+            }
             Input::Called(report) if report.process == self.config.process => {}
             Input::Called(report) => self.peers.called(*report, self.now_ms),
             Input::Answered(target, answers) => self.peers.answered(target, answers),
@@ -448,7 +454,7 @@ impl Autopilot {
                 .map(|view| self.open_names(view))
                 .unwrap_or_default(),
             off: self.view().and_then(|view| self.off(view)),
-            waiting: failure.or(self.waiting.clone()),
+            waiting: failure.or(self.waiting.clone()).filter(|_| !self.has_ended),
         }
     }
 

@@ -112,7 +112,9 @@ impl Autopilot {
         let absent = names(view.voters().filter(|it| !view.reaches(it.id)));
         if view.get(view.member).is_none_or(|it| it.is_learner) {
             Some("catching up as a learner".to_owned())
-        } else if view.leader == 0 && absent.is_empty() {
+        } else if view.leader == 0
+            && (absent.is_empty() || self.health.leader_age_ms() < self.config.timeout_ms)
+        {
             Some("electing a leader".to_owned())
         } else if view.leader == 0 {
             Some(format!(
