@@ -490,7 +490,9 @@ const ROOMS: &[Room] = &[
             "rusd-storage",
             "rusd-watch",
         ],
-        foreign: &["base64", "bytes", "proptest", "prost", "raft", "rand"],
+        foreign: &[
+            "base64", "bytes", "proptest", "prost", "raft", "rand", "slog",
+        ],
         ours_for_tests: &[],
     },
 ];

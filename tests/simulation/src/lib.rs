@@ -23,6 +23,7 @@ mod disk;
 mod engine;
 mod host;
 mod member;
+pub mod membership;
 mod network;
 mod planted;
 mod random;

@@ -1,5 +1,6 @@
 //! The integration tests of the simulator, in one binary.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod membership;
 mod planted;
 mod seeds;

@@ -1,0 +1,50 @@
+//! `--auto-membership`. `RUSD_TEST_SEED=N` traces one seed.
+
+use rusd_simulation::membership::{Bug, run};
+use std::collections::BTreeSet;
+
+#[test]
+fn seeds_keep_the_rules_and_make_every_decision() {
+    if let Ok(seed) = std::env::var("RUSD_TEST_SEED") {
+        return drop(run(seed.parse().unwrap(), None, true));
+    }
+    let seeds = if std::env::var_os("RUSD_TEST_LONG").is_some() {
+        1_000
+    } else {
+        30
+    };
+    let outcomes = (1..=seeds)
+        .inspect(|seed| println!("seed {seed}"))
+        .map(|seed| run(seed, None, false));
+    let outcomes: Vec<_> = outcomes.collect();
+    let converged = outcomes
+        .iter()
+        .filter(|it| it.contains("converged"))
+        .count();
+    assert!(
+        converged * 10 >= outcomes.len() * 8,
+        "only {converged} seeds have kept a quorum"
+    );
+    let seen: BTreeSet<_> = outcomes.into_iter().flatten().collect();
+    for kind in "bootstrap manage admit add join promote replace remove set move drop".split(' ') {
+        assert!(seen.contains(kind), "no seed decides to {kind}");
+    }
+}
+
+macro_rules! found {
+    ($($name:ident: $bug:ident, $rule:literal;)*) => {$(
+        #[test]
+        #[should_panic(expected = $rule)]
+        fn $name() {
+            (1..=300).for_each(|seed| drop(run(seed, Some(Bug::$bug), false)));
+        }
+    )*};
+}
+
+found! {
+    a_bootstrap_after_a_timeout_is_found: TimeoutCountsAsEmpty, "there are two clusters";
+    a_bootstrap_in_one_phase_is_found: SkipsTheSecondPhase, "not all members have recorded";
+    data_that_moves_before_the_removal_is_found: SetsDataAsideEarly, "before its member's removal";
+    a_change_without_a_healthy_quorum_is_found: DeadMembersSeemHealthy, "no healthy quorum";
+    the_eviction_of_a_live_member_is_found: LiveMembersSeemSilent, "a live member is evicted";
+}
