@@ -11,6 +11,8 @@ With LARGE=1, the history has 34 MiB more. The directory then has a stored key i
 
 With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusdctl beside RUSD.
 
+With RUSD_AUTO_MEMBERSHIP=true, the directory has a history ID and the intended members.
+
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
 listens on PORT + 2 and PORT + 3.
 

@@ -185,6 +185,32 @@ async fn directories_with_a_bound_on_history_keep_it() {
     }
 }
 
+/// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_automatic_membership_keep_their_history() {
+    open_all("membership-1", &["store"]).await;
+    for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
+        let directory = extracted(&PathBuf::from_iter([RELEASES, "membership-1", name]));
+        let data = directory.path().join("data");
+        let history = || std::fs::read_to_string(data.join("member/snap/db/HISTORY")).unwrap();
+        let (before, options) = (
+            history(),
+            ["--auto-membership", "--auto-membership-timeout=2s"],
+        );
+        let mut server = Server::start(&data, &Options::args(&options));
+        let first = server.wait_for_log("membership decision");
+        assert!(first.contains("move m1"), "{first}");
+        server.stop();
+        assert_eq!(history(), before);
+        assert!(
+            !server
+                .rest_of_log()
+                .concat()
+                .contains("ignoring a damaged file")
+        );
+    }
+}
+
 /// A member that has replaced etcd 3.6.5 keeps that version and its apply mode.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_an_apply_mode_open_whole() {
