@@ -67,6 +67,7 @@ pub fn command() -> Command {
                 .after_help(NOTES)
                 .arg(skip_hash),
             crate::bench::command(),
+            crate::enable_auth::command(),
             crate::console::command(),
             crate::backup::command(),
             crate::resize::command(),

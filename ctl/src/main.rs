@@ -8,6 +8,7 @@ mod cli;
 mod client;
 mod console;
 mod doctor;
+mod enable_auth;
 mod policy;
 mod resize;
 mod text;
@@ -54,6 +55,9 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("backup", args)) => output = block_on(backup::run(args))?.into(),
         Some(("resize", args)) => output = block_on(resize::run(args))?.into(),
         Some(("bench", args)) => (output, status) = bench::run(args)?,
+        Some(("enable-auth", args)) => {
+            output = block_on(enable_auth::run(&cli::Settings::of(args)?, args))?.into()
+        }
         Some(("console", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             match console::run(settings, args)? {}
