@@ -1,0 +1,1 @@
+../../prometheus/rusd-alerts.yaml

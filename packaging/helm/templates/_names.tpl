@@ -1,0 +1,61 @@
+{{- define "rusd.app" -}}
+{{ .Values.nameOverride | default .Chart.Name }}
+{{- end }}
+
+{{/* Kubernetes appends up to 11 characters to the name of a StatefulSet, within a label of 63. */}}
+{{- define "rusd.name" -}}
+{{- $app := include "rusd.app" . }}
+{{- $name := contains $app .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $app) }}
+{{- $name = .Values.fullnameOverride | default $name }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) }}
+{{- fail (printf "the name %q must begin with a letter and have at most 52 letters, digits and hyphens: set fullnameOverride" $name) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{- define "rusd.headless" -}}
+{{ .Values.headlessServiceName | default (printf "%s-headless" (include "rusd.name" .)) }}
+{{- end }}
+
+{{/* The DNS name of all members. Each member has a name below it. */}}
+{{- define "rusd.domain" -}}
+{{ include "rusd.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "rusd.peerScheme" -}}
+{{ .Values.peerTLS.enabled | ternary "https" "http" }}
+{{- end }}
+
+{{- define "rusd.clientScheme" -}}
+{{ .Values.clientTLS.enabled | ternary "https" "http" }}
+{{- end }}
+
+{{/* The members' names, separated by commas. */}}
+{{- define "rusd.members" -}}
+{{ range $i := until (int .Values.replicas) }}{{ if $i }},{{ end }}{{ include "rusd.name" $ }}-{{ $i }}{{ end }}
+{{- end }}
+
+{{- define "rusd.selector" -}}
+app.kubernetes.io/name: {{ include "rusd.app" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Takes the context and a name. It ends with the labels, so that the caller can add some. */}}
+{{- define "rusd.metadata" -}}
+{{- $top := first . -}}
+name: {{ last . | quote }}
+namespace: {{ $top.Release.Namespace | quote }}
+labels:
+  {{- include "rusd.selector" $top | nindent 2 }}
+  app.kubernetes.io/version: {{ $top.Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ $top.Release.Service }}
+{{- end }}
+
+{{- define "rusd.rootSecret" -}}
+{{ .Values.auth.existingSecret | default (printf "%s-root" (include "rusd.name" .)) }}
+{{- end }}
+
+{{- define "rusd.clientSecret" -}}
+{{- $tls := .Values.clientTLS -}}
+{{ coalesce $tls.existingClientSecret $tls.existingSecret (printf "%s-client-tls" (include "rusd.name" .)) }}
+{{- end }}

@@ -1,0 +1,32 @@
+{{- /* Refuses values that the schema cannot judge. It renders no object. */}}
+{{- $name := include "rusd.name" . }}
+
+{{- range $key, $tls := pick .Values "peerTLS" "clientTLS" }}
+  {{- if and $tls.existingSecret $tls.issuerRef }}
+    {{- fail (printf "%s has both existingSecret and issuerRef: set only one" $key) }}
+  {{- end }}
+{{- end }}
+{{- if and .Values.clientTLS.clientCertAuth (not .Values.clientTLS.enabled) }}
+  {{- fail "clientTLS.clientCertAuth needs TLS: set clientTLS.enabled" }}
+{{- end }}
+{{- if and .Values.backup.restoreIfEmpty (not .Values.backup.url) }}
+  {{- fail "backup.restoreIfEmpty needs an archive: set backup.url" }}
+{{- end }}
+{{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.existingClaim .Values.extraVolumeMounts)) }}
+  {{- fail (printf "backup.url %s needs a volume that all members share: set backup.existingClaim" .Values.backup.url) }}
+{{- end }}
+
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
+{{- if $installed }}
+  {{- $old := $installed.data.RUSD_INITIAL_CLUSTER | splitList "," | first }}
+  {{- $new := printf "%s-0=%s://%s-0.%s:2380" $name (include "rusd.peerScheme" .) $name (include "rusd.domain" .) }}
+  {{- if ne $old $new }}
+    {{- fail (printf "the peer %s would become %s: keep peerTLS.enabled, headlessServiceName and clusterDomain as installed" $old $new) }}
+  {{- end }}
+  {{- $directory := dig "metadata" "annotations" "rusd/directory" .Values.persistence.directory $installed }}
+  {{- if ne $directory .Values.persistence.directory }}
+    {{- fail (printf "persistence.directory is %q, but the data is in %q: keep it as installed" .Values.persistence.directory $directory) }}
+  {{- end }}
+{{- else if lookup "v1" "Pod" .Release.Namespace (printf "%s-%d" $name (int .Values.replicas)) }}
+  {{- fail (printf "replicas is %d, but the pod %s-%[1]d exists: install with the current number of members, and resize afterwards" (int .Values.replicas) $name) }}
+{{- end }}

@@ -1,0 +1,9 @@
+{{- if .Values.podDisruptionBudget.enabled -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "rusd.metadata" (list . (include "rusd.name" .)) | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "rusd.selector" . | nindent 6 }}
+{{- end }}

@@ -1,0 +1,154 @@
+# NAME is the name of the StatefulSet: fullnameOverride, or else the release's name with the chart's.
+
+# Number of members. Change it with helm upgrade, never with kubectl scale.
+replicas: 3
+
+image:
+  repository: rusd
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# rusd sizes its caches and queues from the memory limit.
+resources:
+  requests:
+    cpu: 100m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# These cannot change after the installation.
+persistence:
+  size: 8Gi
+  # Empty: the default class.
+  storageClass: ""
+  # The claims are named CLAIMNAME-NAME-0 and so on.
+  claimName: data
+  # The data directory, relative to the root of the volume.
+  directory: data
+
+# Without existingSecret or issuerRef, the chart generates a CA and certificates for ten years, and keeps them.
+peerTLS:
+  # This cannot change after the installation.
+  enabled: true
+  # A Secret with ca.crt, tls.crt and tls.key, for servers and clients. The certificate must name
+  # NAME-headless.NAMESPACE.svc.cluster.local, and the wildcard below it.
+  existingSecret: ""
+  # An issuer of cert-manager that provides ca.crt, such as {kind: Issuer, name: peers}.
+  issuerRef: {}
+  # Without peer TLS, a member joins with the key "token" of this Secret. Empty: NAME-token is generated.
+  existingTokenSecret: ""
+
+clientTLS:
+  enabled: false
+  # Require a certificate from every client.
+  clientCertAuth: false
+  # Further DNS names for the members' certificate.
+  extraNames: []
+  # As in peerTLS. The certificate must name the Service, the wildcard and 127.0.0.1.
+  existingSecret: ""
+  # With existingSecret: a Secret with the same keys for the hooks. Empty: existingSecret.
+  existingClientSecret: ""
+  issuerRef: {}
+
+auth:
+  # A hook creates the user root and enables authentication. Setting this back to false does not disable it.
+  enabled: false
+  # The Secret with root's password. Empty: NAME-root is generated.
+  existingSecret: ""
+  passwordKey: password
+
+backup:
+  # s3://BUCKET/PREFIX, or file:///backup with existingClaim. Empty: no backup.
+  url: ""
+  # A Secret with AWS_* variables.
+  credentialsSecret: ""
+  # A claim that all members mount at /backup.
+  existingClaim: ""
+  interval: 1s
+  retention: 168h
+  # Encrypt to these age public keys.
+  recipients: []
+  # A Secret whose key "identity" is the age private key, for restores and proofs.
+  identitySecret: ""
+  # Restore from the backup if all volumes are empty.
+  restoreIfEmpty: false
+
+autoCompaction:
+  # periodic or revision.
+  mode: periodic
+  # A duration such as 1h, or a number of revisions. 0: no automatic compaction.
+  retention: 0
+
+# The labels are those by which the Prometheus Operator and Grafana's sidecar select objects.
+monitoring:
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  alerts:
+    enabled: false
+    labels: {}
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+
+# Convert the data of etcd that is found on a volume.
+adoptEtcdData: false
+
+# Further flags of rusd, such as --quota-backend-bytes=4GiB.
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+hooks:
+  # Keep it below the --timeout of helm, so that no hook continues after helm has given up.
+  timeoutSeconds: 240
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+    limits:
+      memory: 256Mi
+
+service:
+  type: ClusterIP
+  annotations: {}
+serviceAccount:
+  annotations: {}
+podDisruptionBudget:
+  enabled: true
+
+# preferred: members may share a node if they must. required: never. affinity.podAntiAffinity replaces this rule.
+spreadOverNodes: preferred
+affinity: {}
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# These cannot change after the installation.
+nameOverride: ""
+fullnameOverride: ""
+# Empty: NAME-headless.
+headlessServiceName: ""
+clusterDomain: cluster.local

@@ -1,0 +1,69 @@
+#!/usr/bin/env bash
+# Tries the image and the Helm chart in a new kind cluster, and deletes that cluster. Needs docker, kind, kubectl and helm.
+# KEEP=1 keeps the cluster. Your own kubeconfig is neither read nor changed.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+for program in docker kind kubectl helm; do
+    command -v $program >/dev/null || { echo "$program is not in PATH: install it" >&2 && exit 2; }
+done
+cluster=rusd-chart-$$
+scratch="$(mktemp -d)"
+export KUBECONFIG=$scratch/kubeconfig
+unset "${!HELM_KUBE@}" HELM_NAMESPACE
+
+finish() {
+    if (($?)); then
+        kubectl get pods --output wide || true
+        kubectl logs --selector app.kubernetes.io/instance=rusd --prefix --tail 30 || true
+    fi
+    if [[ -n ${KEEP:-} ]]; then
+        printf 'use the cluster: export KUBECONFIG=%q\ndelete it: kind delete cluster --name %s\n' "$KUBECONFIG" "$cluster"
+    else
+        kind delete cluster --name "$cluster"
+        rm -r "$scratch"
+    fi
+}
+deploy() { helm upgrade --install rusd packaging/helm --set image.tag=kind --set replicas="$1" --wait; }
+etcdctl() { kubectl exec rusd-0 -- etcdctl "$@"; }
+check() { # number of members
+    kubectl rollout status statefulset/rusd --timeout 5m
+    helm test rusd --logs
+    [[ $(etcdctl member list | wc -l) -eq $1 && $(etcdctl get greeting --print-value-only) == hello ]] ||
+        { echo "the cluster does not have $1 members and the key" >&2 && exit 1; }
+}
+
+docker build --tag rusd:kind .
+kind create cluster --name "$cluster" --wait 5m --config - <<'CONFIG'
+kind: Cluster
+apiVersion: kind.x-k8s.io/v1alpha4
+nodes: [{role: control-plane}, {role: worker}, {role: worker}, {role: worker}]
+CONFIG
+trap finish EXIT
+kind load docker-image rusd:kind --name "$cluster"
+kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
+
+echo "=== install"
+deploy 3
+etcdctl put greeting hello
+check 3
+
+echo "=== lose a volume"
+kubectl delete pvc/data-rusd-1 pod/rusd-1
+kubectl wait pod/rusd-1 --for create --timeout 5m
+kubectl wait pod/rusd-1 --for condition=Ready --timeout 5m
+check 3
+
+echo "=== grow, shrink and roll back"
+deploy 5
+check 5
+deploy 1
+check 1
+helm rollback rusd 1 --wait
+check 3
+
+echo "=== reinstall on the kept volumes"
+helm uninstall rusd --cascade foreground --wait
+deploy 3
+check 3
+echo "all passed"
