@@ -80,6 +80,12 @@ step_packaging() {
     scripts/check-packaging.sh
 }
 
+step_helm() {
+    scripts/go-tools.sh
+    step_release
+    test_helm
+}
+
 step_macos() { scripts/platforms.sh macos; }
 
 step_musl() {
@@ -96,5 +102,5 @@ step_kubernetes() {
 
 run_steps "
     tools! go-tools! build! release! request-cost test faults explore upgrade simulation go store-soak soak packaging
-    analysis macos musl kubernetes-build! kubernetes
+    helm analysis macos musl kubernetes-build! kubernetes
 " "$@"

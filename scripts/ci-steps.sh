@@ -70,6 +70,14 @@ test_upgrade_from() {
     go -C tests/go test ./ctl -vet=off -count=1 -run BesideTheLastRelease
 }
 
+# Usage: test_helm [FLAG OF GO TEST...]
+test_helm() {
+    local status=0
+    scripts/helm.sh test "$@" || status=$?
+    ((status != 3)) || skip "Helm and Kubernetes are missing: install micromamba, or set RUSD_TEST_HELM_TOOLS"
+    return $status
+}
+
 # Ends a step that cannot run here. It does not fail the run, and the summary repeats the reason.
 skip() {
     echo "$1"

@@ -1,0 +1,212 @@
+package helm
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// tick replaces the periods of probes, so that the tests wait less.
+const tick = 300 * time.Millisecond
+
+var (
+	// running has the sandbox of each running pod, by the pod's path.
+	running sync.Map
+	// incidents has the last crash, failed liveness probe or ignored SIGTERM in each namespace.
+	incidents sync.Map
+)
+
+func startKubelet() {
+	pods := mirror[pod]("/api/v1/pods")
+	go func() {
+		workers := map[string]context.CancelFunc{}
+		for range time.Tick(tick / 4) {
+			wanted := map[string]bool{}
+			for _, p := range pods() {
+				wanted[p.Metadata.UID] = p.Metadata.DeletionTimestamp == ""
+				if workers[p.Metadata.UID] == nil {
+					ctx, cancel := context.WithCancel(context.Background())
+					workers[p.Metadata.UID] = cancel
+					go (&worker{pod: p}).run(ctx)
+				}
+			}
+			for uid, cancel := range workers {
+				if !wanted[uid] {
+					cancel()
+				}
+			}
+		}
+	}()
+}
+
+// worker runs one pod.
+type worker struct {
+	pod
+	box sandbox
+	log io.WriteCloser
+}
+
+func (w *worker) note(what ...any) {
+	fmt.Fprintln(w.log, "kubelet:", time.Now().UTC().Format(time.StampMilli), fmt.Sprint(what...))
+}
+
+func (w *worker) succeeded(err error) bool {
+	if err != nil {
+		w.note(err)
+	}
+	return err == nil
+}
+
+func (w *worker) incident(what string) {
+	w.note(what)
+	incidents.Store(w.Metadata.Namespace, w.Metadata.Name+" "+what)
+}
+
+// repeat makes an attempt each second, until one succeeds or the pod is deleted.
+func repeat(ctx context.Context, attempt func() bool) {
+	for ctx.Err() == nil && !attempt() {
+		time.Sleep(time.Second)
+	}
+}
+
+// run ends after ctx, which is cancelled when the pod is deleted.
+func (w *worker) run(ctx context.Context) {
+	w.log = logFile(w.Metadata.Namespace, w.Metadata.Name)
+	defer w.log.Close()
+	c, user := w.Spec.Containers[0], w.Spec.SecurityContext
+	image, _, _ := strings.Cut(c.Image, ":")
+	w.box = newSandbox(w.Metadata.Namespace, image)
+	w.box.User, w.box.Group, w.box.Groups = user.RunAsUser, user.RunAsGroup, []int{user.FSGroup}
+	w.box.ReadOnly = c.SecurityContext.ReadOnlyRootFilesystem
+
+	// A pod without its claim is not scheduled.
+	binding := object{"metadata": object{"name": w.Metadata.Name, "uid": w.Metadata.UID}, "target": object{"name": "node"}}
+	repeat(ctx, func() bool {
+		var err error
+		w.box.Mounts, err = w.mounts()
+		return w.succeeded(err) && w.succeeded(api("POST", w.path()+"/binding", binding, nil))
+	})
+	repeat(ctx, func() bool { return w.runContainer(ctx, c) })
+	w.box.close()
+	<-ctx.Done()
+	w.succeeded(api("DELETE", w.path(), object{"gracePeriodSeconds": 0, "preconditions": object{"uid": w.Metadata.UID}}, nil))
+}
+
+// runContainer returns false if the container must be started again.
+func (w *worker) runContainer(ctx context.Context, c container) bool {
+	env, err := w.environment()
+	if !w.succeeded(err) {
+		return false
+	}
+	w.box.Env = nil
+	for name, value := range env {
+		w.box.Env = append(w.box.Env, name+"="+value)
+	}
+	args := slices.Concat(c.Command, c.Args)
+	for i := range args {
+		args[i] = expand(args[i], env)
+	}
+	cmd := w.box.command(args...)
+	cmd.Stdout, cmd.Stderr = w.log, w.log
+	must(cmd.Start())
+	running.Store(w.path(), w.box)
+	defer running.Delete(w.path())
+
+	alive, markExit := context.WithCancel(context.Background())
+	go func() {
+		w.succeeded(cmd.Wait())
+		markExit()
+	}()
+	w.report("Running", false)
+	w.runProbes(c, func() bool { return ctx.Err() == nil && alive.Err() == nil })
+	_ = cmd.Process.Signal(syscall.SIGTERM)
+	kill := time.AfterFunc(time.Duration(w.Spec.TerminationGracePeriodSeconds)*time.Second, func() {
+		w.incident("has ignored SIGTERM")
+		_ = cmd.Process.Kill()
+	})
+	<-alive.Done()
+	kill.Stop()
+
+	switch {
+	case ctx.Err() == nil && w.Spec.RestartPolicy == "Always":
+		w.incident("is restarted after " + cmd.ProcessState.String())
+		w.report("Running", false)
+		return false
+	case cmd.ProcessState.Success():
+		w.report("Succeeded", false)
+	default:
+		w.report("Failed", false)
+	}
+	return true
+}
+
+func (w *worker) report(phase string, ready bool) {
+	w.note(phase, " at ", w.box.IP, ", ready: ", ready)
+	condition := object{"type": "Ready", "status": "False", "lastTransitionTime": time.Now().Format(time.RFC3339)}
+	if ready {
+		condition["status"] = "True"
+	}
+	status := object{"phase": phase, "podIP": w.box.IP, "conditions": []object{condition}}
+	w.succeeded(api("PATCH", w.path()+"/status", object{"metadata": object{"uid": w.Metadata.UID}, "status": status}, nil))
+}
+
+type probe struct {
+	HTTPGet                                         struct{ Path, Port string }
+	PeriodSeconds, TimeoutSeconds, FailureThreshold int
+}
+
+// hasFailed says whether a kubelet would have reached the threshold since the last success.
+func (p *probe) hasFailed(success time.Time) bool {
+	return p != nil && time.Since(success) > time.Duration(p.PeriodSeconds*p.FailureThreshold)*time.Second
+}
+
+// runProbes returns early if the container must be killed.
+func (w *worker) runProbes(c container, proceed func() bool) {
+	life, lastAlive, lastReady, ready := c.StartupProbe, time.Now(), time.Time{}, false
+	for ; proceed(); time.Sleep(tick) {
+		if w.passes(c, life) {
+			life, lastAlive = c.LivenessProbe, time.Now()
+			if w.passes(c, c.ReadinessProbe) {
+				lastReady = time.Now()
+			}
+		} else if life.hasFailed(lastAlive) {
+			w.incident("has failed its startup or liveness probe")
+			return
+		}
+		if ready == c.ReadinessProbe.hasFailed(lastReady) {
+			ready = !ready
+			w.report("Running", ready)
+		}
+	}
+}
+
+func (w *worker) passes(c container, p *probe) bool {
+	if p == nil {
+		return true
+	}
+	for _, port := range c.Ports {
+		if port.Name == p.HTTPGet.Port {
+			status, _ := get(w.box.IP, port.ContainerPort, p.HTTPGet.Path, time.Duration(p.TimeoutSeconds)*time.Second)
+			return status == http.StatusOK
+		}
+	}
+	return false
+}
+
+// get returns the status 0 if there is no response.
+func get(ip string, port int, path string, timeout time.Duration) (int, string) {
+	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	response, err := client.Get(fmt.Sprintf("http://%s:%d%s", ip, port, path))
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(response.Body)
+	return response.StatusCode, string(body)
+}

@@ -1,0 +1,175 @@
+package helm
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+func TestResizeAndRollBack(t *testing.T) {
+	r := newRelease(t, "resize")
+	r.run(r.deploy("--set replicas=1 --wait"))
+	r.check(1)
+	first := r.member(0).IP
+	for _, replicas := range h.Size([]int{3, 1}, []int{3, 5, 3, 1}) {
+		r.run(r.deploy(fmt.Sprint("--wait --set replicas=", replicas)))
+		r.check(replicas)
+	}
+	// The removed members return with their old volumes.
+	r.run("helm rollback rusd 2 --wait")
+	r.check(3)
+	r.run("helm test rusd")
+	r.run("helm rollback rusd 1 --wait")
+	r.check(1)
+	r.equal("the address of the first pod", r.member(0).IP, first)
+}
+
+func TestLostVolumeAndReinstall(t *testing.T) {
+	r := newRelease(t, "volumes")
+	r.run(r.deploy("--wait"))
+	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
+	for i := range h.Size(1, 3) {
+		r.run(fmt.Sprintf("kubectl delete pvc/data-rusd-%d pod/rusd-%[1]d", i))
+		old := members
+		if members = r.check(3); members == old {
+			t.Fatalf("the member %d has kept its ID:\n%s", i, members)
+		}
+	}
+	r.refuses(r.deploy("--set peerTLS.enabled=false"), "keep peerTLS.enabled")
+	r.refuses(r.deploy("--set persistence.directory=other"), `the data is in "data"`)
+
+	r.uninstall()
+	r.run(r.deploy("--wait"))
+	r.equal("the members", r.check(3), members)
+	r.equal("the certificate", r.secret("rusd-peer-tls", "tls.crt"), certificate)
+}
+
+// Each hook meets a cluster with other settings than its own revision has.
+func TestTurnOnAuthAndClientTLS(t *testing.T) {
+	r := newRelease(t, "secure")
+	before, after := h.Size(1, 3), h.Size(2, 5)
+	r.run(r.deploy(fmt.Sprint("--wait --set extraArgs={--bcrypt-cost=4},replicas=", before)))
+	r.check(before)
+	r.run(r.deploy(fmt.Sprint("--wait --set auth.enabled=true,clientTLS.enabled=true,clientTLS.clientCertAuth=true,replicas=", after)))
+	r.login = []string{"--user=root:" + r.secret("rusd-root", "password")}
+	r.check(after)
+	_, err := output(r.member(0).command("etcdctl", "--dial-timeout=1m", "--command-timeout=1m", "get", "key1", "--consistency=s"))
+	r.failsWith(err, "permission denied")
+	_, err = output(r.member(0).command("rusdctl", "--dial-timeout=1m", "--cert=", "--key=", "usage"))
+	r.failsWith(err, "certificate")
+	r.run("helm test rusd")
+
+	r.run("helm rollback rusd 1 --wait")
+	r.check(before)
+}
+
+func TestTakeOverFromEtcd(t *testing.T) { takeOver(newRelease(t, "takeover"), false) }
+
+func TestTakeOverFromEtcdWithAuth(t *testing.T) {
+	onlyInLongForm(t)
+	takeOver(newRelease(t, "takeover-auth"), true)
+}
+
+func takeOver(r *release, auth bool) {
+	r.name = "etcd"
+	r.run("sed s/NAMESPACE/" + r.namespace + "/g tests/go/helm/testdata/etcd.yaml | kubectl apply -f -")
+	members := r.check(3)
+	// etcd restarts if its own name does not resolve in time.
+	incidents.Delete(r.namespace)
+	r.refuses(r.deploy("--set fullnameOverride=etcd,replicas=1"), "the pod etcd-1 exists")
+
+	const chapter = "Taking over from etcd"
+	script := "IMAGE=rusd\n" + h.Chapters("helm.md")[chapter][chapter][0]
+	if auth {
+		r.login = []string{"--user=root:secret"}
+		h.Need(output(r.member(0).command("rusdctl", "enable-auth", r.login[0])))(r)
+		r.run("kubectl create secret generic old --from-literal password=secret")
+		script += " --set auth.enabled=true,auth.existingSecret=old"
+	}
+	r.run(script)
+	r.equal("the members", r.check(3), members)
+	r.run("helm test etcd")
+	r.run(r.deploy("--wait --set replicas=1"))
+	r.check(1)
+}
+
+func TestRepairAClusterThatIsDown(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "repair")
+	r.run(r.deploy("--wait"))
+	members := r.check(3)
+	const deletePods = "kubectl delete pods --selector app.kubernetes.io/name=rusd"
+	for _, repair := range []string{r.deploy("--set-json extraArgs=[]"), "helm rollback rusd 1 --no-hooks"} {
+		r.run(r.deploy("--set extraArgs={--no-such-flag}"))
+		r.run(deletePods)
+		r.awaitPods(3, 0)
+		r.refuses(r.deploy("--set replicas=1,hooks.timeoutSeconds=1"), "pre-upgrade hooks failed")
+		r.awaitPods(3, 0)
+		r.run(repair)
+		r.run(deletePods)
+		incidents.Delete(r.namespace)
+		r.equal("the members", r.check(3), members)
+	}
+
+	// Too few replicas on the kept volumes are no quorum.
+	r.uninstall()
+	r.run(r.deploy("--set replicas=1"))
+	r.awaitWaiting(0)
+	r.refuses("helm test rusd", "rusd-doctor")
+	r.run(r.deploy("--wait --set replicas=3"))
+	r.equal("the members", r.check(3), members)
+}
+
+func TestRestoreAfterAllVolumesAreLost(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "restore")
+	claim := object{"accessModes": []string{"ReadWriteMany"}, "resources": object{"requests": object{"storage": "1Gi"}}}
+	h.Check(t, api("POST", core(r.namespace, "persistentvolumeclaims", ""), object{"metadata": object{"name": "archive"}, "spec": claim}, nil))
+	const values = "--set backup.url=file:///backup,backup.existingClaim=archive,backup.interval=100ms,autoCompaction.retention=1h"
+	r.run(r.deploy(values + " --wait"))
+	r.check(3)
+	r.await(func() error {
+		text, err := output(r.member(0).command("rusdutl", "backup", "get", "file:///backup", "key1"))
+		if !strings.Contains(text, "value") {
+			return fmt.Errorf("the key is not in the backup: %v", err)
+		}
+		return err
+	})
+	r.uninstall()
+	r.run("kubectl delete pvc data-rusd-{0,1,2}")
+
+	r.run(r.deploy(values))
+	for i := range 3 {
+		r.awaitWaiting(i)
+	}
+	r.run(r.deploy("--set backup.restoreIfEmpty=true"))
+	r.run("kubectl delete pods --selector app.kubernetes.io/name=rusd")
+	r.check(3)
+}
+
+func TestOwnSecretsAndRenewal(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "own")
+	own := h.NewAuthority(t, "own").Issue(t, "server", func(c *h.Certificate) {
+		c.DNSNames = []string{"rusd", "*.rusd-headless.own.svc.cluster.local"}
+	})
+	const password = `a:b "$(POD_NAME)"`
+	data := object{"word": []byte(password)}
+	for key, path := range map[string]string{"ca.crt": own.Root.CertFile, "tls.crt": own.CertFile, "tls.key": own.KeyFile} {
+		data[key] = h.Need(os.ReadFile(path))(t)
+	}
+	h.Check(t, api("POST", core(r.namespace, "secrets", ""), object{"metadata": object{"name": "own"}, "data": data}, nil))
+	// Without --wait, the hook starts before the cluster.
+	r.run(r.deploy("--set clientTLS.enabled=true,clientTLS.existingSecret=own,auth.enabled=true,auth.existingSecret=own,auth.passwordKey=word"))
+	r.login = []string{"--user=root:" + password}
+	members, ca := r.check(3), r.secret("rusd-peer-tls", "ca.crt")
+
+	r.run("kubectl delete secret rusd-peer-tls")
+	r.run(r.deploy("--wait --set podAnnotations.restart=now"))
+	r.equal("the CA", r.secret("rusd-peer-tls", "ca.crt"), ca)
+	r.equal("the members", r.check(3), members)
+	r.run("helm test rusd")
+}
