@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// tick replaces the periods of probes, so that the tests wait less.
+// tick replaces the periods of probes until a pod is ready, so that the tests wait less.
 const tick = 300 * time.Millisecond
 
 var (
@@ -170,6 +170,9 @@ func (p *probe) hasFailed(success time.Time) bool {
 func (w *worker) runProbes(c container, proceed func() bool) {
 	life, lastAlive, lastReady, ready := c.StartupProbe, time.Now(), time.Time{}, false
 	for ; proceed(); time.Sleep(tick) {
+		if p := c.ReadinessProbe; p != nil && time.Since(lastReady) < time.Duration(p.PeriodSeconds)*time.Second {
+			continue
+		}
 		if w.passes(c, life) {
 			life, lastAlive = c.LivenessProbe, time.Now()
 			if w.passes(c, c.ReadinessProbe) {

@@ -45,7 +45,7 @@ func daemon(program string, args ...string) {
 	must(cmd.Start())
 }
 
-// planeArchive is the backup of the API server's store.
+// planeArchive is the backup of the API server's ConfigMaps and Deployments.
 func planeArchive() string { return "file://" + directory("store", "archive") }
 
 func startControlPlane() {
@@ -55,7 +55,20 @@ func startControlPlane() {
 	apiClient = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
 
 	daemon(h.SubjectBin(), "--data-dir="+directory("store", "data"), "--unsafe-no-fsync", "--backup-url="+planeArchive())
-	daemon(filepath.Join(tools, "kube-apiserver"), "--etcd-servers=http://127.0.0.1:2379",
+	// A debug build of rusd would use more CPU than the API server. So it stores only what a test reads from its backup.
+	const rusd, etcd = "http://127.0.0.1:2379", "http://127.0.0.1:3379"
+	daemon(h.EtcdBin(), "--data-dir="+directory("store", "etcd"), "--unsafe-no-fsync",
+		"--listen-client-urls="+etcd, "--advertise-client-urls="+etcd, "--listen-peer-urls=http://127.0.0.1:3380")
+	for _, port := range []int{2379, 3379} {
+		must(until(func() error {
+			if status, reason := get("127.0.0.1", port, "/readyz", timeout); status != http.StatusOK {
+				return fmt.Errorf("the store on port %d is not ready: %s", port, reason)
+			}
+			return nil
+		}))
+	}
+	daemon(filepath.Join(tools, "kube-apiserver"), "--etcd-servers="+etcd,
+		"--etcd-servers-overrides=/configmaps#"+rusd+",apps/deployments#"+rusd,
 		"--bind-address=127.0.0.1", "--advertise-address="+nodeIP, "--service-cluster-ip-range=10.96.0.0/16",
 		"--tls-cert-file="+serving.CertFile, "--tls-private-key-file="+serving.KeyFile,
 		"--service-account-key-file="+serving.CertFile, "--service-account-signing-key-file="+serving.KeyFile,
