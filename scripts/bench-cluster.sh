@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Three members of rusd and three of etcd on this machine, in turn; prints a table of medians.
 #
+#   scripts/bench-cluster.sh -only 'idle|rates' -keys 1000      CPU without requests, and at fixed rates over all members
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
 #   scripts/bench-cluster.sh -only gaps -kills 20 -keys 1000    how long nobody can write when the leader goes

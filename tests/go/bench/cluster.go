@@ -38,7 +38,7 @@ type cluster struct {
 // is, and how long it is held up when a member is lost, stopped, away or new.
 func clusters(args []string) error {
 	fs := flag.NewFlagSet("cluster", flag.ExitOnError)
-	only := fs.String("only", "", "regular expression of the parts to measure: sizes, joins, loads, reads, gaps, away")
+	only := fs.String("only", "", "regular expression of the parts to measure: idle, rates, sizes, joins, loads, reads, gaps, away")
 	duration := fs.Duration("duration", 3*time.Second, "of each load")
 	rounds := fs.Int("rounds", 3, "alternate rounds; medians are reported")
 	keys := fs.Int("keys", 100_000, "keys in the store")
@@ -47,7 +47,7 @@ func clusters(args []string) error {
 	away := fs.Duration("away", 10*time.Second, "how long a follower is away at full load")
 	engines := fs.String("engines", "store,redb,sled", "storage engines of rusd")
 	readMode := fs.String("read-mode", "index", "--read-mode of rusd: index or lease")
-	rows := fs.String("rows", "", "regular expression of the rows to measure in the part loads")
+	rows := fs.String("rows", "", "regular expression of the rows to measure in the parts rates and loads")
 	before := fs.String("before", "", "another build of rusd, measured beside this one with the same engines")
 	fs.Parse(args)
 
@@ -101,8 +101,10 @@ func clusterRound(s *settings, sub subject, number, kills int, away time.Duratio
 		do   func() error
 	}{
 		{"sizes", c.sizes},
+		{"idle", c.idle},
 		{"joins", c.joins},
 		{"joins", c.joinsUnderLoad},
+		{"rates", c.rates},
 		{"loads", c.loads},
 		{"reads", c.leaderReads},
 		{"gaps", func() error { return c.gaps("MoveLeader: gap", 3, c.moveLeader) }},
@@ -229,16 +231,12 @@ func (c *cluster) joinsUnderLoad() error {
 
 // loaded puts as fast as it can while something is done.
 func (c *cluster) loaded(do func() error) (*result, error) {
-	leader, err := c.Leader()
-	if err != nil {
-		return nil, err
-	}
-	return c.loadedOn(leader, do)
+	return c.loadedOn(c.Members, do)
 }
 
-func (c *cluster) loadedOn(leader *harness.Member, do func() error) (*result, error) {
+func (c *cluster) loadedOn(members []*harness.Member, do func() error) (*result, error) {
 	make := func(int) operation { return newPut(c.settings.keys, c.settings.valueSize) }
-	l := load{addr: leader.Addr, clients: writeClients, duration: time.Hour, make: make}
+	l := load{addr: addrsOf(members), clients: writeClients, duration: time.Hour, make: make}
 	var shared progress
 	failed := async(func() error {
 		defer shared.stop.Store(true)
@@ -364,7 +362,7 @@ func (c *cluster) catchesUp() error {
 	follower := c.others(leader)[0]
 	follower.Kill()
 	var took time.Duration
-	res, err := c.loadedOn(leader, func() error {
+	res, err := c.loadedOn(c.others(follower), func() error {
 		time.Sleep(c.away)
 		status, err := leader.Status()
 		if err != nil {

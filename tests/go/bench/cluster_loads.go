@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"rusd/tests/harness"
@@ -30,6 +29,7 @@ func (c *cluster) loads() error {
 		{"get, linearizable, at the leader", []*harness.Member{leader}, 1, get(false)},
 		{"get, linearizable, at the leader", []*harness.Member{leader}, 64, get(false)},
 		{"get, linearizable, at followers", followers, 64, get(false)},
+		{"get, linearizable, over all members", c.Members, 64, get(false)},
 		{"get, serializable, at a follower", followers[:1], 64, get(true)},
 		{"put at the leader", []*harness.Member{leader}, 1, put},
 		{"put at the leader", []*harness.Member{leader}, 64, put},
@@ -42,11 +42,7 @@ func (c *cluster) loads() error {
 		if !selects(s.rows, name) {
 			continue
 		}
-		var addrs []string
-		for _, m := range row.at {
-			addrs = append(addrs, m.Addr)
-		}
-		l := load{addr: strings.Join(addrs, ","), clients: row.clients, duration: s.duration, make: row.make}
+		l := load{addr: addrsOf(row.at), clients: row.clients, duration: s.duration, make: row.make}
 		m, err := c.observe(name, l.run)
 		if err != nil {
 			return err

@@ -4,39 +4,41 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// CPU is the processor time that a process has used.
+// CPU is the processor time that a process has used, to the nanosecond. It is the sum of its threads' schedstat,
+// including the threads that have exited.
 func CPU(pid int) (time.Duration, error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
+	// The clock that clock_getcpuclockid(3) returns on Linux.
+	const schedulerClock = 2
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|schedulerClock), &used); err != nil {
+		return 0, fmt.Errorf("reading the CPU time of process %d: %w", pid, err)
 	}
-	// The name, in parentheses, may hold anything.
-	rest := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
-	user, err := strconv.ParseInt(rest[11], 10, 64)
-	if err != nil {
-		return 0, err
-	}
-	system, err := strconv.ParseInt(rest[12], 10, 64)
-	// The kernel counts in hundredths of a second.
-	return time.Duration(user+system) * 10 * time.Millisecond, err
+	return time.Duration(used.Nano()), nil
 }
 
 // ContextSwitches counts the voluntary and involuntary context switches of the
 // threads that a process has now.
-func ContextSwitches(pid int) (total int64, err error) {
+func ContextSwitches(pid int) (int64, error) { return countSwitches(pid, "non") }
+
+// WakeUps counts how often those threads have gone to sleep. A busy machine does not add to it.
+func WakeUps(pid int) (int64, error) { return countSwitches(pid, "") }
+
+// countSwitches adds up voluntary_ctxt_switches, and the line with that prefix.
+func countSwitches(pid int, prefix string) (total int64, err error) {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
 	for _, path := range threads {
 		// The thread may have exited since.
 		status, _ := os.ReadFile(path)
 		for line := range strings.Lines(string(status)) {
 			var switches int64
-			fmt.Sscanf(strings.TrimPrefix(line, "non"), "voluntary_ctxt_switches: %d", &switches)
+			fmt.Sscanf(strings.TrimPrefix(line, prefix), "voluntary_ctxt_switches: %d", &switches)
 			total += switches
 		}
 	}
