@@ -30,7 +30,7 @@ impl Collector for Memory {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        // The sampler scrapes every few seconds, so an idle member returns its free pages too.
+        // Free pages do not count as used.
         process::allocator::release(false);
         let Some((limit, used)) = process::memory_limit().zip(process::anonymous_bytes()) else {
             return Vec::new();

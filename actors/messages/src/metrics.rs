@@ -4,17 +4,36 @@
 //! which is why registering may panic here and nowhere else.
 
 use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Opts,
 };
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Registers what a constructor of the `prometheus` crate has made.
 #[allow(clippy::expect_used)] // Only a misspelt constant can fail here, and every test run would show it.
 pub fn registered<M: Collector + Clone + 'static>(metric: prometheus::Result<M>) -> M {
     let metric = metric.expect("the metric's name, labels and buckets are valid");
     prometheus::register(Box::new(metric.clone())).expect("the metric is registered once");
+    collectors().push(Arc::new(metric.clone()));
     metric
+}
+
+fn collectors() -> MutexGuard<'static, Vec<Arc<dyn Collector>>> {
+    static ALL: Mutex<Vec<Arc<dyn Collector>>> = Mutex::new(Vec::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Reads only the metrics of these names that were [`registered`] here. `prometheus::gather` reads and sorts them all.
+pub fn collect(names: &[&str]) -> Vec<MetricFamily> {
+    let mut wanted = collectors().clone();
+    wanted.retain(|it| {
+        it.desc()
+            .iter()
+            .any(|desc| names.contains(&desc.fq_name.as_str()))
+    });
+    wanted.iter().flat_map(|it| it.collect()).collect()
 }
 
 /// A counter without labels.

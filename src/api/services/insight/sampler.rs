@@ -1,7 +1,9 @@
 //! Samples the metrics on a thread of its own, so that no request waits for a scrape.
 
-use super::{locked, scrape};
+use super::locked;
 use crate::api::Api;
+use prometheus::TextEncoder;
+use prometheus::proto::MetricType;
 use rusd_console::history::{self, History};
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::recent::{self, Counts, Window};
@@ -24,12 +26,32 @@ pub(super) fn start(api: Weak<Api>) -> io::Result<()> {
         let sample = || record(&api, &scrape(&names));
         while let Some(pause) = sample() {
             thread::sleep(pause);
+            // An idle member returns its free pages too.
+            crate::process::allocator::release(false);
         }
     };
     thread::Builder::new()
         .name("sampler".into())
         .spawn(run)
         .map(drop)
+}
+
+/// Leaves out the counters that are zero, as most are: there is one for each method and status code.
+fn scrape(names: &[&str]) -> Metrics {
+    let mut families = rusd_messages::metrics::collect(names);
+    families.retain_mut(|family| {
+        if family.get_field_type() == MetricType::COUNTER {
+            family
+                .mut_metric()
+                .retain(|it| it.get_counter().get_value() > 0.0);
+        }
+        !family.get_metric().is_empty()
+    });
+    Metrics(
+        TextEncoder::new()
+            .encode_to_string(&families)
+            .unwrap_or_default(),
+    )
 }
 
 /// Returns the time until the next sample.
