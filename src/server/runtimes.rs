@@ -40,11 +40,23 @@ impl Runtimes {
 }
 
 /// tokio wakes its own driver, with a system call, for a timer that is earlier than all others. With this one in
-/// place, a request's timeout never is.
+/// place, a request's timeout never is. A runtime that is busy for less than 1 % of its time has too few requests to
+/// gain from a short timer.
 fn keep_a_timer(runtime: &Runtime) {
-    runtime.spawn(async {
+    const PAUSE: Duration = Duration::from_millis(500);
+    const IDLE_PAUSE: Duration = Duration::from_secs(4);
+    let metrics = runtime.metrics();
+    runtime.spawn(async move {
+        let mut pause = PAUSE;
         loop {
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            let before = metrics.worker_total_busy_duration(0);
+            tokio::time::sleep(pause).await;
+            let busy = metrics.worker_total_busy_duration(0).saturating_sub(before);
+            pause = if busy < pause / 100 {
+                IDLE_PAUSE
+            } else {
+                PAUSE
+            };
         }
     });
 }
