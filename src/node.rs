@@ -135,7 +135,7 @@ pub struct Node {
     marker: PromiseMarker,
     monitor: DiskMonitor,
     /// Dropping it ends the clock.
-    _clock: flume::Sender<()>,
+    _clock: (Arc<()>, flume::Sender<()>),
     /// Runs the tasks of a member that [`Node::start`] started.
     _runtime: Option<embedded::OwnRuntime>,
 }
@@ -156,7 +156,6 @@ impl Node {
             mut requests,
             auth,
             mut facts,
-            heartbeat_interval,
             peers,
             backup,
         } = parts;
@@ -179,9 +178,10 @@ impl Node {
         let backup = backup.start(&actors, &threads, clock)?;
         let monitor = DiskMonitor::start(log_files, &engines, identity.member, &actors)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
-        let graph = actors.link()?;
+        let (tickers, graph) = (actors.tickers(), actors.link()?);
+        let tickers = clock::start_tickers(clock, &tickers);
         rewrite_if(has_grown, &graph);
-        let ticking = clock::start(clock, backup.with_ticks(graph.ticks(heartbeat_interval)))?;
+        let ticking = (tickers, clock::start(clock, backup.ticks())?);
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
         let peering = Peering::start(

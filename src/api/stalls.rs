@@ -55,7 +55,7 @@ impl fmt::Display for Stall {
 struct Watched {
     clock: Clock,
     raft: Arc<RaftStatus>,
-    /// The last tick that the thread of the state machine has taken.
+    /// Since when the thread of the state machine is waited for.
     machine_ticked: Arc<Moment>,
 }
 

@@ -1,13 +1,14 @@
 //! Starts the auth actor from the configuration, and gives the requests their handle on it.
 
-use super::clock::{self, COARSE_TICK};
+use super::clock;
 use crate::api::auth::{Connect, Credentials, Tokens};
 use crate::config::{self, AuthToken, JwtOptions};
 use crate::reload::Reloading;
 use actix_rt::{Arbiter, ArbiterHandle, System};
 use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::{Port, Proposer, fatal};
+use rusd_messages::ticker::StartTicking;
+use rusd_messages::{Port, Proposer};
 use rusd_state::auth::AuthViews;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,6 +81,11 @@ impl AuthParts {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        self.actor.ticker()
+    }
+
     /// Links it to Raft and to what the state machine publishes.
     pub fn connect(self, proposer: Proposer, auth: AuthViews, tokens: Arc<SimpleTokens>) -> Ports {
         self.actor.connect(Links {
@@ -108,11 +114,9 @@ impl Credentials {
             .and_then(|_| started.recv().map_err(std::io::Error::other))
             .map_err(|error| format!("cannot start the thread of the auth actor: {error}"))?;
         let connect: Connect = Box::new(move |proposer, auth, tokens, clock| {
-            let tick = actor.connect(proposer, auth, tokens).tick;
-            match clock::start(clock, vec![(COARSE_TICK, tick)]) {
-                Ok(ticking) => Box::new((running, ticking)),
-                Err(error) => fatal("starting the clock of the auth actor", &error),
-            }
+            let ticker = actor.ticker();
+            actor.connect(proposer, auth, tokens);
+            Box::new((running, clock::start_tickers(clock, &[ticker])))
         });
         credentials.connect = Some(connect);
         Ok(credentials)

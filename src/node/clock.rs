@@ -1,31 +1,42 @@
-//! The thread that makes ticks: time reaches the actors only as their messages.
+//! Starts the ticks. Most actors tick themselves (`rusd_messages::ticker`). A thread ticks those that have work at
+//! every tick.
 
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, Port, Tick};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How often it looks: fine enough for the pause between two steps of a compaction.
-pub const FINE_TICK: Duration = Duration::from_millis(10);
+/// The shortest pause of the thread.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// Ticks of actors that count in tenths of seconds.
 pub const COARSE_TICK: Duration = Duration::from_millis(100);
 
+/// Has the actors tick themselves, until the returned value is dropped.
+pub fn start_tickers(clock: Clock, tickers: &[Port<StartTicking>]) -> Arc<()> {
+    let owner = Arc::default();
+    for ticker in tickers {
+        let _stopped = ticker.deliver(StartTicking::new(clock, &owner));
+    }
+    owner
+}
+
 /// Ticks each port at its interval, from one thread, until the returned sender is dropped.
-pub fn start(
-    clock: Clock,
-    mut ports: Vec<(Duration, Port<Tick>)>,
-) -> io::Result<flume::Sender<()>> {
+pub fn start(clock: Clock, ports: Vec<(Duration, Port<Tick>)>) -> io::Result<flume::Sender<()>> {
     let (keep_running, ended) = flume::bounded::<()>(0);
     std::thread::Builder::new()
         .name("clock".to_owned())
         .spawn(move || {
-            let mut next_ms: Vec<u64> = ports.iter().map(|_| 0).collect();
-            while matches!(
-                ended.recv_timeout(FINE_TICK),
-                Err(flume::RecvTimeoutError::Timeout)
-            ) {
+            let mut next_ms = vec![0_u64; ports.len()];
+            while let Some(first_ms) = next_ms.iter().min() {
+                let pause = Duration::from_millis(first_ms.saturating_sub(clock.now_ms()));
+                if ended.recv_timeout(pause.max(PAUSE_MIN)) != Err(flume::RecvTimeoutError::Timeout)
+                {
+                    return;
+                }
                 let now_ms = clock.now_ms();
-                for ((interval, port), next_ms) in ports.iter_mut().zip(&mut next_ms) {
+                for ((interval, port), next_ms) in ports.iter().zip(&mut next_ms) {
                     if now_ms >= *next_ms {
                         *next_ms = now_ms + super::millis(*interval);
                         // A full port has a tick already; a closed one is stopping.

@@ -3,7 +3,7 @@
 
 use super::NodeError;
 use super::auth::{self, AuthParts};
-use super::clock::{self, COARSE_TICK, FINE_TICK};
+use super::clock;
 use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
 use crate::api::auth::Credentials;
@@ -18,9 +18,8 @@ use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::reader::Read;
-use rusd_messages::{
-    Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop, Tick,
-};
+use rusd_messages::ticker::StartTicking;
+use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop};
 use rusd_mvcc::{self as mvcc, Publications, readers};
 use rusd_proto::Incarnation;
 use rusd_proto::request::RequestIds;
@@ -29,7 +28,6 @@ use rusd_state::StateMachine;
 use rusd_watch as watch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// Changes of the membership are rare; the credits of Apply bound them.
@@ -183,6 +181,21 @@ impl Unlinked {
         })
     }
 
+    /// The actors that tick themselves once they are linked.
+    pub fn tickers(&self) -> Vec<Port<StartTicking>> {
+        vec![
+            self.raft.ticker(),
+            self.mvcc.ticker(),
+            self.compactor.ticker(),
+            self.auth.ticker(),
+            self.watch.ticker(),
+            self.lease.ticker(),
+            self.snapshot.ticker(),
+            self.consistency.ticker(),
+            self.members.ticker(),
+        ]
+    }
+
     fn mvcc_links(&self) -> mvcc::Links {
         let (raft, watch, lease) = (&self.raft.ports, &self.watch.ports, &self.lease.ports);
         let (compactor, members) = (&self.compactor.ports, &self.members.ports);
@@ -278,25 +291,6 @@ impl Unlinked {
 }
 
 impl Graph {
-    /// Who is sent ticks, and how often.
-    pub fn ticks(&self, heartbeat_interval: Duration) -> Vec<(Duration, Port<Tick>)> {
-        vec![
-            (
-                heartbeat_interval.min(FINE_TICK * 2),
-                self.raft.tick.clone(),
-            ),
-            (FINE_TICK, self.compactor.tick.clone()),
-            (FINE_TICK, self.mvcc.tick.clone()),
-            (COARSE_TICK, self.auth.tick.clone()),
-            (COARSE_TICK, self.watch.tick.clone()),
-            (COARSE_TICK, self.lease.tick.clone()),
-            (COARSE_TICK, self.snapshot.ports.tick.clone()),
-            (COARSE_TICK, self.consistency.tick.clone()),
-            // Its first proposal is what a start waits for.
-            (FINE_TICK, self.members.tick.clone()),
-        ]
-    }
-
     /// In which order they stop. From the edge inwards: what still answers clients goes last.
     pub fn stops(&self) -> Vec<Port<Stop>> {
         vec![

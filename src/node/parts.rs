@@ -57,7 +57,6 @@ pub(crate) struct NodeParts {
     pub(super) requests: RequestParts,
     pub(super) auth: config::Auth,
     pub(super) facts: Facts,
-    pub(super) heartbeat_interval: Duration,
     pub(super) peers: PeerParts,
     pub(super) backup: Option<BackupParts>,
 }
@@ -141,7 +140,6 @@ impl Parts {
             values, metrics, gates, reported_version, as_given: _,
         } = config;
         let config::Member { name, data_dir, wal_dir } = member;
-        let heartbeat_interval = raft.heartbeat_interval;
         let election_ms = millis(raft.election_timeout);
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
         let facts = facts(reported_version, &limits, &gates);
@@ -167,7 +165,6 @@ impl Parts {
             requests,
             auth,
             facts,
-            heartbeat_interval,
             peers,
         };
         Self {

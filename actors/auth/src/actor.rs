@@ -1,5 +1,7 @@
 //! The shell: gives the core its inputs, and performs its effects.
 
+mod ticking;
+
 use crate::core::{AuthConfig, Core, Effect};
 use crate::start::Links;
 use crate::{SigningKeys, Work};
@@ -9,7 +11,8 @@ use prometheus::IntCounter;
 use rand::distr::{Alphabetic, SampleString};
 use rusd_messages::auth::{HashPassword, Login, ReloadKeys};
 use rusd_messages::metrics::counter;
-use rusd_messages::{Pending, Reply, Seldom, Stop, Tick, receive};
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{Pending, Reply, Seldom, Stop, receive};
 use rusd_proto::EtcdError;
 use rusd_state::auth::Auth;
 use std::sync::{Arc, LazyLock};
@@ -25,6 +28,7 @@ pub(crate) static FAILED_LOGINS: LazyLock<IntCounter> = LazyLock::new(|| {
 });
 
 pub(crate) struct AuthActor {
+    ticker: Ticker,
     core: Core,
     keys: Option<Arc<SigningKeys>>,
     links: Option<Links>,
@@ -52,6 +56,7 @@ impl Handler<Connect> for AuthActor {
 impl AuthActor {
     pub(crate) fn new(config: AuthConfig, keys: Option<Arc<SigningKeys>>) -> Self {
         Self {
+            ticker: Ticker::default(),
             core: Core::new(config),
             keys,
             links: None,
@@ -123,15 +128,16 @@ fn report<T: 'static>(
 ) {
     let answer = async move { asked?.await.unwrap_or(Err(EtcdError::Stopped)) };
     let turn = wrap_future::<_, AuthActor>(answer).map(|answer, actor, context| {
-        actor.turn(context, |core, auth| input(core, answer, auth));
+        actor.timed(context, |actor, context| {
+            actor.turn(context, |core, auth| input(core, answer, auth));
+        });
     });
     context.spawn(turn);
 }
 
-receive! { AuthActor:
+receive! { ticking AuthActor:
     Login => |actor, login, context| actor.turn(context, |core, auth| core.log_in(login, auth));
     HashPassword => |actor, request, context| actor.turn(context, |core, _| core.hash_password(request));
-    Tick => |actor, tick, context| actor.turn(context, |core, _| core.tick(tick.now_ms));
     ReloadKeys => |actor, reload, context| {
         actor.reload_keys();
         reload.reply.send(());

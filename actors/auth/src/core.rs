@@ -237,6 +237,15 @@ impl Core {
         self.next_upkeep_ms = now_ms + pause_ms;
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        match self.tokens {
+            _ if !self.proposed.is_empty() => Some(0),
+            TokenKind::None => None,
+            _ => Some(self.next_upkeep_ms),
+        }
+    }
+
     /// The effects of the inputs so far, with a task for each idle worker. Call it after every input.
     pub fn effects(&mut self) -> Vec<Effect> {
         // The tasks go first, so that no worker waits for a signature.

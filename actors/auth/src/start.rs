@@ -5,6 +5,7 @@ use crate::{AuthConfig, SigningKeys, Work};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::auth::{HashPassword, Login, ReloadKeys};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, Proposer, Stop, Tick};
 use rusd_state::auth::AuthViews;
 use std::sync::{Arc, LazyLock};
@@ -51,6 +52,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("auth_ticker", 1, &self.address)
+    }
+
     /// Connects it. Do so before anything is told to it.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect(links));

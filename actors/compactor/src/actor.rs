@@ -1,6 +1,8 @@
 //! The shell: messages in, proposals and steps out, and what operators read in the log.
 #![allow(clippy::disallowed_methods)]
 
+mod ticking;
+
 use crate::metrics;
 use crate::pacing::{Pace, Pacing};
 use crate::policy::{AutoCompaction, AutoMode};
@@ -9,9 +11,8 @@ use crate::start::CompactorConfig;
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::mvcc::CompactStep;
-use rusd_messages::{
-    Dropped, Pending, Port, Proposer, Role, RoleChanged, Stop, Term, Tick, receive,
-};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Dropped, Pending, Port, Proposer, Role, RoleChanged, Stop, Term, receive};
 use rusd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use rusd_proto::{ApplyResult, EtcdError};
 use std::time::{Duration, Instant};
@@ -24,6 +25,7 @@ struct Proposed {
 
 /// The actor. It does nothing until it is connected.
 pub(crate) struct Compactor {
+    ticker: Ticker,
     auto: AutoMode,
     policy: AutoCompaction,
     pacing: Pacing,
@@ -62,6 +64,7 @@ impl Handler<Connect> for Compactor {
 impl Compactor {
     pub(crate) fn new(auto: AutoMode, pace: Pace) -> Self {
         Self {
+            ticker: Ticker::default(),
             auto,
             policy: AutoCompaction::new(auto),
             pacing: Pacing::new(pace),
@@ -157,18 +160,9 @@ impl Compactor {
         self.pacing.pending(revision);
         self.step();
     }
-
-    fn tick(&mut self, now_ms: u64) {
-        self.settle();
-        if let Some(revision) = self.policy.tick(now_ms) {
-            self.propose(revision);
-        }
-        self.pacing.tick(now_ms);
-        self.step();
-    }
 }
 
-receive! { Compactor:
+receive! { ticking Compactor:
     RevisionAdvanced => |actor, advanced, _context| actor.policy.revision(advanced.revision);
     CompactionPending => |actor, pending, _context| actor.pending(pending.revision);
     CompactStepped => |actor, stepped, _context| actor.stepped(stepped);
@@ -181,7 +175,6 @@ receive! { Compactor:
         actor.term = changed.term;
         actor.policy.lead(changed.role == Role::Leader);
     };
-    Tick => |actor, tick, _context| actor.tick(tick.now_ms);
     Stop => |_actor, stop, context| {
         stop.reply.send(());
         context.stop();

@@ -147,6 +147,12 @@ impl Pacing {
         self.now_ms = self.now_ms.max(now_ms);
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        let running = self.running.as_ref()?;
+        running.asked_ms.is_none().then_some(running.due_ms)
+    }
+
     /// How many records to remove now, if a step is due. Ask after each of the other calls.
     pub fn step(&mut self) -> Option<usize> {
         let (now_ms, catch_up_ms) = (self.now_ms, self.catch_up_ms());

@@ -124,6 +124,13 @@ impl AutoCompaction {
         target
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        self.revision
+            .and(self.interval_ms())
+            .map(|_| self.next_ms.unwrap_or(0))
+    }
+
     /// How often it looks; None if it does not.
     fn interval_ms(&self) -> Option<u64> {
         match self.mode {

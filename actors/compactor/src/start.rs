@@ -8,6 +8,7 @@ use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::mvcc::CompactStep;
 use rusd_messages::raft::Propose;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, Proposer, RoleChanged, Stop, Tick};
 use rusd_proto::request::RequestIds;
 use std::sync::Arc;
@@ -100,6 +101,11 @@ pub fn start(arbiter: &ArbiterHandle, config: CompactorConfig, ids: Arc<RequestI
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("compactor_ticker", 1, &self.address)
+    }
+
     /// Connects it: from now on it compacts.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect {

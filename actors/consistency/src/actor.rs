@@ -1,15 +1,19 @@
 //! The shell: passes messages to the core, and its effects to the transport and to Raft.
 
+mod ticking;
+
 use crate::checker::{Check, Checker, Effect, alarm_request};
 use crate::start::Links;
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::consistency::{Collect, Collected};
 use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::Ruling;
-use rusd_messages::{Pending, Reply, RoleChanged, Stop, Tick, receive};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Pending, Reply, RoleChanged, Stop, receive};
 use tracing::warn;
 
 pub(crate) struct Consistency {
+    ticker: Ticker,
     checker: Checker,
     links: Option<Links>,
     /// At most one for each check.
@@ -37,13 +41,14 @@ impl Handler<Connect> for Consistency {
 impl Consistency {
     pub(crate) fn new(checker: Checker) -> Self {
         Self {
+            ticker: Ticker::default(),
             checker,
             links: None,
             collecting: Vec::new(),
         }
     }
 
-    fn tick(&mut self, now_ms: u64) {
+    fn run_checks(&mut self, now_ms: u64) {
         let Some(links) = &self.links else { return };
         self.checker.tick(now_ms);
         self.collecting.retain_mut(|(check, pending)| {
@@ -74,10 +79,9 @@ impl Consistency {
     }
 }
 
-receive! { Consistency:
+receive! { ticking Consistency:
     MembersChanged => |actor, changed, context| actor.checker.changed(changed.published);
     RoleChanged => |actor, role, context| actor.checker.leader(role.leader);
-    Tick => |actor, tick, context| actor.tick(tick.now_ms);
     Stop => |actor, stop, context| {
         stop.reply.send(());
         context.stop();

@@ -151,6 +151,15 @@ impl Checker {
         }
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        let due = |run: &Run| match run {
+            Run::DueAt(at_ms) => Some(*at_ms),
+            Run::Collecting(_) => None,
+        };
+        self.runs.values().filter_map(due).min()
+    }
+
     /// The hashes for a check have arrived. Pass the default if collecting failed.
     pub fn collected(&mut self, check: Check, collected: &Collected) {
         let Some(&Run::Collecting(subject)) = self.runs.get(&check) else {

@@ -6,6 +6,7 @@ use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::Ruling;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, Proposer, RoleChanged, Stop, Tick};
 
 /// Changes of members and alarms are rare; the credits of Apply bound them.
@@ -46,6 +47,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("consistency_ticker", 1, &self.address)
+    }
+
     /// Connects it.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect(links));

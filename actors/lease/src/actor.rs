@@ -1,5 +1,7 @@
 //! The shell: messages in, proposals and answers out.
 
+mod ticking;
+
 use crate::metrics;
 use crate::proposal::Proposal;
 use crate::start::Links;
@@ -7,12 +9,14 @@ use crate::timer::{LeaseTimer, Renewal, Settled};
 use crate::waiting::Waiting;
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::lease::{KeepAlive, LeaseChange, LeasesChanged, ListLeases, TimeToLive};
-use rusd_messages::{Clock, LeaseId, Pending, Role, RoleChanged, Stop, Term, Tick, receive};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Clock, LeaseId, Pending, Role, RoleChanged, Stop, Term, receive};
 use rusd_proto::{ApplyResult, EtcdError};
 use std::collections::HashMap;
 
 /// The actor.
 pub(crate) struct Lease {
+    ticker: Ticker,
     timer: LeaseTimer,
     clock: Clock,
     waiting: Waiting,
@@ -45,6 +49,7 @@ impl Lease {
     /// An actor that is not connected.
     pub(crate) fn new(timer: LeaseTimer, clock: Clock) -> Self {
         Self {
+            ticker: Ticker::default(),
             timer,
             clock,
             waiting: Waiting::default(),
@@ -119,7 +124,7 @@ impl Lease {
     }
 }
 
-receive! { Lease:
+receive! { ticking Lease:
     LeasesChanged => |lease, changed, context| {
         changed.changes.into_iter().for_each(|change| lease.change(change, changed.at_ms));
         lease.propose();
@@ -137,12 +142,6 @@ receive! { Lease:
             lease.proposed.clear();
             lease.waiting.not_primary();
         }
-    };
-    Tick => |lease, tick, context| {
-        lease.timer.tick(tick.now_ms);
-        lease.collect_refusals();
-        lease.waiting.forget_abandoned();
-        lease.propose();
     };
     Stop => |lease, stop, context| {
         stop.reply.send(());

@@ -5,6 +5,7 @@ use crate::metrics;
 use crate::timer::{LeaseConfig, LeaseTimer};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::lease::{KeepAlive, LeasesChanged, ListLeases, TimeToLive};
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, LiveLeases, Port, Proposer, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
@@ -66,6 +67,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("lease_ticker", 1, &self.address)
+    }
+
     /// Connects it. Do so before anything is told to it.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect(links));

@@ -362,6 +362,20 @@ impl LeaseTimer {
         }
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        if !self.resets.is_empty() {
+            return Some(0);
+        }
+        let firsts = [self.timer.first_ms(), self.checkpoints.first_ms()];
+        let first_ms = firsts.into_iter().flatten().min()?;
+        // What the last check has left over does not wait for the next one.
+        let checked_ms = self.checked_ms.filter(|checked_ms| *checked_ms < first_ms);
+        Some(checked_ms.map_or(first_ms, |at_ms| {
+            first_ms.max(at_ms.saturating_add(CHECK_INTERVAL_MS))
+        }))
+    }
+
     /// Revocations proposed and not yet applied.
     pub fn in_flight(&self) -> usize {
         self.in_flight

@@ -29,6 +29,10 @@ impl Waiting {
         self.answers.entry(id).or_default().push(answer);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     /// Answers all renewals of a lease.
     pub(crate) fn answer(&mut self, id: LeaseId, ttl_s: i64) {
         if self.answers.is_empty() {

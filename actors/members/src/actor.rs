@@ -1,5 +1,7 @@
 //! The shell: messages in, proposals out.
 
+mod ticking;
+
 use crate::prioritizing::Prioritizing;
 use crate::proposal::Proposal;
 use crate::reconciler::{MembersConfig, Reconciler};
@@ -10,12 +12,14 @@ use crate::{metrics, report};
 use actix::{Actor, ActorContext, Context, Handler};
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
-use rusd_messages::{Pending, Published, Reply, RoleChanged, Stop, Term, Tick, receive};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Pending, Published, Reply, RoleChanged, Stop, Term, receive};
 use rusd_proto::ApplyResult;
 use std::sync::Arc;
 
 /// The actor.
 pub(crate) struct Members {
+    ticker: Ticker,
     config: MembersConfig,
     reconciler: Reconciler,
     waiting: Waiting,
@@ -53,6 +57,7 @@ impl Members {
     /// An actor that is not connected.
     pub(crate) fn new(config: MembersConfig, joined: Reply<()>) -> Self {
         Self {
+            ticker: Ticker::default(),
             reconciler: Reconciler::new(config.clone()),
             waiting: Waiting::new(config.member),
             config,
@@ -157,7 +162,7 @@ fn failed(reconciler: &mut Reconciler, proposal: &Proposal, error: &dyn std::fmt
     }
 }
 
-receive! { Members:
+receive! { ticking Members:
     MembersChanged => |members, changed, context| {
         members.changed(changed);
         members.turn();
@@ -176,20 +181,6 @@ receive! { Members:
     RoleChanged => |members, changed, context| {
         members.term = changed.term;
         members.reconciler.role(&changed);
-        members.turn();
-    };
-    Tick => |members, tick, context| {
-        members.look_around();
-        members.reconciler.tick(tick.now_ms);
-        if let Some(prioritizing) = &mut members.prioritizing {
-            prioritizing.tick(tick.now_ms, members.joined.is_none(), &members.published);
-        }
-        if let (Some(supervision), Some(links)) = (&mut members.supervision, &members.links) {
-            supervision.tick(tick.now_ms, members.config.member, &members.published, &links.proposer);
-            if members.joined.is_none() {
-                supervision.follow_modes(tick.now_ms, &members.config, &members.published, links);
-            }
-        }
         members.turn();
     };
     Stop => |members, stop, context| {

@@ -153,6 +153,11 @@ impl Participation {
         self.now_ms = self.now_ms.max(now_ms);
     }
 
+    /// Whether nothing waits for a tick.
+    pub(crate) fn is_settled(&self) -> bool {
+        matches!(self.phase, Phase::Admitted) && self.watched().is_empty()
+    }
+
     /// What to do now. Ask after each of the other calls.
     pub fn effects(&mut self) -> Vec<Effect> {
         self.advance();

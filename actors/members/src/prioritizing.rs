@@ -6,6 +6,7 @@ use crate::priority::{Facts, Priorities, PriorityConfig};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::leadership::Notice;
 use rusd_messages::raft::TransferLeader;
+use rusd_messages::ticker::Ticking;
 use rusd_messages::{MemberId, Pending, Port, Published, RaftStatus, Reply, receive};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::AlarmType;
@@ -46,7 +47,9 @@ impl actix::Handler<Prioritizing> for Members {
 }
 
 receive! { Members:
-    Notice => |members, notice, context| members.prioritizing.iter_mut().for_each(|it| it.heard(notice));
+    Notice => |members, notice, context| {
+        members.timed(context, |members, _| members.prioritizing.iter_mut().for_each(|it| it.heard(notice)));
+    };
 }
 
 impl Prioritizing {
@@ -106,6 +109,11 @@ impl Prioritizing {
             }
             self.transfer = None;
         }
+    }
+
+    /// Whether nothing waits for a tick.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.transfer.is_none() && self.core.is_settled(self.links.raft.leader_move())
     }
 
     fn heard(&mut self, notice: Notice) {

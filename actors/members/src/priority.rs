@@ -144,6 +144,12 @@ impl Priorities {
         })
     }
 
+    /// Whether nothing waits for a tick.
+    pub(crate) fn is_settled(&self, moved: Option<LeaderMove>) -> bool {
+        self.config.priority == 0
+            && moved.is_none_or(|it| self.now_ms >= self.after(it.at_ms, HOLD_REPEATS))
+    }
+
     fn notice_for(&self, leader: MemberId, facts: &Facts) -> Option<NoticeKind> {
         let has_handed_over = |it: LeaderMove| {
             it.target == leader && self.now_ms < self.after(it.at_ms, HOLD_REPEATS)

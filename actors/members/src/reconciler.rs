@@ -158,6 +158,11 @@ impl Reconciler {
         due
     }
 
+    /// Whether nothing waits for a tick.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.missing().next().is_none()
+    }
+
     /// What would have to be proposed for the state to say what it should.
     fn missing(&self) -> impl Iterator<Item = Proposal> {
         // Not before it has the state: what the others repeat in answer would be lost in a snapshot of etcd.

@@ -12,6 +12,7 @@ use rusd_messages::cells::connections::Connections;
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, Proposer, Reply, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
@@ -71,6 +72,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("members_ticker", 1, &self.address)
+    }
+
     /// Has it decide on this member's admission, removal and NOSPACE alarm. Call it before [`connect`](Self::connect).
     /// Returns the port for what peers say about this member.
     pub fn supervise(&self, core: Participation, links: SupervisionLinks) -> Port<PeerVerdict> {

@@ -112,6 +112,14 @@ impl Supervision {
         }
     }
 
+    /// Whether nothing waits for a tick.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.participation.is_settled()
+            && self.disarming.is_none()
+            && self.switching.is_none()
+            && !(self.links.modes)().modes.is_assumed
+    }
+
     /// Time has passed.
     pub(crate) fn tick(
         &mut self,

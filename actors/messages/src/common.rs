@@ -14,7 +14,7 @@ pub enum Role {
     Learner,
 }
 
-/// Time passes: sent to the actors that need it from a timer outside. Coalesced: at most one is queued.
+/// Time passes, for an actor that does not [tick itself](crate::ticker). Coalesced: at most one is queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tick {
     /// Milliseconds of the member's [`Clock`](crate::Clock).

@@ -9,6 +9,7 @@
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers, backup: messages to each
 //!   common       messages to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
+//!   ticker       when an actor gets a tick
 //!   memory       the memory limit, by which bounds shrink
 //!   clock, metrics, seldom, fatal: the time, the counters, lines for the log that could be too many, and the end of a
 //!   process, each in one place
@@ -39,6 +40,7 @@ pub mod reader;
 pub mod renewer;
 mod seldom;
 pub mod snapshot;
+pub mod ticker;
 mod timed;
 mod transport;
 pub mod watch;

@@ -1,6 +1,8 @@
 //! The shell: hands messages to the core and performs its effects, and keeps the time that this takes.
 #![allow(clippy::disallowed_methods)]
 
+mod ticking;
+
 use crate::connection::{Connect, expect_open};
 use crate::core::{Core, Effect};
 use crate::engine::{EngineReplaced, Install, StateSwitched, Work};
@@ -14,7 +16,8 @@ use rusd_messages::mvcc::{
     Apply, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
 };
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, Moment, Published, Reply, Stop, Tick, fatal, receive};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Index, Moment, Published, Reply, Stop, fatal, receive};
 use rusd_proto::RequestKind;
 use rusd_state::Applied;
 use rusd_state::snapshot::Pin;
@@ -26,6 +29,7 @@ use tokio::sync::watch;
 
 /// The actor. See the module.
 pub(crate) struct Mvcc {
+    ticker: Ticker,
     config: MvccConfig,
     views: Views,
     applied: watch::Sender<Index>,
@@ -65,6 +69,7 @@ impl Mvcc {
         ticked: Arc<Moment>,
     ) -> Self {
         Self {
+            ticker: Ticker::default(),
             config,
             views,
             applied,
@@ -161,7 +166,7 @@ impl Mvcc {
     }
 }
 
-receive! { Mvcc:
+receive! { ticking Mvcc:
     Apply => |actor, message, _context| {
         actor.connected().before_apply(&message.entries);
         actor.unapplied.extend(message.entries);
@@ -186,10 +191,6 @@ receive! { Mvcc:
     StateSwitched => |actor, switched, _context| {
         actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
         switched.reply.send(());
-    };
-    Tick => |actor, tick, _context| {
-        actor.ticked.set(Some(tick.now_ms));
-        actor.drive(|core, effects| core.tick(tick.now_ms, effects));
     };
     Stop => |actor, stop, context| actor.stop(stop.reply, context);
 }

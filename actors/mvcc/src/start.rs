@@ -17,6 +17,7 @@ use rusd_messages::mvcc::{
 };
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
 use rusd_messages::{
     Clock, Index, LiveLeases, MemoryLimit, Moment, Port, Published, RaftStatus, Stop, Tick,
@@ -150,7 +151,7 @@ pub struct Publications {
     pub tokens: Arc<SimpleTokens>,
     /// The leases that exist, to be renewed in place.
     pub live_leases: Arc<LiveLeases>,
-    /// The last tick that the thread has taken.
+    /// Since when the thread is waited for. While it sleeps, this is the time of its next tick.
     pub ticked: Arc<Moment>,
 }
 
@@ -227,6 +228,11 @@ pub fn start_with(
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("mvcc_ticker", 1, &self.address)
+    }
+
     /// Where the disk monitor sends its reports.
     pub fn disk_reports(&self) -> crate::engine::DiskReports {
         self.writer.disk_reports()

@@ -4,6 +4,8 @@
 //! actix runs after everything that is queued. So whatever arrived while a write was in flight goes into one
 //! batch. A flood would put that off without end, so the core is also driven after so many inputs or bytes.
 
+mod ticking;
+
 use crate::core::{Core, Effect};
 use crate::limits;
 use crate::log::writer::failed;
@@ -12,6 +14,7 @@ use crate::sending;
 use crate::start::{Connect, RaftConfig, Running};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use rusd_messages::fatal;
+use rusd_messages::ticker::{Ticker, Ticking};
 
 /// Do what the inputs so far have made possible.
 struct Drive;
@@ -22,6 +25,7 @@ impl actix::Message for Drive {
 
 /// The actor. See the module.
 pub(crate) struct Raft {
+    ticker: Ticker,
     /// None once stopped.
     running: Option<Running>,
     connected: Option<Connect>,
@@ -49,6 +53,7 @@ impl Actor for Raft {
 impl Raft {
     pub(crate) fn new(running: Running, config: RaftConfig) -> Self {
         Self {
+            ticker: Ticker::default(),
             running: Some(running),
             connected: None,
             effects: Vec::new(),
@@ -87,14 +92,6 @@ impl Raft {
             self.scheduled = true;
             context.notify(Drive);
         }
-    }
-
-    /// Makes the next input take all deferred ones with it.
-    pub(crate) fn releasing(&mut self) -> &mut Self {
-        if let Some(running) = &self.running {
-            running.deferring.release();
-        }
-        self
     }
 
     /// Lets the thread read the sockets of other members. actix leaves it only when the mailbox is empty, and the
@@ -191,7 +188,9 @@ impl Handler<Drive> for Raft {
     type Result = ();
 
     fn handle(&mut self, _: Drive, context: &mut Context<Self>) {
-        self.scheduled = false;
-        self.drive(context);
+        self.timed(context, |raft, context| {
+            raft.scheduled = false;
+            raft.drive(context);
+        });
     }
 }

@@ -10,10 +10,10 @@ use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
-use rusd_messages::{Stop, Tick, receive};
+use rusd_messages::{Stop, receive};
 use rusd_proto::raftpb::MessageType;
 
-receive! { Raft:
+receive! { ticking Raft:
     Propose => |raft, proposal, context| {
         let bytes = proposal.data.len();
         raft.input(bytes, context, |core| core.propose(proposal));
@@ -52,6 +52,5 @@ receive! { Raft:
     OfferSnapshot => |raft, offer, context| raft.input(0, context, |core| core.offer_snapshot(offer));
     SnapshotInstalled => |raft, done, context| raft.input(0, context, |core| core.snapshot_installed(done.reply));
     TransferLeader => |raft, transfer, context| raft.input(0, context, |core| core.transfer_leader(transfer));
-    Tick => |raft, tick, context| raft.releasing().input(0, context, |core| core.tick(tick.now_ms));
     Stop => |raft, stop, context| raft.releasing().input(0, context, |core| core.stop(stop.reply));
 }

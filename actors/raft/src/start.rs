@@ -28,6 +28,7 @@ use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, MemoryLimit, Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
@@ -105,6 +106,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("raft_ticker", 1, &self.address)
+    }
+
     /// Ports whose credits, proposals and reads wake Raft only if it can act on them. Otherwise they wait for its next
     /// input, at most a tick, and may pass earlier messages. The applied index in Raft's status lags by as much.
     pub fn deferring_ports(&self) -> Ports {

@@ -1,5 +1,7 @@
 //! The shell: it passes messages to the cores, and their effects to the links.
 
+mod ticking;
+
 use crate::start::Links;
 use crate::{Pins, Receiver, Sender, Timeouts};
 use actix::{Actor, ActorContext, Context, Handler};
@@ -7,11 +9,13 @@ use rusd_messages::peers::SendSnapshot;
 use rusd_messages::snapshot::{
     AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue,
 };
-use rusd_messages::{Port, RaftStatus, Stop, Tick, receive};
+use rusd_messages::ticker::Ticker;
+use rusd_messages::{Port, RaftStatus, Stop, receive};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
 
 pub(crate) struct Snapshots {
+    ticker: Ticker,
     sender: Sender,
     pins: Pins<Arc<Pin>>,
     receiver: Receiver,
@@ -40,6 +44,7 @@ impl Snapshots {
     pub(crate) fn new(raft: Arc<RaftStatus>) -> Self {
         let timeouts = Timeouts::default();
         Self {
+            ticker: Ticker::default(),
             sender: Sender::new(timeouts),
             pins: Pins::new(timeouts),
             receiver: Receiver::new(timeouts, raft),
@@ -61,7 +66,7 @@ impl Snapshots {
     }
 }
 
-receive! { Snapshots:
+receive! { ticking Snapshots:
     SendSnapshot => |actor, wanted, context| {
         let start = actor.sender.send(wanted);
         actor.deliver(|links| &links.send, start);
@@ -80,12 +85,6 @@ receive! { Snapshots:
     AcceptImage => |actor, request, context| actor.receiver.accept_image(request);
     Rescue => |actor, request, context| actor.receiver.rescue(request);
     Progress => |actor, progress, context| actor.receiver.progress(progress);
-    Tick => |actor, tick, context| {
-        actor.pins.tick(tick.now_ms);
-        actor.receiver.tick(tick.now_ms);
-        actor.sender.tick(tick.now_ms);
-        actor.report();
-    };
     Stop => |actor, stop, context| {
         stop.reply.send(());
         context.stop();

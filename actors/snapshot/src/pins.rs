@@ -80,6 +80,11 @@ impl<P: Pinned> Pins<P> {
         self.held.retain(|_, (_, until_ms)| *until_ms > now_ms);
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        self.held.values().map(|(_, until_ms)| *until_ms).min()
+    }
+
     /// The pin held for each member.
     pub fn held(&self) -> impl Iterator<Item = (MemberId, &P)> {
         self.held.iter().map(|(member, (pin, _))| (*member, pin))

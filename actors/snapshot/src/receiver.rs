@@ -138,6 +138,18 @@ impl Receiver {
         reply.send(step);
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        [
+            self.catch_up.due_ms(),
+            self.refetch.due_ms(),
+            self.next_round.due_ms(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
     /// Sends the replies that are due.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = now_ms;

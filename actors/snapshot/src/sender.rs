@@ -91,6 +91,17 @@ impl Sender {
         }
     }
 
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        let attempts = self
+            .transfers
+            .values()
+            .filter_map(|it| it.next_attempt.due_ms());
+        attempts
+            .chain(self.ended.iter().map(|(at_ms, _)| *at_ms))
+            .min()
+    }
+
     /// Takes the reports for Raft that are due. Call it after [`attempted`](Self::attempted) and [`tick`](Self::tick).
     pub fn reports(&mut self) -> Vec<PeerReport> {
         let due = self

@@ -7,6 +7,7 @@ use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{
     AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue, StartFetch, StartSend,
 };
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, RaftStatus, Stop, Tick};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
@@ -59,6 +60,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("snapshot_ticker", 1, &self.address)
+    }
+
     /// Connects it. Do so before sending it anything.
     pub fn connect(self, links: Links) -> Ports {
         self.address.do_send(Connect(links));

@@ -37,6 +37,10 @@ impl<T> Delayed<T> {
         Self(Some((due_ms, reply, value)))
     }
 
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        self.0.as_ref().map(|(due_ms, ..)| *due_ms)
+    }
+
     /// Sends the reply if it is due.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         if let Some((_, reply, value)) = self.0.take_if(|(due_ms, ..)| *due_ms <= now_ms) {

@@ -1,16 +1,19 @@
 //! The shell: messages to the core, its requests to the history reader, its numbers to the metrics.
 
+mod ticking;
+
 use crate::burst::Burst;
 use crate::hub::{Counts, Hub};
 use crate::metrics;
 use crate::start::Links;
 use actix::{Actor, AsyncContext, Context, Handler};
 use rusd_messages::reader::History;
+use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::watch::{
     CloseStream, Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, SinkReady,
     WakeStreams, WakeThrough, WatchDemand,
 };
-use rusd_messages::{Port, Refused, Stop, Tick, receive};
+use rusd_messages::{Port, Refused, Stop, receive};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::task::Waker;
@@ -18,6 +21,7 @@ use std::task::Waker;
 /// The actor.
 #[derive(Debug)]
 pub(crate) struct Watch {
+    ticker: Ticker,
     hub: Hub,
     demand: Arc<WatchDemand>,
     connected: Option<Connected>,
@@ -59,6 +63,7 @@ impl Watch {
     /// An actor that is not connected.
     pub(crate) fn new(hub: Hub, demand: Arc<WatchDemand>, random: RandomState) -> Self {
         Self {
+            ticker: Ticker::default(),
             hub,
             demand,
             connected: None,
@@ -148,8 +153,7 @@ impl Handler<Continue> for Watch {
 
     fn handle(&mut self, _: Continue, context: &mut Context<Self>) {
         self.continuing = false;
-        self.hub.pass_on();
-        self.turn(context);
+        self.timed(context, |watch, context| watch.input(context, Hub::pass_on));
     }
 }
 
@@ -166,7 +170,7 @@ impl Watch {
     }
 }
 
-receive! { Watch:
+receive! { ticking Watch:
     // They are passed on when the mailbox is empty, so that a burst is sent together.
     Committed => |watch, committed, context| watch.input(context, |hub| hub.committed(committed.revisions));
     OpenStream => |watch, open, context| { watch.open(open); watch.turn(context) };
@@ -179,15 +183,6 @@ receive! { Watch:
         watch.input(context, |hub| hub.lagged_within(lagged.through, span)) };
     Compacted => |watch, compacted, context| watch.input(context, |hub| hub.compacted(compacted.revision));
     HistoryPage => |watch, page, context| watch.input(context, |hub| hub.history_page(page.token, page.result));
-    Tick => |watch, tick, context| {
-        let timer = metrics::PROGRESS_SECONDS.start_timer();
-        match watch.hub.tick(tick.now_ms) {
-            0 => _ = timer.stop_and_discard(),
-            _ => _ = timer.stop_and_record(),
-        }
-        watch.turn(context);
-        metrics::publish_waiting(watch.hub.waiting_events());
-    };
     Stop => |watch, stop, context| {
         watch.stopped = true;
         watch.hub.close_all();

@@ -112,6 +112,8 @@ pub struct Hub {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
     pub(crate) now_ms: u64,
+    /// No stream is due for periodic progress before this time.
+    progress_ms: Option<u64>,
     pub(crate) streams: Slab<Stream>,
     stream_ids: HashMap<StreamId, u32>,
     pub(crate) watchers: Slab<Watcher>,
@@ -149,6 +151,7 @@ impl Hub {
             revision: 1,
             compacted: -1,
             now_ms: 0,
+            progress_ms: None,
             streams: Slab::default(),
             stream_ids: HashMap::new(),
             watchers: Slab::default(),
@@ -222,6 +225,11 @@ impl Hub {
         let interval_ms = self.config.progress_interval_ms;
         let every_ms = interval_ms + jitter % (interval_ms / 10).max(1);
         let stream = Stream::new(sink, self.now_ms, every_ms);
+        self.progress_ms = Some(
+            stream
+                .progress_at_ms
+                .min(self.progress_ms.unwrap_or(u64::MAX)),
+        );
         let stream = self.streams.insert(stream);
         if let Some(replaced) = self.stream_ids.insert(id, stream) {
             self.remove_stream(replaced);
@@ -534,7 +542,15 @@ impl Hub {
         self.pass_on();
         self.now_ms = now_ms;
         self.retry_at_tick = false;
-        self.tell_progress()
+        let told = self.tell_progress();
+        let due_ms = |stream: &Stream| stream.progress_from.map_or(stream.progress_at_ms, |_| 0);
+        self.progress_ms = self.streams.iter().map(|(_, stream)| due_ms(stream)).min();
+        told
+    }
+
+    /// The earliest time at which a tick may do something, unless another input comes first.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        self.retry_at_tick.then_some(0).or(self.progress_ms)
     }
 
     /// Feeds watchers that are behind, and hands everything to the streams.

@@ -6,6 +6,7 @@ use crate::{limits, metrics};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::MemoryLimit;
 use rusd_messages::reader::History;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::watch::{
     CloseStream, Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, SinkReady,
     WakeThrough, WatchDemand,
@@ -94,6 +95,11 @@ pub struct Started {
 }
 
 impl Started {
+    /// The port that makes it tick itself.
+    pub fn ticker(&self) -> Port<StartTicking> {
+        Port::new("watch_ticker", 1, &self.address)
+    }
+
     /// Connects it: it begins to read history.
     pub fn connect(self, links: Links) -> Ports {
         let page = self.ports.page.clone();

@@ -118,17 +118,12 @@ impl Running {
         self.0.as_ref().map(|(.., orders)| orders.clone())
     }
 
-    /// Adds the actor to those that get ticks.
-    pub fn with_ticks(
-        &self,
-        mut ticks: Vec<(Duration, Port<Tick>)>,
-    ) -> Vec<(Duration, Port<Tick>)> {
-        ticks.extend(
-            self.0
-                .iter()
-                .map(|(ports, period, _)| (*period, ports.tick.clone())),
-        );
-        ticks
+    /// The actor samples the member at a fixed interval.
+    pub fn ticks(&self) -> Vec<(Duration, Port<Tick>)> {
+        let running = self.0.iter();
+        running
+            .map(|(ports, period, _)| (*period, ports.tick.clone()))
+            .collect()
     }
 
     /// Makes the actor stop before the others, while the log is still open.

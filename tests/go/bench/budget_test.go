@@ -63,16 +63,16 @@ totals: 1234
 	}
 }
 
-func TestTicksAndTheConnectionAreNotPartOfARequest(t *testing.T) {
-	run := func(requests, ticks, connections float64) map[string]counts {
-		return map[string]counts{tickThread: {50 * ticks, ticks}, "raft": {1000*requests + 300*ticks + 9000*connections, 4*requests + ticks}}
+func TestTheConnectionIsNotPartOfARequest(t *testing.T) {
+	run := func(requests, connections float64) map[string]counts {
+		return map[string]counts{"raft": {1000*requests + 9000*connections, 4 * requests}}
 	}
-	got, err := perRequest(costRow{name: "put", threads: []string{"raft"}}, run(0, 64, 0), run(10, 32, 1), run(138, 800, 1), 128)
+	got, err := perRequest(costRow{name: "put", threads: []string{"raft"}}, run(10, 1), run(138, 1), 128)
 	if err != nil || got != (counts{1000, 4}) {
 		t.Errorf("got %v, %v", got, err)
 	}
-	// An idle run that includes other work would make requests look free.
-	if got, err := perRequest(costRow{name: "put", threads: []string{"raft"}}, run(20, 64, 0), run(10, 32, 1), run(138, 800, 1), 128); err == nil {
+	// A short run that includes other work would make requests look free.
+	if got, err := perRequest(costRow{name: "put", threads: []string{"raft"}}, run(10, 20), run(138, 1), 128); err == nil {
 		t.Errorf("got %v, want an error", got)
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -46,6 +48,8 @@ func startProfiled(opts harness.Options, dir string) (*profiled, error) {
 		"env", baselineLibc, "taskset", "-c", strconv.Itoa(cpu),
 		"valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--dump-line=no",
 		"--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
+		// The number of ticks depends on how long a run takes. See actors/messages/src/ticker.rs.
+		"--toggle-collect=*::run_ticker*", "--toggle-collect=*::set_ticker", "--toggle-collect=*::wake_ticker", "--collect-atstart=yes",
 		"--callgrind-out-file=" + filepath.Join(dir, "callgrind"), "--vgdb-prefix=" + filepath.Join(dir, "vgdb"),
 	}
 	srv, err := harness.Start(opts)
@@ -104,11 +108,31 @@ func allowedCPU() (int, error) {
 // needed.
 func (p *profiled) command(words ...string) (string, error) {
 	args := []string{"--vgdb-prefix=" + filepath.Join(p.dir, "vgdb"), "--max-invoke-ms=0", "--cmd-time-out=300", "--pid=" + strconv.Itoa(p.Pid())}
+	defer p.keepAwake()()
 	out, err := exec.Command("vgdb", append(args, words...)...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("vgdb %s: %w\n%s%s", strings.Join(words, " "), err, out, p.LogTail(20))
 	}
 	return string(out), nil
+}
+
+// keepAwake connects to the server again and again, because valgrind polls only while the server runs. The connections
+// go to the peer port, whose thread is not counted.
+func (p *profiled) keepAwake() (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(20 * time.Millisecond):
+				if conn, err := net.Dial("tcp", p.PeerURL[strings.LastIndex(p.PeerURL, "/")+1:]); err == nil {
+					conn.Close()
+				}
+			}
+		}
+	}()
+	return func() { close(done) }
 }
 
 var threadLine = regexp.MustCompile(`(?m)^Thread (\d+): status = .*\(lwpid (\d+)\)`)

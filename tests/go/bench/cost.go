@@ -7,7 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
+	"strconv"
 	"time"
 
 	"rusd/tests/harness"
@@ -16,8 +16,8 @@ import (
 const (
 	costKeys      = 1000
 	costValueSize = 256
-	// tickThread sends all ticks. Its work measures how many there were.
-	tickThread = "clock"
+	// idleWakeUpsMax is the budget of an idle member on one CPU, in a second.
+	idleWakeUpsMax = 25
 )
 
 // clientHeaders are what etcd's Go client adds to a call with a deadline.
@@ -89,7 +89,31 @@ func cost(args []string) error {
 	if *reason != "" {
 		return os.WriteFile(path, []byte(budget.with(*build, measured, *reason).String()), 0o644)
 	}
-	return budget.check(*build, measured, countsInstructions)
+	return errors.Join(budget.check(*build, measured, countsInstructions), checkIdle(opts.Bin))
+}
+
+// checkIdle counts the wake-ups of an idle member. A busy machine only delays them. The work of the start adds some, so
+// it waits for that to end. A timer that is too frequent shows in every window.
+func checkIdle(bin string) error {
+	cpu, err := allowedCPU()
+	if err != nil {
+		return err
+	}
+	srv, err := harness.Start(harness.Options{Bin: bin, Under: []string{"taskset", "-c", strconv.Itoa(cpu)}})
+	if err != nil {
+		return err
+	}
+	defer srv.Close()
+	return harness.Until(harness.Patience, func() error {
+		_, wakeUps, err := idleCost([]*harness.Server{srv}, 2*time.Second)
+		line := fmt.Sprintf("an idle member wakes %.0f times a second, against its budget of %d", wakeUps, idleWakeUpsMax)
+		fmt.Println(line)
+		// A thread that exits takes its count with it.
+		if err == nil && (wakeUps <= 0 || wakeUps > idleWakeUpsMax) {
+			err = fmt.Errorf("%s: find the thread by voluntary_ctxt_switches in /proc/PID/task/*/status", line)
+		}
+		return err
+	})
 }
 
 // fillStore leaves a data directory from which gets read the storage engine.
@@ -106,7 +130,7 @@ func fillStore(opts harness.Options) error {
 }
 
 // countRequests measures each row. It subtracts a short run from a long one,
-// which removes the cost of the connection, and it subtracts the ticks.
+// which removes the cost of the connection.
 func countRequests(opts harness.Options, l load, requests int) (map[string]counts, error) {
 	// A long election timeout also lengthens the request timeout. Warnings about slow requests would add work.
 	opts.Flags = []string{"--election-timeout=50000", "--warning-apply-duration=1h", "--warning-unary-request-duration=1h"}
@@ -141,55 +165,26 @@ func countRequests(opts harness.Options, l load, requests int) (map[string]count
 		}
 		few, errFew := p.during(row.name+"-short", names, send(row, short))
 		many, errMany := p.during(row.name+"-long", names, send(row, short+requests))
-		idle, errIdle := quietestIdle(p, row.name, names)
-		if err := first(errFew, errMany, errIdle); err != nil {
+		if err := first(errFew, errMany); err != nil {
 			return nil, err
 		}
-		if measured[row.name], err = perRequest(row, idle, few, many, requests); err != nil {
+		if measured[row.name], err = perRequest(row, few, many, requests); err != nil {
 			return nil, err
 		}
 	}
 	return measured, nil
 }
 
-// quietestIdle measures the idle server twice, and returns each thread's lower cost per instruction of the tick thread.
-// Work that is left from a request or from the start must not count as ticks: it would be subtracted many times.
-func quietestIdle(p *profiled, name string, names map[int]string) (map[string]counts, error) {
-	quietest := map[string]counts{}
-	for run := range 2 {
-		idle, err := p.during(fmt.Sprint(name, "-idle-", run), names, func() error { time.Sleep(time.Second); return nil })
-		if err != nil {
-			return nil, err
-		}
-		if idle[tickThread].instructions == 0 {
-			continue
-		}
-		for _, thread := range slices.Concat(writeThreads, []string{tickThread}) {
-			one := counts{}.plus(1/idle[tickThread].instructions, idle[thread])
-			if least, ok := quietest[thread]; !ok || one.instructions < least.instructions {
-				quietest[thread] = one
-			}
-		}
-	}
-	if len(quietest) == 0 {
-		return nil, fmt.Errorf("the thread %s did not run while the server was idle: repeat on a less loaded machine", tickThread)
-	}
-	return quietest, nil
-}
-
 // perRequest prints the cost of one request on each thread, and returns the sum.
-func perRequest(row costRow, idle, few, many map[string]counts, requests int) (sum counts, err error) {
-	for _, thread := range slices.Concat(row.threads, []string{tickThread}) {
+func perRequest(row costRow, few, many map[string]counts, requests int) (sum counts, err error) {
+	for _, thread := range row.threads {
 		if many[thread].instructions == 0 {
 			return sum, fmt.Errorf("no thread named %s has worked on a %s: update the thread names in tests/go/bench/cost.go", thread, row.name)
 		}
-	}
-	idleRuns := (many[tickThread].instructions - few[tickThread].instructions) / idle[tickThread].instructions
-	for _, thread := range row.threads {
-		one := counts{}.plus(1/float64(requests), many[thread].plus(-1, few[thread]).plus(-idleRuns, idle[thread]))
+		one := counts{}.plus(1/float64(requests), many[thread].plus(-1, few[thread]))
 		fmt.Printf("%s, thread %-4s %9.0f instructions %6.1f allocations\n", row.name, thread, one.instructions, one.allocations)
 		if one.instructions <= 0 {
-			return sum, fmt.Errorf("ticks outweigh the work of a %s on thread %s: repeat on a less loaded machine", row.name, thread)
+			return sum, fmt.Errorf("other work outweighs that of a %s on thread %s: repeat on a less loaded machine", row.name, thread)
 		}
 		sum = sum.plus(1, one)
 	}

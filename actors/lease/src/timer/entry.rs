@@ -24,6 +24,10 @@ impl Schedule {
         self.0.first().copied().filter(|(at_ms, _)| *at_ms <= by_ms)
     }
 
+    pub(super) fn first_ms(&self) -> Option<u64> {
+        self.0.first().map(|(at_ms, _)| *at_ms)
+    }
+
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }

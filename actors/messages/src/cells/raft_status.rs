@@ -28,7 +28,7 @@ pub struct RaftStatus {
     leader_move: Mutex<Option<LeaderMove>>,
     /// When a leader was elected last.
     pub elected: Moment,
-    /// The last tick that the Raft thread has taken.
+    /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick.
     pub ticked: Moment,
     /// Since when a batch of the log is being written that is not durable yet.
     pub writing: Moment,

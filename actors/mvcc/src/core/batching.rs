@@ -37,9 +37,19 @@ impl Batching {
         self.unreported_log_bytes += data_bytes + ENTRY_OVERHEAD_BYTES;
     }
 
+    fn has_work(&self, unwritten_bytes: usize) -> bool {
+        unwritten_bytes > 0 || self.unreported_log_bytes >= UNREPORTED_LOG_BYTES_MAX
+    }
+
+    /// When time alone makes a batch due.
+    pub(super) fn due_ms(&self, unwritten_bytes: usize) -> Option<u64> {
+        let can_write = self.has_work(unwritten_bytes) && self.batches_out < BATCHES_OUT_MAX;
+        can_write.then(|| self.waiting_since_ms.unwrap_or(self.now_ms) + BATCH_INTERVAL_MS)
+    }
+
     /// Whether a batch is to be handed over now, of so many bytes that the engine does not have yet.
     pub(super) fn is_due(&mut self, unwritten_bytes: usize) -> bool {
-        if unwritten_bytes == 0 && self.unreported_log_bytes < UNREPORTED_LOG_BYTES_MAX {
+        if !self.has_work(unwritten_bytes) {
             return false;
         }
         let since_ms = *self.waiting_since_ms.get_or_insert(self.now_ms);

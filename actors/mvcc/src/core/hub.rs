@@ -72,6 +72,11 @@ impl Hub {
         self.tell(revision, None, effects);
     }
 
+    /// Whether the next tick tells the hub of a lag.
+    pub(super) fn is_untold(&self) -> bool {
+        self.lagging_through.is_some()
+    }
+
     pub(super) fn tick(&mut self, effects: &mut Vec<Effect>) {
         if let Some(through) = self.lagging_through {
             effects.push(self.lagged(through));

@@ -32,7 +32,7 @@ pub use effect::{Effect, Write};
 
 use crate::Progress;
 use crate::events::{self, event, previous};
-use batching::{Batching, UNWRITTEN_BYTES_MAX};
+use batching::{BATCH_INTERVAL_MS, Batching, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use hub::Hub;
 use outbox::Outbox;
@@ -377,6 +377,16 @@ impl Core {
         }
         self.write_out(effects);
         self.check();
+    }
+
+    /// When a tick is due, unless another input comes first. An earlier one only reports the revision sooner.
+    pub fn next_tick_ms(&self) -> Option<u64> {
+        if self.hub.is_untold() {
+            return Some(0);
+        }
+        let batch_ms = self.batching.due_ms(self.machine.unwritten_bytes());
+        let report_ms = self.now_ms + BATCH_INTERVAL_MS;
+        batch_ms.or(self.revision_unreported.then_some(report_ms))
     }
 
     /// Removes up to `max_records` superseded records, or looks for as many.

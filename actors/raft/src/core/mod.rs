@@ -45,6 +45,7 @@ mod proposals;
 mod read_lease;
 mod reads;
 mod snapshot;
+mod timing;
 mod waiting;
 
 use crate::gate::{Gate, Refusal, Standing};
@@ -337,57 +338,6 @@ impl Core {
     pub fn snapshot_sent(&mut self, member: MemberId, arrived: bool) {
         self.gate.snapshot_sent(member, arrived);
         self.kept_log.snapshot_sent(member, arrived);
-    }
-
-    /// Time has come to `now_ms`: fails what has waited too long, and ticks raft-rs once an interval.
-    pub fn tick(&mut self, now_ms: u64) {
-        self.now_ms = self.now_ms.max(now_ms);
-        self.gate.promise.advance(now_ms);
-        self.status.ticked.set(Some(now_ms));
-        let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
-        if before_ms > 0 {
-            let (status, election_ms) = (&self.status, self.config.election_ms);
-            self.proposals.expire(before_ms, |proposed_ms| {
-                status.timeout_error(proposed_ms, election_ms)
-            });
-            self.forwarded.expire(before_ms);
-            self.reads.expire(before_ms);
-            if let Some(transfer) = self
-                .transfer
-                .take_if(|transfer| transfer.since_ms < before_ms)
-            {
-                transfer.reply.send(Err(EtcdError::TimeoutLeaderTransfer));
-            }
-        }
-        self.tick_raft();
-    }
-
-    fn tick_raft(&mut self) {
-        let heartbeat_ms = self.config.heartbeat_ms;
-        // Timers jitter: one that is a little early counts as on time.
-        if self.now_ms + heartbeat_ms / 4 < self.next_tick_ms {
-            return;
-        }
-        if self.now_ms < self.next_tick_ms + heartbeat_ms {
-            self.next_tick_ms += heartbeat_ms;
-        } else {
-            // Missed ticks are not made up for: after a pause of the process they would only cause elections.
-            self.next_tick_ms = self.now_ms + heartbeat_ms;
-            if self.gate.leads() && !self.is_sole_voter() {
-                self.late_heartbeats += 1;
-            }
-        }
-        if !self.is_passive() {
-            self.gate.mind_the_disk(self.disk_hangs());
-            self.gate.tick();
-        }
-    }
-
-    /// Whether a write of the log takes so long that others would have elected another leader, had this member not
-    /// answered at all.
-    fn disk_hangs(&self) -> bool {
-        let since_ms = self.status.writing.get();
-        since_ms.is_some_and(|since_ms| self.now_ms >= since_ms + self.config.election_ms)
     }
 
     /// The write of this ready is durable.

@@ -97,6 +97,14 @@ impl Proposals {
         self.waiting.len()
     }
 
+    /// No proposal that waits was made before this time.
+    pub(super) fn oldest_ms(&self) -> Option<u64> {
+        if self.waiting.is_empty() {
+            return None;
+        }
+        self.order.front().map(|(_, proposed_ms)| *proposed_ms)
+    }
+
     /// How many were not applied in time, since the start.
     pub(super) fn failed(&self) -> u64 {
         self.failed

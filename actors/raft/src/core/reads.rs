@@ -108,6 +108,20 @@ impl Reads {
         self.round.is_some()
     }
 
+    /// When the last attempt of the round in flight was sent.
+    pub(super) fn sent_ms(&self) -> Option<u64> {
+        Some(self.round.as_ref()?.sent_ms)
+    }
+
+    /// Since when the first read has waited.
+    pub(super) fn oldest_ms(&self) -> Option<u64> {
+        let first = self
+            .round
+            .as_ref()
+            .map_or(&self.next, |round| &round.waiting);
+        Some(first.first()?.since_ms)
+    }
+
     /// Whether anybody waits.
     pub(super) fn any(&self) -> bool {
         self.round.is_some() || !self.next.is_empty()

@@ -168,6 +168,10 @@ impl Process {
         let now_ms = self.now_ms(host);
         let fast = host.has(Planted::EarlyExpiry);
         let lease = &mut self.lease;
+        // An input that has passed a tick has given the timer a later time.
+        let is_early = matches!(message, Message::Tick(_))
+            && !fast
+            && super::is_early(&Message::Tick(now_ms), lease.timer.next_tick_ms());
         let proposes = matches!(message, Message::Tick(_) | Message::Leases(_));
         match message {
             Message::Tick(now_ms) => {
@@ -204,6 +208,10 @@ impl Process {
         } else {
             Vec::new()
         };
+        assert!(
+            !is_early || proposals.is_empty(),
+            "the lease timer would sleep through {proposals:?}"
+        );
         for proposal in proposals {
             let (id, pending) = self.propose(
                 Party::Lease,
@@ -223,11 +231,20 @@ impl Process {
 
     pub(super) fn compactor_message(&mut self, message: Message, host: &mut Host) {
         let compactor = &mut self.compactor;
+        let [policy_sleeps, pacing_sleeps] = [
+            compactor.policy.next_tick_ms(),
+            compactor.pacing.next_tick_ms(),
+        ]
+        .map(|due_ms| super::is_early(&message, due_ms));
         match message {
             Message::Tick(now_ms) => {
                 compactor.settle();
                 compactor.pacing.tick(now_ms);
                 if let Some(revision) = compactor.policy.tick(now_ms) {
+                    assert!(
+                        !policy_sleeps,
+                        "the compactor would sleep through a compaction"
+                    );
                     let compaction = CompactionRequest {
                         revision,
                         physical: false,
@@ -256,6 +273,7 @@ impl Process {
             _ => {}
         }
         if let Some(records) = self.compactor.pacing.step() {
+            assert!(!pacing_sleeps, "the compactor would sleep through a step");
             host.send(Party::Compactor, Party::Mvcc, Message::CompactStep(records));
         }
     }

@@ -33,7 +33,11 @@ impl Process {
         let hub = &mut self.hub.hub;
         match message {
             Message::Tick(now_ms) => {
-                hub.tick(now_ms);
+                let is_early = super::is_early(&message, hub.next_tick_ms());
+                assert!(
+                    hub.tick(now_ms) == 0 || !is_early,
+                    "the hub would sleep through progress"
+                );
             }
             Message::Committed(committed) => {
                 self.mvcc.committed_taken();

@@ -59,6 +59,12 @@ pub const REQUEST_TIMEOUT_MS: u64 = 5_000 + 2 * ELECTION_MS;
 /// How old something has to be for a probe to call it a stall.
 const SHOWS_AFTER_MS: u64 = 2_000;
 
+/// Whether the server would leave out a tick, because its core has named a later time. The simulator gives the core
+/// every tick, and checks that such a one does nothing.
+fn is_early(message: &Message, next_tick_ms: Option<u64>) -> bool {
+    matches!(message, Message::Tick(now_ms) if next_tick_ms.is_none_or(|due_ms| *now_ms < due_ms))
+}
+
 /// A running process.
 pub struct Process {
     pub identity: Identity,

@@ -67,7 +67,14 @@ impl Process {
         match message {
             Message::Tick(now_ms) => {
                 self.machine_ticked_ms = Some(now_ms);
-                self.drive_mvcc(host, |core, effects| core.tick(now_ms, effects));
+                let is_early = super::is_early(&message, self.mvcc.core.next_tick_ms());
+                self.drive_mvcc(host, |core, effects| {
+                    core.tick(now_ms, effects);
+                    assert!(
+                        !is_early || matches!(effects[..], [] | [Effect::Revision(_)]),
+                        "the state machine would sleep through its work"
+                    );
+                });
             }
             Message::Apply(apply) => self.apply(disks, apply.entries, host),
             Message::CompactStep(records) => {

@@ -1,7 +1,7 @@
 //! What the shell of Raft and the log's writer do.
 
 use super::message::{Input, Message};
-use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process};
+use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process, is_early};
 use crate::checks::consensus;
 use crate::host::Host;
 use crate::network::{Party, row};
@@ -9,7 +9,7 @@ use crate::planted::Planted;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::{RaftStatus, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
-use rusd_raft::core::Effect;
+use rusd_raft::core::{Counts, Effect};
 use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
@@ -21,6 +21,8 @@ pub struct Raft {
     pub writing: Option<Append>,
     /// It is to be driven soon.
     driving: bool,
+    /// Its only input since the last drive is a tick that it did not ask for. These were its counts before.
+    unasked: Option<Counts>,
     /// The entry of the configuration that was looked at last.
     conf_index: u64,
 }
@@ -50,6 +52,7 @@ impl Raft {
             core,
             writing: None,
             driving: false,
+            unasked: None,
             conf_index: 0,
         }
     }
@@ -76,6 +79,8 @@ impl Process {
         }
         let arrived_ms = self.now_ms(host);
         let core = &mut self.raft.core;
+        let is_unasked = !self.raft.driving && is_early(&message, core.next_tick_ms());
+        self.raft.unasked = is_unasked.then(|| core.counts());
         match message {
             Message::Step(message) => core.step_at(*message, arrived_ms),
             Message::Connection(member, stands) => {
@@ -113,6 +118,14 @@ impl Process {
         self.raft.driving = false;
         let mut effects = Vec::new();
         self.raft.core.drive(&mut effects);
+        if let Some(counts) = self.raft.unasked.take() {
+            assert!(effects.is_empty(), "Raft would sleep through {effects:?}");
+            assert_eq!(
+                counts,
+                self.raft.core.counts(),
+                "Raft would sleep through a timeout"
+            );
+        }
         // It looks at all that it holds, which takes longer than what it does.
         if host.random.percent(5) {
             self.raft.core.check();

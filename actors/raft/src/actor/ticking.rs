@@ -1,0 +1,45 @@
+//! What the actor does at a tick, and when it needs the next one.
+
+use super::Raft;
+use actix::Context;
+use rusd_messages::Moment;
+use rusd_messages::ticker::{Ticker, Ticking};
+
+impl Ticking for Raft {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, context: &mut Context<Self>) {
+        // Before the deferred inputs, which are dated by the last tick.
+        if let Some(running) = &mut self.running {
+            running.core.tick(now_ms);
+        }
+        self.releasing().input(0, context, |_| {});
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        let core = &self.running.as_ref()?.core;
+        core.next_tick_ms()
+    }
+
+    fn period_ms(&self) -> u64 {
+        self.running
+            .as_ref()
+            .map_or(Self::SLEEP_MS_MAX, |it| it.core.tick_period_ms())
+    }
+
+    fn waited_for(&self) -> Option<&Moment> {
+        Some(&self.running.as_ref()?.core.status().ticked)
+    }
+}
+
+impl Raft {
+    /// Makes the next input take all deferred ones with it.
+    pub(crate) fn releasing(&mut self) -> &mut Self {
+        if let Some(running) = &self.running {
+            running.deferring.release();
+        }
+        self
+    }
+}
