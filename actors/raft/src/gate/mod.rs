@@ -11,6 +11,7 @@
 //! * A leader that is removed goes on, and panics on what it had proposed behind its removal. Here nothing is, and it
 //!   steps down ([`Gate::settle`]).
 //! * It tells read rounds apart by what their readers call them. `reads` has names of its own for them.
+//! * It sends heartbeats for every read of a follower. `follower_reads` answers without them where that is safe.
 //! * Before it campaigns, it reads everything that waits to be applied; and it draws timeouts from the thread's
 //!   generator. `elections` lets it campaign only while that is little, and draws them from the member's seed.
 //! * It acknowledges appends that only announce a commit. `acks` leaves those responses out.
@@ -23,6 +24,7 @@ mod acks;
 mod admission;
 mod elections;
 mod flow;
+mod follower_reads;
 mod membership;
 mod promise;
 mod reads;
@@ -123,6 +125,10 @@ impl Gate {
                 Ok(())
             }
             Ok(()) if message.get_msg_type() == MessageType::MsgPropose => self.submit(message),
+            Ok(()) if self.is_confirmed_by_sender(&message) => {
+                self.answer_read(message);
+                Ok(())
+            }
             Ok(()) => {
                 self.before_step(&mut message);
                 self.step_admitted(message)

@@ -204,6 +204,43 @@ fn question(from: u64, name: &[u8]) -> Message {
     question
 }
 
+#[test]
+fn a_leader_answers_a_read_at_once_only_if_it_is_a_quorum_with_the_sender() {
+    let voters = [ME, 0xa2, 0xa3, 0xa4];
+    for (count, from, at_once) in [(3, 0xa2, true), (4, 0xa2, false), (3, 0xb1, false)] {
+        let mut leader = Node::new(&voters[..count], 1);
+        let term = leader.lead(&[0xa2, 0xa3]);
+        leader.core.connection(MemberId(from), true);
+        let sent = leader.step(question(from, b"name"));
+        let mut response = question(ME, b"name");
+        response.set_msg_type(MessageType::MsgReadIndexResp);
+        (response.to, response.term, response.index) = (from, term, 4);
+        match at_once {
+            true => assert_eq!(sent, [response]),
+            false => assert_eq!(
+                [sent.len(), of_type(&sent, MessageType::MsgHeartbeat).len()],
+                [count - 1; 2]
+            ),
+        }
+    }
+}
+
+/// A deposed leader answers at once too. Only the follower's term protects the read.
+#[test]
+fn a_follower_that_has_voted_in_a_later_term_ignores_the_old_leaders_read_index() {
+    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
+    follower.step(append(4, 1, 0, 4));
+    let mut read = follower.read();
+    let mut response = question(0xa2, &follower.settle()[0].entries[0].data);
+    response.set_msg_type(MessageType::MsgReadIndexResp);
+    (response.term, response.index) = (2, 4);
+    let mut vote = message(MessageType::MsgRequestVote, 0xa3, 3);
+    (vote.index, vote.log_term, vote.context) = (4, 2, raft::CAMPAIGN_TRANSFER.into());
+    assert!(!follower.step(vote)[0].reject);
+    follower.step(response);
+    assert_eq!(read.now(), None);
+}
+
 /// A member repeats its question, as the answer was lost. What others said late to the first one does not answer the
 /// second one: they may have another leader by now.
 #[test]
