@@ -135,6 +135,7 @@ const SHELLS: &[&str] = &[
     "actors/mvcc/src/engine/persist.rs",
     "actors/mvcc/src/engine/scrub.rs",
     "actors/mvcc/src/engine/thread.rs",
+    "actors/mvcc/src/engine/warm_up.rs",
     "actors/mvcc/src/lib.rs",
     "actors/mvcc/src/metrics.rs",
     "actors/mvcc/src/offline.rs",

@@ -23,6 +23,7 @@ mod persist;
 mod scrub;
 mod shrink;
 mod thread;
+mod warm_up;
 
 pub use self::core::{Action, Core, Purpose};
 pub use checkpoint::{CheckpointPolicy, DiskSpace, Schedule};

@@ -1,6 +1,6 @@
 //! The thread that verifies the live engine in the background.
 //!
-//! A start from the stored key index reads no records, so a pass begins right after it. Further passes follow daily.
+//! A start from the stored key index reads no records, so a pass follows its warm-up. Further passes follow daily.
 //! Damage ends the process, and the next start rebuilds the engine from the checkpoint or from a peer.
 #![allow(clippy::disallowed_methods)]
 
@@ -39,6 +39,9 @@ impl Scrubber {
             return Ok(Self { running: None });
         };
         Self::start("engine-scrub", move |stopped| {
+            if is_due {
+                super::warm_up::run(&engines, stopped);
+            }
             run(&engines, is_due, stopped)
         })
     }
