@@ -45,8 +45,9 @@ func TestAProfileCountsOnlyAllocationsFromOutsideTheAllocator(t *testing.T) {
 	got := parseProfile(`events: Ir
 fn=__rust_alloc
 0 30
++4 7
 cfn=mi_malloc_aligned
-calls=7 0
+calls=9 0
 0 400
 cfn=mi_free
 calls=5 0

@@ -47,7 +47,7 @@ func startProfiled(opts harness.Options, dir string) (*profiled, error) {
 	opts.Under = []string{
 		"env", baselineLibc, "taskset", "-c", strconv.Itoa(cpu),
 		"valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--dump-line=no",
-		"--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
+		"--dump-instr=yes", "--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
 		// The number of ticks depends on how long a run takes. See actors/messages/src/ticker.rs.
 		"--toggle-collect=*::run_ticker*", "--toggle-collect=*::set_ticker", "--toggle-collect=*::wake_ticker", "--collect-atstart=yes",
 		"--callgrind-out-file=" + filepath.Join(dir, "callgrind"), "--vgdb-prefix=" + filepath.Join(dir, "vgdb"),
@@ -179,21 +179,24 @@ func (p *profiled) during(label string, names map[int]string, run func() error) 
 // allocates matches the entry points of mimalloc that Rust's allocator calls.
 var allocates = regexp.MustCompile(`^mi_(malloc|zalloc|realloc)_aligned$`)
 
-// parseProfile reads the totals of a profile in callgrind's format.
+// parseProfile reads the totals of a profile in callgrind's format. The number after calls= includes the calls that were
+// not collected. So allocations are counted by the cost of the call instruction, which is on the line before.
 func parseProfile(profile string) (c counts) {
-	var caller, callee string
+	var caller, callee, executed string
 	for line := range strings.Lines(profile) {
 		line = strings.TrimSpace(line)
 		if name, ok := strings.CutPrefix(line, "fn="); ok {
 			caller = name
 		} else if name, ok := strings.CutPrefix(line, "cfn="); ok {
 			callee = name
-		} else if calls, ok := strings.CutPrefix(line, "calls="); ok && allocates.MatchString(callee) && !strings.HasPrefix(caller, "mi_") {
+		} else if strings.HasPrefix(line, "calls=") && allocates.MatchString(callee) && !strings.HasPrefix(caller, "mi_") {
 			var n float64
-			fmt.Sscan(calls, &n)
+			fmt.Sscan(executed, &n)
 			c.allocations += n
 		} else if total, ok := strings.CutPrefix(line, "totals:"); ok {
 			fmt.Sscan(total, &c.instructions)
+		} else if !strings.Contains(line, "=") {
+			_, executed, _ = strings.Cut(line, " ")
 		}
 	}
 	return c
