@@ -40,7 +40,6 @@ pub mod reader;
 pub mod renewer;
 mod seldom;
 pub mod snapshot;
-pub mod ticker;
 mod timed;
 mod transport;
 pub mod watch;
@@ -62,6 +61,7 @@ pub use transport::deferred::Deferred;
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
+pub use transport::ticker;
 
 // Paths of release 0f808c7.
 

@@ -48,7 +48,7 @@ func startProfiled(opts harness.Options, dir string) (*profiled, error) {
 		"env", baselineLibc, "taskset", "-c", strconv.Itoa(cpu),
 		"valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--dump-line=no",
 		"--dump-instr=yes", "--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
-		// The number of ticks depends on how long a run takes. See actors/messages/src/ticker.rs.
+		// The number of ticks depends on how long a run takes. See actors/messages/src/transport/ticker.rs.
 		"--toggle-collect=*::run_ticker*", "--toggle-collect=*::set_ticker", "--toggle-collect=*::wake_ticker", "--collect-atstart=yes",
 		"--callgrind-out-file=" + filepath.Join(dir, "callgrind"), "--vgdb-prefix=" + filepath.Join(dir, "vgdb"),
 	}

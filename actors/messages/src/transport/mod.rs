@@ -1,8 +1,9 @@
 //! How a message travels: [`port`] is the way to an actor, [`reply`] the way back, `receive!` the actor's end, and
-//! [`probe`] stands in for an actor in a test.
+//! [`probe`] stands in for an actor in a test. [`ticker`] is the timer of an actor.
 
 pub mod deferred;
 pub mod port;
 pub mod probe;
 mod receive;
 pub mod reply;
+pub mod ticker;
