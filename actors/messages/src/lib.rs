@@ -9,6 +9,7 @@
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers, backup: messages to each
 //!   common       messages to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
+//!   ticker       when an actor gets a tick
 //!   memory       the memory limit, by which bounds shrink
 //!   clock, metrics, seldom, fatal: the time, the counters, lines for the log that could be too many, and the end of a
 //!   process, each in one place
@@ -60,6 +61,7 @@ pub use transport::deferred::Deferred;
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
+pub use transport::ticker;
 
 // Paths of release 0f808c7.
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -45,7 +47,9 @@ func startProfiled(opts harness.Options, dir string) (*profiled, error) {
 	opts.Under = []string{
 		"env", baselineLibc, "taskset", "-c", strconv.Itoa(cpu),
 		"valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--dump-line=no",
-		"--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
+		"--dump-instr=yes", "--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
+		// The number of ticks depends on how long a run takes. See actors/messages/src/transport/ticker.rs.
+		"--toggle-collect=*::run_ticker*", "--toggle-collect=*::set_ticker", "--toggle-collect=*::wake_ticker", "--collect-atstart=yes",
 		"--callgrind-out-file=" + filepath.Join(dir, "callgrind"), "--vgdb-prefix=" + filepath.Join(dir, "vgdb"),
 	}
 	srv, err := harness.Start(opts)
@@ -104,11 +108,31 @@ func allowedCPU() (int, error) {
 // needed.
 func (p *profiled) command(words ...string) (string, error) {
 	args := []string{"--vgdb-prefix=" + filepath.Join(p.dir, "vgdb"), "--max-invoke-ms=0", "--cmd-time-out=300", "--pid=" + strconv.Itoa(p.Pid())}
+	defer p.keepAwake()()
 	out, err := exec.Command("vgdb", append(args, words...)...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("vgdb %s: %w\n%s%s", strings.Join(words, " "), err, out, p.LogTail(20))
 	}
 	return string(out), nil
+}
+
+// keepAwake connects to the server again and again, because valgrind polls only while the server runs. The connections
+// go to the peer port, whose thread is not counted.
+func (p *profiled) keepAwake() (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(20 * time.Millisecond):
+				if conn, err := net.Dial("tcp", p.PeerURL[strings.LastIndex(p.PeerURL, "/")+1:]); err == nil {
+					conn.Close()
+				}
+			}
+		}
+	}()
+	return func() { close(done) }
 }
 
 var threadLine = regexp.MustCompile(`(?m)^Thread (\d+): status = .*\(lwpid (\d+)\)`)
@@ -155,21 +179,24 @@ func (p *profiled) during(label string, names map[int]string, run func() error) 
 // allocates matches the entry points of mimalloc that Rust's allocator calls.
 var allocates = regexp.MustCompile(`^mi_(malloc|zalloc|realloc)_aligned$`)
 
-// parseProfile reads the totals of a profile in callgrind's format.
+// parseProfile reads the totals of a profile in callgrind's format. The number after calls= includes the calls that were
+// not collected. So allocations are counted by the cost of the call instruction, which is on the line before.
 func parseProfile(profile string) (c counts) {
-	var caller, callee string
+	var caller, callee, executed string
 	for line := range strings.Lines(profile) {
 		line = strings.TrimSpace(line)
 		if name, ok := strings.CutPrefix(line, "fn="); ok {
 			caller = name
 		} else if name, ok := strings.CutPrefix(line, "cfn="); ok {
 			callee = name
-		} else if calls, ok := strings.CutPrefix(line, "calls="); ok && allocates.MatchString(callee) && !strings.HasPrefix(caller, "mi_") {
+		} else if strings.HasPrefix(line, "calls=") && allocates.MatchString(callee) && !strings.HasPrefix(caller, "mi_") {
 			var n float64
-			fmt.Sscan(calls, &n)
+			fmt.Sscan(executed, &n)
 			c.allocations += n
 		} else if total, ok := strings.CutPrefix(line, "totals:"); ok {
 			fmt.Sscan(total, &c.instructions)
+		} else if !strings.Contains(line, "=") {
+			_, executed, _ = strings.Cut(line, " ")
 		}
 	}
 	return c
