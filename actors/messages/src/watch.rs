@@ -14,6 +14,7 @@
 //!   by one message ([`WakeStreams`]) instead of one by one from the hub's thread.
 
 mod events;
+pub mod pieces;
 pub mod response;
 
 pub use crate::cells::sink::{self, Credits, Sink, SinkLimits, SinkReader, part_of_one, sink};

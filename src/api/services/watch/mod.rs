@@ -5,7 +5,6 @@
 //! responses into pieces for those who want that, and tells the hub when there is room again. When either
 //! ends, so does the other.
 
-mod pieces;
 mod responses;
 mod unread;
 
@@ -21,7 +20,7 @@ use crate::api::{Answers, Api, Caller, Context, Rpc};
 use futures_core::Stream;
 use rusd_messages::watch::{
     Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
-    WakeThrough, WatchRefusal, part_of_one, sink,
+    WakeThrough, WatchRefusal, part_of_one, pieces, sink,
 };
 use rusd_messages::{Port, RaftStatus};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;

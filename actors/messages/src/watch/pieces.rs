@@ -57,7 +57,7 @@ impl Iterator for Pieces {
 }
 
 /// An event as a field of a response: one byte of tag, its length, itself.
-pub(super) fn event_len(bytes: usize) -> usize {
+pub fn event_len(bytes: usize) -> usize {
     1 + prost::length_delimiter_len(bytes) + bytes
 }
 
