@@ -4,6 +4,7 @@
 //! most one request for history. [`Hub::turn`] is called after each message, or after a few.
 
 mod check;
+mod relay;
 
 use crate::groups::Groups;
 use crate::limits;

@@ -8,7 +8,7 @@ pub fn revision_bytes(revision: &RevisionEvents) -> usize {
     revision.events.iter().map(Event::held_bytes).sum()
 }
 
-/// Contiguous revisions up to the newest, bounded in bytes and in number.
+/// The revisions up to the newest, bounded in bytes and in number. One that is left out has no events.
 #[derive(Debug)]
 pub struct Ring {
     revisions: VecDeque<RevisionEvents>,
@@ -46,6 +46,11 @@ impl Ring {
         }
     }
 
+    /// Changes the bounds. They hold from the next push on.
+    pub fn resize(&mut self, max_bytes: usize, max_revisions: usize) {
+        (self.max_bytes, self.max_revisions) = (max_bytes, max_revisions);
+    }
+
     /// Forgets everything and gives its memory back.
     pub fn clear(&mut self) {
         *self = Self::new(self.max_bytes, self.max_revisions);
@@ -59,10 +64,7 @@ impl Ring {
 
     /// Revisions from `from` on, until `max_revisions` or the one that passes `max_bytes`.
     pub fn page(&self, from: i64, max_bytes: usize, max_revisions: usize) -> Vec<RevisionEvents> {
-        let Some(oldest) = self.revisions.front() else {
-            return Vec::new();
-        };
-        let skipped = usize::try_from(from - oldest.revision).unwrap_or(0);
+        let skipped = self.revisions.partition_point(|it| it.revision < from);
         let mut bytes = 0;
         let mut page = Vec::new();
         for revision in self.revisions.iter().skip(skipped).take(max_revisions) {
