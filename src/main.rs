@@ -21,6 +21,9 @@ fn main() -> ExitCode {
     process::install_panic_hook();
     process::make_files_private();
     process::ignore_stray_signals();
+    if let Some(code) = server::proxy::run(&std::env::args_os().collect::<Vec<_>>()) {
+        return code;
+    }
     match config::load(std::env::args_os().skip(1), config::process_env()) {
         Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => {
             println!("{}", text.trim_end());

@@ -60,7 +60,7 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
             .map_err(|arg| ConfigError::Usage(format!("the argument {arg:?} is not UTF-8")))?;
         words.push(word);
     }
-    if let Some(request) = subcommand(&words)? {
+    if let Some(request) = subcommand(&words) {
         return Ok(request);
     }
     let mut command = server_command();
@@ -119,18 +119,13 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
     })
 }
 
-/// What the first word asks for, if it is a sub-command of rusd or of etcd.
-fn subcommand(words: &[String]) -> Result<Option<Request>, ConfigError> {
-    let (name, instead) = match words.first().map(String::as_str) {
-        Some("man") => return Ok(Some(Request::Manual)),
-        Some("completion") => return Ok(Some(Request::Completion(words[1..].join(" ")))),
-        Some(name @ "gateway") => (name, "any TCP proxy, such as HAProxy,"),
-        Some(name @ "grpc-proxy") => (name, "etcd's own grpc-proxy"),
-        _ => return Ok(None),
-    };
-    Err(ConfigError::Rule(format!(
-        "rusd has no sub-command {name}: give clients the URLs of all members, or put {instead} in front of them"
-    )))
+/// What the first word asks for, if it is a sub-command. The proxies have their own parser.
+fn subcommand(words: &[String]) -> Option<Request> {
+    match words.first()?.as_str() {
+        "man" => Some(Request::Manual),
+        "completion" => Some(Request::Completion(words[1..].join(" "))),
+        _ => None,
+    }
 }
 
 /// Adds a flag in normal form. Of those given more than once the last counts; only feature gates add up.
@@ -217,7 +212,10 @@ pub(super) fn documented_command() -> Command {
         .disable_help_flag(true)
         .disable_version_flag(true)
         .args_override_self(true)
-        .override_usage("rusd [flags]\n       rusd completion bash|zsh|fish\n       rusd man")
+        .override_usage(
+            "rusd [flags]\n       rusd gateway|grpc-proxy start [flags]\n       \
+             rusd completion bash|zsh|fish\n       rusd man",
+        )
         .next_help_heading("General")
         .arg(arg("version", Kind::Bool).help("Print the version and exit."))
         .arg(arg(CONFIG_FLAG, Kind::Text).help(

@@ -75,6 +75,9 @@ pub use tls::{AllowedNames, KeyPair, Protocol, Security, SelfSigned, Tls, TlsVer
 pub use url::{BindAddress, EtcdUrl, Scheme, Urls};
 pub use usage::Usage;
 
+pub(crate) use build::tls::cipher_suites;
+pub(crate) use literal::parse_bool;
+
 /// The most bytes that a configuration file may have. A longer one is not a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: u64 = 1024 * 1024;
 

@@ -33,6 +33,17 @@ impl Target {
     }
 }
 
+/// An SRV record.
+pub struct Record {
+    pub target: Target,
+    pub priority: u16,
+    pub weight: u16,
+}
+
+fn targets(records: Vec<Record>) -> Vec<Target> {
+    records.into_iter().map(|record| record.target).collect()
+}
+
 /// Why a name has no targets.
 #[derive(Debug, Error)]
 #[error("lookup {name}: {reason}")]
@@ -43,6 +54,11 @@ pub struct DnsError {
 
 /// The targets of a name's SRV records: at least one, sorted.
 pub async fn lookup(name: &str) -> Result<Vec<Target>, DnsError> {
+    lookup_records(name).await.map(targets)
+}
+
+/// As [`lookup`], with priorities and weights.
+pub async fn lookup_records(name: &str) -> Result<Vec<Record>, DnsError> {
     let failed = |reason: String| DnsError {
         name: name.to_owned(),
         reason,
@@ -79,7 +95,7 @@ fn candidates(name: &str, options: &ResolvOptions) -> Vec<String> {
 }
 
 /// Asks one server after the other until one knows, or knows that there is nothing.
-async fn query(name: &str, conf: &ResolvConf) -> Result<Vec<Target>, String> {
+async fn query(name: &str, conf: &ResolvConf) -> Result<Vec<Record>, String> {
     let name = Name::vec_from_str(name).map_err(|error| error.to_string())?;
     let mut reason = String::new();
     for _ in 0..conf.options.attempts.max(1) {
@@ -90,7 +106,7 @@ async fn query(name: &str, conf: &ResolvConf) -> Result<Vec<Target>, String> {
             });
             reason = match resolver.query((&name, Rtype::SRV)).await {
                 Ok(answer) => match answer.header().rcode() {
-                    Rcode::NOERROR => return read(answer.as_slice()),
+                    Rcode::NOERROR => return read_records(answer.as_slice()),
                     Rcode::NXDOMAIN => return Ok(Vec::new()),
                     code => format!("{} answers {code}", server.addr),
                 },
@@ -103,6 +119,10 @@ async fn query(name: &str, conf: &ResolvConf) -> Result<Vec<Target>, String> {
 
 /// The targets of the SRV records in an answer.
 pub fn read(answer: &[u8]) -> Result<Vec<Target>, String> {
+    read_records(answer).map(targets)
+}
+
+fn read_records(answer: &[u8]) -> Result<Vec<Record>, String> {
     let answer = Message::from_slice(answer).map_err(|error| error.to_string())?;
     let records = answer.answer().map_err(|error| error.to_string())?;
     let mut targets = Vec::new();
@@ -111,13 +131,17 @@ pub fn read(answer: &[u8]) -> Result<Vec<Target>, String> {
         if targets.len() == MEMBERS_MAX {
             return Err(format!("there are more than {MEMBERS_MAX} records"));
         }
-        targets.push(Target {
-            host: record.data().target().to_string(),
-            port: record.data().port(),
+        targets.push(Record {
+            target: Target {
+                host: record.data().target().to_string(),
+                port: record.data().port(),
+            },
+            priority: record.data().priority(),
+            weight: record.data().weight(),
         });
     }
-    targets.sort();
-    targets.dedup();
+    targets.sort_by_key(|it| (it.target.clone(), it.priority));
+    targets.dedup_by(|a, b| a.target == b.target);
     Ok(targets)
 }
 

@@ -19,6 +19,7 @@ use crate::config::{Cluster, Discovery, InitialClusterState};
 use crate::tls::{Connector, TlsError};
 use thiserror::Error;
 
+pub(crate) use dns::lookup_records;
 pub use dns::{Target, read as read_targets};
 pub use registry::{Registry, RegistryError};
 pub use srv::{Located, SrvError, members as members_at};

@@ -6,7 +6,7 @@ pub mod gateway;
 pub mod health;
 pub mod metrics;
 mod origins;
-mod pprof;
+pub(crate) mod pprof;
 
 pub use origins::Origins;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 /// What all paths here begin with.
-pub(super) const PREFIX: &str = "/debug/pprof";
+pub(crate) const PREFIX: &str = "/debug/pprof";
 const SECONDS_DEFAULT: u64 = 30;
 const SECONDS_MAX: u64 = 600;
 const INDEX: &str = "profile?seconds=30  processor time by thread\n\
@@ -22,7 +22,7 @@ const INDEX: &str = "profile?seconds=30  processor time by thread\n\
 /// Amounts by name.
 type Samples = BTreeMap<String, u64>;
 
-pub(super) async fn serve(path: &str, query: &str) -> Response<Body> {
+pub(crate) async fn serve(path: &str, query: &str) -> Response<Body> {
     let profile = match path.trim_start_matches(PREFIX) {
         "" | "/" => return text(StatusCode::OK, INDEX),
         "/heap" => memory(),

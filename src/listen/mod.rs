@@ -394,14 +394,7 @@ async fn accept(
     options: &ServeOptions,
     reserve: Option<&Arc<Reserve>>,
 ) -> Option<(Connection, Peer, Slot)> {
-    let next = async {
-        loop {
-            match listener.accept().await {
-                Ok(accepted) => break accepted,
-                Err(error) => pause_after(error).await,
-            }
-        }
-    };
+    let next = next_connection(listener);
     let ((connection, peer), slot) = match reserve {
         Some(reserve) => (next.await, reserve.slot().await?),
         None => {
@@ -410,6 +403,20 @@ async fn accept(
         }
     };
     Some((connection, peer, slot))
+}
+
+/// The next connection, for a caller that does not speak HTTP.
+pub(crate) async fn accept_plain(listener: &Listener) -> Box<dyn Stream> {
+    next_connection(listener).await.0.boxed()
+}
+
+async fn next_connection(listener: &Listener) -> (Connection, Peer) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => break accepted,
+            Err(error) => pause_after(error).await,
+        }
+    }
 }
 
 async fn pause_after(error: io::Error) {

@@ -36,6 +36,13 @@ pub(crate) fn init() {
     });
 }
 
+/// Registers only CPU, memory and files, for a process that is no member.
+pub(crate) fn init_process() {
+    if let Err(error) = Usage::new().and_then(|it| prometheus::register(Box::new(it))) {
+        tracing::warn!(%error, "cannot register the metrics of the process");
+    }
+}
+
 fn register_collectors() -> prometheus::Result<()> {
     prometheus::register(Box::new(Usage::new()?))?;
     prometheus::register(Box::new(memory::Memory::new()?))?;

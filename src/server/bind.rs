@@ -20,10 +20,10 @@ const INSECURE: &str = "serving client traffic insecurely; this is strongly disc
 /// How long another member may leave unread what it is sent, as in etcd. It dials again if it is there.
 const PEER_UNREAD_MAX: Duration = Duration::from_secs(5);
 /// gRPC's own default for how often clients may ping.
-const KEEPALIVE_MIN_TIME: Duration = Duration::from_secs(5 * 60);
+pub(super) const KEEPALIVE_MIN_TIME: Duration = Duration::from_secs(5 * 60);
 /// gRPC's own defaults for the server's pings.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
+pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A listener, with the URLs it was configured by: two if it serves both TLS and plain text (P-03).
 pub(super) struct Bound {

@@ -8,6 +8,7 @@ mod dispatch;
 mod error;
 mod insight;
 mod limits;
+pub mod proxy;
 mod restore;
 mod runtimes;
 

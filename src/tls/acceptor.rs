@@ -22,7 +22,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    pub(super) fn load(
+    pub(crate) fn load(
         endpoint: &'static str,
         security: &Security,
         alpn: &[&str],

@@ -35,6 +35,11 @@ impl Connector {
         &self.0
     }
 
+    /// The common name in the certificate that it presents now.
+    pub(crate) fn common_name(&self) -> Option<String> {
+        self.0.common_name()
+    }
+
     /// Makes TCP connections come from this address. With None the system chooses it.
     pub fn with_local_address(self, address: Option<IpAddr>) -> Self {
         Self(self.0, address)

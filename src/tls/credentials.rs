@@ -92,6 +92,16 @@ impl Credentials {
         Some(Arc::new(self.own.as_ref()?.current().into()))
     }
 
+    pub(super) fn common_name(&self) -> Option<String> {
+        let own = self.own.as_ref()?.current();
+        Some(
+            Certificate::parse(own.cert.first()?)
+                .ok()?
+                .common_name()
+                .to_owned(),
+        )
+    }
+
     /// Whether the certificate with its key, the CA bundle and the CRL file fail to load now.
     pub(super) fn failing_files(&self) -> [bool; 3] {
         [

@@ -109,6 +109,7 @@ const HTTP: &[&str] = &[
     "src/listen/",
     "src/peer/",
     "src/server/dispatch.rs",
+    "src/server/proxy/grpc.rs",
 ];
 const PORTS: &[&str] = &["actors/messages/src/transport/"];
 /// The disk opens the log and readies the engine for the actors.

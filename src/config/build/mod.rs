@@ -7,7 +7,7 @@ mod logging;
 mod member;
 mod operations;
 mod storage;
-mod tls;
+pub(super) mod tls;
 
 use super::error::ConfigError;
 use super::gates::{FeatureGates, Gate};

@@ -239,7 +239,7 @@ fn protocol(settings: &mut Settings) -> Result<Protocol, ConfigError> {
 }
 
 /// The supported suites among these names of Go's, and the names that are skipped.
-fn cipher_suites(names: &[String]) -> Result<(Vec<CipherSuite>, Vec<&str>), String> {
+pub(crate) fn cipher_suites(names: &[String]) -> Result<(Vec<CipherSuite>, Vec<&str>), String> {
     let all = || ALL_CIPHER_SUITES.iter().map(|suite| suite.suite());
     let go_name = |suite: CipherSuite| suite.as_str().unwrap_or_default().replace("TLS13_", "TLS_");
     let (mut suites, mut skipped, mut unknown) = (Vec::new(), Vec::new(), Vec::new());

@@ -1,0 +1,173 @@
+//! One call to a member.
+
+use super::NO_CONNECTION;
+use super::member::Connection;
+use crate::wire::Splitter;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use h2::client::ResponseFuture;
+use h2::{RecvStream, SendStream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
+use http::{HeaderMap, HeaderValue};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tonic::Status;
+
+/// The metadata that decides how the cluster answers. The default has no credentials.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct Caller {
+    token: Option<HeaderValue>,
+    pub requires_leader: bool,
+}
+
+impl Caller {
+    pub fn of(headers: &HeaderMap) -> Self {
+        let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION));
+        Self {
+            // A copy does not keep the connection's buffer alive.
+            token: token.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok()),
+            requires_leader: headers.get("hasleader").is_some_and(|it| it == "true"),
+        }
+    }
+
+    /// The same credentials, for calls that a member without a leader is to refuse.
+    pub fn with_leader(&self) -> Self {
+        Self {
+            token: self.token.clone(),
+            requires_leader: true,
+        }
+    }
+
+    pub fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
+        if self.requires_leader {
+            headers.insert("hasleader", HeaderValue::from_static("true"));
+        }
+        headers
+    }
+}
+
+enum Receiving {
+    Head(ResponseFuture),
+    Body(RecvStream),
+    Ended,
+}
+
+/// Dropping it cancels the call. Its futures may be dropped without losing data.
+pub struct Call {
+    connection: Arc<Connection>,
+    sending: SendStream<Bytes>,
+    receiving: Receiving,
+    splitter: Splitter,
+    bytes_max: usize,
+}
+
+impl Call {
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        (head, sending): (ResponseFuture, SendStream<Bytes>),
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            connection,
+            sending,
+            receiving: Receiving::Head(head),
+            splitter: Splitter::default(),
+            bytes_max,
+        }
+    }
+
+    pub fn send(&mut self, message: Bytes, is_last: bool) {
+        let _reported_when_reading = self.sending.send_data(message, is_last);
+    }
+
+    /// Keeps further calls off this connection, because the member is silent.
+    pub fn distrust(&self) {
+        self.connection.retire();
+    }
+
+    /// The next bytes of the responses. None after a successful end.
+    pub fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        let chunk = ready!(self.poll_stream(context));
+        if !matches!(chunk, Ok(Some(_))) {
+            self.receiving = Receiving::Ended;
+        }
+        Poll::Ready(chunk)
+    }
+
+    fn poll_stream(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if let Receiving::Head(head) = &mut self.receiving {
+            let (head, body) = ready!(head.poll_unpin(context)).map_err(lost)?.into_parts();
+            if !head.status.is_success() || head.headers.contains_key(Status::GRPC_STATUS) {
+                return Poll::Ready(outcome(head.headers).map(|()| None));
+            }
+            self.receiving = Receiving::Body(body);
+        }
+        let Receiving::Body(body) = &mut self.receiving else {
+            return Poll::Ready(Ok(None));
+        };
+        if let Some(chunk) = ready!(body.poll_data(context)) {
+            let chunk = chunk.map_err(lost)?;
+            let _closed = body.flow_control().release_capacity(chunk.len());
+            return Poll::Ready(Ok(Some(chunk)));
+        }
+        let trailers = ready!(body.poll_trailers(context)).map_err(lost)?;
+        Poll::Ready(outcome(trailers.unwrap_or_default()).map(|()| None))
+    }
+
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Status> {
+        poll_fn(|context| self.poll_chunk(context)).await
+    }
+
+    /// The next whole response.
+    pub async fn message(&mut self) -> Result<Option<Bytes>, Status> {
+        let max = self.bytes_max;
+        let too_large = |length| {
+            Status::resource_exhausted(format!(
+                "grpc: received message larger than max ({length} vs. {max})"
+            ))
+        };
+        loop {
+            if let Some(message) = self.splitter.pop(max).map_err(too_large)? {
+                return Ok(Some(message));
+            }
+            match self.chunk().await? {
+                Some(chunk) => self.splitter.push(chunk),
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+fn lost(error: h2::Error) -> Status {
+    match error.reason() {
+        Some(h2::Reason::REFUSED_STREAM) if error.is_reset() => Status::unavailable(NO_CONNECTION),
+        // etcd resets a call when its deadline passes.
+        Some(h2::Reason::CANCEL) if error.is_reset() => {
+            crate::wire::status(rusd_proto::EtcdError::DeadlineExceeded)
+        }
+        _ => Status::unavailable(format!(
+            "the proxy lost its connection to a member: {error}"
+        )),
+    }
+}
+
+fn outcome(mut trailers: HeaderMap) -> Result<(), Status> {
+    if trailers
+        .get(Status::GRPC_STATUS)
+        .is_some_and(|code| code == "0")
+    {
+        return Ok(());
+    }
+    // Members send no details, and tonic panics on malformed ones.
+    trailers.remove(Status::GRPC_STATUS_DETAILS);
+    Err(Status::from_header_map(&trailers).unwrap_or_else(|| {
+        Status::unavailable("an endpoint sent no gRPC status: check the proxy's --endpoints")
+    }))
+}

@@ -1,0 +1,103 @@
+//! Merges concurrent keep-alives that have the same lease and credentials.
+//!
+//! One renewal of a lease is in flight at a time. Keep-alives that arrive meanwhile share the next one. So no client
+//! gets a TTL that began before its request.
+
+use crate::cluster::{Caller, Cluster};
+use crate::wire::{self, Requests};
+use crate::{methods, metrics};
+use bytes::Bytes;
+use futures_util::stream::{BoxStream, StreamExt};
+use parking_lot::Mutex;
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use std::collections::HashMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tonic::Status;
+
+/// Unanswered keep-alives of one stream.
+const PIPELINE: usize = 64;
+/// Leases that are being renewed.
+const RENEWALS_MAX: usize = 50_000;
+
+type Key = (i64, Caller);
+type Waiter = oneshot::Sender<Result<Bytes, Status>>;
+
+pub struct KeepAlives {
+    cluster: Arc<Cluster>,
+    /// Who waits for the next renewal. Each entry has a task.
+    waiting: Mutex<HashMap<Key, Vec<Waiter>>>,
+}
+
+impl KeepAlives {
+    pub fn new(cluster: Arc<Cluster>) -> Self {
+        Self {
+            cluster,
+            waiting: Mutex::default(),
+        }
+    }
+
+    pub fn serve(
+        self: &Arc<Self>,
+        caller: Caller,
+        requests: Requests,
+    ) -> BoxStream<'static, Result<Bytes, Status>> {
+        let this = self.clone();
+        let responses = requests
+            .into_stream()
+            .map(move |request| this.clone().answer(caller.clone(), request));
+        responses.buffered(PIPELINE).boxed()
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Result<Bytes, Status>,
+    ) -> Result<Bytes, Status> {
+        let LeaseKeepAliveRequest { id } = wire::decode(&request?)?;
+        let (waiter, response) = oneshot::channel();
+        self.enqueue((id, caller), waiter);
+        response
+            .await
+            .map_err(|_| wire::status(EtcdError::TooManyRequests))?
+    }
+
+    /// Drops the waiter if there is no room.
+    fn enqueue(self: &Arc<Self>, key: Key, waiter: Waiter) {
+        let mut waiting = self.waiting.lock();
+        if let Some(waiters) = waiting.get_mut(&key) {
+            waiters.push(waiter);
+        } else if waiting.len() < RENEWALS_MAX {
+            waiting.insert(key.clone(), vec![waiter]);
+            tokio::spawn(self.clone().renew(key));
+        }
+    }
+
+    /// Removes the entry if nobody waits.
+    fn take_waiters(&self, key: &Key) -> Option<Vec<Waiter>> {
+        let mut waiting = self.waiting.lock();
+        let mut waiters = std::mem::take(waiting.get_mut(key)?);
+        waiters.retain(|it| !it.is_closed());
+        if waiters.is_empty() {
+            waiting.remove(key);
+            return None;
+        }
+        Some(waiters)
+    }
+
+    async fn renew(self: Arc<Self>, key: Key) {
+        let request = LeaseKeepAliveRequest { id: key.0 };
+        while let Some(waiters) = self.take_waiters(&key) {
+            metrics::RENEWALS_COALESCED.inc_by(waiters.len() as u64 - 1);
+            let response = self
+                .cluster
+                .ask(methods::KEEP_ALIVE, &key.1, &request)
+                .await;
+            let response = response.map(|it: LeaseKeepAliveResponse| wire::encode(&it));
+            for waiter in waiters {
+                let _gone = waiter.send(response.clone());
+            }
+        }
+    }
+}

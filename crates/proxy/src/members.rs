@@ -1,0 +1,143 @@
+//! The member lists: that of the cluster, which the proxy follows, and that of the proxies, which clients get.
+
+use crate::cluster::{Caller, has_tls};
+use crate::{Proxy, Registration, methods, wire};
+use bytes::Bytes;
+use rusd_proto::mvccpb::KeyValue;
+use rusd_proto::{EtcdError, etcdserverpb as pb};
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+use tracing::{info, warn};
+
+const REGISTER_PAUSE: Duration = Duration::from_secs(1);
+const PROXIES_MAX: i64 = 1000;
+
+impl Proxy {
+    pub(crate) async fn sync_endpoints(self: Arc<Self>) {
+        let needs_tls = self.settings.endpoints.iter().all(|url| has_tls(url));
+        let request = pb::MemberListRequest { linearizable: true };
+        let caller = Caller::default().with_leader();
+        while let Some(interval) = self.settings.auto_sync {
+            tokio::time::sleep(interval).await;
+            let list: pb::MemberListResponse = match self
+                .cluster
+                .ask(methods::MEMBER_LIST, &caller, &request)
+                .await
+            {
+                Ok(list) => list,
+                Err(error) => {
+                    warn!(
+                        error = error.message(),
+                        "cannot sync the endpoints; keeping the current ones"
+                    );
+                    continue;
+                }
+            };
+            let voters = list.members.into_iter().filter(|it| !it.is_learner);
+            let urls = voters.flat_map(|it| it.client_ur_ls);
+            let urls: Vec<_> = urls.filter(|url| has_tls(url) || !needs_tls).collect();
+            if !urls.is_empty() && urls != self.cluster.endpoints() {
+                self.cluster.set_endpoints(&urls);
+                info!(endpoints = urls.join(","), "synced the endpoints");
+            }
+        }
+    }
+
+    pub(crate) async fn stay_registered(self: Arc<Self>) {
+        while let (Some(registration), Some(url)) =
+            (&self.settings.registration, &self.settings.advertised)
+        {
+            let Err(error) = self.register(registration, url).await;
+            warn!(
+                error = error.message(),
+                "cannot register under --resolver-prefix; retrying"
+            );
+            tokio::time::sleep(REGISTER_PAUSE).await;
+        }
+    }
+
+    /// The key in the cluster for one that the proxy uses itself.
+    pub(crate) fn own_key(&self, key: String) -> Bytes {
+        let mut key = key.into();
+        if let Some(namespace) = &self.namespace {
+            namespace.prepend(&mut key);
+        }
+        key
+    }
+
+    /// Writes the record that etcd's naming package reads, and renews its lease.
+    async fn register(&self, registration: &Registration, url: &str) -> Result<Infallible, Status> {
+        let (cluster, caller) = (&self.cluster, Caller::default().with_leader());
+        let grant = pb::LeaseGrantRequest {
+            ttl: registration.ttl_seconds.into(),
+            id: 0,
+        };
+        let pb::LeaseGrantResponse { id, .. } =
+            cluster.ask(methods::GRANT, &caller, &grant).await?;
+        let metadata = json!({ "name": self.settings.name }).to_string();
+        let put = pb::PutRequest {
+            key: self.own_key(format!("{}/{url}", registration.prefix)),
+            value: json!({ "Op": 0, "Addr": url, "Metadata": metadata })
+                .to_string()
+                .into(),
+            lease: id,
+            ..Default::default()
+        };
+        let _: pb::PutResponse = cluster.ask(methods::PUT, &caller, &put).await?;
+        info!(url, "registered the proxy");
+        loop {
+            tokio::time::sleep(Duration::from_secs(registration.ttl_seconds.into()) / 3).await;
+            let renewal = pb::LeaseKeepAliveRequest { id };
+            let pb::LeaseKeepAliveResponse { ttl, .. } =
+                cluster.ask(methods::KEEP_ALIVE, &caller, &renewal).await?;
+            if ttl <= 0 {
+                return Err(wire::status(EtcdError::LeaseNotFound));
+            }
+        }
+    }
+
+    /// The registered proxies, or this one if none can be read.
+    pub(crate) async fn list_proxies(&self, own_url: &str) -> pb::MemberListResponse {
+        let mut found = pb::RangeResponse::default();
+        if let Some(Registration { prefix, .. }) = &self.settings.registration {
+            let range = pb::RangeRequest {
+                key: self.own_key(format!("{prefix}/")),
+                range_end: self.own_key(format!("{prefix}0")),
+                serializable: true,
+                limit: PROXIES_MAX,
+                ..Default::default()
+            };
+            found = self
+                .cluster
+                .ask(methods::RANGE, &Caller::default(), &range)
+                .await
+                .unwrap_or_default();
+        }
+        let mut members: Vec<_> = found.kvs.into_iter().filter_map(registered).collect();
+        if members.is_empty() {
+            members.push(member(&self.settings.name, own_url));
+        }
+        pb::MemberListResponse {
+            header: Some(found.header.unwrap_or_default()),
+            members,
+        }
+    }
+}
+
+fn registered(record: Bytes) -> Option<pb::Member> {
+    let record: Value =
+        serde_json::from_slice(&wire::unmarshal::<KeyValue>(record).ok()?.value).ok()?;
+    let metadata: Value = serde_json::from_str(record["Metadata"].as_str()?).ok()?;
+    Some(member(metadata["name"].as_str()?, record["Addr"].as_str()?))
+}
+
+fn member(name: &str, url: &str) -> pb::Member {
+    pb::Member {
+        name: name.to_owned(),
+        client_ur_ls: vec![url.to_owned()],
+        ..Default::default()
+    }
+}

@@ -1,0 +1,170 @@
+//! The feed of a topic. It runs while a stream subscribes to it.
+
+use super::subscribers::Subscribers;
+use super::upstream::Upstream;
+use super::{Topic, Watches, follow};
+use crate::cluster::Caller;
+use crate::metrics;
+use parking_lot::Mutex;
+use rusd_messages::watch::{SinkLimits, SinkReader, StreamId, part_of_one, sink};
+use rusd_watch::{HistoryRequest, limits};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::task::AbortHandle;
+use tonic::Status;
+
+/// What a subscription and a feed take, about, without keys and events.
+const SUBSCRIPTION_BYTES: usize = 1 << 10;
+const FEED_BYTES: usize = 8 << 10;
+/// Responses in the queue of a subscription: one event for each of very many watchers.
+const QUEUED_RESPONSES: usize = 16 << 10;
+
+pub struct Feed {
+    pub watches: Arc<Watches>,
+    pub topic: Topic,
+    pub subscribers: Mutex<Subscribers>,
+    /// Notified when a stream wants progress.
+    pub progress: Notify,
+    /// The page that the hub waits for.
+    pub history: watch::Sender<Option<HistoryRequest>>,
+}
+
+impl Feed {
+    /// Changes the core, and carries out the effects.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Subscribers) -> T) -> T {
+        let coalesced = |it: &Subscribers| it.hub.counts().watchers.saturating_sub(1) as i64;
+        let mut subscribers = self.subscribers.lock();
+        let before = coalesced(&subscribers);
+        let result = change(&mut subscribers);
+        metrics::WATCHERS_COALESCED.add(coalesced(&subscribers) - before);
+        let hub = &mut subscribers.hub;
+        hub.turn();
+        // The ring cannot grow meanwhile, so this ends.
+        while hub.has_more() {
+            hub.turn();
+        }
+        if let request @ Some(_) = hub.history_request() {
+            self.history.send_replace(request);
+        }
+        let wakers = hub.wakers();
+        drop(subscribers);
+        wakers.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    pub async fn open(&self, caller: &Caller, start: i64) -> Result<Upstream, Status> {
+        Upstream::open(
+            &self.watches.cluster,
+            self.watches.namespace.clone(),
+            &self.topic,
+            caller,
+            start,
+        )
+        .await
+    }
+}
+
+/// Stops the feed when it is dropped.
+pub struct Running {
+    feed: Arc<Feed>,
+    task: AbortHandle,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+        let mut feeds = self.feed.watches.feeds.lock();
+        // Another feed may have taken the place already.
+        if feeds
+            .get(&self.feed.topic)
+            .is_some_and(|it| it.strong_count() == 0)
+        {
+            feeds.remove(&self.feed.topic);
+        }
+    }
+}
+
+/// The place of one stream in one feed.
+pub struct Subscription {
+    pub id: StreamId,
+    /// The stream's watchers of this topic.
+    pub watchers: usize,
+    running: Arc<Running>,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl Subscription {
+    /// Starts the feed if there is none, after the revision in `checked`. None if memory is used up.
+    pub fn new(
+        watches: &Arc<Watches>,
+        topic: &Topic,
+        caller: &Caller,
+        checked: rusd_proto::etcdserverpb::ResponseHeader,
+    ) -> Option<(Self, SinkReader)> {
+        let key_bytes = topic.key.len() + topic.range_end.len();
+        let _memory = watches.reserve(SUBSCRIPTION_BYTES + key_bytes)?;
+        let id = StreamId(watches.next_subscription.fetch_add(1, Ordering::Relaxed));
+        let bytes = part_of_one(
+            limits::SINK.bytes,
+            watches.subscriptions.load(Ordering::Relaxed),
+        );
+        let (sink, reader, _) = sink(SinkLimits {
+            responses: QUEUED_RESPONSES,
+            bytes,
+            requests: 0,
+        });
+        let mut feeds = watches.feeds.lock();
+        let running = if let Some(running) = feeds.get(topic).and_then(Weak::upgrade) {
+            drop(feeds);
+            running.feed.update(|it| it.join(id, caller.clone(), sink));
+            running
+        } else {
+            let _memory = watches.reserve(FEED_BYTES + key_bytes)?;
+            let mut subscribers = Subscribers::new();
+            subscribers.join(id, caller.clone(), sink);
+            let feed = Arc::new(Feed {
+                watches: watches.clone(),
+                topic: topic.clone(),
+                subscribers: Mutex::new(subscribers),
+                progress: Notify::new(),
+                history: watch::Sender::new(None),
+            });
+            let task =
+                tokio::spawn(follow::run(feed.clone(), (caller.clone(), checked))).abort_handle();
+            let running = Arc::new(Running {
+                feed,
+                task,
+                _memory,
+            });
+            feeds.insert(topic.clone(), Arc::downgrade(&running));
+            running
+        };
+        watches.subscriptions.fetch_add(1, Ordering::Relaxed);
+        Some((
+            Self {
+                id,
+                watchers: 0,
+                running,
+                _memory,
+            },
+            reader,
+        ))
+    }
+
+    pub fn feed(&self) -> &Feed {
+        &self.running.feed
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.feed().update(|it| it.leave(self.id));
+        self.feed()
+            .watches
+            .subscriptions
+            .fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,143 @@
+//! Serves all watchers of a topic from one watch on the cluster.
+//!
+//! ```text
+//!   cluster --upstream--> follow ---> feed: a watch hub ---> session --progress--> output --> client
+//!           --upstream--> history --^ (one for each topic)   (one for each stream)
+//! ```
+//!
+//! A feed runs the core of the server's watch hub. So a watcher that is behind is served from a ring of recent
+//! revisions, or from history, which is a temporary watch on the cluster.
+//!
+//! A member checks a caller when a watch is created, and so again after a lost connection. The proxy has the cluster
+//! check each caller at the same two moments (`access`).
+
+mod access;
+mod feed;
+mod follow;
+mod history;
+mod output;
+mod progress;
+mod session;
+mod subscribers;
+mod upstream;
+
+pub use access::denial;
+
+use crate::cluster::{Caller, Cluster};
+use crate::namespace::Namespace;
+use crate::wire::Requests;
+use bytes::Bytes;
+use feed::Running;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
+use rusd_messages::MemoryLimit;
+use rusd_proto::etcdserverpb::WatchCreateRequest;
+use rusd_proto::etcdserverpb::watch_create_request::FilterType;
+use session::Session;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+use upstream::Upstream;
+
+/// A member splits a response that exceeds its largest request by this much.
+const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
+
+/// What watchers must have in common to share a watch. The keys are those in the cluster.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Topic {
+    key: Bytes,
+    range_end: Bytes,
+    prev_kv: bool,
+    filters: Vec<i32>,
+}
+
+impl Topic {
+    fn of(request: &WatchCreateRequest, namespace: Option<&Namespace>) -> Self {
+        let key: &[u8] = if request.key.is_empty() {
+            b"\0"
+        } else {
+            &request.key
+        };
+        let known = [FilterType::Noput as i32, FilterType::Nodelete as i32];
+        let mut topic = Self {
+            key: Bytes::copy_from_slice(key),
+            range_end: Bytes::copy_from_slice(&request.range_end),
+            prev_kv: request.prev_kv,
+            filters: known
+                .into_iter()
+                .filter(|it| request.filters.contains(it))
+                .collect(),
+        };
+        if let Some(namespace) = namespace {
+            namespace.range(&mut topic.key, &mut topic.range_end);
+        }
+        topic
+    }
+
+    fn has_no_keys(&self) -> bool {
+        !matches!(self.range_end[..], [] | [0]) && self.key >= self.range_end
+    }
+}
+
+/// What all watch streams share.
+pub struct Watches {
+    cluster: Arc<Cluster>,
+    namespace: Option<Namespace>,
+    fragment_bytes: usize,
+    feeds: Mutex<HashMap<Topic, Weak<Running>>>,
+    subscriptions: AtomicUsize,
+    next_subscription: AtomicU64,
+    /// The bytes that watches and subscriptions may take, without their events.
+    memory: Arc<Semaphore>,
+}
+
+impl Watches {
+    pub fn new(
+        cluster: Arc<Cluster>,
+        namespace: Option<Namespace>,
+        request_bytes_max: usize,
+    ) -> Self {
+        let memory = MemoryLimit::of_process().scale_usize(2 * rusd_watch::limits::WATCHES_BYTES);
+        Self {
+            cluster,
+            namespace,
+            fragment_bytes: request_bytes_max + FRAGMENT_MARGIN_BYTES,
+            feeds: Mutex::default(),
+            subscriptions: AtomicUsize::new(0),
+            next_subscription: AtomicU64::new(0),
+            memory: Arc::new(Semaphore::new(memory)),
+        }
+    }
+
+    pub fn serve(
+        self: &Arc<Self>,
+        caller: Caller,
+        requests: Requests,
+    ) -> BoxStream<'static, Result<Bytes, Status>> {
+        let session = Box::new(Session::new(self.clone(), caller, requests));
+        stream::try_unfold(session, |mut session| async move {
+            Ok::<_, Status>(Some((session.next().await?, session)))
+        })
+        .boxed()
+    }
+
+    fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.memory
+            .clone()
+            .try_acquire_many_owned(bytes.try_into().ok()?)
+            .ok()
+    }
+}
+
+/// Creates a watch on the cluster, and cancels it.
+pub async fn probe(cluster: &Cluster, key: Bytes) -> Result<(), Status> {
+    let topic = Topic {
+        key,
+        ..Topic::default()
+    };
+    Upstream::open(cluster, None, &topic, &Caller::default(), 0)
+        .await
+        .map(drop)
+}

@@ -1,0 +1,357 @@
+//! The watch stream of one client. It runs only while the client takes responses.
+
+use super::access::{self, Verdict};
+use super::feed::Subscription;
+use super::output::Output;
+use super::progress::Progress;
+use super::upstream::HUB_KEY;
+use super::{Topic, Watches};
+use crate::cluster::Caller;
+use crate::wire::{self, Requests};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, SelectAll, StreamExt, TryStreamExt};
+use rusd_messages::watch::{
+    Content, Response, Seen, SinkReader, StreamId, StreamRequest, WatchRefusal,
+};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::watch_request::RequestUnion;
+use rusd_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use tonic::Status;
+
+/// Responses that are taken from one feed at a time.
+const BATCH_RESPONSES: usize = 256;
+/// How long a progress request may hold events back.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+/// Requests that are checked with the cluster concurrently.
+const PIPELINE: usize = 16;
+
+/// A request of the client, ready to be carried out.
+enum Command {
+    Create(Box<(WatchCreateRequest, Topic, Verdict)>),
+    Cancel(i64),
+    Progress,
+    Nothing,
+}
+
+/// Responses of a feed, each with whether the hub waits for the room that it has left. Empty if the feed has ended.
+type Batch = (StreamId, Vec<(Response, bool)>);
+
+struct Watcher {
+    /// Its id in the hub. It is never used again, so late responses to a cancelled watcher reach nobody.
+    serial: i64,
+    subscription: StreamId,
+    _memory: OwnedSemaphorePermit,
+}
+
+pub struct Session {
+    watches: Arc<Watches>,
+    caller: Caller,
+    commands: BoxStream<'static, Result<Command, Status>>,
+    /// While a hub has yet to confirm a watcher, later commands wait. Clients match confirmations by their order.
+    is_creating: bool,
+    topics: HashMap<Topic, StreamId>,
+    subscriptions: HashMap<StreamId, Subscription>,
+    batches: SelectAll<BoxStream<'static, Batch>>,
+    /// By the id that the client knows.
+    watchers: HashMap<i64, Watcher>,
+    ids_by_serial: HashMap<i64, i64>,
+    next_id: i64,
+    last_serial: i64,
+    header: ResponseHeader,
+    progress: Progress,
+    hold_until: Option<Instant>,
+    output: Output,
+}
+
+async fn prepare(watches: Arc<Watches>, caller: Caller, message: Bytes) -> Result<Command, Status> {
+    Ok(
+        match wire::decode::<WatchRequest>(&message)?.request_union {
+            Some(RequestUnion::CreateRequest(request)) => {
+                let topic = Topic::of(&request, watches.namespace.as_ref());
+                let verdict = Box::pin(access::admit(
+                    &watches.cluster,
+                    &topic,
+                    &caller,
+                    request.start_revision,
+                ))
+                .await?;
+                Command::Create(Box::new((request, topic, verdict)))
+            }
+            Some(RequestUnion::CancelRequest(request)) => Command::Cancel(request.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => Command::Progress,
+            None => Command::Nothing,
+        },
+    )
+}
+
+fn batches(id: StreamId, mut reader: SinkReader) -> BoxStream<'static, Batch> {
+    let batches = stream::poll_fn(move |context| {
+        let first = ready!(reader.poll_next(context));
+        let more = std::iter::from_fn(|| reader.try_next());
+        Poll::Ready(first.map(|first| {
+            (
+                id,
+                std::iter::once(first)
+                    .chain(more)
+                    .take(BATCH_RESPONSES)
+                    .collect(),
+            )
+        }))
+    });
+    batches.chain(stream::iter([(id, Vec::new())])).boxed()
+}
+
+impl Session {
+    pub fn new(watches: Arc<Watches>, caller: Caller, requests: Requests) -> Self {
+        let (shared, asking) = (watches.clone(), caller.clone());
+        let commands = requests
+            .into_stream()
+            .map_ok(move |it| prepare(shared.clone(), asking.clone(), it));
+        Self {
+            watches,
+            caller,
+            // A client that sends no more requests keeps its watches.
+            commands: commands
+                .try_buffered(PIPELINE)
+                .chain(stream::pending())
+                .boxed(),
+            is_creating: false,
+            topics: HashMap::new(),
+            subscriptions: HashMap::new(),
+            batches: SelectAll::new(),
+            watchers: HashMap::new(),
+            ids_by_serial: HashMap::new(),
+            next_id: 0,
+            last_serial: 0,
+            header: ResponseHeader::default(),
+            progress: Progress::default(),
+            hold_until: None,
+            output: Output::default(),
+        }
+    }
+
+    /// The next chunk of the response body.
+    pub async fn next(&mut self) -> Result<Bytes, Status> {
+        loop {
+            if let Some(chunk) = self.output.chunk(
+                &mut self.progress.ready,
+                self.header,
+                self.watches.fragment_bytes,
+            ) {
+                return Ok(chunk);
+            }
+            let hold_until = self.hold_until;
+            let held_too_long = async {
+                match hold_until {
+                    Some(deadline) => tokio::time::sleep_until(deadline).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                Some((id, batch)) = self.batches.next() => self.receive(id, batch)?,
+                Some(command) = self.commands.next(), if !self.is_creating => self.execute(command?),
+                () = held_too_long => self.progress.end_round(),
+            }
+            for subscription in self
+                .progress
+                .to_ask
+                .drain(..)
+                .filter_map(|id| self.subscriptions.get(&id))
+            {
+                subscription
+                    .feed()
+                    .subscribers
+                    .lock()
+                    .want_progress(subscription.id, self.progress.sent);
+                subscription.feed().progress.notify_one();
+            }
+            self.hold_until = self
+                .progress
+                .is_holding()
+                .then(|| hold_until.unwrap_or_else(|| Instant::now() + HOLD_MAX));
+        }
+    }
+
+    fn receive(&mut self, id: StreamId, batch: Vec<(Response, bool)>) -> Result<(), Status> {
+        let Some(feed) = self.subscriptions.get(&id).map(Subscription::feed) else {
+            return Ok(());
+        };
+        if batch.is_empty() {
+            return Err(feed
+                .update(|it| it.leave(id))
+                .unwrap_or_else(|| wire::status(EtcdError::Stopped)));
+        }
+        if batch.iter().any(|(_, hub_waits)| *hub_waits) {
+            feed.update(|it| it.hub.sink_ready(id));
+        }
+        // The member and the term are not worth waiting for a delivery to others.
+        if let Some(subscribers) = feed.subscribers.try_lock() {
+            self.header = subscribers.header;
+        }
+        for (response, _) in batch {
+            match (
+                &response.content,
+                self.ids_by_serial.get(&response.watch_id),
+            ) {
+                (Content::ProgressOfAll, _) => self.progress.reached(id, response.revision),
+                (Content::Created, Some(&watch_id)) => {
+                    self.is_creating = false;
+                    self.confirm(Response {
+                        watch_id,
+                        ..response
+                    });
+                }
+                (_, Some(&watch_id)) => self.progress.send(Response {
+                    watch_id,
+                    ..response
+                }),
+                (_, None) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, command: Command) {
+        match command {
+            Command::Create(create) => {
+                let (request, topic, verdict) = *create;
+                self.header = verdict.header;
+                if let Err(refusal) = self.create(&request, topic, &verdict) {
+                    let revision = verdict.header.revision;
+                    self.progress.send(Response {
+                        watch_id: -1,
+                        revision,
+                        content: Content::Refused(refusal),
+                    });
+                }
+            }
+            Command::Cancel(watch_id) => self.cancel(watch_id),
+            Command::Progress => self.progress.request(self.subscriptions.keys().copied()),
+            Command::Nothing => {}
+        }
+    }
+
+    /// Sends a response that changes the set of watchers. A round of progress starts again with the new set.
+    fn confirm(&mut self, response: Response) {
+        let was_active = self.progress.is_active();
+        self.progress.end_round();
+        self.progress.send(response);
+        if was_active {
+            self.progress.request(self.subscriptions.keys().copied());
+        }
+    }
+
+    fn create(
+        &mut self,
+        request: &WatchCreateRequest,
+        topic: Topic,
+        verdict: &Verdict,
+    ) -> Result<(), WatchRefusal> {
+        let is_taken = request.watch_id != 0 && self.watchers.contains_key(&request.watch_id);
+        match verdict.refusal {
+            _ if request.start_revision < 0 => return Err(WatchRefusal::NegativeRevision),
+            Some(refusal) => return Err(refusal),
+            None if topic.has_no_keys() => return Err(WatchRefusal::EmptyRange),
+            None if is_taken => return Err(WatchRefusal::DuplicateId),
+            None => {}
+        }
+        let _memory = self
+            .watches
+            .reserve(rusd_watch::limits::WATCH_BYTES)
+            .ok_or(WatchRefusal::TooMany)?;
+        self.last_serial += 1;
+        let serial = self.last_serial;
+        let create = StreamRequest::Create {
+            request: WatchCreateRequest {
+                key: HUB_KEY,
+                watch_id: serial,
+                start_revision: request.start_revision,
+                progress_notify: request.progress_notify,
+                fragment: request.fragment,
+                ..Default::default()
+            },
+            seen: Seen {
+                revision: verdict.header.revision,
+                compacted_revision: verdict.compacted,
+            },
+        };
+        let subscription = self
+            .subscribe(topic, verdict.header)
+            .ok_or(WatchRefusal::TooMany)?;
+        subscription.watchers += 1;
+        subscription
+            .feed()
+            .update(|it| it.create(subscription.id, create));
+        let watcher = Watcher {
+            serial,
+            subscription: subscription.id,
+            _memory,
+        };
+        let watch_id = if request.watch_id == 0 {
+            self.free_id()
+        } else {
+            request.watch_id
+        };
+        self.watchers.insert(watch_id, watcher);
+        self.ids_by_serial.insert(serial, watch_id);
+        self.is_creating = true;
+        Ok(())
+    }
+
+    fn free_id(&mut self) -> i64 {
+        while self.watchers.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    fn subscribe(&mut self, topic: Topic, checked: ResponseHeader) -> Option<&mut Subscription> {
+        if let Some(id) = self.topics.get(&topic) {
+            return self.subscriptions.get_mut(id);
+        }
+        let (subscription, reader) =
+            Subscription::new(&self.watches, &topic, &self.caller, checked)?;
+        self.batches.push(batches(subscription.id, reader));
+        self.topics.insert(topic, subscription.id);
+        Some(
+            self.subscriptions
+                .entry(subscription.id)
+                .or_insert(subscription),
+        )
+    }
+
+    fn cancel(&mut self, watch_id: i64) {
+        let Some(Watcher {
+            serial,
+            subscription: id,
+            ..
+        }) = self.watchers.remove(&watch_id)
+        else {
+            return;
+        };
+        self.ids_by_serial.remove(&serial);
+        if let Some(subscription) = self.subscriptions.get_mut(&id) {
+            subscription.feed().update(|it| {
+                it.hub
+                    .request(id, StreamRequest::Cancel { watch_id: serial })
+            });
+            subscription.watchers -= 1;
+            if subscription.watchers == 0 {
+                self.topics.remove(&subscription.feed().topic);
+                self.subscriptions.remove(&id);
+            }
+        }
+        self.confirm(Response {
+            watch_id,
+            revision: self.progress.sent,
+            content: Content::Canceled,
+        });
+    }
+}

@@ -1,0 +1,84 @@
+//! Runs `rusd gateway` and `rusd grpc-proxy`: connects the crate `rusd-proxy` to flags, listeners and TLS.
+
+mod addresses;
+mod flags;
+mod gateway;
+mod grpc;
+mod security;
+
+use super::accept::DRAIN_TIMEOUT;
+use super::runtimes::Runtimes;
+use crate::config::{LogFormat, LogLevel, LogOutput, Logging};
+use crate::logging;
+use crate::process::{self, ServiceState, StopSignal};
+use flags::Flags;
+use std::ffi::OsString;
+use std::process::ExitCode;
+use tokio::sync::watch;
+use tracing::{error, info};
+
+type Failure = Box<dyn std::error::Error>;
+
+/// Runs a proxy until a signal comes. None if the arguments, which start with the program's name, ask for none.
+pub fn run(args: &[OsString]) -> Option<ExitCode> {
+    let command = flags::command();
+    command.find_subcommand(args.get(1)?)?;
+    let (name, mut matches) = command.get_matches_from(args).remove_subcommand()?;
+    let flags = Flags(matches.remove_subcommand()?.1);
+    let is_gateway = name == "gateway";
+    let level = if !is_gateway && flags.is_on("debug") {
+        LogLevel::Debug
+    } else {
+        LogLevel::Info
+    };
+    let log = Logging {
+        level,
+        format: LogFormat::Json,
+        outputs: vec![LogOutput::Stderr],
+        rotation: None,
+    };
+    let _flushed_last = match logging::init(&log) {
+        Ok(guard) => guard,
+        Err(error) => {
+            eprintln!("cannot set up the log: {error}");
+            return Some(ExitCode::FAILURE);
+        }
+    };
+    Some(match serve(is_gateway, &flags) {
+        Ok(signal) => {
+            info!(signal = signal.name(), "stopped {name}");
+            logging::flush();
+            signal.end_process()
+        }
+        Err(error) => {
+            error!(fatal = true, %error, "cannot start {name}");
+            ExitCode::FAILURE
+        }
+    })
+}
+
+fn serve(is_gateway: bool, flags: &Flags) -> Result<StopSignal, Failure> {
+    process::raise_open_files_limit();
+    process::limit_memory(None);
+    let runtimes = Runtimes::start()?;
+    let (stop, stopped) = watch::channel(false);
+    let ended = runtimes.shared.block_on(async {
+        let mut serving = std::pin::pin!(async {
+            match is_gateway {
+                true => gateway::serve(flags, stopped).await,
+                false => grpc::serve(flags, runtimes.clients(), stopped).await,
+            }
+        });
+        let signal = tokio::select! {
+            biased;
+            signal = process::stop_signal() => signal?,
+            served = &mut serving => return served.and(Err("the listener has closed".into())),
+        };
+        process::notify_service_manager(ServiceState::Stopping);
+        stop.send_replace(true);
+        let _streams_never_end = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
+        Ok(signal)
+    });
+    runtimes.shut_down(DRAIN_TIMEOUT);
+    ended
+}
