@@ -11,6 +11,7 @@
 #                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
+#   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, in front of the same member (two minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
 #
 # RUSD_BIN and ETCD_BIN name other binaries, BENCH_DIR where the servers keep their data: it should be on the disk to be
@@ -35,8 +36,8 @@ mkdir -p "$dir" target/bench
 if [[ "${1:-}" == backup || "${1:-}" == isolation ]]; then
     exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
 fi
-if [[ "${1:-}" == usage ]]; then
-    exec target/go-bin/bench usage -dir "$dir" "${@:2}"
+if [[ "${1:-}" == usage || "${1:-}" == proxy ]]; then
+    exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
 fi
 if [[ "${1:-}" == scale ]]; then
     exec target/go-bin/bench scale -dir "$dir" -table target/bench/scale.md -chart target/bench/scale.svg "${@:2}"

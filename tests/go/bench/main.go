@@ -28,7 +28,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|backup|scale|cost|usage|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|backup|scale|cost|usage|proxy|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -51,6 +51,8 @@ func main() {
 		err = cost(os.Args[2:])
 	case "usage":
 		err = usageCost(os.Args[2:])
+	case "proxy":
+		err = proxies(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

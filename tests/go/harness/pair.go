@@ -21,6 +21,8 @@ type Side struct {
 	Member uint64
 	// Renderer knows this server's ids and addresses by name.
 	Renderer Renderer
+
+	proxy *Server
 }
 
 // Pair is a real etcd and a subject, started alike.
@@ -134,6 +136,9 @@ func (s *Side) learn() error {
 func (s *Side) Close() {
 	if s.Conn != nil {
 		s.Conn.Close()
+	}
+	if s.proxy != nil {
+		s.proxy.Close()
 	}
 	s.Server.Close()
 }

@@ -67,6 +67,8 @@ type Server struct {
 	log    *os.File
 	done   chan struct{}
 	exit   error
+	// proxyArgs replace the arguments of a member.
+	proxyArgs []string
 }
 
 // Start starts a server and waits until it answers a linearizable read.
@@ -105,6 +107,9 @@ func Launch(opts Options) (*Server, error) {
 
 // Args are the arguments the process is started with.
 func (s *Server) Args() []string {
+	if s.proxyArgs != nil {
+		return s.proxyArgs
+	}
 	args := []string{
 		"--name=m0",
 		"--data-dir=" + s.DataDir(),
