@@ -15,7 +15,7 @@ use tonic::Status;
 
 /// Watches that stay open for their next page, and for how long.
 const CURSORS_MAX: usize = 4;
-const CURSOR_IDLE_MAX: Duration = Duration::from_secs(1);
+const CURSOR_IDLE_MAX: Duration = Duration::from_secs(10);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Open watches, each with the revision at which its next page starts.

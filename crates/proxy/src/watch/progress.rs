@@ -96,7 +96,9 @@ impl Progress {
 
     /// Passes a response on, as far as the barrier allows.
     pub fn send(&mut self, mut response: Response) {
-        let Some(held) = &mut self.held else {
+        // After the answer, such progress would take the client back.
+        let is_early = response.content == Content::Progress && response.revision <= self.sent;
+        let Some(held) = self.held.as_mut().filter(|_| !is_early) else {
             self.sent = self.sent.max(response.revision);
             return self.ready.push_back(response);
         };
@@ -194,6 +196,18 @@ mod tests {
             progress.ready,
             [events(1, &[6, 7]), answer, events(0, &[9]), events(1, &[8])]
         );
+    }
+
+    #[test]
+    fn periodic_progress_below_the_barrier_comes_before_the_answer() {
+        let mut progress = at_a_barrier();
+        progress.send(Response {
+            watch_id: 1,
+            revision: 6,
+            content: Content::Progress,
+        });
+        progress.reached(B, 7);
+        assert!(progress.ready.iter().map(|it| it.revision).eq([6, 7, 9]));
     }
 
     #[test]
