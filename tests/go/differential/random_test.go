@@ -271,6 +271,9 @@ func (s *sequence) sync(side *harness.Side) string {
 	r := s.runners[side]
 	w := r.streams["w"]
 	var out []string
+	// A late answer to an earlier request does not count.
+	_, reply := s.one(side, Op{"Range", &pb.RangeRequest{Key: []byte("none")}})
+	now, _ := reply.(*pb.RangeResponse)
 	for range 40 {
 		w.call.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 		for {
@@ -282,6 +285,9 @@ func (s *sequence) sync(side *harness.Side) string {
 				return r.showMessage(m)
 			}
 			if m.resp.WatchId == -1 && !m.resp.Created {
+				if m.resp.Header.Revision < now.GetHeader().GetRevision() {
+					continue
+				}
 				return strings.Join(out, "\n")
 			}
 			out = append(out, w.check(m.resp)...)

@@ -1,0 +1,117 @@
+package differential
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"rusd/tests/harness"
+)
+
+// proxied compares one server behind rusd's proxy with the other one, which is called directly.
+type proxied struct {
+	title, namespace string
+	beforeEtcd       bool
+	// shortFiles are the files of cases in a short run.
+	shortFiles []string
+}
+
+var proxies = []proxied{
+	{title: "rusd", shortFiles: []string{"watch", "metadata", "kv_range_stream"}},
+	{title: "namespace", namespace: "ns/", shortFiles: []string{"kubernetes", "kv_txn", "recipes"}},
+	{title: "etcd", beforeEtcd: true, shortFiles: []string{"kubernetes"}},
+}
+
+func (p proxied) start(flags ...string) (*harness.Pair, error) {
+	pair, err := harness.StartPair(flags...)
+	if err != nil {
+		return nil, err
+	}
+	behind := pair.Subject
+	if p.beforeEtcd {
+		behind = pair.Etcd
+	}
+	if err := behind.UseProxy("--namespace=" + p.namespace); err != nil {
+		pair.Close()
+		return nil, err
+	}
+	if p.namespace != "" {
+		maskHashes(pair)
+	}
+	return pair, nil
+}
+
+// maskHashes hides the hash of the stored keys, which have the prefix on one side.
+func maskHashes(pair *harness.Pair) {
+	mask := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		err := invoke(ctx, method, request, reply, conn, options...)
+		if hashed, ok := reply.(*pb.HashKVResponse); ok {
+			hashed.Hash = 1
+		}
+		return err
+	}
+	for _, side := range pair.Sides() {
+		side.Conn.Close()
+		side.Conn = harness.Must(grpc.NewClient(side.Conn.Target(), grpc.WithUnaryInterceptor(mask),
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30), grpc.WaitForReady(true))))
+	}
+}
+
+func needsRusd(t *testing.T) {
+	if harness.SelfCheck() {
+		t.Skip("etcd's proxy does not answer as a member does")
+	}
+	t.Parallel()
+}
+
+func TestScriptsThroughTheProxy_O21(t *testing.T) {
+	needsRusd(t)
+	for _, p := range proxies {
+		files := map[string][]*Case{}
+		for _, c := range harness.Must(Load("cases")) {
+			if c.File != "http" && harness.Size(slices.Contains(p.shortFiles, c.File), true) {
+				files[c.File] = append(files[c.File], c)
+			}
+		}
+		for file, cases := range files {
+			t.Run(p.title+"/"+file, func(t *testing.T) {
+				t.Parallel()
+				runGroup(t, p.start, cases)
+			})
+		}
+	}
+}
+
+func TestRandomSequencesThroughTheProxy(t *testing.T) {
+	needsRusd(t)
+	for _, p := range harness.Size(proxies[1:2], proxies) {
+		t.Run(p.title, func(t *testing.T) {
+			randomSequences(t, func() (*harness.Pair, error) { return p.start() })
+		})
+	}
+}
+
+func TestPermissionsThroughTheProxy(t *testing.T) {
+	needsRusd(t)
+	for _, caller := range matrixCallers {
+		if !harness.Size(strings.HasPrefix(caller.title, "revoked") || caller.title == "exact", true) {
+			continue
+		}
+		t.Run(caller.title, func(t *testing.T) {
+			t.Parallel()
+			var flags []string
+			if caller.expires {
+				flags = []string{"--auth-token-ttl=1"}
+			}
+			pair := authPair(t, nil, flags...)
+			harness.Check(t, pair.Subject.UseProxy())
+			caller.compare(t, pair, false)
+		})
+	}
+}

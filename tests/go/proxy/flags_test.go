@@ -1,0 +1,178 @@
+package proxy
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding/gzip"
+
+	h "rusd/tests/harness"
+)
+
+const healthy = `200 {"health":"true","reason":""}`
+
+// get returns the status and the body, or the error.
+func get(t *testing.T, config *tls.Config, url string) string {
+	web := http.Client{Timeout: h.Patience, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	response, err := web.Get(url)
+	if err != nil {
+		return "error: " + err.Error()
+	}
+	defer response.Body.Close()
+	return fmt.Sprintf("%d %s", response.StatusCode, h.Need(io.ReadAll(response.Body))(t))
+}
+
+func TestEveryFlagOfEtcdIsKnown(t *testing.T) {
+	for _, command := range []string{"gateway", "grpc-proxy"} {
+		help := func(bin string) string {
+			return string(h.Need(exec.Command(bin, command, "start", "--help").CombinedOutput())(t))
+		}
+		ours, theirs := help(h.SubjectBin()), regexp.MustCompile(`  --[a-z-]+`).FindAllString(help(h.EtcdBin()), -1)
+		equal(t, len(theirs) > 5, true)
+		for _, flag := range theirs {
+			contains(t, ours, flag)
+		}
+	}
+}
+
+func TestBadFlagsAreRefusedByName(t *testing.T) {
+	t.Parallel()
+	named, addr := h.SelfSigned(t, "root"), freeAddr()
+	for _, flags := range [][]string{
+		{"--experimental-leasing-prefix", "x"}, {"--resolver-prefix", "x"}, {"--resolver-ttl", "5"}, {"--nope"},
+		{"--cert", named.CertFile, "--key", named.KeyFile}, {"--cert-file", named.CertFile}, {"--trusted-ca-file", named.CertFile},
+		{"--tls-min-version", "1"}, {"--listen-cipher-suites", "x"}, {"--dial-keepalive-time", "x"},
+		{"--endpoints", "no-port"}, {"--listen-addr", addr}, {"--metrics-addr", "https://" + addr},
+	} {
+		contains(t, errorOf(h.StartProxy(h.SubjectBin(), "grpc-proxy", append(flags, "--endpoints="+addr)...)), flags[0])
+	}
+}
+
+func TestTheGatewayAvoidsFailedEndpoints_O21(t *testing.T) {
+	t.Parallel()
+	a, b := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())
+	gateway := start(t, "gateway", a.ClientURL+","+b.Addr, "--retry-delay=1h")
+	puts := func() string {
+		return fmt.Sprint(connect(t, gateway.Server).put("k", ""), connect(t, gateway.Server).put("k", ""))
+	}
+	equal(t, puts(), "2 2")
+	a.Kill()
+	equal(t, puts(), "3 4")
+	h.Check(t, a.Respawn())
+	equal(t, puts(), "5 6")
+	b.Kill()
+	equal(t, puts(), "3 4")
+	h.Check(t, gateway.Terminate(h.Patience))
+}
+
+func TestTLSAndHTTPRoutes(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		ca, metrics := h.NewAuthority(t, "ca"), "https://"+freeAddr()
+		own, user, revoked := ca.Issue(t, ""), ca.Issue(t, "user"), ca.Issue(t, "revoked")
+		member := h.Need(h.Start(h.Options{Bin: bin, TLS: own}))(t)
+		defer member.Close()
+		proxy := start(t, "grpc-proxy", member.Addr, "--cert", own.CertFile, "--key", own.KeyFile, "--cacert", ca.CertFile,
+			"--cert-file", own.CertFile, "--key-file", own.KeyFile, "--trusted-ca-file", ca.CertFile,
+			"--client-crl-file", h.File(t, ca.Revoke(revoked)), "--metrics-addr", metrics, "--enable-pprof")
+		proxy.conn = h.Need(h.DialTLS(proxy.Addr, user.Client()))(t)
+		defer proxy.conn.Close()
+		proxy.put("k", "")
+		for _, url := range []string{"https://" + proxy.Addr, metrics} {
+			await(t, healthy, func() any { return get(t, user.Client(), url+"/health") })
+			await(t, healthy, func() any { return get(t, user.Client(), url+"/proxy/health") })
+			contains(t, get(t, user.Client(), url+"/metrics"), "etcd_server_has_leader 1")
+			contains(t, get(t, user.Client(), url+"/proxy/metrics"), `"Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1`)
+			contains(t, get(t, revoked.Client(), url+"/health"), "error: ")
+			contains(t, get(t, &tls.Config{InsecureSkipVerify: true}, url+"/health"), "error: ")
+		}
+		contains(t, get(t, user.Client(), "https://"+proxy.Addr+"/debug/pprof/"), "200 ")
+
+		automatic := start(t, "grpc-proxy", member.Addr, "--auto-tls", "--tls-min-version=TLS1.3",
+			"--cert", own.CertFile, "--key", own.KeyFile, "--insecure-skip-tls-verify")
+		url := "https://" + automatic.Addr + "/health"
+		await(t, healthy, func() any { return get(t, &tls.Config{InsecureSkipVerify: true}, url) })
+		contains(t, get(t, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}, url), "error: ")
+	})
+}
+
+func TestProxiesOfBothKindsListEachOther(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	flags := []string{"--resolver-prefix=proxies", "--resolver-ttl=2", "--namespace=ns/"}
+	ours := start(t, "grpc-proxy", member.Addr, flags...)
+	process := h.Need(h.StartProxy(h.EtcdBin(), "grpc-proxy", append(flags, "--endpoints="+member.Addr)...))(t)
+	defer process.Close()
+	theirs := connect(t, process)
+	lists := func(c client) func() any {
+		return func() any {
+			list := h.Need(pb.NewClusterClient(c.conn).MemberList(c.ctx, &pb.MemberListRequest{}))(t).String()
+			return fmt.Sprint(strings.Contains(list, ours.Addr), strings.Contains(list, theirs.Addr))
+		}
+	}
+	await(t, "true true", lists(ours))
+	await(t, "true true", lists(theirs))
+	ours.Kill()
+	await(t, "false true", lists(theirs))
+}
+
+func TestAutoSyncLimitsAndLogging(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	link := newLink(t, member.Addr)
+	proxy := start(t, "grpc-proxy", link.addr, "--endpoints-auto-sync-interval=100ms",
+		"--max-send-bytes=2000", "--max-recv-bytes=1000", "--experimental-enable-grpc-logging")
+	await(t, "true", func() any { return strings.Contains(proxy.LogTail(20), "synced the endpoints") })
+	link.cut("")
+	for _, options := range [][]grpc.CallOption{nil, {grpc.UseCompressor(gzip.Name)}} {
+		put := func(size int) error {
+			return errorOf(proxy.kv().Put(proxy.ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}, options...))
+		}
+		h.Check(t, put(1500))
+		contains(t, put(2500), "ResourceExhausted desc = trying to send message larger than max")
+	}
+	contains(t, errorOf(proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k")})), "received message larger than max")
+	await(t, "true", func() any { return strings.Contains(proxy.LogTail(20), `"method":"Range"`) })
+}
+
+func TestOrderedReadsSkipAMemberThatIsBehind(t *testing.T) {
+	t.Parallel()
+	// A member of another cluster stands in for one that lags.
+	ahead, behind := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())
+	revision := ahead.put("k", "")
+	proxy := start(t, "grpc-proxy", ahead.Addr+","+behind.Addr, "--experimental-serializable-ordering")
+	read := func(serializable bool) int64 {
+		return h.Need(proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: serializable}))(t).Header.Revision
+	}
+	await(t, "true", func() any { return read(false) != read(false) })
+	for range 10 {
+		equal(t, read(true), revision)
+	}
+}
+
+func TestKeepAlivesOfOneLeaseAreCoalesced(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		h.Need(pb.NewLeaseClient(member.conn).LeaseGrant(member.ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 600}))(t)
+		proxy := start(t, "grpc-proxy", member.Addr)
+		renewals := h.Need(pb.NewLeaseClient(proxy.conn).LeaseKeepAlive(proxy.ctx))(t)
+		for i := range int64(1000) {
+			h.Check(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 2 - i%2}))
+		}
+		renewals.CloseSend()
+		for i := range int64(1000) {
+			equal(t, h.Need(renewals.Recv())(t).TTL, 600*(i%2))
+		}
+		equal(t, errorOf(renewals.Recv()), io.EOF)
+		renewed := h.Need(h.ScrapeSeries(member.ClientURL+"/metrics", "etcd_debugging_lease_renewed_total"))(t)
+		t.Logf("500 keep-alives took %v renewals", renewed)
+		equal(t, renewed < 500, true)
+	})
+}

@@ -1,0 +1,170 @@
+package proxy
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	h "rusd/tests/harness"
+)
+
+func TestWatchersShareOneWatch_O21(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		proxy := start(t, "grpc-proxy", member.Addr)
+		request := prefix("/k/")
+		request.StartRevision = member.put("/k/", "")
+		// So many that the feed batches events.
+		const watchers = 520
+		var streams []stream
+		for i := range watchers {
+			streams = append(streams, proxy.watch())
+			h.Check(t, streams[i].Send(creating(request)))
+		}
+		for _, s := range streams {
+			equal(t, s.next().Created, true)
+		}
+		for range 10 {
+			member.put("/k/", "")
+		}
+		for _, s := range streams {
+			s.expect(request.StartRevision, request.StartRevision+10)
+		}
+		member.awaitSeries("/metrics", watchesOnMember, 1)
+		proxy.awaitSeries("/proxy/metrics", "etcd_grpc_proxy_watchers_coalescing_total", watchers-1)
+		proxy.conn.Close()
+		member.awaitSeries("/metrics", watchesOnMember, 0)
+		proxy.awaitSeries("/proxy/metrics", "etcd_grpc_proxy_watchers_coalescing_total", 0)
+	})
+}
+
+func TestALargeRevisionComesWholeOrInFragments(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		proxy := start(t, "grpc-proxy", member.Addr, "--namespace=ns")
+		for i := range 5 {
+			proxy.put(fmt.Sprint("/k/", i), strings.Repeat("v", 900_000))
+		}
+		request := prefix("/k/")
+		request.PrevKv = true
+		whole := proxy.watch(request)
+		request.Fragment = true
+		pieces := proxy.watch(request)
+		h.Need(proxy.kv().DeleteRange(proxy.ctx, &pb.DeleteRangeRequest{Key: request.Key, RangeEnd: request.RangeEnd}))(t)
+		equal(t, len(whole.next().Events), 5)
+		for _, want := range []string{"/k/0 2 true", "/k/2 2 true", "/k/4 1 false"} {
+			piece := pieces.next()
+			equal(t, fmt.Sprintf("%s %d %t", piece.Events[0].PrevKv.Key, len(piece.Events), piece.Fragment), want)
+		}
+	})
+}
+
+func TestASlowWatcherCostsBoundedMemoryAndDelaysNobody(t *testing.T) {
+	t.Parallel()
+	for _, bin := range h.Size([]string{h.EtcdBin()}, []string{h.EtcdBin(), h.SubjectBin()}) {
+		member := startMember(t, bin, "--unsafe-no-fsync")
+		proxy := start(t, "grpc-proxy", member.Addr)
+		slow, overtaken, quick := proxy.watch(prefix("/k/")), proxy.watch(prefix("/k/")), proxy.watch(prefix("/k/"))
+		before, last := h.Anonymous(proxy.Pid()), int64(0)
+		for range h.Size(400, 1200) {
+			last = member.put("/k/", strings.Repeat("v", 256<<10))
+			quick.expect(last, last)
+		}
+		grown := (h.Anonymous(proxy.Pid()) - before) >> 20
+		t.Logf("the proxy grew by %d MiB for %d MiB of events", grown, last/4)
+		equal(t, grown < 64, true)
+		slow.expect(2, last)
+		h.Need(member.kv().Compact(member.ctx, &pb.CompactionRequest{Revision: last}))(t)
+		response := overtaken.next()
+		for !response.Canceled {
+			response = overtaken.next()
+		}
+		equal(t, response.CompactRevision, last)
+		slow.expect(last+1, member.put("/k/", ""))
+	}
+}
+
+func TestWhatHappenedWhileTheProxyWasCutOffIsReported(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		link := newLink(t, member.Addr)
+		proxy := start(t, "grpc-proxy", link.addr)
+		future := prefix("/k/")
+		future.StartRevision = 3
+		early, late := proxy.watch(prefix("/k/")), proxy.watch(future)
+		link.cut("")
+		member.put("/k/", "")
+		h.Need(member.kv().Compact(member.ctx, &pb.CompactionRequest{Revision: member.put("/k/", "")}))(t)
+		link.cut(member.Addr)
+		equal(t, early.next().CompactRevision, 3)
+		late.expect(3, 3)
+
+		other := startMember(t, bin)
+		link.cut(other.Addr)
+		contains(t, errorOf(late.Recv()), "Unavailable desc = the cluster was replaced")
+		proxy.watch(prefix("/k/")).expect(2, other.put("/k/", ""))
+	})
+}
+
+func TestASharedWatchGrantsNothing(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		h.Connect(t, member.Server, "").EnableAuth(t)
+		admin, link := member.as("root"), newLink(t, member.Addr)
+		proxy := start(t, "grpc-proxy", link.addr)
+		reader, root := proxy.as("reader"), proxy.as("root")
+		// The watch on the cluster has the reader's token.
+		revoked, kept := reader.watch(prefix("/k/")), root.watch(prefix("/k/"))
+		wider := &pb.WatchCreateRequest{Key: []byte("/k/"), RangeEnd: []byte{0}}
+		root.watch(wider)
+		member.awaitSeries("/metrics", watchesOnMember, 2)
+		contains(t, reader.watch().create(wider), "permission denied")
+		contains(t, proxy.watch().create(prefix("/k/")), "user name is empty")
+		contains(t, proxy.with("token", "wrong.1").watch().create(prefix("/k/")), "invalid auth token")
+		read := &pb.RangeRequest{Key: []byte("/k/"), Serializable: true}
+		h.Need(reader.kv().Range(reader.ctx, read))(t)
+
+		h.Need(pb.NewAuthClient(admin.conn).UserRevokeRole(admin.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "reader"}))(t)
+		contains(t, revoked.create(prefix("/k/")), "permission denied")
+		contains(t, errorOf(reader.kv().Range(reader.ctx, read)), "permission denied")
+		// As on a member, an open watch lasts as long as the connection.
+		revoked.expect(2, admin.put("/k/", ""))
+		link.cut("")
+		admin.put("/k/", "")
+		link.cut(member.Addr)
+		kept.expect(2, 3)
+		contains(t, errorOf(revoked.Recv()), "Unavailable desc = the cluster no longer accepts")
+		equal(t, get(t, nil, proxy.ClientURL+"/proxy/health"), healthy)
+	})
+}
+
+func TestAWatchOutlastsItsToken(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin, "--auth-token=jwt,ttl=4s,sign-method=HS256,priv-key="+h.File(t, []byte(strings.Repeat("k", 32))))
+		h.Connect(t, member.Server, "").EnableAuth(t)
+		link := newLink(t, member.Addr)
+		proxy := start(t, "grpc-proxy", link.addr)
+		admin := h.Connect(t, member.Server, "root").Client
+		events := h.Connect(t, proxy.Server, "reader").Client.Watch(proxy.ctx, "/k/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		equal(t, (<-events).Created, true)
+		expired := proxy.as("reader")
+		await(t, "true", func() any {
+			time.Sleep(200 * time.Millisecond)
+			return errorOf(expired.kv().Range(expired.ctx, &pb.RangeRequest{Key: []byte("/k/")})) != nil
+		})
+		contains(t, expired.watch().create(prefix("/k/")), "invalid auth token")
+		for range 2 {
+			revision := h.Need(admin.Put(member.ctx, "/k/", ""))(t).Header.Revision
+			response := <-events
+			h.Check(t, response.Err())
+			equal(t, len(response.Events), 1)
+			equal(t, response.Events[0].Kv.ModRevision, revision)
+			// Now the client has to log in again.
+			link.cut(member.Addr)
+		}
+	})
+}
