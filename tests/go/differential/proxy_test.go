@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"rusd/tests/harness"
 )
@@ -41,17 +42,20 @@ func (p proxied) start(flags ...string) (*harness.Pair, error) {
 		return nil, err
 	}
 	if p.namespace != "" {
-		maskHashes(pair)
+		maskPrefix(pair)
 	}
 	return pair, nil
 }
 
-// maskHashes hides the hash of the stored keys, which have the prefix on one side.
-func maskHashes(pair *harness.Pair) {
+// maskPrefix hides what the prefix changes: the hash of the stored keys, and the size of a request.
+func maskPrefix(pair *harness.Pair) {
 	mask := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 		err := invoke(ctx, method, request, reply, conn, options...)
 		if hashed, ok := reply.(*pb.HashKVResponse); ok {
 			hashed.Hash = 1
+		}
+		if text, _, found := strings.Cut(status.Convert(err).Message(), "larger than max ("); found {
+			return status.Error(status.Code(err), text+"larger than max")
 		}
 		return err
 	}

@@ -50,6 +50,9 @@ func (s *Side) UseProxy(flags ...string) (err error) {
 		s.Conn.Close()
 		s.Conn, err = Dial(s.proxy.Addr)
 	}
+	if err == nil {
+		_, err = s.settledStatus()
+	}
 	return err
 }
 
