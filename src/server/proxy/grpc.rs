@@ -57,11 +57,8 @@ pub(super) async fn serve(
         .into_iter()
         .map(|it| it.url)
         .collect();
-    tracing::info!(
-        address = listener.describe(),
-        endpoints = settings.endpoints.join(","),
-        "started gRPC proxy"
-    );
+    let (address, endpoints) = (listener.describe(), settings.endpoints.join(","));
+    tracing::info!(address, endpoints, "started gRPC proxy");
     crate::process_metrics::init_process();
     let proxy = Proxy::start(settings, dial_grpc, dial_http);
     let app = |has_grpc| {
