@@ -9,6 +9,7 @@ mod error;
 mod insight;
 mod launch;
 mod limits;
+pub mod proxy;
 mod restore;
 mod runtimes;
 
