@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The metrics that [`Counts::of`] reads.
-pub const METRICS: &[&str] = &[HANDLED, WRITES, MESSAGES, POLICIES, CONNECTIONS];
+pub const METRICS: &[&str] = &[HANDLED, WRITES, MESSAGES, EVICTIONS, POLICIES, CONNECTIONS];
 /// The time between two scrapes of a member that keeps no [`Window`].
 pub const SCRAPE_GAP: Duration = Duration::from_secs(1);
 
 const HANDLED: &str = "grpc_server_handled_total";
 const WRITES: &str = "rusd_write_refusals_total";
 const MESSAGES: &str = "rusd_message_memory_refusals_total";
+const EVICTIONS: &str = "rusd_message_memory_evictions_total";
 const POLICIES: &str = "rusd_policy_exceeded_total";
 const CONNECTIONS: &str = "rusd_client_connection_limit_reached_total";
 
@@ -42,7 +43,7 @@ pub struct Counts {
     pub(crate) calls: Tally,
     /// By method and code, with a space between them.
     pub(crate) errors: Tally,
-    /// By cause: `memory`, `queue` or `connections`.
+    /// By cause: `memory`, `evictions`, `queue` or `connections`.
     pub(crate) rejections: Tally,
     /// Rejections, by the subject of the policy.
     pub(crate) quotas: Tally,
@@ -72,6 +73,7 @@ impl Counts {
         for (name, cause) in [
             (WRITES, "queue"),
             (MESSAGES, "memory"),
+            (EVICTIONS, "evictions"),
             (CONNECTIONS, "connections"),
         ] {
             for sample in metrics.samples(name) {

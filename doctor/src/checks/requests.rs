@@ -93,6 +93,14 @@ pub fn memory(cluster: &Observed<'_>, found: &mut Findings) {
                 remedy,
             );
         }
+        if let Some(clients) = rejected(cluster, member, "evictions", "stalled client") {
+            found.add(
+                Level::Warning,
+                format!("To free memory, {name} disconnected {clients}."),
+                "Fix the clients that do not read their responses: the member logs the address of a closed \
+                 connection. Or restart the member with a higher memory limit.",
+            );
+        }
     }
     let texts = ["The memory pressure", "No rusd member is short of memory."];
     conclude(cluster, found, |it| pressure(it).is_some(), texts);

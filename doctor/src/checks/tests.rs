@@ -220,6 +220,7 @@ const CASES: &[Case] = &[
     (|c| set_metric(c, "rusd_memory_pressure 2"), Blocker, "memory", "m2 rejects writes", "yyy"),
     (|c| set_metric(c, r#"rusd_write_refusals_total{reason="memory"} 3"#), Warning, "memory", "3 requests", "yyy"),
     (|c| set_metric(c, r#"rusd_write_refusals_total{reason="queue"} 3"#), Warning, "errors", "overloaded", "yyy"),
+    (|c| set_metric(c, "rusd_message_memory_evictions_total 2"), Warning, "memory", "2 stalled clients", "yyy"),
     (|c| set_metric(c, "rusd_client_connections 90"), Warning, "connections", "m2 has 90", "yyy"),
     (|c| set_metric(c, "rusd_client_connection_limit_reached_total 2"), Warning, "connections", "2 times", "yyy"),
     (|c| set_metric(c, r#"rusd_disk_free_bytes{part="storage"} 800"#), Warning, "space", "nearly full", "yyy"),

@@ -7,6 +7,7 @@
 
 pub(super) mod caller;
 pub mod json;
+mod metered;
 mod replies;
 mod requests;
 mod routes;

@@ -1,6 +1,7 @@
 //! A call over a WebSocket (P-09): the client's messages are the text of its requests, and each line of the answer is
 //! a message. It ends with the call, and the call with it.
 
+use super::metered::{Collected, Metered};
 use super::requests::Text;
 use super::{Exchange, failed};
 use crate::api::CallType;
@@ -28,8 +29,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, O
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-/// A message of a client is collected before memory can be asked for, so each connection may hold this much.
+/// The largest message of a client.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
+/// The read buffer, a message that is joined from frames, and two that wait for the call.
+const BUFFERS_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 /// Requests on streams are small, and the streams many.
 const READ_BUFFER_BYTES: usize = 4 * 1024;
 /// A larger message is sent in several frames, because the write buffer keeps the size of the largest one.
@@ -37,7 +40,7 @@ const FRAME_BYTES: usize = 16 * 1024;
 /// How long a client has to agree that the call is over.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+type Socket = WebSocketStream<Metered<TokioIo<Upgraded>>>;
 type Sender = tokio::sync::Mutex<SplitSink<Socket, Message>>;
 
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
@@ -82,17 +85,22 @@ async fn serve(upgrade: OnUpgrade, exchange: Result<Exchange, EtcdError>, call: 
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_frame_size(Some(MESSAGE_BYTES_MAX))
         .max_message_size(Some(MESSAGE_BYTES_MAX));
-    let socket = Socket::from_raw_socket(TokioIo::new(io), Role::Server, Some(config)).await;
+    let (collected, share) = (Collected::default(), call.share().clone());
+    let io = Metered::new(TokioIo::new(io), collected.clone(), share, BUFFERS_BYTES);
+    let socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
     let (sender, mut messages) = socket.split();
     let sender = Sender::new(sender);
     let (pieces, received) = mpsc::channel(1);
     let ended = tokio::select! {
-        ended = receive(&mut messages, pieces, &sender) => ended,
+        ended = receive(&mut messages, &collected, pieces, &sender) => ended,
         ended = answer(exchange, call, received, &sender) => ended,
     };
     let code = match ended {
         Ok(()) => CloseCode::Normal,
         Err(Error::Capacity(_)) => CloseCode::Size,
+        Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::OutOfMemory => {
+            CloseCode::Again
+        }
         Err(_) => CloseCode::Protocol,
     };
     let close = Message::Close(Some(CloseFrame {
@@ -110,10 +118,12 @@ async fn serve(upgrade: OnUpgrade, exchange: Result<Exchange, EtcdError>, call: 
 /// Reads on when the call wants no more, to notice that the client goes.
 async fn receive(
     messages: &mut SplitStream<Socket>,
+    collected: &Collected,
     pieces: mpsc::Sender<Bytes>,
     sender: &Sender,
 ) -> Result<(), Error> {
     while let Some(message) = messages.next().await.transpose()? {
+        collected.deduct(&message);
         if message.is_text() || message.is_binary() {
             let _not_wanted = pieces.send(message.into_data()).await;
         } else if message.is_ping() {

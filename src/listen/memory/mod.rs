@@ -19,8 +19,8 @@ mod pool;
 mod receiving;
 mod sending;
 
-pub(crate) use pool::count_refused_reply;
 pub use pool::{Full, Held};
+pub(crate) use pool::{count_evicted_stream, count_refused_reply};
 pub use receiving::Receiving;
 pub use sending::{Reserved, Sending};
 
@@ -60,6 +60,11 @@ const STREAMS: Limits = Limits {
     always_bytes: 10 << 20,
     ..REPLIES
 };
+/// Read buffers of WebSockets. A buffer never shrinks, so in another pool it would block its connection's messages.
+const SOCKETS: Limits = Limits {
+    bytes: 256 << 20,
+    ..REQUESTS
+};
 /// Calls that are open, on all connections: what a call itself takes is some kilobytes.
 const CALLS_MAX: usize = 100_000;
 /// A connection with fewer open calls may exceed that bound by an eighth, so that a flood cannot shut it out.
@@ -77,6 +82,7 @@ pub struct Memory {
     requests: Arc<Pool>,
     replies: Arc<Pool>,
     streams: Arc<Pool>,
+    sockets: Arc<Pool>,
     calls: AtomicUsize,
     calls_max: usize,
 }
@@ -93,6 +99,7 @@ impl Memory {
             requests: Pool::new("requests", REQUESTS.within(memory)),
             replies: Pool::new("replies", REPLIES.within(memory)),
             streams: Pool::new("streams", STREAMS.within(memory)),
+            sockets: Pool::new("websockets", SOCKETS.within(memory)),
             calls: AtomicUsize::new(0),
             calls_max: memory.scale_usize(CALLS_MAX),
         }
@@ -104,6 +111,7 @@ impl Memory {
             requests: self.requests.part(),
             replies: self.replies.part(),
             streams: self.streams.part(),
+            sockets: self.sockets.part(),
             all: self.clone(),
             calls: AtomicUsize::new(0),
             moves: AtomicU64::new(0),
@@ -119,6 +127,7 @@ pub struct Share {
     requests: Part,
     replies: Part,
     streams: Part,
+    sockets: Part,
     /// Its open calls.
     calls: AtomicUsize,
     /// Counts pieces of what is held that came or went.
@@ -149,13 +158,22 @@ impl Share {
 
     /// Memory for a large request, before it is collected.
     pub async fn admit(&self, request_bytes: usize) -> Result<Held, Full> {
+        self.admit_to(&self.requests, request_bytes).await
+    }
+
+    /// Memory for the read buffers of a WebSocket, before they grow.
+    pub(crate) async fn admit_socket(self: Arc<Self>, bytes: usize) -> Result<Held, Full> {
+        self.admit_to(&self.sockets, bytes).await
+    }
+
+    async fn admit_to(&self, part: &Part, bytes: usize) -> Result<Held, Full> {
         // A request that waits holds the window of its stream.
         let patience = match MemoryUse::now().pressure() {
             Pressure::None | Pressure::Slowed => PATIENCE,
             Pressure::Rationed | Pressure::Full => Duration::ZERO,
-            Pressure::Critical => return self.requests.refuse(),
+            Pressure::Critical => return part.refuse(),
         };
-        self.take(&self.requests, request_bytes, patience).await
+        self.take(part, bytes, patience).await
     }
 
     /// Memory for a reply, before it is read; a small one needs none.
@@ -191,15 +209,15 @@ impl Share {
 
     /// Resolves when the connection is to be closed: it holds what others wait for, and nothing of that moves.
     pub async fn stalled(&self) {
-        let parts = [&self.requests, &self.replies, &self.streams];
+        let parts = [&self.requests, &self.replies, &self.streams, &self.sockets];
         loop {
             self.holds.notified().await;
             while parts.iter().any(|part| part.holds_any()) {
                 let before = self.moves.load(Ordering::Relaxed);
                 tokio::time::sleep(STALL).await;
                 let moved = self.moves.load(Ordering::Relaxed) != before;
-                if !moved && parts.iter().any(|part| part.withholds()) {
-                    return;
+                if !moved && let Some(part) = parts.iter().find(|part| part.withholds()) {
+                    return part.count_eviction();
                 }
             }
         }

@@ -23,6 +23,13 @@ static REFUSALS: LazyLock<IntCounterVec> = LazyLock::new(|| {
         &["pool"],
     )
 });
+static EVICTIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    counters(
+        "rusd_message_memory_evictions_total",
+        "Connections and streams that were closed because they held memory and made no progress.",
+        &["pool"],
+    )
+});
 
 /// A semaphore counts in 32 bits, and so not in bytes.
 const UNIT_BYTES: usize = 1024;
@@ -39,6 +46,11 @@ const SPARE_LOOKS: usize = 500;
 /// Counts a response that was rejected for its size, outside of the pool.
 pub(crate) fn count_refused_reply() {
     REFUSALS.with_label_values(&["replies"]).inc();
+}
+
+/// Counts a stream that was ended because its client or the memory for it took too long.
+pub(crate) fn count_evicted_stream() {
+    EVICTIONS.with_label_values(&["streams"]).inc();
 }
 
 /// The bounds of a pool.
@@ -84,6 +96,7 @@ pub struct Pool {
     held_bytes: AtomicUsize,
     held: IntGauge,
     refusals: IntCounter,
+    evictions: IntCounter,
 }
 
 /// What one connection may take of it.
@@ -148,6 +161,7 @@ impl Pool {
             in_line: AtomicUsize::new(0),
             held_bytes: AtomicUsize::new(0),
             held: HELD.with_label_values(&[name]),
+            evictions: EVICTIONS.with_label_values(&[name]),
             refusals: REFUSALS.with_label_values(&[name]),
         })
     }
@@ -257,6 +271,11 @@ impl Part {
     pub fn refuse<T>(&self) -> Result<T, Full> {
         self.whole.refusals.inc();
         Err(Full)
+    }
+
+    /// Counts the closing of its connection.
+    pub(super) fn count_eviction(&self) {
+        self.whole.evictions.inc();
     }
 
     fn held(&self, bytes: usize, units: [OwnedSemaphorePermit; 2]) -> Held {
