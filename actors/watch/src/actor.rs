@@ -175,8 +175,8 @@ receive! { Watch:
     WakeThrough => |watch, through, context| watch.wake_through = Some(through.port);
     CloseStream => |watch, close, context| watch.input(context, |hub| hub.close(close.stream));
     Lagged => |watch, lagged, context| {
-        let span = watch.demand.span(lagged.through);
-        watch.input(context, |hub| hub.lagged_within(lagged.through, span)) };
+        let (span, hold) = (watch.demand.span(lagged.through), watch.demand.holds().claim(lagged.through));
+        watch.input(context, |hub| hub.lagged_holding(lagged.through, span, hold.as_ref())) };
     Compacted => |watch, compacted, context| watch.input(context, |hub| hub.compacted(compacted.revision));
     HistoryPage => |watch, page, context| watch.input(context, |hub| hub.history_page(page.token, page.result));
     Tick => |watch, tick, context| {

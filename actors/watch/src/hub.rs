@@ -12,6 +12,7 @@ use crate::ring::{Ring, revision_bytes};
 use crate::slab::Slab;
 use crate::stream::Stream;
 use crate::watcher::{State, Watcher};
+use rusd_messages::cells::history_holds::HistoryHold;
 use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{
@@ -406,6 +407,16 @@ impl Hub {
 
     /// As [`lagged`](Self::lagged). If `span` is of the only revision that was missed, watchers outside it stay synced.
     pub fn lagged_within(&mut self, through: i64, span: Option<KeySpan>) {
+        self.lagged_holding(through, span, None);
+    }
+
+    /// As [`lagged_within`](Self::lagged_within). The watchers that fall behind keep `hold` until they are synced.
+    pub(crate) fn lagged_holding(
+        &mut self,
+        through: i64,
+        span: Option<KeySpan>,
+        hold: Option<&HistoryHold>,
+    ) {
         self.pass_on();
         if through <= self.revision {
             return;
@@ -427,22 +438,30 @@ impl Hub {
             .filter(|(_, watcher)| watcher.next_revision <= through && may_have_events(watcher))
             .map(|(key, _)| key)
             .collect();
-        for watcher in fallen {
-            self.fall_behind(watcher, first);
+        for key in fallen {
+            let watcher = &mut self.watchers[key];
+            watcher.hold = hold
+                .filter(|_| !self.streams[watcher.stream].blocked)
+                .cloned();
+            self.fall_behind(key, first);
         }
         // A compaction may have been told before what the hub has missed.
-        self.cancel_compacted();
+        self.cancel_compacted(0);
     }
 
     /// The compacted revision has moved: watchers that need something below it are cancelled (W-07).
     pub fn compacted(&mut self, revision: i64) {
-        self.pass_on();
-        self.compacted = self.compacted.max(revision);
-        self.cancel_compacted();
+        self.compacted_through(revision, 0);
     }
 
-    /// Cancels the watchers that wait for what is compacted away.
-    fn cancel_compacted(&mut self) {
+    fn compacted_through(&mut self, revision: i64, removed_through: i64) {
+        self.pass_on();
+        self.compacted = self.compacted.max(revision);
+        self.cancel_compacted(removed_through);
+    }
+
+    /// Cancels the watchers that wait for what is compacted away. A hold protects only above `removed_through`.
+    fn cancel_compacted(&mut self, removed_through: i64) {
         let revision = self.compacted;
         let behind = self
             .watchers
@@ -450,6 +469,7 @@ impl Hub {
             .filter(|(_, watcher)| watcher.state != State::Synced);
         let lost: Vec<u32> = behind
             .filter(|(_, watcher)| watcher.next_revision < revision)
+            .filter(|(_, it)| it.hold.is_none() || it.next_revision <= removed_through)
             .map(|(key, _)| key)
             .collect();
         for key in lost {
@@ -485,7 +505,7 @@ impl Hub {
                 }
             }
             Err(HistoryError::Compacted { compacted_revision }) => {
-                self.compacted(compacted_revision);
+                self.compacted_through(compacted_revision, asked.from_revision);
                 // Nobody was cancelled by that: do not ask the same again at once.
                 self.retry_at_tick = asked.from_revision >= self.compacted;
             }

@@ -69,6 +69,7 @@ impl Hub {
         let stream = watcher.stream;
         if watcher.next_revision > self.revision {
             watcher.state = State::Synced;
+            watcher.hold = None;
             let synced = &mut self.groups.get_mut(watcher.group).synced;
             watcher.position = synced.len() as u32;
             synced.push(key);

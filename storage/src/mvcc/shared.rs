@@ -3,11 +3,11 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rusd_proto::ids::Revision;
 
 use super::kept_hashes::CompactionHashes;
-use super::pins::Pins;
+use super::pins::{Pins, ReadGuard};
 use super::ring::Ring;
 use crate::engine::{Engine, EngineError};
 use crate::error::{StorageError, StorageResult};
@@ -24,6 +24,8 @@ pub(super) struct Shared {
     engine: ArcSwap<Current>,
     pub ring: RwLock<Ring>,
     pub pins: Arc<Pins>,
+    /// See [`Views::hold_for_watches`](super::Views::hold_for_watches).
+    pub watch_hold: Mutex<Option<ReadGuard>>,
     pub hashes: CompactionHashes,
     /// Of a store that another has replaced: dropped with its last view.
     pub last_read: OnceLock<Box<dyn Send + Sync>>,
@@ -42,6 +44,7 @@ impl Shared {
             engine: ArcSwap::from_pointee(Current(engine)),
             ring: RwLock::new(Ring::new(revision, ring_bytes)),
             pins: Arc::new(pins),
+            watch_hold: Mutex::default(),
             hashes: CompactionHashes::default(),
             last_read: OnceLock::new(),
         }

@@ -55,8 +55,45 @@ impl Views {
 
     /// The latest published view, for a read at `at` that takes its time: compaction waits for it.
     pub fn pin(&self, at: At) -> StorageResult<PinnedView> {
+        self.pin_with(at, Self::load)
+    }
+
+    /// Keeps what is left of the revisions from `oldest` on for watches, also if they are compacted. It replaces the
+    /// last hold. Only the store's writer may call it.
+    pub fn hold_for_watches(&self, oldest: Option<Revision>) {
+        let view = self.peek();
+        let pins = &view.shared.pins;
+        *view.shared.watch_hold.lock() = oldest.and_then(|it| pins.pin(it.max(pins.floor())));
+    }
+
+    /// As [`load`](Self::load), with the revisions that are [held for watches](Self::hold_for_watches).
+    pub fn load_for_watches(&self) -> Arc<ReadView> {
+        let view = self.load();
+        let held = view
+            .shared
+            .watch_hold
+            .lock()
+            .as_ref()
+            .map(ReadGuard::revision);
+        let Some(compacted) = held.filter(|held| *held < view.compacted) else {
+            return view;
+        };
+        Arc::new(ReadView {
+            shared: view.shared.clone(),
+            index: view.index.clone(),
+            compacted,
+            ..*view
+        })
+    }
+
+    /// As [`pin`](Self::pin), with the revisions that are [held for watches](Self::hold_for_watches).
+    pub fn pin_for_watches(&self, at: At) -> StorageResult<PinnedView> {
+        self.pin_with(at, Self::load_for_watches)
+    }
+
+    fn pin_with(&self, at: At, load: fn(&Self) -> Arc<ReadView>) -> StorageResult<PinnedView> {
         loop {
-            let view = self.load();
+            let view = load(self);
             match view.register(at) {
                 Ok(guard) => return Ok(PinnedView::new(view, guard)),
                 // Compaction took another step between the load and the registration: the next view knows of it.

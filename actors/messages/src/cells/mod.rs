@@ -13,11 +13,12 @@
 //! | [`connections`] | the connections to other members | handlers, members, Raft |
 //!
 //! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
-//! A [`key_set`] is a part of [`watch_demand`].
+//! A [`key_set`] and the [`history_holds`] are parts of [`watch_demand`].
 
 pub mod apply_load;
 pub mod capabilities;
 pub mod connections;
+pub mod history_holds;
 pub mod key_set;
 pub mod live_leases;
 pub mod moment;

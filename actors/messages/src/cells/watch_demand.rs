@@ -13,6 +13,7 @@
 //! Each says its part before it looks at the other's, all in one order (`SeqCst`), so at least one of them sees the
 //! other's: a revision is told, or the hub knew of it before the stream opened, or both, which does no harm.
 
+use super::history_holds::HistoryHolds;
 use super::key_set::KeySet;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -37,9 +38,15 @@ pub struct WatchDemand {
     published: AtomicI64,
     span: Mutex<Option<KeySpan>>,
     history_keys: Mutex<Option<Arc<KeySet>>>,
+    holds: HistoryHolds,
 }
 
 impl WatchDemand {
+    /// The history that synced watchers still have to read.
+    pub fn holds(&self) -> &HistoryHolds {
+        &self.holds
+    }
+
     /// State machine: this revision can be read now. Says whether the hub is to be told of it.
     pub fn published(&self, revision: i64) -> bool {
         self.published.store(revision, Ordering::SeqCst);

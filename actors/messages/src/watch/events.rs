@@ -3,6 +3,7 @@
 //! Watchers that get the same events share one vector, which is charged once to an [`EventBudget`]. Events that do not
 //! fit are [`Unread`]: the response only names them, and the stream reads them from history when its client is ready.
 
+use crate::cells::history_holds::HistoryHold;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -67,7 +68,7 @@ enum Source {
     /// The budget's count, and what these events add to it.
     Charged(Arc<AtomicUsize>, usize),
     Overdraft,
-    Unread(Box<Unread>),
+    Unread(Box<(Unread, Option<HistoryHold>)>),
 }
 
 impl Drop for Source {
@@ -111,13 +112,23 @@ impl Events {
 
     /// Stands for events that are left in history. `bytes` is what they count for in the stream's queue.
     pub fn left_unread(unread: Unread, bytes: usize) -> Self {
-        Self::new(Vec::new(), Source::Unread(Box::new(unread)), bytes)
+        Self::new(Vec::new(), Source::Unread(Box::new((unread, None))), bytes)
+    }
+
+    /// If the events are left in history, keeps them there until the stream has read them.
+    #[must_use]
+    pub fn held_by(self, hold: Option<&HistoryHold>) -> Self {
+        let Some((unread, hold)) = self.unread().zip(hold) else {
+            return self;
+        };
+        let source = Source::Unread(Box::new((unread.clone(), Some(hold.clone()))));
+        Self::new(Vec::new(), source, self.bytes)
     }
 
     /// What the stream has to read, if the events are left in history.
     pub fn unread(&self) -> Option<&Unread> {
         match &self.shared.source {
-            Source::Unread(unread) => Some(unread),
+            Source::Unread(unread) => Some(&unread.0),
             _ => None,
         }
     }

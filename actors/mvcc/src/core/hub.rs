@@ -6,6 +6,9 @@
 use super::Effect;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Committed, Lagged, RevisionEvents, WatchDemand};
+use rusd_proto::ids::Revision;
+use rusd_storage::Views;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub(super) struct Hub {
@@ -14,14 +17,19 @@ pub(super) struct Hub {
     lagging_through: Option<i64>,
     /// The newest revision that the hub was told of, or was to be told of.
     newest: i64,
+    /// The newest revision that can be read.
+    published: i64,
+    views: Views,
 }
 
 impl Hub {
-    pub(super) fn new(demand: Arc<WatchDemand>) -> Self {
+    pub(super) fn new(demand: Arc<WatchDemand>, views: Views) -> Self {
         Self {
             demand,
             lagging_through: None,
             newest: 0,
+            published: 0,
+            views,
         }
     }
 
@@ -34,7 +42,8 @@ impl Hub {
     }
 
     /// This revision can be read now. True if the hub is to be told of it.
-    pub(super) fn published(&self, revision: i64) -> bool {
+    pub(super) fn published(&mut self, revision: i64) -> bool {
+        self.published = revision;
         self.demand.published(revision)
     }
 
@@ -52,6 +61,7 @@ impl Hub {
             }),
             "every revision in order, without gaps, through the newest"
         );
+        let first = self.published + 1;
         if !self.published(newest) {
             return;
         }
@@ -60,7 +70,7 @@ impl Hub {
             Some(revisions) if self.lagging_through.is_none() => {
                 Effect::Committed(Committed { revisions })
             }
-            _ => self.lagged(newest),
+            _ => self.leave_in_history(first..=newest),
         };
         effects.push(news);
     }
@@ -72,10 +82,26 @@ impl Hub {
         self.tell(revision, None, effects);
     }
 
-    pub(super) fn tick(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn tick(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.demand.holds().tick(now_ms);
+        self.update_hold();
         if let Some(through) = self.lagging_through {
             effects.push(self.lagged(through));
         }
+    }
+
+    /// Keeps the events that synced watchers have yet to read, and the revision before them for `prev_kv`.
+    pub(super) fn update_hold(&self) {
+        let oldest = self.demand.holds().oldest();
+        self.views
+            .hold_for_watches(oldest.map(|it| Revision(it).previous()));
+    }
+
+    fn leave_in_history(&mut self, revisions: RangeInclusive<i64>) -> Effect {
+        let through = *revisions.end();
+        self.demand.holds().open(revisions);
+        self.update_hold();
+        self.lagged(through)
     }
 
     /// Said once, unless it is refused.
@@ -85,8 +111,8 @@ impl Hub {
     }
 
     pub(super) fn committed_refused(&mut self, refused: &Committed) -> Option<Effect> {
-        let newest = refused.revisions.last()?.revision;
-        Some(self.lagged(newest))
+        let (first, last) = refused.revisions.first().zip(refused.revisions.last())?;
+        Some(self.leave_in_history(first.revision..=last.revision))
     }
 
     /// The revisions after a bulk delete may be among the effects already. The hub takes the gap before them as a lag.

@@ -85,11 +85,11 @@ impl Core {
         demand: Arc<WatchDemand>,
     ) -> Self {
         Self {
+            hub: Hub::new(demand, machine.views()),
             machine,
             live_leases,
             tokens: Arc::default(),
             now_ms: 0,
-            hub: Hub::new(demand),
             batching: Batching::default(),
             revision_unreported: false,
             physical_compactions: Vec::new(),
@@ -371,7 +371,7 @@ impl Core {
     pub fn tick(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         self.now_ms = now_ms;
         self.batching.tick(now_ms);
-        self.hub.tick(effects);
+        self.hub.tick(now_ms, effects);
         if self.revision_unreported {
             self.report_revision(effects);
         }
@@ -381,6 +381,7 @@ impl Core {
 
     /// Removes up to `max_records` superseded records, or looks for as many.
     pub fn compact_step(&mut self, max_records: usize, effects: &mut Vec<Effect>) {
+        self.hub.update_hold();
         let step = match self.compaction_awaits_bulk_delete() {
             true => Ok(Default::default()),
             false => self.machine.compact_step(max_records),

@@ -62,7 +62,7 @@ fn history_of(
     request: &History,
     keys: Option<&KeySet>,
 ) -> Option<Result<HistoryRevisions, HistoryError>> {
-    let view = views.load();
+    let view = views.load_for_watches();
     // Only a hub that names its keys knows what to do with an oversized revision.
     let bytes_max = keys.map_or(usize::MAX, |_| events::bytes_max(MemoryLimit::of_process()));
     match history_page(&view, request, keys, bytes_max) {

@@ -6,7 +6,7 @@
 use super::pieces::event_len;
 use crate::api::reading::{Readers, Step};
 use crate::api::{Caller, Context, Part, PartMemory};
-use crate::listen::memory::{Reserved, Share};
+use crate::listen::memory::{Reserved, Share, count_evicted_stream};
 use bytes::Bytes;
 use rusd_messages::watch::Unread;
 use rusd_proto::etcdserverpb::WatchResponse;
@@ -127,7 +127,11 @@ impl Job {
                 let slot = self.sender.reserve().await.ok()?;
                 Some((slot, self.reserve(largest_bytes).await))
             });
-            let slot = slot.await.ok().flatten();
+            let slot = slot
+                .await
+                .inspect_err(|_| count_evicted_stream())
+                .ok()
+                .flatten();
             let (slot, reserved) =
                 slot.ok_or_else(|| unavailable("timed out waiting for the client or for memory"))?;
             let events;
@@ -219,8 +223,8 @@ impl Cursor {
     fn pin(views: &Views, unread: Unread) -> Option<Self> {
         let first = Revision(*unread.revisions.start());
         let view = views
-            .pin(At::Revision(first.previous()))
-            .or_else(|_| views.pin(At::Revision(first)))
+            .pin_for_watches(At::Revision(first.previous()))
+            .or_else(|_| views.pin_for_watches(At::Revision(first)))
             .ok()?;
         let keys = KeyRange::from_wire(unread.key.clone(), unread.range_end.clone());
         // A range without any record has no events. That spares most watchers the scan of a large delete.
