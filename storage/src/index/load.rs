@@ -29,6 +29,11 @@ impl IndexLoader {
         }
     }
 
+    /// Whether `key` follows all keys so far.
+    pub(crate) fn is_new(&self, key: &[u8]) -> bool {
+        self.edit.is_none() || *key > *self.key
+    }
+
     /// Adds a record, as [`KeyIndex::restore`] does. Returns whether it is the first of its key. None if it does not
     /// follow the last one, by key and then by revision.
     pub(crate) fn push(

@@ -266,6 +266,11 @@ impl KeyIndex {
         }
     }
 
+    /// Whether it has no record of a key.
+    pub(crate) fn lacks(&self, key: &[u8]) -> bool {
+        self.view.tree.get(key).is_none()
+    }
+
     /// Takes back the newest put or tombstone of a key. Only in the reverse order of what is taken back.
     pub fn undo(&mut self, key: &[u8]) {
         self.view.tree.expand_to(key);

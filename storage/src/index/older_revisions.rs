@@ -71,7 +71,7 @@ pub(crate) struct Removed {
 
 impl Removed {
     /// Whether it is a tombstone, and those before it in its revision take about 256 KiB of the index or more.
-    fn is_of_large_delete(&self) -> bool {
+    pub(crate) fn is_of_large_delete(&self) -> bool {
         let slot_bytes = i64::from(self.record_bytes) + size_of::<Slot>() as i64;
         self.tombstone && self.revision.sub.saturating_mul(slot_bytes) >= 256 << 10
     }

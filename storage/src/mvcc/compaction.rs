@@ -201,11 +201,18 @@ mod tests {
         txn.end();
         compact(&mut store, 3);
         assert!(store.index.heap_bytes() < full_bytes / 4);
-        assert_eq!(store.sizes().records, 1000);
-        let mut txn = store.begin();
-        txn.put(format!("{:<4000}", 999).as_bytes(), b"", 0);
-        txn.end();
-        compact(&mut store, 4);
-        assert_eq!(store.sizes().records, 1);
+        store.seal(LogPosition { index: 1, term: 1 });
+        let (engine, sealed) = (store.engine(), store.take_sealed().unwrap());
+        engine.write(&sealed.batch).unwrap();
+        let mut restarted = MvccStore::open(engine, Default::default()).unwrap();
+        assert!(restarted.index.heap_bytes() < full_bytes / 4);
+        for store in [&mut store, &mut restarted] {
+            assert_eq!(store.sizes().records, 1000);
+            let mut txn = store.begin();
+            txn.put(format!("{:<4000}", 999).as_bytes(), b"", 0);
+            txn.end();
+            compact(store, 4);
+            assert_eq!(store.sizes().records, 1);
+        }
     }
 }

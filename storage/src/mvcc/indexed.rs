@@ -46,6 +46,15 @@ impl Loading {
             return Err(io::Error::other("a record in it is impossible"));
         }
         let (record_bytes, is_leased) = (entry.record_bytes as usize, entry.lease.is_some());
+        opened.last = opened.last.max(revision);
+        opened.logical_bytes += bytes;
+        opened.records += 1;
+        if let Some(record) = opened.released(revision, alive.is_none(), record_bytes)
+            && self.index.is_new(key)
+        {
+            opened.removal.postpone_one(record);
+            return Ok(());
+        }
         let pushed = self
             .index
             .push(key, revision, alive, record_bytes, is_leased);
@@ -57,9 +66,6 @@ impl Loading {
             self.leased.push((Bytes::copy_from_slice(key), entry.lease));
         }
         self.was_leased = is_leased;
-        opened.last = opened.last.max(revision);
-        opened.logical_bytes += bytes;
-        opened.records += 1;
         Ok(())
     }
 

@@ -284,7 +284,7 @@ impl MvccStore {
             compacted: opened.compacted,
             compact_finished: opened.meta.compact_finished.unwrap_or(NEVER_COMPACTED),
             compaction_hash: None,
-            removal: Removal::default(),
+            removal: opened.removal,
             applied: opened.meta.applied,
             logical_bytes: opened.logical_bytes,
             other_bytes: 0,

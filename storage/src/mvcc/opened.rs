@@ -13,10 +13,11 @@ use std::ops::ControlFlow;
 use rusd_proto::ids::Revision;
 
 use super::meta::{self, Meta};
+use super::removal::Removal;
 use super::{COUNT_MAX, FIRST_REVISION, MvccOptions, NEVER_COMPACTED, shared};
 use crate::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use crate::error::{StorageError, StorageResult};
-use crate::index::KeyIndex;
+use crate::index::{KeyIndex, Removed};
 use crate::key_range::KeyRange;
 use crate::record::Fields;
 use crate::revision::RecordRevision;
@@ -32,6 +33,7 @@ const END: &[u8] = &[0xff];
 pub(super) struct Opened {
     pub(super) meta: Meta,
     pub(super) index: KeyIndex,
+    pub(super) removal: Removal,
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
     pub(super) logical_bytes: u64,
@@ -140,6 +142,7 @@ impl Opened {
             index: KeyIndex::with_births(options.births_max),
             revision: meta.revision.max(compacted).max(FIRST_REVISION),
             compacted,
+            removal: Removal::default(),
             logical_bytes: 0,
             records: 0,
             last: RecordRevision {
@@ -196,6 +199,23 @@ impl Opened {
         Ok(opened)
     }
 
+    /// The record, if it is a tombstone that the last finished compaction has released from the index.
+    pub(super) fn released(
+        &self,
+        revision: RecordRevision,
+        tombstone: bool,
+        record_bytes: usize,
+    ) -> Option<Removed> {
+        let record = Removed {
+            revision,
+            tombstone,
+            record_bytes: record_bytes.try_into().ok()?,
+            is_released: true,
+        };
+        (self.meta.compact_finished == Some(revision.main) && record.is_of_large_delete())
+            .then_some(record)
+    }
+
     pub(super) fn log(&self, message: &str) {
         if self.records > 0 {
             tracing::info!(
@@ -230,8 +250,12 @@ impl Opened {
         }
         self.follow(revision)?;
         let (name, is_leased) = (&value[fields.key], fields.lease != 0);
-        self.index
-            .restore_record(name, revision, alive, value.len(), is_leased);
+        match self.released(revision, alive.is_none(), value.len()) {
+            Some(record) if self.index.lacks(name) => self.removal.postpone_one(record),
+            _ => self
+                .index
+                .restore_record(name, revision, alive, value.len(), is_leased),
+        }
         self.logical_bytes += (key.len() + value.len()) as u64;
         self.records += 1;
         if self.records.is_multiple_of(OPEN_LOG_RECORDS) {

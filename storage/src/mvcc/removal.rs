@@ -28,6 +28,8 @@ const COLLECTED_MAX: usize = 1 << 21;
 const STEP_BYTES_MAX: u64 = 8 << 20;
 /// Records found in one step for each that may be removed in one: finding costs that much less.
 pub(super) const SWEPT_PER_REMOVED: usize = 4;
+/// One step collects so many of the tombstones that a start has postponed.
+const POSTPONED_TOGETHER: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Removal {
@@ -53,6 +55,14 @@ impl Removal {
         if !kept.is_empty() {
             kept.shrink_to_fit();
             self.postponed.push(kept);
+        }
+    }
+
+    /// Postpones a released tombstone that a start has found in the engine.
+    pub(super) fn postpone_one(&mut self, record: Removed) {
+        match self.postponed.last_mut() {
+            Some(some) if some.len() < POSTPONED_TOGETHER => some.push(record),
+            _ => self.postponed.push(vec![record]),
         }
     }
 
