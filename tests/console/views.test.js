@@ -34,12 +34,14 @@ const setHidden = (page, hidden) =>
   }, hidden);
 
 test("usage has a treemap to click into, the load, and quotas with their headroom", async () => {
-  await client.call("rusd/policy/quota/set", { quota: { prefix: base64("/app/large/"), max_keys: 10 } });
+  const quota = { prefix: base64("/app/large/"), max_keys: 10 };
+  await client.call("rusd/history/quota/set", { quota, max_history_bytes: 900 });
   await at("#/usage", async (page) => {
     const tile = (name) => page.getByRole("group", { name: "Treemap" }).getByRole("link", { name });
     const [large, small] = [await tile("large/").boundingBox(), await tile("small/").boundingBox()];
     assert.ok(Math.abs((large.width * large.height) / (small.width * small.height) - 3) < 0.1);
     await see(page.getByRole("table", { name: "Quotas" }), "8 left");
+    await see(page.getByRole("table", { name: "Quotas" }), "of 900 B");
     for (const [name, text] of [
       ["Hottest keys", "/app/small/1"],
       ["Busiest prefixes", "/app/small/"],

@@ -45,6 +45,7 @@
  * @typedef {{quota: {prefix?: string, max_bytes?: string, max_keys?: string, dry_run?: boolean}, bytes?: string,
  *   keys?: string, exceeded?: string}} QuotaStatus
  */
+/** @typedef {{prefix?: string, history_bytes?: string, max_history_bytes?: string}} HistoryStatus */
 /**
  * @typedef {{limit: {user?: string, prefix?: string, requests_per_second?: string, bytes_per_second?: string,
  *   dry_run?: boolean}, exceeded?: string}} LimitStatus
@@ -92,6 +93,7 @@
  *   "rusd/usage/sizes": Sizes,
  *   "rusd/usage/activity": {header?: Header, window_seconds?: number, children?: Rates[], hot_keys?: Rates[]},
  *   "rusd/usage/clients": {header?: Header, clients?: Client[]},
+ *   "rusd/history/quota/list": {quotas?: HistoryStatus[]},
  *   "rusd/policy/quota/list": {header?: Header, quotas?: QuotaStatus[]},
  *   "rusd/policy/limit/list": {header?: Header, limits?: LimitStatus[]},
  * } & Record<`auth/${"user" | "role"}/${"add" | "delete" | "grant" | "revoke"}`, object>} Replies

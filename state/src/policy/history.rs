@@ -133,9 +133,13 @@ impl Write {
     fn over_bound(&self, max: u64, size: impl Fn() -> RangeSize) -> Option<String> {
         let (used, added) = ((max != 0).then(size)?.history_bytes, self.superseded_bytes);
         (used.saturating_add(added) > max).then(|| {
+            let remedy = match added > max {
+                true => "the records that it replaces exceed the limit alone, so",
+                false => "compact the history, or",
+            };
             format!(
-                "the limit is {max} bytes of history, the usage is {used}, and this write adds {added}; compact the \
-                 history, or raise --max-history-bytes with `rusdctl quota set`"
+                "the limit is {max} bytes of history, the usage is {used}, and this write adds {added}; {remedy} raise \
+                 --max-history-bytes with `rusdctl quota set`"
             )
         })
     }

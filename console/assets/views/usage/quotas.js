@@ -1,6 +1,6 @@
 // Quotas with their headroom, and rate limits.
 
-import { call } from "../../client/http.js";
+import { Code, call, hasCode } from "../../client/http.js";
 import { sourceOf } from "../../client/members.js";
 import { fromBase64, label, shortKey } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
@@ -10,7 +10,7 @@ import { badge, fullness, meter, muted } from "../../parts/controls.js";
 import { empty } from "../../parts/states.js";
 import { table } from "../../parts/table.js";
 
-/** @import { LimitStatus, QuotaStatus } from "../../client/types.js" */
+/** @import { HistoryStatus, LimitStatus, QuotaStatus } from "../../client/types.js" */
 
 /** @type {(used: string | undefined, max: string | undefined, format: (n: number) => string) => HTMLElement} */
 function headroom(used = "0", max, format) {
@@ -31,14 +31,19 @@ function subject({ prefix, user, dry_run: isDryRun }) {
 /** @param {{exceeded?: string}} status */
 const exceeded = ({ exceeded: count }) => (count ? integer(count) : muted("0"));
 
-/** @type {(quotas: QuotaStatus[], member: string) => HTMLElement} */
-const quotaTable = (quotas, member) =>
+/** @type {(status?: HistoryStatus) => HTMLElement} */
+const history = (status) =>
+  status ? headroom(status.history_bytes, status.max_history_bytes, size) : muted("Unknown");
+
+/** @type {(quotas: QuotaStatus[], histories: HistoryStatus[], member: string) => HTMLElement} */
+const quotaTable = (quotas, histories, member) =>
   table(
     "Quotas",
     [
       ["Prefix", ({ quota }) => subject(quota), "fill"],
       ["Size", ({ bytes, quota }) => headroom(bytes, quota.max_bytes, size)],
       ["Keys", ({ keys, quota }) => headroom(keys, quota.max_keys, integer), "gap"],
+      ["History", ({ quota }) => history(histories.find(({ prefix }) => prefix === quota.prefix)), "gap"],
       [`Writes over quota on ${member}`, exceeded, "number"],
     ],
     quotas,
@@ -57,18 +62,32 @@ const limitTable = (limits, member) =>
     limits,
   );
 
+/**
+ * Empty if the member runs release 2ff4538.
+ * @param {AbortSignal} signal
+ */
+async function listHistories(signal) {
+  try {
+    return (await call("rusd/history/quota/list", { serializable: true }, signal)).quotas ?? [];
+  } catch (error) {
+    if (hasCode(error, Code.unimplemented)) return [];
+    throw error;
+  }
+}
+
 /** @param {AbortSignal} signal */
 export async function quotasView(signal) {
-  const [quotaList, limitList] = await Promise.all([
+  const [quotaList, limitList, histories] = await Promise.all([
     call("rusd/policy/quota/list", { serializable: true }, signal),
     call("rusd/policy/limit/list", { serializable: true }, signal),
+    listHistories(signal),
   ]);
   const [{ quotas = [] }, { limits = [] }] = [quotaList, limitList];
   if (!quotas.length && !limits.length) {
     return empty("usage", "No quota is set.", ["Bound a prefix with ", h("code", {}, "rusdctl quota set"), "."]);
   }
   return [
-    quotas.length > 0 && quotaTable(quotas, await sourceOf(quotaList, signal)),
+    quotas.length > 0 && quotaTable(quotas, histories, await sourceOf(quotaList, signal)),
     limits.length > 0 && limitTable(limits, await sourceOf(limitList, signal)),
   ];
 }
