@@ -24,7 +24,7 @@ const HISTORY_PAGE_BYTES: usize = 4 << 20;
 
 /// An archive to read from.
 pub struct Archive<'a> {
-    objects: &'a dyn Objects,
+    pub(crate) objects: &'a dyn Objects,
     keys: Identities,
     inventory: Inventory,
     pub(crate) scratch: Scratch<'a>,
@@ -311,12 +311,8 @@ impl<'a> Archive<'a> {
         checks: Checks,
         progress: Progress<'_>,
     ) -> Result<Replay> {
-        let claim = match Claim::read(self.objects, base.timeline) {
-            Err(error) if error.kind == Kind::Missing => {
-                base::read_claim(self.objects, &self.keys, base)?.ok_or(error)?
-            }
-            claim => claim?,
-        };
+        let copy = || base::read_claim(self.objects, &self.keys, base);
+        let claim = Claim::read_or(self.objects, base.timeline, copy)?;
         let read = self.read_base(&claim, base, progress);
         let started = read.and_then(|read| Replay::start(claim, base, &read, engine, checks));
         started.map_err(|error| {

@@ -77,6 +77,25 @@ impl Claim {
         Self::decode(&name, &objects.read(&name, None)?, timeline)
     }
 
+    /// Reads the claim of a timeline, or takes `copy` if it is missing or damaged. A later format is refused.
+    pub(crate) fn read_or(
+        objects: &dyn Objects,
+        timeline: u32,
+        copy: impl FnOnce() -> Result<Option<Self>>,
+    ) -> Result<Self> {
+        let name = claim_name(timeline);
+        let json = match objects.read(&name, None) {
+            Err(error) if error.kind == Kind::Missing => return copy()?.ok_or(error),
+            json => json?,
+        };
+        let is_later =
+            serde_json::from_slice::<Versioned<Nothing>>(&json).is_ok_and(|it| it.format > FORMAT);
+        match Self::decode(&name, &json, timeline) {
+            Err(error) if !is_later => copy()?.ok_or(error),
+            claim => claim,
+        }
+    }
+
     /// Parses a claim that the object `name` holds.
     pub(crate) fn decode(name: &str, json: &[u8], timeline: u32) -> Result<Self> {
         let remedy = "Move it out of the archive: each base snapshot has a copy of the claim";
@@ -85,7 +104,7 @@ impl Claim {
         if format != FORMAT {
             let text = format!(
                 "the object {name} has archive format {format}, and this version of rusd reads format {FORMAT}: use \
-                 the version that wrote it"
+                 the version that wrote it. If there is none, the object is damaged. {remedy}"
             );
             return Err(ArchiveError::new(Kind::Damaged, text));
         }

@@ -121,6 +121,12 @@ impl Archive<'_> {
         progress: Progress<'_>,
         pending: &mut Option<Base>,
     ) -> Result<u64> {
+        // A restore uses the base's copy of a damaged claim. Members do not, so it is reported.
+        if let Err(error) = crate::Claim::read(self.objects, first.timeline)
+            && error.kind != Kind::Missing
+        {
+            return Err(error);
+        }
         let mut replay = self.start(first, self.scratch.engine()?, Checks::Hashes, progress)?;
         for base in later {
             *pending = Some(base);

@@ -3,6 +3,8 @@ package explorer
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -145,6 +147,11 @@ func (w *world) recoverBackup() {
 		if err == nil && revision < goal {
 			err = fmt.Errorf("the newest point has revision %d of %d", revision, goal)
 		}
+		for name := range w.archive.spoilt {
+			if filepath.Base(name) == "timeline.json" {
+				w.mendClaim(name)
+			}
+		}
 		return err
 	})
 	if err != nil {
@@ -153,6 +160,21 @@ func (w *world) recoverBackup() {
 		return
 	}
 	w.archive.promised = goal
+}
+
+// mendClaim follows doctor's advice on a spoilt claim. It names the archive's owner, so no member replaces it unasked.
+func (w *world) mendClaim(name string) {
+	switch advice := w.doctor().about(concernsBackup); {
+	case strings.Contains(advice, "--take-over"):
+		w.logf("remedy: take the archive over")
+		w.run(w.rusdctl("backup now", "--take-over"))
+	case strings.Contains(advice, "rusdutl backup verify"):
+		r := w.run(w.backupTool("verify", w.archive.direct))
+		if regexp.MustCompile(regexp.QuoteMeta(name) + ".*Move it out of the archive").MatchString(r.stdout + r.stderr) {
+			w.logf("remedy: move %s out of the archive", name)
+			os.Remove(filepath.Join(w.archive.dir, name))
+		}
+	}
 }
 
 func (m *member) enlarge() {

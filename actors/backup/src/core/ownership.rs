@@ -133,7 +133,7 @@ impl Core {
         }
     }
 
-    /// The claim is damaged, so a restore fails. Uploads continue: they are restorable once the claim is removed.
+    /// The claim is damaged, so the owner of the timeline is unknown until the operator removes the claim.
     fn distrust_head(&mut self) {
         self.status.newest_ms = None;
         if let Some(head) = &mut self.head {

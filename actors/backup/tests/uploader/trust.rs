@@ -223,6 +223,7 @@ fn no_member_reports_a_restorable_point_while_the_claim_is_damaged() {
                 (Some(Kind::Damaged), None)
             );
         }
+        cluster.check_newest();
         store.objects.borrow_mut().remove(name);
         cluster.check_newest();
         cluster.run(3_000, 1);
