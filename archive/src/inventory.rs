@@ -191,10 +191,11 @@ impl Inventory {
     }
 
     /// As [`Policy::plan`], which then also deletes obsolete notes. Nothing expires by a time after `trusted_ms`.
-    pub fn plan(&self, policy: &Policy, now_ms: u64, trusted_ms: u64) -> Plan {
+    /// A pack is built in memory, so `pack_bytes_max` can lower its size.
+    pub fn plan(&self, policy: &Policy, now_ms: u64, trusted_ms: u64, pack_bytes_max: u64) -> Plan {
         let mut catalog = self.without_damaged_bases();
         catalog.stored_ms = catalog.stored_ms.min(trusted_ms);
-        let mut plan = policy.plan(&catalog, now_ms);
+        let mut plan = policy.plan_within(&catalog, now_ms, pack_bytes_max);
         let newest = catalog.timelines.keys().next_back().copied();
         // A pack would hide that its parts were dated ahead.
         let hides =

@@ -64,6 +64,10 @@ impl Policy {
 
     /// Plans the work that is due.
     pub fn plan(&self, catalog: &Catalog, now_ms: u64) -> Plan {
+        self.plan_within(catalog, now_ms, PACK_BYTES_MAX)
+    }
+
+    pub(crate) fn plan_within(&self, catalog: &Catalog, now_ms: u64, pack_bytes_max: u64) -> Plan {
         let cutoff_ms = self.cutoff_ms(catalog, now_ms);
         let timelines = catalog.timelines.iter();
         let restorable: Vec<_> = timelines.filter(|(_, it)| it.is_restorable()).collect();
@@ -83,7 +87,7 @@ impl Policy {
             }
             let floor = expire_bases(timeline, cutoff_ms, &mut plan);
             let kept = expire_logs(timeline, floor, &mut plan);
-            self.merge(&kept, now_ms, &mut plan);
+            self.merge(&kept, now_ms, pack_bytes_max.min(PACK_BYTES_MAX), &mut plan);
         }
         plan.merges.truncate(MERGES_MAX);
         plan
@@ -97,7 +101,7 @@ impl Policy {
         periods.find(|(length, number)| *number < now_ms / length)
     }
 
-    fn merge(&self, objects: &[LogObject], now_ms: u64, plan: &mut Plan) {
+    fn merge(&self, objects: &[LogObject], now_ms: u64, bytes_max: u64, plan: &mut Plan) {
         let period = |object: &LogObject| self.period(object, now_ms);
         let mut run: Vec<LogObject> = Vec::new();
         let mut end_run = |run: &mut Vec<LogObject>| {
@@ -106,7 +110,7 @@ impl Policy {
         };
         for object in objects {
             let bytes = run.iter().map(|part| part.bytes).sum::<u64>() + object.bytes;
-            let fits = bytes <= PACK_BYTES_MAX && run.len() < PACK_PARTS_MAX;
+            let fits = bytes <= bytes_max && run.len() < PACK_PARTS_MAX;
             let follows = |last: &LogObject| {
                 (object.after..object.last()).contains(&last.last())
                     && period(last) == period(object)

@@ -58,7 +58,7 @@ fn run(parts: &[Vec<u8>]) -> Outcome {
         interval_ms: 1,
         retention_ms: Some(1_000),
     };
-    let plan = inventory.plan(&policy, NOW_MS, NOW_MS);
+    let plan = inventory.plan(&policy, NOW_MS, NOW_MS, u64::MAX);
     let deleted = [plan.bases, plan.logs].concat();
     assert!(deleted.iter().all(|name| names.contains(name)));
     for wanted in [Wanted::Time(3_500), Wanted::Revision(5)] {

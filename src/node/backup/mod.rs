@@ -240,6 +240,7 @@ impl Member for LiveMember {
 
     fn surroundings(&self) -> Surroundings {
         let mut around = Surroundings::default();
+        around.memory = rusd_messages::MemoryLimit::of_process();
         around.last_index = self.log.last_index().map_or(0, |index| index.0);
         let clocks = self.connections.clocks().into_iter();
         around.clocks = clocks

@@ -5,6 +5,7 @@ use crate::brief::Facts;
 use crate::job::{Job, Maintained};
 use rusd_archive::plan::MERGE_INTERVALS;
 use rusd_archive::{Catalog, Inventory, Piece, Result};
+use rusd_messages::MemoryLimit;
 use tracing::info;
 
 /// The longest pause between two runs.
@@ -16,10 +17,13 @@ const PIECES_MAX: usize = 8;
 const CREDIT_BYTES: u64 = 512 << 10;
 /// Larger objects are read back only after their upload, and by a proof.
 const CREDIT_BYTES_MAX: u64 = 32 << 20;
+/// A pack takes at most this fraction of the memory limit. A merge holds it twice.
+const PACK_DIVISOR: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
     pub due_ms: u64,
+    pub memory: MemoryLimit,
     is_running: bool,
     /// When the running `Maintain` began.
     begun_ms: u64,
@@ -141,6 +145,7 @@ impl Core {
                 &policy,
                 time_ms,
                 self.clock.expiry_ms(self.now_ms, retention_ms),
+                self.maintenance.memory.share(PACK_DIVISOR) as u64,
             ),
         });
         self.maintenance.damaged = (claim.timeline, 0);

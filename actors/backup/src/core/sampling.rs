@@ -16,6 +16,8 @@ pub struct Surroundings {
     pub last_index: u64,
     /// The clocks of the other members.
     pub clocks: Vec<Reading>,
+    /// Its memory limit.
+    pub memory: rusd_messages::MemoryLimit,
 }
 
 impl Core {
@@ -31,6 +33,7 @@ impl Core {
         self.started_ms.get_or_insert(self.now_ms);
         let before = std::mem::replace(&mut self.sample, sample);
         self.clock.peers = around.clocks;
+        self.maintenance.memory = around.memory;
         self.vote();
         let is_elected = sample.leader != before.leader && sample.leader.is_some();
         if is_elected {

@@ -19,6 +19,8 @@ use std::sync::Arc;
 /// The bounds of a segment before compression. A larger entry is a segment by itself.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 const SEGMENT_ENTRIES_MAX: u64 = 1 << 16;
+/// A segment takes at most this fraction of the memory limit. An upload holds it up to four times.
+const SEGMENT_DIVISOR: u64 = 64;
 
 /// The member that is backed up. Only `sample`, `surroundings` and `hold` are called on the actor's thread, and must
 /// not block.
@@ -179,6 +181,11 @@ impl Worker<'_> {
         }
     }
 
+    fn segment_bytes_max(&self) -> u64 {
+        let memory = self.member.surroundings().memory;
+        SEGMENT_BYTES_MAX.min(memory.share(SEGMENT_DIVISOR) as u64)
+    }
+
     fn check_running(&self) -> Result<()> {
         match (self.is_canceled)() {
             true => Err(ArchiveError::local("the member is stopping")),
@@ -191,7 +198,7 @@ impl Worker<'_> {
         let mut anchor = None;
         while after < through {
             let end = through.min(after + SEGMENT_ENTRIES_MAX);
-            let Some(entries) = self.member.entries(after, end, SEGMENT_BYTES_MAX)? else {
+            let Some(entries) = self.member.entries(after, end, self.segment_bytes_max())? else {
                 return Ok(None);
             };
             anchor = last_anchor(after, &entries).or(anchor);
@@ -238,7 +245,10 @@ impl Worker<'_> {
         let after = from.point.index;
         let through = marks.last().map_or(after, |mark| mark.index);
         let through = through.min(after + SEGMENT_ENTRIES_MAX);
-        let Some(entries) = self.member.entries(after, through, SEGMENT_BYTES_MAX)? else {
+        let Some(entries) = self
+            .member
+            .entries(after, through, self.segment_bytes_max())?
+        else {
             return Ok(Uploaded::Gone);
         };
         let mut segment = Segment::new(claim, from, entries, marks);
