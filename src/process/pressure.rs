@@ -102,11 +102,15 @@ impl MemoryUse {
         self.leaving(5).saturating_sub(self.used_bytes)
     }
 
+    /// The records that one request may handle without spare memory. The reserve has room for them.
+    pub(crate) fn modest_bytes(self) -> u64 {
+        REPLY_BYTES_MIN.max(self.limit_bytes / 128)
+    }
+
     /// Whether a response of `bytes` may be built, if that takes `needed_bytes` more than are in use.
     pub(crate) fn fits_reply(self, bytes: u64, needed_bytes: u64) -> bool {
-        let is_modest = bytes <= REPLY_BYTES_MIN.max(self.limit_bytes / 128);
         let fits = bytes <= self.limit_bytes / 2 && needed_bytes < self.spare_bytes();
-        fits || is_modest && !self.is_critical()
+        fits || bytes <= self.modest_bytes() && !self.is_critical()
     }
 }
 

@@ -67,6 +67,9 @@ impl Api {
             reply_bytes,
             rewritten_bytes,
         } = footprint;
+        if rewritten_bytes > self.context.limits.max_request_bytes as u64 {
+            check_rewrite(rewritten_bytes)?;
+        }
         let needed_bytes = reply_bytes
             .saturating_mul(REPLY_COPIES_MAX as u64)
             .saturating_add(rewritten_bytes * REWRITE_COPIES);
@@ -86,6 +89,25 @@ impl Api {
 
 fn reply_bytes(footprint: Footprint) -> usize {
     usize::try_from(footprint.reply_bytes).unwrap_or(usize::MAX)
+}
+
+/// Every member copies the values that puts with `ignore_value` keep. The others may have no spare memory for that.
+fn check_rewrite(bytes: u64) -> Result<(), EtcdError> {
+    static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
+    let bytes_max = MemoryUse::now().modest_bytes();
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    crate::listen::memory::count_refused_reply();
+    if let Some(times) = LOGGED.due("too large", 1) {
+        tracing::warn!(
+            bytes,
+            bytes_max,
+            times,
+            "rejected a transaction that copies too much with ignore_value. Split it, or raise the memory limit"
+        );
+    }
+    Err(EtcdError::TooManyRequests)
 }
 
 /// Rejects a response of `bytes` that needs `needed_bytes` more memory, unless the process can afford that.
