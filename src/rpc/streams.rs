@@ -132,9 +132,7 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
             };
             let bytes = part.message.encoded_len();
             rusd_proto::codec::count_sent(bytes);
-            let is_small = bytes <= TINY_BYTES
-                || bytes <= SMALL_BYTES && MemoryUse::now().pressure() <= Pressure::Slowed;
-            if !is_small || !self.is_whole(&part) {
+            if !skips_pool(bytes, MemoryUse::now) || !self.is_whole(&part) {
                 self.state = self.wait_for_memory(part, bytes);
                 break;
             }
@@ -229,6 +227,11 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
     }
 }
 
+/// Whether a message is sent at once. In the pool, it could wait behind stalled streams.
+fn skips_pool(bytes: usize, memory: impl FnOnce() -> MemoryUse) -> bool {
+    bytes <= TINY_BYTES || bytes <= SMALL_BYTES && memory().pressure() <= Pressure::Slowed
+}
+
 fn put_prefix(frame: &mut BytesMut, is_compressed: bool, bytes: u64) -> Result<(), Status> {
     let length = u32::try_from(bytes)
         .ok()
@@ -265,5 +268,27 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records + Unpin> h
 
     fn is_end_stream(&self) -> bool {
         matches!(self.state, State::Ended)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_event_waits_for_no_stalled_stream_while_writes_are_accepted() {
+        let skips = |(bytes, used_mib): (usize, u64)| {
+            skips_pool(bytes, || MemoryUse {
+                used_bytes: used_mib << 20,
+                limit_bytes: 128 << 20,
+            })
+        };
+        let cases = [
+            (SMALL_BYTES, 80),
+            (SMALL_BYTES + 1, 0),
+            (SMALL_BYTES, 100),
+            (TINY_BYTES, 120),
+        ];
+        assert_eq!(cases.map(skips), [true, false, false, true]);
     }
 }

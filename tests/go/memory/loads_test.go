@@ -24,10 +24,10 @@ func largeKeys() int { return harness.Size(16, 128) }
 
 func largeKey() []byte { return keyOf(large, rand.N(largeKeys())) }
 
-func direct(m *harness.Member) (*grpc.ClientConn, error) { return harness.Dial(m.Addr) }
+func direct(m *harness.Member) (*grpc.ClientConn, error) { return harness.DialTLS(m.Addr, m.TLS()) }
 
 func gateway(m *harness.Member) (*grpc.ClientConn, error) {
-	return harness.DialGateway(m.ClientURL, nil)
+	return harness.DialGateway(m.ClientURL, m.TLS())
 }
 
 // loads has a row for each kind of request. Its callers share one connection to each member.

@@ -28,6 +28,7 @@ const (
 )
 
 var moreFlags = flag.String("flags", "", "further flags for the limited members")
+var withTLS = flag.Bool("tls", false, "use mutual TLS; only the mixed loads support it")
 
 // noise does not compress.
 var noise = func() []byte {
@@ -56,6 +57,12 @@ func limited(t *testing.T) harness.Options {
 }
 
 func start(t *testing.T, kinds ...harness.Options) *harness.Cluster {
+	if *withTLS {
+		certificate := harness.NewAuthority(t, "ca").Issue(t, "member")
+		for i := range kinds {
+			kinds[i].TLS = certificate
+		}
+	}
 	c := harness.Need(harness.StartCluster(kinds, "--quota-backend-bytes=8000000000"))(t)
 	t.Cleanup(c.Close)
 	return c

@@ -3,7 +3,12 @@ package memory
 import (
 	"bufio"
 	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -75,6 +80,31 @@ func TestADeleteLargerThanTheLimitReachesEveryWatcherWhole(t *testing.T) {
 	watchers.Wait()
 }
 
+// The delete of each size takes another path: read by the streams, read by the hub, and done in bulk.
+func TestACompactionAfterALargeDeleteCancelsNoSyncedWatcher_W18(t *testing.T) {
+	m := one(t)
+	kv := pb.NewKVClient(m.Conn)
+	for keys, size := range map[int]int{60: 100_000, 1100: 10, 5000: 10} {
+		ctx, cancel := context.WithCancel(t.Context())
+		harness.Check(t, fill(ctx, m.Conn, "/d/", 0, keys, size))
+		var watchers sync.WaitGroup
+		for first := range 3 {
+			create := &pb.WatchCreateRequest{Key: keyOf("/d/", first), RangeEnd: endOf("/d/"), PrevKv: first > 0}
+			stream := harness.Need(watch(ctx, m.Conn, create))(t)
+			watchers.Go(func() { expectDeletes(t, stream, create, first, keys, size) })
+		}
+		other := harness.Need(watch(ctx, m.Conn, &pb.WatchCreateRequest{Key: []byte("other")}))(t)
+		harness.Need(remove(ctx, m.Conn, "/d/", false))(t)
+		put := harness.Need(kv.Put(ctx, &pb.PutRequest{Key: []byte("other")}))(t)
+		harness.Need(kv.Compact(ctx, &pb.CompactionRequest{Revision: put.Header.Revision}))(t)
+		if got, err := other.Recv(); len(got.GetEvents()) != 1 {
+			t.Errorf("after a delete of %d keys, the watcher of another key got %v, error %v", keys, got, err)
+		}
+		watchers.Wait()
+		cancel()
+	}
+}
+
 func TestWatchersAndReadersOfOneLargeValue(t *testing.T) {
 	m, ctx := one(t), t.Context()
 	kv, key, value := pb.NewKVClient(m.Conn), []byte("k"), noise[:1_000_000]
@@ -121,7 +151,8 @@ func TestWatchersOverHTTP1KeepNoBuffer(t *testing.T) {
 }
 
 func TestAFullMemberRecoversByADeleteAndACompaction(t *testing.T) {
-	m, ctx := one(t), t.Context()
+	m, ctx := start(t, limited(t)).Members[0], t.Context()
+	restart := gauge(t, m)
 	kv, end := pb.NewKVClient(m.Conn), strings.Repeat("k", 10_000)
 	var err error
 	// The index stores a common prefix once, so these keys differ at their start.
@@ -138,6 +169,17 @@ func TestAFullMemberRecoversByADeleteAndACompaction(t *testing.T) {
 	deleted := harness.Need(remove(ctx, m.Conn, "/k/", false))(t)
 	harness.Need(kv.Compact(ctx, &pb.CompactionRequest{Revision: deleted.Header.Revision, Physical: true}))(t)
 	harness.Check(t, harness.Until(harness.Patience, func() error { return fill(ctx, m.Conn, "after", 0, 1, valueMax) }))
+	harness.Check(t, m.Terminate(harness.Patience))
+	restart()
+	harness.Check(t, harness.Until(harness.Patience, func() error {
+		if err := fill(ctx, m.Conn, "after", 0, 1, 1); err != nil {
+			return err
+		}
+		if used := harness.Anonymous(m.Pid()); used > limitBytes*3/8 {
+			return fmt.Errorf("the restarted member uses %d MiB", used>>20)
+		}
+		return nil
+	}))
 }
 
 func TestAMemberCatchesUpFromALeaderWithoutALimit(t *testing.T) {
@@ -155,6 +197,50 @@ func TestAMemberCatchesUpFromALeaderWithoutALimit(t *testing.T) {
 			harness.Check(t, late.CatchUp(leader))
 		})
 	}
+}
+
+// This member has room for both. Another member, which must apply them too, may have only its reserve.
+func TestATransactionCopiesNoMoreThanFitsTheReserve(t *testing.T) {
+	m := one(t)
+	harness.Check(t, fill(t.Context(), m.Conn, large, 0, 3, valueMax))
+	for keys, isRefused := range map[int]bool{2: false, 3: true} {
+		txn := &pb.TxnRequest{}
+		for n := range keys {
+			txn.Success = append(txn.Success, putOp(&pb.PutRequest{Key: keyOf(large, n), IgnoreValue: true}))
+		}
+		if _, err := pb.NewKVClient(m.Conn).Txn(t.Context(), txn); isRefusal(err) != isRefused {
+			t.Errorf("copying %d values: %v", keys, err)
+		}
+	}
+}
+
+func TestTheBackupUploadsSmallSegments(t *testing.T) {
+	const keys, size = 12, 1_000_000
+	dir, kind := t.TempDir(), limited(t)
+	kind.Flags = append(kind.Flags, "--backup-url=file://"+dir, "--backup-interval=2s")
+	m := start(t, kind).Members[0]
+	gauge(t, m)
+	harness.Check(t, harness.Until(harness.Patience, func() error { return errorOf(os.Stat(dir + "/00000001/timeline.json")) }))
+	for n := range keys {
+		// Values of fill overlap, so they would compress.
+		value := make([]byte, size)
+		rand.Read(value)
+		harness.Need(pb.NewKVClient(m.Conn).Put(t.Context(), &pb.PutRequest{Key: keyOf("/d/", n), Value: value}))(t)
+	}
+	harness.Check(t, harness.Until(harness.Patience, func() error {
+		var all int64
+		for _, name := range harness.Must(filepath.Glob(dir + "/*/log/*")) {
+			if info, err := os.Stat(name); err == nil {
+				if all += info.Size(); info.Size() > limitBytes/32+1024 {
+					t.Fatalf("%s has %d bytes", name, info.Size())
+				}
+			}
+		}
+		if all < keys*size {
+			return fmt.Errorf("the archive has %d bytes of log", all)
+		}
+		return nil
+	}))
 }
 
 func TestATransactionOfEmptyOperationsIsRefusedBeforeItIsDecoded(t *testing.T) {

@@ -291,6 +291,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn without_memory_only_writes_that_add_nothing_are_admitted() {
         let gate = gate(MemoryLimit::of_bytes(1));
+        // No earlier write has read the memory use.
+        assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
         let refused = gate.enter(KEY, Weight::LEASE_GRANT).await;
         assert_eq!(refused.err(), Some(EtcdError::TooManyRequests));
         assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
