@@ -4,7 +4,8 @@
 //! <data-dir>/member/snap/db/HISTORY      whose data this is; it moves with the data
 //! <data-dir>/membership/NOTES            the recorded bootstrap, and the count of replacements
 //! <data-dir>/membership/replaced/<id>/   the data directory of the member that was last replaced
-//! <wal-dir>/membership/replaced/<id>/    its log
+//! <wal-dir>/membership/HISTORY           a copy, for the loss of the data directory
+//! <wal-dir>/membership/replaced/<id>/    that member's log
 //! ```
 
 use super::data_dir::{in_use, io_error, lock, make_dir};
@@ -15,7 +16,7 @@ use super::{DataDir, DataDirError, DiskError, Restoring, log};
 use crate::config::RaftLog;
 use rusd_members::autopilot::{Found, Notes, Owner};
 use rusd_raft::log::Inherited;
-use rusd_raft::{Bootstrap, LogError, StartError};
+use rusd_raft::{Bootstrap, Log, LogError, StartError};
 use rusd_storage::engine::SmallFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -111,15 +112,41 @@ impl MembershipFiles {
                 owner,
                 is_removed: true,
             }) => Found::Removed(owner),
-            history => Found::Data(history.map(|it| it.owner).unwrap_or_default()),
+            history => Found::Data(
+                history
+                    .map(|it| it.owner)
+                    .or_else(|| self.owner_of_log())
+                    .unwrap_or_default(),
+            ),
         }
     }
 
+    /// `--wal-dir`, if it outlives `member/`.
+    fn own_wal_dir(&self) -> Option<&Path> {
+        self.layout
+            .wal_dir
+            .as_deref()
+            .filter(|it| it.is_dir() && !it.starts_with(&self.layout.member))
+    }
+
+    /// The copy counts only for the log that it names, and only if the storage is gone. A forced recovery and a revert
+    /// leave it behind.
+    fn owner_of_log(&self) -> Option<Owner> {
+        let dir = self
+            .own_wal_dir()
+            .filter(|_| !self.layout.place(Part::Store).exists())?;
+        let History { owner, .. } = read(history_file(&dir.join(DIR)))?;
+        let identity = Log::open_read_only(dir).ok()?.identity()?;
+        ((identity.cluster.0, identity.member.0) == (owner.cluster, owner.member)).then_some(owner)
+    }
+
     pub(crate) fn mark(&self, owner: Owner, is_removed: bool) -> Result<()> {
-        write(
-            history_file(&self.layout.place(Part::Store)),
-            &History { owner, is_removed },
-        )
+        let history = History { owner, is_removed };
+        if let Some(dir) = self.own_wal_dir().map(|it| it.join(DIR)) {
+            make_dir(&dir)?;
+            write(history_file(&dir), &history)?;
+        }
+        write(history_file(&self.layout.place(Part::Store)), &history)
     }
 
     /// Creates the Raft log of a new member. The history ID comes first, so that no log lacks it.
@@ -144,16 +171,10 @@ impl MembershipFiles {
 
     /// Moves the data of a removed member aside, and deletes the previous copy. It can be repeated after a crash.
     pub(crate) fn set_aside(&self, owner: Owner) -> Result<()> {
-        let Layout {
-            root,
-            member,
-            wal_dir,
-        } = &self.layout;
+        let Layout { root, member, .. } = &self.layout;
+        make_dir(member)?;
         let _held = lock(member, root)?;
-        if let Some(wal_dir) = wal_dir
-            .as_ref()
-            .filter(|it| it.is_dir() && !it.starts_with(member))
-        {
+        if let Some(wal_dir) = self.own_wal_dir() {
             let mut files = names(wal_dir)?;
             files.retain(|name| wal_dir.join(name).is_file());
             move_aside(wal_dir, &files, owner)?;

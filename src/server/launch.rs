@@ -3,10 +3,10 @@
 use super::directory::Directory;
 use super::{ServeError, restore};
 use crate::config::{AutoMembership, Config};
-use crate::disk::DataDir;
 use crate::disk::adoption::Locked;
 use crate::disk::membership::MembershipFiles;
-use crate::node::{self, Membership, Node, NodeParts, Parts};
+use crate::disk::{DataDir, DataDirError};
+use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts};
 use crate::tls::Connector;
 use std::io;
 use std::sync::Arc;
@@ -76,16 +76,26 @@ impl Launch {
             Self::Automatic(places, membership) => (places, membership),
         };
         membership.opens(&mut parts).await;
-        let opened = open(parts, Directory::lock(&places)?, held, connector).await;
+        let opened = async { open(parts, Directory::lock(&places)?, held, connector).await }.await;
         match &opened {
             Ok(node) => membership.attach(node),
-            Err(ServeError::Node(error)) if membership.takes_over(error) => {
+            Err(error) if is_beyond_repair(error) => {
                 *held = None;
+                membership.take_over(&error.to_string());
                 std::future::pending::<()>().await;
             }
             Err(_) => {}
         }
         opened
+    }
+}
+
+fn is_beyond_repair(error: &ServeError) -> bool {
+    match error {
+        ServeError::Node(NodeError::Disk(error)) => error.is_beyond_repair(),
+        ServeError::Node(NodeError::Removed(_))
+        | ServeError::DataDir(DataDirError::LogWithoutMember { .. }) => true,
+        _ => false,
     }
 }
 

@@ -7,9 +7,8 @@ mod asking;
 mod cluster;
 mod local;
 
-use super::{Node, NodeError, NodeParts, millis};
+use super::{Node, NodeParts, millis};
 use crate::config::{AutoMembership, Config};
-use crate::disk::DiskError;
 use crate::disk::membership::MembershipFiles;
 use crate::peer::Greeter;
 use crate::process;
@@ -277,23 +276,14 @@ impl Membership {
             .unwrap_or_else(|| "starting".to_owned())
     }
 
-    /// Whether the core takes over a failed start, and so decides when the process [ends](Self::ends).
-    pub(crate) fn takes_over(&self, error: &NodeError) -> bool {
-        let is_unusable = match error {
-            NodeError::Disk(DiskError::Removed(_)) => false,
-            NodeError::Disk(error) => error.is_beyond_repair(),
-            error => matches!(error, NodeError::Removed(_)),
-        };
-        if is_unusable {
-            let text = error.to_string();
-            // The rest of the text has the manual remedy.
-            let cause = text
-                .split(". ")
-                .next()
-                .filter(|_| self.owner().history != 0);
-            self.input(Input::Damaged(cause.unwrap_or(&text).to_owned()));
-        }
-        is_unusable
+    /// The data is beyond repair. The core decides when the process [ends](Self::ends).
+    pub(crate) fn take_over(&self, error: &str) {
+        // The rest of the text has the manual remedy.
+        let cause = error
+            .split(". ")
+            .next()
+            .filter(|_| self.owner().history != 0);
+        self.input(Input::Damaged(cause.unwrap_or(error).to_owned()));
     }
 
     /// Stores the removal with the data, so that the restarted process waits. Without a history ID it exits instead.

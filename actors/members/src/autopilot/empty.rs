@@ -137,11 +137,14 @@ impl Autopilot {
             .answers()
             .any(|it| matches!(it, Answer::Manual { .. }))
         {
-            return Some(
-                "a member runs etcd, an older rusd, or rusd without --auto-membership. Run all members with the flag, \
-                 or add this one with `etcdctl member add`"
-                    .to_owned(),
-            );
+            let mut list = self.config.list.iter();
+            let manual = list
+                .find(|it| matches!(self.peers.answer_at(&it.urls), Some(Answer::Manual { .. })));
+            return Some(format!(
+                "{} runs etcd, an older rusd, or rusd without --auto-membership. Run all members with the flag, \
+                 or add this one with `etcdctl member add`",
+                manual.map_or("an unlisted member", |it| &it.name)
+            ));
         }
         let with_data = self.peers.reports().filter(|it| it.ticket().is_none());
         let mut with_data: Vec<&str> = with_data.map(|it| it.own.name.as_str()).collect();
