@@ -21,6 +21,7 @@ impl Core {
             if !self.stopping {
                 self.gate.campaign_alone();
             }
+            self.release_handover();
             self.submit_proposals();
             self.submit_changes();
             self.submit_read_round();

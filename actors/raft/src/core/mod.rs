@@ -38,6 +38,7 @@ mod config;
 mod counts;
 mod drive;
 mod forwarded;
+mod handover;
 mod kept_log;
 mod lost;
 mod participation;
@@ -105,6 +106,7 @@ pub struct Core {
     next_tick_ms: u64,
     proposals: Proposals,
     forwarded: Forwarded,
+    handover: handover::Handover,
     reads: Reads,
     lease: ReadLease,
     applying: Applying,
@@ -176,6 +178,7 @@ impl Core {
             applying: Applying::new(applied, limits::Scaled::default()),
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
+            handover: handover::Handover::default(),
             config,
             bounds: limits::Scaled::default(),
             gate,
@@ -292,7 +295,7 @@ impl Core {
     }
 
     /// A message of another member.
-    pub fn step(&mut self, message: Message) {
+    pub fn step(&mut self, mut message: Message) {
         if self.is_passive() || self.lost.is_some() {
             return;
         }
@@ -303,6 +306,12 @@ impl Core {
         }
         if message.get_msg_type() == MessageType::MsgPropose && self.is_flooded() {
             return self.refuse(Refusal::Busy);
+        }
+        if self.awaits_handover(&message) {
+            match self.hold_for_handover(message) {
+                Some(unheld) => message = unheld,
+                None => return,
+            }
         }
         let committed = Index(message.commit);
         if let Err(Refusal::Commit) = self.gate.step(message) {

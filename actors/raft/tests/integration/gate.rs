@@ -225,6 +225,40 @@ fn a_leader_answers_a_read_at_once_only_if_it_is_a_quorum_with_the_sender() {
     }
 }
 
+#[test]
+fn a_proposal_that_arrives_during_a_transfer_goes_to_the_new_leader_once() {
+    let mut leader = Node::new(&[ME, 0xa2, 0xa3], 1);
+    let term = leader.lead(&[0xa2, 0xa3]);
+    let (target, (reply, _pending)) = (MemberId(0xa2), Reply::channel());
+    leader
+        .core
+        .transfer_leader(rusd_messages::raft::TransferLeader { target, reply });
+    leader.settle();
+    let mut proposal = question(0xa2, b"request");
+    proposal.set_msg_type(MessageType::MsgPropose);
+    assert_eq!(leader.step(proposal.clone()), []);
+    let heartbeat = message(MessageType::MsgHeartbeat, 0xa2, term + 1);
+    let mut sent = [leader.step(heartbeat.clone()), leader.step(heartbeat)].concat();
+    sent.retain(|it| it.get_msg_type() == MessageType::MsgPropose);
+    (proposal.from, proposal.to) = (ME, 0xa2);
+    assert_eq!(sent, [proposal]);
+}
+
+#[test]
+fn a_new_leader_answers_a_read_once_it_has_committed_in_its_term() {
+    let mut leader = Node::new(&[ME, 0xa2, 0xa3], 1);
+    leader.ticks_to_campaign();
+    leader.step(message(MessageType::MsgRequestPreVoteResponse, 0xa2, 2));
+    leader.step(message(MessageType::MsgRequestVoteResponse, 0xa2, 2));
+    assert_eq!(leader.step(question(0xa2, b"name")), []);
+    let mut ack = message(MessageType::MsgAppendResponse, 0xa2, 2);
+    ack.index = 4;
+    assert_eq!(
+        of_type(&leader.step(ack), MessageType::MsgReadIndexResp)[0].index,
+        4
+    );
+}
+
 /// A deposed leader answers at once too. Only the follower's term protects the read.
 #[test]
 fn a_follower_that_has_voted_in_a_later_term_ignores_the_old_leaders_read_index() {

@@ -1,0 +1,69 @@
+//! Requests of followers that arrive while leadership moves. raft-rs would drop them, and their clients would wait for
+//! a timeout. Here they wait for the new leader.
+
+use super::Core;
+use super::forwarded::Forwarded;
+use raft::eraftpb::{Message, MessageType};
+
+const MESSAGES_MAX: usize = 1_024;
+
+/// Each message has the time of its arrival.
+#[derive(Default)]
+pub(super) struct Handover(Vec<(Message, u64)>);
+
+fn bytes(message: &Message) -> usize {
+    message
+        .entries
+        .iter()
+        .map(|it| size_of_val(it) + it.data.len())
+        .sum()
+}
+
+impl Core {
+    pub(super) fn awaits_handover(&self, message: &Message) -> bool {
+        match message.get_msg_type() {
+            MessageType::MsgPropose => {
+                self.transfer.is_some()
+                    && !self.gate.takes_proposals()
+                    && !Forwarded::is_change(message)
+            }
+            MessageType::MsgReadIndex => self.gate.leads() && !self.gate.confirms_reads(),
+            _ => false,
+        }
+    }
+
+    /// Returns the message if there is no room for it.
+    pub(super) fn hold_for_handover(&mut self, message: Message) -> Option<Message> {
+        let held = &mut self.handover.0;
+        let total = held.iter().map(|it| bytes(&it.0)).sum::<usize>() + bytes(&message);
+        if held.len() >= MESSAGES_MAX
+            || total > self.bounds.write_batch_bytes
+            || !self.gate.hears(&message)
+        {
+            return Some(message);
+        }
+        held.push((message, self.now_ms));
+        None
+    }
+
+    /// None of the proposals has been appended, so none is applied twice.
+    pub(super) fn release_handover(&mut self) {
+        if self.handover.0.is_empty() {
+            return;
+        }
+        for (mut message, since_ms) in std::mem::take(&mut self.handover.0) {
+            let is_relayed =
+                message.get_msg_type() == MessageType::MsgPropose && !self.gate.leads();
+            if self.is_passive() || self.now_ms > since_ms + self.config.request_timeout_ms() {
+                continue;
+            } else if self.awaits_handover(&message) {
+                self.handover.0.push((message, since_ms));
+            } else if is_relayed && self.gate.takes_proposals() {
+                // As this member's own: the new leader may be their sender, and refuses a message from itself.
+                self.gate.propose(message.take_entries().into());
+            } else {
+                self.step(message);
+            }
+        }
+    }
+}
