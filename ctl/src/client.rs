@@ -330,6 +330,20 @@ impl Client {
         }
     }
 
+    /// Why a member with `--auto-membership` does not serve yet. It answers that at once.
+    pub async fn reason_for_waiting(&self, url: &Url) -> Option<String> {
+        let request = http::Request::get("/readyz").header(http::header::HOST, url.authority());
+        let response = timeout(
+            self.dial_timeout,
+            self.http(url, Purpose::Http, request, ""),
+        )
+        .await
+        .ok()?
+        .ok()?;
+        let reason = response.body().strip_prefix("[-]membership failed: ")?;
+        Some(format!("it waits for its cluster: {}", reason.trim_end()))
+    }
+
     /// Sends an HTTP request on a connection of its own.
     pub async fn http(
         &self,

@@ -1,7 +1,7 @@
 //! `rusdctl resize`: commits the intended members, and waits until the cluster has them.
 
 use crate::cli::Settings;
-use crate::client::{Client, Connection};
+use crate::client::{Client, Connection, MEMBERS_MAX, Url};
 use crate::{Result, text};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use rusd_proto::etcdserverpb::Member;
@@ -17,7 +17,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 #[rustfmt::skip]
 pub fn command() -> Command {
     Command::new("resize").about("Makes the first N members of the list the members of a cluster with --auto-membership").args([
-        Arg::new("N").required(true).value_parser(value_parser!(u32).range(1..)).help("The number of members"),
+        Arg::new("N").required(true).value_parser(value_parser!(u32)).help("The number of members"),
         Arg::new("members").long("members").value_name("NAMES").value_delimiter(',')
             .help("The list, separated by commas. The default is --initial-cluster of the members"),
         Arg::new("wait").long("wait").value_name("CHANGES").value_parser(["all", "removals", "none"])
@@ -39,6 +39,8 @@ struct Resize<'a> {
     wait: &'a str,
     /// Empty until the request is committed.
     intended: Vec<String>,
+    /// The client URLs of the members. The resize may remove every given endpoint.
+    advertised: Vec<Url>,
 }
 
 fn has_only(members: &[Member], names: &[String]) -> bool {
@@ -55,6 +57,16 @@ impl Resize<'_> {
     async fn attempt(&mut self, client: &Client, to: &Connection) -> Result<Progress> {
         let mut service = MembershipClient::new(to.channel.clone());
         if self.intended.is_empty() {
+            let members = client.members(to, false).await?.members;
+            let urls = members
+                .iter()
+                .flat_map(|it| &it.client_ur_ls)
+                .filter_map(|it| Url::parse(it, false).ok());
+            // A password must not leave TLS.
+            self.advertised = urls
+                .filter(|it| it.tls || !to.url.tls)
+                .take(MEMBERS_MAX)
+                .collect();
             let mut code = Code::Ok;
             let request = client.request(self.request.clone());
             let response = client
@@ -137,7 +149,7 @@ impl Resize<'_> {
 pub async fn run(args: &ArgMatches) -> Result<String> {
     let settings = Settings::of(args)?;
     // An unreadable certificate is not worth a retry.
-    Client::new(&settings)?;
+    let base = Client::new(&settings)?;
     let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
     let request = ResizeRequest {
         size: args.get_one("N").copied().unwrap_or_default(),
@@ -153,6 +165,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         request,
         wait,
         intended: Vec::new(),
+        advertised: Vec::new(),
     };
     let (began, mut open) = (Instant::now(), None);
     let mut shown = (String::new(), began);
@@ -160,7 +173,15 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         let attempt = async {
             let (client, to) = match open.take() {
                 Some(open) => open,
-                None => Client::open(&settings, Client::has_quorum).await?,
+                None => {
+                    // They only observe the result: through a tunnel, they may lead to another cluster.
+                    let others = resize.advertised.iter().filter(|it| {
+                        !resize.intended.is_empty() && !settings.endpoints.contains(it)
+                    });
+                    let urls: Vec<Url> = settings.endpoints.iter().chain(others).cloned().collect();
+                    base.first_usable(&urls, settings.user.as_ref(), Client::has_quorum)
+                        .await?
+                }
             };
             let progress = resize.attempt(&client, &to).await?;
             open = Some((client, to));

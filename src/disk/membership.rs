@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
-use tracing::{info, warn};
+use tracing::warn;
 
 /// The directory beside `member/`.
 pub(super) const DIR: &str = "membership";
@@ -180,7 +180,7 @@ impl MembershipFiles {
             move_aside(wal_dir, &files, owner)?;
         }
         let kept = move_aside(root, &["member".to_owned()], owner)?;
-        info!(path = %kept.display(), "kept the data of the removed member; the next replacement deletes it");
+        warn!(path = %kept.display(), "kept the data of the removed member; delete it if the disk is short of space");
         Ok(())
     }
 }

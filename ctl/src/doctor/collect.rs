@@ -165,7 +165,13 @@ async fn contact_endpoints(
         .user
         .as_ref()
         .filter(|_| client.has_token() && !seeds.is_empty());
-    for (url, connection, error) in failed {
+    for (url, connection, mut error) in failed {
+        if let Some(connection) = connection.as_ref().ok().filter(|_| seeds.is_empty()) {
+            error = client
+                .reason_for_waiting(&connection.url)
+                .await
+                .unwrap_or(error);
+        }
         let id = match user.zip(connection.ok()) {
             Some(((name, password), connection)) => {
                 client.cluster_at(&connection, name, password).await

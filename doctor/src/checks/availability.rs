@@ -10,6 +10,7 @@ const LEARNER_LAG_MAX: u64 = 5000;
 /// The remedy for a failed connection or request, by a part of its error.
 #[rustfmt::skip]
 const REMEDIES: &[(&str, &str)] = &[
+    ("waits for its cluster", "See docs/membership.md."),
     ("authentication failed", "Correct --user and --password."),
     ("user name is empty", "Set --user to a user with the root role."),
     ("permission denied", "Set --user to a user with the root role."),

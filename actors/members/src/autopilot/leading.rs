@@ -144,11 +144,14 @@ impl Autopilot {
         let member = leaving.min_by_key(|it| !it.is_learner && self.health.is_healthy(it.id))?;
         let is_replaced = intent.seats.iter().any(|it| it.name == member.name);
         let others = view.voters().filter(|it| it.id != member.id);
-        // A resize that swaps members adds the new ones first.
+        // A resize that swaps members adds the new ones first. So a misspelt name removes nobody.
         let is_needed = !member.is_learner
             && !is_replaced
             && view.reaches(member.id)
-            && others.clone().count() < intent.seats.len();
+            && intent
+                .seats
+                .iter()
+                .any(|it| view.voters().all(|voter| voter.id != it.member));
         if is_needed || !self.is_safe(others.clone()) {
             return None;
         }

@@ -378,7 +378,12 @@ impl Autopilot {
                 Task::Bootstrap(..) | Task::Join(..) => self.config.timeout_ms,
                 _ => self.config.election_ms,
             };
-            let text = decision.map_or(error.clone(), |it| format!("cannot {it}: {error}"));
+            let text = decision.map_or(error.clone(), |it| {
+                format!(
+                    "cannot {}: {error}",
+                    it.split(", because").next().unwrap_or_default()
+                )
+            });
             self.failure = Some((text, self.now_ms + pause_ms));
             return;
         }

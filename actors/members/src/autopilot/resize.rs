@@ -73,7 +73,13 @@ impl Autopilot {
         }
         let kept = view.voters().filter(|it| stays(it.id));
         let (up, down): (Vec<_>, Vec<_>) = kept.partition(|it| view.reaches(it.id));
-        if !down.is_empty() && up.len() < quorum(up.len() + down.len()) {
+        if up.is_empty() && down.is_empty() {
+            let (wanted, voters) = (wanted.join(", "), names(view.voters()));
+            return Err(Refusal::Invalid(format!(
+                "the list {wanted} keeps none of the voters {voters}: keep at least one"
+            )));
+        }
+        if up.len() < quorum(up.len() + down.len()) {
             let down = names(down);
             return Err(Refusal::NotNow(format!(
                 "the remaining members would have no quorum: start {down}"

@@ -52,9 +52,19 @@ impl Autopilot {
                 self.end(Effect::Stop(error));
             }
             return Err(format!(
-                "{cause}, and no leader of its cluster answers. {RUNBOOK}"
+                "{cause}, and no leader of its cluster answers. {RUNBOOK}. If it is the only member, stop it and \
+                 run `rusdutl check`"
             ));
         };
+        if let Some(owner) = view
+            .get(member)
+            .filter(|it| it.name != self.config.own.name)
+        {
+            return Err(format!(
+                "this is the data of {}: move the data directory away",
+                owner.label()
+            ));
+        }
         if self.now_ms < due_ms {
             return Err(format!(
                 "{cause}. This is replacement number {}, so it waits {} s: check the disk",

@@ -47,7 +47,7 @@ impl World {
                 self.hosts[at].url = format!("u{at}-{}", self.now_ms);
                 self.kill(at, 500);
             }
-            39..49 => drop(self.operate(at)),
+            39..49 => self.operate(at).unwrap_or_default(),
             _ => {}
         }
     }

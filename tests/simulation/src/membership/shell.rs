@@ -161,7 +161,7 @@ impl World {
                     self.maybe_kill(at);
                 }
                 Effect::Decided(text) => {
-                    drop(self.seen.insert(text.split(' ').next().unwrap().to_owned()))
+                    self.seen.extend(text.split(' ').next().map(str::to_owned))
                 }
                 Effect::Open => self.soon(at, Event::Open),
                 Effect::Leave => self.leave(at),
