@@ -18,14 +18,15 @@
 
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
 {{- if $installed }}
+  {{- $remedy := printf "If the installed value is wrong, delete the ConfigMap %s-members first" $name }}
   {{- $old := $installed.data.RUSD_INITIAL_CLUSTER | splitList "," | first }}
   {{- $new := printf "%s-0=%s://%s-0.%s:2380" $name (include "rusd.peerScheme" .) $name (include "rusd.domain" .) }}
   {{- if ne $old $new }}
-    {{- fail (printf "the peer %s would become %s: keep peerTLS.enabled, headlessServiceName and clusterDomain as installed" $old $new) }}
+    {{- fail (printf "the peer %s would become %s: keep peerTLS.enabled, headlessServiceName and clusterDomain as installed. %s" $old $new $remedy) }}
   {{- end }}
   {{- $directory := dig "metadata" "annotations" "rusd/directory" .Values.persistence.directory $installed }}
   {{- if ne $directory .Values.persistence.directory }}
-    {{- fail (printf "persistence.directory is %q, but the data is in %q: keep it as installed" .Values.persistence.directory $directory) }}
+    {{- fail (printf "persistence.directory is %q, but the members use %q: keep that. %s" .Values.persistence.directory $directory $remedy) }}
   {{- end }}
 {{- else if lookup "v1" "Pod" .Release.Namespace (printf "%s-%d" $name (int .Values.replicas)) }}
   {{- fail (printf "replicas is %d, but the pod %s-%[1]d exists: install with the current number of members, and resize afterwards" (int .Values.replicas) $name) }}

@@ -29,8 +29,6 @@ spec:
   serviceName: {{ include "rusd.headless" . }}
   # No member is ready until the others have started.
   podManagementPolicy: Parallel
-  updateStrategy:
-    type: RollingUpdate
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:

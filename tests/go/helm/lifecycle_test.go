@@ -39,7 +39,7 @@ func TestLostVolumeAndReinstall(t *testing.T) {
 		}
 	}
 	r.refuses(r.deploy("--set peerTLS.enabled=false"), "keep peerTLS.enabled")
-	r.refuses(r.deploy("--set persistence.directory=other"), `the data is in "data"`)
+	r.refuses(r.deploy("--set persistence.directory=other"), `the members use "data"`)
 
 	r.uninstall()
 	r.run(r.deploy("--wait"))
@@ -81,8 +81,7 @@ func takeOver(r *release, auth bool) {
 	incidents.Delete(r.namespace)
 	r.refuses(r.deploy("--set fullnameOverride=etcd,replicas=1"), "the pod etcd-1 exists")
 
-	const chapter = "Taking over from etcd"
-	script := "IMAGE=rusd\n" + h.Chapters("helm.md")[chapter][chapter][0]
+	script := takeoverScript()
 	if auth {
 		r.login = []string{"--user=root:secret"}
 		h.Need(output(r.member(0).command("rusdctl", "enable-auth", r.login[0])))(r)
@@ -94,6 +93,30 @@ func takeOver(r *release, auth bool) {
 	r.run("helm test etcd")
 	r.run(r.deploy("--wait --set replicas=1"))
 	r.check(1)
+}
+
+func takeoverScript() string {
+	const chapter = "Taking over from etcd"
+	return "IMAGE=rusd\n" + h.Chapters("helm.md")[chapter][chapter][0]
+}
+
+func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "mistake")
+	r.name = "etcd"
+	r.run(`mkdir -p ~/old/templates
+		echo '{apiVersion: v2, name: etcd, version: 1.0.0}' >~/old/Chart.yaml
+		sed s/NAMESPACE/mistake/g tests/go/helm/testdata/etcd.yaml >~/old/templates/etcd.yaml
+		helm install etcd ~/old --server-side=false --set replicaCount=3`)
+	members := r.check(3)
+	incidents.Delete(r.namespace)
+
+	r.run(takeoverScript() + " --wait=hookOnly --set persistence.directory=wrong")
+	r.awaitWaiting(2)
+	correction := r.deploy("--set persistence.directory=data")
+	r.refuses(correction, "delete the ConfigMap etcd-members")
+	r.run("kubectl delete configmap etcd-members; " + correction + "; kubectl delete pod etcd-2 --ignore-not-found")
+	r.equal("the members", r.check(3), members)
 }
 
 func TestRepairAClusterThatIsDown(t *testing.T) {
