@@ -83,7 +83,7 @@ step_packaging() {
 step_helm() {
     scripts/go-tools.sh
     step_release
-    test_helm
+    test_helm -short=false
 }
 
 step_macos() { scripts/platforms.sh macos; }
