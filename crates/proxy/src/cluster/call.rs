@@ -61,7 +61,7 @@ enum Receiving {
 
 /// Dropping it cancels the call. Its futures may be dropped without losing data.
 pub struct Call {
-    connection: Arc<Connection>,
+    pub(super) connection: Arc<Connection>,
     sending: SendStream<Bytes>,
     receiving: Receiving,
     splitter: Splitter,

@@ -1,6 +1,7 @@
 //! Sends calls to the reachable members, round-robin.
 
 mod call;
+mod failover;
 mod member;
 
 pub use call::{Call, Caller};
@@ -12,11 +13,10 @@ use http::HeaderMap;
 use http::uri::{Authority, PathAndQuery};
 use member::{Connection, Dialer, Member};
 use parking_lot::RwLock;
-use prost::Message;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// The pause before something is tried again that no member could do.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,6 +24,7 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd's client knows by this text that nothing was sent, and retries even a write.
 const NO_CONNECTION: &str = "there is no connection available";
+const NO_RESPONSE: &str = "the member ended the call without a response";
 
 pub struct Cluster {
     members: RwLock<Vec<Arc<Member>>>,
@@ -138,31 +139,7 @@ impl Cluster {
         let (response, mut call) = self.start(turn, path, headers, request).await?;
         // A call that is dropped before its trailers counts as cancelled at the member.
         call.chunk().await?;
-        response.ok_or_else(|| Status::unavailable("the member ended the call without a response"))
-    }
-
-    /// Makes a call that is safe to repeat. Tries each member until one is available.
-    pub async fn ask<R: Message + Default>(
-        &self,
-        path: &'static str,
-        caller: &Caller,
-        request: &impl Message,
-    ) -> Result<R, Status> {
-        let request = wire::encode(request);
-        let mut failure = None;
-        for turn in self.turns() {
-            let call = self.exchange(
-                turn,
-                PathAndQuery::from_static(path),
-                caller.headers(),
-                request.clone(),
-            );
-            match within(ATTEMPT_TIMEOUT, call).await {
-                Err(error) if error.code() == Code::Unavailable => failure = Some(error),
-                response => return wire::decode(&response?),
-            }
-        }
-        Err(failure.unwrap_or_else(|| Status::unavailable(NO_CONNECTION)))
+        response.ok_or_else(|| Status::unavailable(NO_RESPONSE))
     }
 }
 

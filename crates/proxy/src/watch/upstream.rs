@@ -1,11 +1,10 @@
 //! One watch on the cluster, read as whole revisions.
 
 use super::Topic;
-use crate::cluster::{ATTEMPT_TIMEOUT, Call, Caller, Cluster, within};
+use crate::cluster::{Call, Caller, Cluster};
 use crate::namespace::Namespace;
 use crate::{methods, wire};
 use bytes::Bytes;
-use http::uri::PathAndQuery;
 use prost::Message;
 use rusd_messages::watch::{Event, RevisionEvents};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
@@ -14,7 +13,7 @@ use rusd_proto::etcdserverpb::{
 };
 use rusd_proto::mvccpb;
 use std::collections::VecDeque;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// The cluster has matched and filtered the events. So in a feed's hub, all events and watchers have this key.
 pub const HUB_KEY: Bytes = Bytes::from_static(b"*");
@@ -60,7 +59,6 @@ async fn response(call: &mut Call) -> Result<WatchResponse, Status> {
 
 async fn create(
     cluster: &Cluster,
-    turn: usize,
     topic: &Topic,
     caller: &Caller,
     start_revision: i64,
@@ -82,12 +80,12 @@ async fn create(
         watch_id: 0,
     };
     // A member that is cut off from its leader then ends the stream.
-    let headers = caller.with_leader().headers();
-    let mut call = cluster
-        .open(turn, PathAndQuery::from_static(methods::WATCH), headers)
+    let caller = caller.with_leader();
+    let create = request(RequestUnion::CreateRequest(create));
+    let (created, call) = cluster
+        .first_response(methods::WATCH, &caller, &create, false)
         .await?;
-    call.send(request(RequestUnion::CreateRequest(create)), false);
-    Ok((within(ATTEMPT_TIMEOUT, response(&mut call)).await?, call))
+    Ok((wire::decode(&created)?, call))
 }
 
 /// The revision of a marshalled event.
@@ -105,21 +103,7 @@ impl Upstream {
         caller: &Caller,
         start: i64,
     ) -> Result<Self, Status> {
-        let mut turns = cluster.turns();
-        let (created, call) = loop {
-            match create(
-                cluster,
-                turns.next().unwrap_or_default(),
-                topic,
-                caller,
-                start,
-            )
-            .await
-            {
-                Err(error) if error.code() == Code::Unavailable && !turns.is_empty() => {}
-                result => break result?,
-            }
-        };
+        let (created, call) = create(cluster, topic, caller, start).await?;
         if created.canceled {
             return Err(Status::failed_precondition(created.cancel_reason));
         }
@@ -145,11 +129,7 @@ impl Upstream {
         topic: &Topic,
         caller: &Caller,
     ) -> Option<ResponseHeader> {
-        create(cluster, cluster.turn(), topic, caller, 0)
-            .await
-            .ok()?
-            .0
-            .header
+        create(cluster, topic, caller, 0).await.ok()?.0.header
     }
 
     /// The member ignores this while the watch is behind.
