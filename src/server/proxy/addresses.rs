@@ -90,6 +90,9 @@ pub(super) async fn endpoints(
 }
 
 async fn leads_to(url: &EtcdUrl, listener: &Listener) -> bool {
+    if let Some(path) = url.unix_path() {
+        return path.display().to_string() == listener.describe();
+    }
     let own = listener
         .describe()
         .parse::<SocketAddr>()

@@ -46,11 +46,13 @@ func TestEveryFlagOfEtcdIsKnown(t *testing.T) {
 func TestBadFlagsAreRefusedByName(t *testing.T) {
 	t.Parallel()
 	named, addr := h.SelfSigned(t, "root"), freeAddr()
+	socket := "unix://" + t.TempDir() + "/s"
 	for _, flags := range [][]string{
 		{"--experimental-leasing-prefix", "x"}, {"--resolver-prefix", "x"}, {"--resolver-ttl", "5"}, {"--nope"},
 		{"--cert", named.CertFile, "--key", named.KeyFile}, {"--cert-file", named.CertFile}, {"--trusted-ca-file", named.CertFile},
 		{"--tls-min-version", "1"}, {"--listen-cipher-suites", "x"}, {"--dial-keepalive-time", "x"},
 		{"--endpoints", "no-port"}, {"--listen-addr", addr}, {"--metrics-addr", "https://" + addr},
+		{"--listen-addr", socket, "--endpoints", socket},
 	} {
 		contains(t, errorOf(h.StartProxy(h.SubjectBin(), "grpc-proxy", append(flags, "--endpoints="+addr)...)), flags[0])
 	}
