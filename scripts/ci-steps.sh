@@ -68,6 +68,7 @@ test_upgrade_from() {
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade a_lease_needs_a_quorum
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
     go -C tests/go test ./ctl -vet=off -count=1 -run BesideTheLastRelease
+    go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease
 }
 
 # Ends a step that cannot run here. It does not fail the run, and the summary repeats the reason.

@@ -1,0 +1,25 @@
+// Package membership runs real members with --auto-membership under load, and checks what their clients saw. It needs
+// scripts/go-tools.sh and the program of tests/history.
+package membership
+
+import (
+	"flag"
+	"os"
+	"testing"
+	"time"
+)
+
+const (
+	// silence is the members' --auto-membership-timeout.
+	silence = 2 * time.Second
+	// patience bounds the wait for something that must happen.
+	patience = 2 * time.Minute
+	// observation is how long a test watches for something that must not happen.
+	observation = 2*silence + time.Second
+)
+
+// The clusters mostly wait.
+func TestMain(m *testing.M) {
+	flag.Set("test.parallel", "3")
+	os.Exit(m.Run())
+}

@@ -1,0 +1,202 @@
+package membership
+
+import (
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	h "rusd/tests/harness"
+)
+
+// The log is short, so a new member needs a snapshot.
+func TestEachDiskIsWipedInTurn(t *testing.T) {
+	w, m := threeMembers(t, "--snapshot-catchup-entries=10", "--engine-persist-interval=200ms")
+	for _, victim := range m {
+		w.lead(m[0], m...)
+		w.replaceDisk(victim, m...)
+		w.logs(m, "membership decision", victim.Name)
+	}
+	w.doctorFinds("membership:", "m3")
+	w.doctorPasses()
+	w.checkHistory(m...)
+}
+
+func TestKillsDuringAReplacement(t *testing.T) {
+	w, m := threeMembers(t)
+	for range h.Size(1, 8) {
+		w.wipe(m[2])
+		w.start(m[2])
+		time.Sleep(silence)
+		for range 8 {
+			time.Sleep(rand.N(silence))
+			victim := m[min(rand.N(6), 2)]
+			w.mustRun(victim)
+			kill(victim)
+			w.start(victim)
+		}
+		w.replaced(m[2], m...)
+	}
+	w.checkHistory(m...)
+}
+
+func TestAMemberThatIsOnlyDownIsKept(t *testing.T) {
+	w, m := threeMembers(t)
+	kill(m[0])
+	time.Sleep(h.Size(observation, 15*silence))
+	w.start(m[0])
+	w.unchanged(m...)
+	w.checkHistory(m...)
+}
+
+func TestAWipedMemberDoesNotCompleteAQuorum(t *testing.T) {
+	w, m := threeMembers(t)
+	kill(m[1])
+	// Only m1 and the lost disk have these writes.
+	w.advance()
+	kill(m[0])
+	w.wipe(m[2])
+	w.start(m[1:]...)
+	w.waits(m[2])
+	w.keepWaiting(m[1:]...)
+	w.start(m[0])
+	w.replaced(m[2], m...)
+	w.checkHistory(m...)
+}
+
+func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
+	w, m := threeMembers(t)
+	history := w.history(m...)
+	// After this, m3 has every acknowledged write.
+	w.checkHistory(m...)
+	w.wipe(m[:2]...)
+	w.start(m[:2]...)
+	w.waits(m[0])
+	w.keepWaiting(m...)
+	w.lists(m[2], ids(m...)...)
+	w.doctorFinds("blocker", "runbooks")
+	w.fails(w.rusdctl("resize", "1", "--timeout=2s"))
+
+	w.stop(m[2])
+	w.startWith(m[2], "--force-new-cluster")
+	w.settle(m[2])
+	w.stop(m[2])
+	w.start(m[2])
+	w.resize(m...)
+	if w.history(m...) == history {
+		t.Errorf("the forced recovery has kept the history %s", history)
+	}
+	w.checkHistory(m...)
+}
+
+func TestADamagedLogIsSetAsideAndOneCopyIsKept(t *testing.T) {
+	w, m := threeMembers(t)
+	w.stop(m[2])
+	first := w.damageLog(logDir(m[2]))
+	// Without a quorum no removal is committed, so the data must stay.
+	kill(m[1])
+	w.start(m[2])
+	w.waits(m[2])
+	if w.keepWaiting(m[2]); !hasFile(logDir(m[2]), first) {
+		t.Fatal("the log was changed before the member was removed")
+	}
+	w.start(m[1])
+	if w.replaced(m[2], m...); !hasFile(setAside(m[2]), first) {
+		t.Fatal("the damaged log was not kept")
+	}
+
+	w.stop(m[2])
+	second, began := w.damageLog(logDir(m[2])), time.Now()
+	w.start(m[2])
+	w.replaced(m[2], m...)
+	if took := time.Since(began); took < 2*silence {
+		t.Errorf("the second replacement came after only %v", took)
+	}
+	if hasFile(m[2].DataDir(), first) || !hasFile(setAside(m[2]), second) {
+		t.Error("only the second copy should be kept")
+	}
+	w.checkHistory(m...)
+}
+
+func TestALogOnItsOwnVolume(t *testing.T) {
+	w, m := newWorld(t, 3)
+	wal := filepath.Join(m[2].Dir, "log volume", "wal")
+	w.start(m[:2]...)
+	w.startWith(m[2], "--wal-dir="+wal)
+	w.settle(m...)
+	for _, fault := range []func(){
+		func() { w.damageLog(wal) },
+		func() { w.wipe(m[2]) },
+		func() { h.Check(t, os.RemoveAll(wal)) },
+	} {
+		w.stop(m[2])
+		fault()
+		h.Check(t, m[2].Relaunch())
+		w.replaced(m[2], m...)
+	}
+	w.checkHistory(m...)
+}
+
+func TestAVolumeReturnsAfterItsMemberWasReplaced(t *testing.T) {
+	w, m := threeMembers(t)
+	kill(m[0])
+	stale, staleID := w.detach(m[0]), m[0].ID
+	w.replaceDisk(m[0], m...)
+	w.attach(m[0], stale)
+	w.start(m[0])
+	w.replaced(m[0], m...)
+	if m[0].ID == staleID || len(files(setAside(m[0]))) == 0 {
+		t.Errorf("the data of %x was not set aside", staleID)
+	}
+	w.checkHistory(m...)
+}
+
+func TestDataOfAnotherHistoryStopsTheMemberAndIsKept(t *testing.T) {
+	w, m := threeMembers(t)
+	w.checkHistory(m...)
+	before := w.read(m[2])
+	kill(m...)
+	var volumes []string
+	for _, member := range m {
+		volumes = append(volumes, w.detach(member))
+	}
+	w.start(m...)
+	w.settle(m...)
+
+	w.attach(m[2], volumes[2])
+	for range 2 {
+		w.start(m[2])
+		w.exits(m[2], "another history")
+	}
+	w.lists(m[0], ids(m...)...)
+
+	// The first cluster has a quorum only if that volume is still usable.
+	kill(m...)
+	w.attach(m[1], volumes[1])
+	w.start(m[1:]...)
+	w.hasKeys(m[2], before)
+}
+
+// With this timeout, a loaded machine does not make the first process look silent.
+func TestTwoProcessesWithOneName(t *testing.T) {
+	const timeout = 4 * silence
+	w, m := threeMembers(t, "--auto-membership-timeout="+timeout.String())
+	twin := w.host()
+	twin.Name = "m3"
+	w.startWith(twin, h.InitialCluster(m[0], m[1], twin))
+	w.waits(twin, "m3")
+	time.Sleep(timeout)
+	w.keepWaiting(twin)
+	w.unchanged(m...)
+
+	// The second takes over from a dead first, and is not evicted when that returns.
+	kill(m[2])
+	w.settle(m[0], m[1], twin)
+	w.start(m[2])
+	w.waits(m[2], "m3")
+	time.Sleep(timeout)
+	w.keepWaiting(m[2])
+	w.unchanged(m[0], m[1], twin)
+	w.checkHistory(m[0], m[1], twin)
+}
