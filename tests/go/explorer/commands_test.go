@@ -21,6 +21,7 @@ var commands = []action{
 	{"defragment", 1, "", nil, (*world).defragment},
 	{"move-leader", 1, "", with("members"), (*world).moveLeader},
 	{"replace", 0.5, "", with("members"), (*world).replaceHealthy},
+	{"resize", 4, "1 2", isManaged, (*world).shrink},
 	{"adopt", 4, "", with("etcd"), (*world).adopt},
 	{"revert", 8, "", with("etcd"), (*world).revert},
 }

@@ -24,6 +24,9 @@ var faults = []action{
 	{"archive-full", 1, "", func(c config) bool { return c["backup"] == "directory" }, (*world).fillArchive},
 	{"setting", 2, "no-backup no-encryption interval quota wal-dir", nil, (*world).misconfigure},
 	{"prefix-quota", 0.5, "", func(c config) bool { return !c.has("etcd") }, (*world).limitPrefix},
+	{"reinstall", 2, "", with("membership"), (*world).reinstall},
+	{"replaced-volume", 3, "", isManaged, (*world).returnVolume},
+	{"lose-quorum", 3, "", isManaged, (*world).loseQuorum},
 	{"lose-disk", 1, "", with("members"), (*world).loseDisk},
 	{"lose-all", 2, "restore restart", func(c config) bool { return c.has("backup") && !c.has("etcd") }, (*world).loseAll},
 }

@@ -107,6 +107,7 @@ func (w *world) flags(m *member) []string {
 	if m.isEtcd {
 		return flags
 	}
+	add(c.has("membership"), membershipFlags...)
 	add(c.has("etcd"), "--adopt-etcd-data")
 	add(c.has("etcd") && c["security"] == "auth", "--compare-user=root", "--compare-password=secret")
 	// Later starts use the engine that they find, since a step may have changed it.

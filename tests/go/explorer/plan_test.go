@@ -26,12 +26,15 @@ type setting struct {
 
 var settings = []setting{
 	{"members", []string{"1", "1", "3"}, nil},
+	{"membership", []string{"manual", "auto"}, with("members")},
 	{"engine", []string{"store", "store", "redb", "sled"}, nil},
 	{"security", []string{"none", "none", "tls", "auth"}, nil},
 	{"etcd", []string{"none", "none", "none", "none", "none", "3.6", "3.7"}, nil},
 	{"backup", []string{"none", "directory", "s3", "s3"}, nil},
 	{"encryption", []string{"off", "off", "off", "on"}, with("backup")},
-	{"restore-if-empty", []string{"off", "on"}, func(c config) bool { return c.has("backup") && !c.has("members") && !c.has("etcd") }},
+	{"restore-if-empty", []string{"off", "on"}, func(c config) bool {
+		return c.has("backup") && c.has("members") == c.has("membership") && !c.has("etcd")
+	}},
 	{"quota-mib", []string{"0", "0", "0", "0", "4", "4", "8"}, nil},
 	{"memory-mib", []string{"0", "0", "0", "128"}, nil},
 	// etcd allocates 128 MB for its log.

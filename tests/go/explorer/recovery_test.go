@@ -31,6 +31,11 @@ var remedies = []remedy{
 		func(w *world, m *member) { m.enlarge() },
 	},
 	{
+		"resize", regexp.MustCompile(`rusdctl resize`),
+		func(w *world, m *member) bool { return m != nil && m.Running() },
+		(*world).admitAll,
+	},
+	{
 		"replace the member", regexp.MustCompile(`add it (again|as a new)`),
 		func(w *world, m *member) bool { return hasExited(m) && len(w.members) > 1 },
 		(*world).replace,

@@ -29,6 +29,7 @@ type rule struct{ afterStep, atEnd func(*world) }
 
 var rules = []rule{
 	{afterStep: func(w *world) { w.follow() }, atEnd: (*world).checkHistory},
+	{afterStep: (*world).checkVoters},
 	{atEnd: (*world).auditBackup},
 	{afterStep: (*world).checkExits, atEnd: (*world).checkExits},
 	{afterStep: (*world).checkMemory, atEnd: (*world).checkMemory},
