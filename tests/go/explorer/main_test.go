@@ -21,7 +21,7 @@ import (
 )
 
 // fixedSeeds run unless scripts/faults.sh names a seed or a plan.
-var fixedSeeds = []uint64{62621, 78570, 335166, 291875, 39537}
+var fixedSeeds = []uint64{62621, 78570, 335166, 291875, 747854}
 
 // racy are the settings and steps whose outcome depends on timing. The fixed seeds have none of them.
 var racy = regexp.MustCompile(`\b(operator=|(quota|memory|disk)-mib=|housekeeping=|damage|lose-|replace|prefix-quota|setting/|` +

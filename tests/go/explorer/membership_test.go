@@ -40,6 +40,8 @@ func (w *world) shrink(t turn) {
 	for _, m := range w.members[size:] {
 		w.hinder(m, func() {})
 	}
+	// If there is no leader by then, the recovery follows the advice of the removed members.
+	w.until(func() { w.admitAll(nil) })
 	if list, err := w.members[0].List(); r.ok() && err == nil && len(list.Members) != size {
 		w.report(2, "resize leaves other members", "%v; %s", list.Members, r)
 	} else if !r.ok() && wasCalm && w.doctor().about(isBlocker) == "" {
@@ -49,7 +51,7 @@ func (w *world) shrink(t turn) {
 
 // admitAll does not wait, because the recovery may have more to do before the members can join.
 func (w *world) admitAll(*member) {
-	w.run(w.rusdctl("resize", fmt.Sprint(len(w.members)), "--wait=none", "--timeout="+attempt.String()))
+	w.run(w.rusdctl("resize", fmt.Sprint(len(w.members)), "--wait=none", "--timeout=5s"))
 }
 
 // checkVoters requires that a recovery ends with every member as a voter. It first cancels a resize that a fault has delayed.
@@ -118,5 +120,6 @@ func (w *world) loseQuorum(t turn) {
 	t.m.odd = []string{"--force-new-cluster=true"}
 	w.start(t.m)
 	t.m.odd = nil
+	w.admitAll(nil)
 	w.recover()
 }

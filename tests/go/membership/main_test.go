@@ -18,8 +18,8 @@ const (
 	observation = 2*silence + time.Second
 )
 
-// The clusters mostly wait.
+// The clusters mostly wait, but a debug member takes about 5 % of a core even then.
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "3")
+	flag.Set("test.parallel", "6")
 	os.Exit(m.Run())
 }

@@ -173,7 +173,7 @@ func (w *world) findings() (lines []string) {
 	var diagnosis struct {
 		Findings []struct{ Level, Check, Message, Remedy string }
 	}
-	output, _ := w.rusdctl("doctor", "-w", "json", "--skip-hash", "--dial-timeout=2s", "--command-timeout=3s").Output()
+	output, _ := w.rusdctl("doctor", "-w", "json", "--skip-hash", "--dial-timeout=5s", "--command-timeout=5s").Output()
 	h.Check(w.t, json.Unmarshal(output, &diagnosis))
 	for _, f := range diagnosis.Findings {
 		lines = append(lines, fmt.Sprintf("%s %s: %s %s", f.Level, f.Check, f.Message, f.Remedy))

@@ -127,8 +127,8 @@ func TestALogOnItsOwnVolume(t *testing.T) {
 	w.settle(m...)
 	for _, fault := range []func(){
 		func() { w.damageLog(wal) },
-		func() { w.wipe(m[2]) },
 		func() { h.Check(t, os.RemoveAll(wal)) },
+		func() { w.wipe(m[2]) },
 	} {
 		w.stop(m[2])
 		fault()

@@ -121,6 +121,15 @@ func TestAResizeKeepsAQuorumOfHealthyVoters(t *testing.T) {
 	w.checkHistory(m[0])
 }
 
+func TestAResizeToAnUnknownNameRemovesNobody(t *testing.T) {
+	w, m := threeMembers(t)
+	w.fails(w.rusdctl("resize", "1", "--members=mx", "--timeout="+observation.String()))
+	if members := w.membership(m[0]); len(members) != 3 {
+		t.Fatalf("the members are now %v", members)
+	}
+	w.checkHistory(m...)
+}
+
 func TestALearnerThatNeverStartsIsDropped(t *testing.T) {
 	w, m := threeMembers(t)
 	w.addLearner(w.host(), m[0])

@@ -42,6 +42,7 @@ func newSecureWorld(t *testing.T, certificate *h.Certificate, hosts int, flags .
 
 // threeMembers is a cluster that serves and has some data.
 func threeMembers(t *testing.T, flags ...string) (*world, []*h.Member) {
+	t.Helper()
 	w, m := newWorld(t, 3, flags...)
 	w.start(m...)
 	w.settle(m...)
