@@ -27,7 +27,8 @@ pub(super) fn dial(
     alpn: &[&str],
     wrap: fn(Box<dyn Stream>) -> Box<dyn Io>,
 ) -> Result<Dial, Failure> {
-    let connector = Connector::load("proxy", security, alpn)?;
+    let connector = Connector::load("proxy", security, alpn)
+        .map_err(|error| format!("{error}; check --cert, --key and --cacert"))?;
     check_anonymous(&connector)?;
     Ok(Arc::new(move |url: &str| {
         let (connector, url) = (connector.clone(), url.parse::<EtcdUrl>());
@@ -86,12 +87,14 @@ pub(super) fn towards_clients(
     if security.crl_file.is_some() && !security.is_mutual() {
         return Err("--client-crl-file needs --trusted-ca-file".to_owned());
     }
+    let source = match security.self_signed {
+        Some(_) => "--data-dir, --trusted-ca-file and --client-crl-file",
+        None => "--cert-file, --key-file, --trusted-ca-file and --client-crl-file",
+    };
     match security.key_pair {
-        Some(_) => Ok(Some(Arc::new(Acceptor::load(
-            "client",
-            &security,
-            &["h2", "http/1.1"],
-        )?))),
+        Some(_) => Acceptor::load("client", &security, &["h2", "http/1.1"])
+            .map(|acceptor| Some(Arc::new(acceptor)))
+            .map_err(|reason| format!("cannot set up client TLS: {reason}; check {source}")),
         None if security.is_mutual() => {
             Err("--trusted-ca-file needs --cert-file and --key-file".to_owned())
         }
