@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -53,6 +54,7 @@ func TestBadFlagsAreRefusedByName(t *testing.T) {
 		{"--tls-min-version", "1"}, {"--listen-cipher-suites", "x"}, {"--dial-keepalive-time", "x"},
 		{"--endpoints", "no-port"}, {"--listen-addr", addr}, {"--metrics-addr", "https://" + addr},
 		{"--listen-addr", socket, "--endpoints", socket},
+		{"--cacert", "missing"}, {"--cert-file", "missing", "--key-file", "missing"}, {"--data-dir", named.CertFile, "--auto-tls"},
 	} {
 		contains(t, errorOf(h.StartProxy(h.SubjectBin(), "grpc-proxy", append(flags, "--endpoints="+addr)...)), flags[0])
 	}
@@ -103,6 +105,23 @@ func TestTLSAndHTTPRoutes(t *testing.T) {
 		await(t, healthy, func() any { return get(t, &tls.Config{InsecureSkipVerify: true}, url) })
 		contains(t, get(t, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}, url), "error: ")
 	})
+}
+
+// A clock that is behind has the same effect.
+func TestACertificateFromTheFutureIsReported(t *testing.T) {
+	t.Parallel()
+	ca := h.NewAuthority(t, "ca")
+	early := ca.Issue(t, "", func(c *h.Certificate) { c.NotBefore = time.Now().Add(12 * time.Hour) })
+	endpoint := start(t, "grpc-proxy", freeAddr(), "--cert-file", early.CertFile, "--key-file", early.KeyFile)
+	proxy := start(t, "grpc-proxy", endpoint.Addr, "--cacert", ca.CertFile)
+	await(t, "true", func() any {
+		contains(t, get(t, nil, proxy.ClientURL+"/health"), "503 ")
+		return strings.Contains(proxy.LogTail(20), "cannot connect to an endpoint")
+	})
+	// Only the first failure is logged, and on a busy machine that can be the dial's timeout.
+	if log := proxy.LogTail(20); !strings.Contains(log, "deadline has elapsed") {
+		contains(t, log, "its validity begins in the future")
+	}
 }
 
 func TestProxiesOfBothKindsListEachOther(t *testing.T) {
@@ -176,5 +195,35 @@ func TestKeepAlivesOfOneLeaseAreCoalesced(t *testing.T) {
 		renewed := h.Need(h.ScrapeSeries(member.ClientURL+"/metrics", "etcd_debugging_lease_renewed_total"))(t)
 		t.Logf("500 keep-alives took %v renewals", renewed)
 		equal(t, renewed < 500, true)
+	})
+}
+
+func TestASharedKeepAliveGrantsNothing(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		h.Need(pb.NewLeaseClient(member.conn).LeaseGrant(member.ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 600}))(t)
+		h.Need(member.kv().Put(member.ctx, &pb.PutRequest{Key: []byte("/k/"), Lease: 1}))(t)
+		h.Connect(t, member.Server, "").EnableAuth(t)
+		proxy := start(t, "grpc-proxy", member.Addr)
+		root, auth := proxy.as("root"), pb.NewAuthClient(proxy.conn)
+		open := func(c client) pb.Lease_LeaseKeepAliveClient {
+			return h.Need(pb.NewLeaseClient(c.conn).LeaseKeepAlive(c.ctx))(t)
+		}
+		permitted := open(root)
+		besideRoot := func(s pb.Lease_LeaseKeepAliveClient) error {
+			for _, sender := range []pb.Lease_LeaseKeepAliveClient{permitted, permitted, s} {
+				h.Check(t, sender.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+			}
+			for range 2 {
+				equal(t, h.Need(permitted.Recv())(t).TTL, 600)
+			}
+			return errorOf(s.Recv())
+		}
+		contains(t, besideRoot(open(proxy)), "user name is empty")
+		h.Need(auth.UserGrantRole(root.ctx, &pb.AuthUserGrantRoleRequest{User: "reader", Role: "root"}))(t)
+		revoked := open(proxy.as("reader"))
+		h.Check(t, besideRoot(revoked))
+		h.Need(auth.UserRevokeRole(root.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "root"}))(t)
+		contains(t, besideRoot(revoked), "permission denied")
 	})
 }

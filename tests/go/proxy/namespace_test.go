@@ -54,6 +54,10 @@ func TestANamespaceCannotBeLeft(t *testing.T) {
 		contains(t, errorOf(elections.Proclaim(ctx, &election.ProclaimRequest{Leader: stolen})), "not leader")
 		h.Need(elections.Resign(ctx, &election.ResignRequest{Leader: stolen}))(t)
 		h.Need(locks.Unlock(ctx, &lock.UnlockRequest{Key: stolen.Key}))(t)
+		// An empty key gets no prefix, so the cluster must refuse it.
+		keyless := &election.LeaderKey{Name: stolen.Name, Lease: int64(foreign)}
+		equal(t, errorOf(elections.Proclaim(ctx, &election.ProclaimRequest{Leader: keyless})) != nil, true)
+		equal(t, errorOf(inside.Txn(ctx).Then(clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("", "")}, nil)).Commit()) != nil, true)
 		held := h.Need(locks.Lock(ctx, &lock.LockRequest{Lease: int64(own)}))(t)
 		equal(t, string(events.next().Events[0].Kv.Key), string(held.Key))
 		won := h.Need(elections.Campaign(ctx, &election.CampaignRequest{Name: stolen.Name, Lease: int64(own)}))(t)
