@@ -171,7 +171,7 @@ impl Node {
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
-        let (incarnation, has_grown) = (disk.incarnation, disk.has_grown);
+        let (start, has_grown) = ((identity, disk.incarnation), disk.has_grown);
         let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
@@ -188,15 +188,8 @@ impl Node {
         let ticking = (tickers, clock::start(clock, backup.ticks())?);
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
-        let peering = Peering::start(
-            (peers, listed),
-            &requests,
-            (identity, incarnation),
-            &connector,
-            (&graph, ends),
-            clock,
-            (data_dir, engines),
-        );
+        let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
+        let peering = Peering::start(peers, &requests, start, &connector, links, clock, store);
         let beside = (&monitor, &backup);
         let (api, joined) = api(requests, identity, graph, clock, &peering, beside)?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());

@@ -16,7 +16,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[rustfmt::skip]
 pub fn command() -> Command {
-    Command::new("resize").about("Makes the first N members of the list the members of a cluster with --auto-membership").args([
+    let about = "Makes the first N members of the list the members of a cluster with --auto-membership";
+    Command::new("resize").about(about).args([
         Arg::new("N").required(true).value_parser(value_parser!(u32)).help("The number of members"),
         Arg::new("members").long("members").value_name("NAMES").value_delimiter(',')
             .help("The list, separated by commas. The default is --initial-cluster of the members"),

@@ -165,13 +165,7 @@ async fn contact_endpoints(
         .user
         .as_ref()
         .filter(|_| client.has_token() && !seeds.is_empty());
-    for (url, connection, mut error) in failed {
-        if let Some(connection) = connection.as_ref().ok().filter(|_| seeds.is_empty()) {
-            error = client
-                .reason_for_waiting(&connection.url)
-                .await
-                .unwrap_or(error);
-        }
+    for (url, connection, error) in failed {
         let id = match user.zip(connection.ok()) {
             Some(((name, password), connection)) => {
                 client.cluster_at(&connection, name, password).await
@@ -183,7 +177,21 @@ async fn contact_endpoints(
             _ => cluster.failed_endpoints.push((url, error)),
         }
     }
+    explain_waiting(client, cluster, seeds.is_empty()).await;
     (seeds, given)
+}
+
+/// A member with `--auto-membership` answers only its probes while it waits. A running member would report on it.
+async fn explain_waiting(client: &Client, cluster: &mut Cluster, have_all_failed: bool) {
+    let failed = cluster.failed_endpoints.iter_mut();
+    let silent = failed.filter(|it| have_all_failed && it.1.contains("no response within"));
+    join_all(silent.map(async |(url, error)| {
+        *error = client
+            .reason_for_waiting(&Url::parse(url, false).ok()?)
+            .await?;
+        Some(())
+    }))
+    .await;
 }
 
 /// Prefers a linearizable list. Without a quorum, a member's own list is all there is.

@@ -66,6 +66,10 @@ pub fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
     for (member, status) in all.iter().filter(|_| !first.intended.is_empty()) {
         list(member, status, &first.intended, found);
     }
+    last_decisions(&all, found);
+}
+
+fn last_decisions(all: &[(&Member, &MembershipStatus)], found: &mut Findings) {
     let mut decisions: Vec<_> = all
         .iter()
         .flat_map(|it| it.1.decisions.iter().map(|one| (it.0, one)))

@@ -102,8 +102,8 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
     })
 }
 
-/// Restores one member of a new cluster. `mark` runs before the data becomes usable. Returns the ID of the claim if this
-/// member owns the new timeline.
+/// Restores one member of a new cluster. `mark` runs before the data becomes usable. Returns the ID of the claim if
+/// this member owns the new timeline.
 pub(in crate::node) fn together(
     config: &Config,
     owner: Owner,
@@ -146,6 +146,26 @@ fn url(config: &Config) -> Option<String> {
 /// The time by the member's clock or by the store's, whichever is earlier.
 fn earlier_clock_ms(store: &Store) -> u64 {
     store.clock().unwrap_or(u64::MAX).min(time::now_ms())
+}
+
+/// Each member writes the same claim, and the first one wins.
+fn write_claim(store: &Store, plan: &Plan, timeline: u32, start: Point) -> Result<()> {
+    let claim = Claim {
+        timeline,
+        id: plan.claim_id,
+        cluster: plan.cluster.0,
+        member: plan.members.first().map_or(plan.own.0, |it| it.id),
+        is_restored: true,
+        start: Tip {
+            point: start,
+            ..Tip::default()
+        },
+    };
+    let is_ours = || Claim::read(store, claim.timeline).is_ok_and(|it| it.id == claim.id);
+    claim
+        .write(store)
+        .or_else(|error| is_ours().then_some(()).ok_or(error))?;
+    Ok(())
 }
 
 fn restore(
@@ -203,22 +223,9 @@ fn restore(
             time_ms: earlier_clock_ms(store).max(end_ms + 1),
             revision: standing.revision.0,
         };
-        let claim = Claim {
-            timeline: last + 1,
-            id: plan.claim_id,
-            cluster: plan.cluster.0,
-            member: plan.members.first().map_or(plan.own.0, |it| it.id),
-            is_restored: true,
-            start: Tip {
-                point: start,
-                ..Tip::default()
-            },
-        };
-        let is_ours = || Claim::read(store, claim.timeline).is_ok_and(|it| it.id == claim.id);
-        claim
-            .write(store)
-            .or_else(|error| is_ours().then_some(()).ok_or(error))?;
-        warn!(restored = %point, revision = start.revision, timeline = claim.timeline, "restored from the archive");
+        let timeline = last + 1;
+        write_claim(store, &plan, timeline, start)?;
+        warn!(restored = %point, revision = start.revision, timeline, "restored from the archive");
         Ok(standing.applied)
     };
     match fill() {

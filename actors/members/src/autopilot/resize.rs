@@ -18,6 +18,25 @@ pub enum Refusal {
     NotNow(String),
 }
 
+/// The voters that stay must be able to run the cluster.
+fn check_kept(view: &View, wanted: &[String], stays: impl Fn(u64) -> bool) -> Result<(), Refusal> {
+    let kept = view.voters().filter(|it| stays(it.id));
+    let (up, down): (Vec<_>, Vec<_>) = kept.partition(|it| view.reaches(it.id));
+    if up.is_empty() && down.is_empty() {
+        let (wanted, voters) = (wanted.join(", "), names(view.voters()));
+        return Err(Refusal::Invalid(format!(
+            "the list {wanted} keeps none of the voters {voters}: keep at least one"
+        )));
+    }
+    if up.len() < quorum(up.len() + down.len()) {
+        let down = names(down);
+        return Err(Refusal::NotNow(format!(
+            "the remaining members would have no quorum: start {down}"
+        )));
+    }
+    Ok(())
+}
+
 impl Autopilot {
     /// The intended names, and the intent to commit if they are new. `view` must follow a linearizable read.
     pub fn resize(
@@ -71,20 +90,7 @@ impl Autopilot {
         {
             return Ok((wanted, None));
         }
-        let kept = view.voters().filter(|it| stays(it.id));
-        let (up, down): (Vec<_>, Vec<_>) = kept.partition(|it| view.reaches(it.id));
-        if up.is_empty() && down.is_empty() {
-            let (wanted, voters) = (wanted.join(", "), names(view.voters()));
-            return Err(Refusal::Invalid(format!(
-                "the list {wanted} keeps none of the voters {voters}: keep at least one"
-            )));
-        }
-        if up.len() < quorum(up.len() + down.len()) {
-            let down = names(down);
-            return Err(Refusal::NotNow(format!(
-                "the remaining members would have no quorum: start {down}"
-            )));
-        }
+        check_kept(view, &wanted, stays)?;
         let next = revised(view, intent, |next| {
             for id in intent
                 .seats
