@@ -238,7 +238,7 @@ impl Hub {
             watch_id: watcher.watch_id,
             revision: self.revision,
             content: Content::Events {
-                events: events.held_by(watcher.hold.as_ref()),
+                events: events.held_by(self.holds.get(&key)),
                 fragment: watcher.fragment,
             },
         };

@@ -19,7 +19,7 @@ use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{
     Content, EventBudget, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
 };
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -119,6 +119,8 @@ pub struct Hub {
     pub(crate) streams: Slab<Stream>,
     stream_ids: HashMap<StreamId, u32>,
     pub(crate) watchers: Slab<Watcher>,
+    /// Of the watchers that are behind only because the hub has missed revisions. A compaction does not cancel them.
+    pub(crate) holds: BTreeMap<u32, HistoryHold>,
     pub(crate) groups: Groups,
     pub(crate) ring: Ring,
     pub(crate) budget: EventBudget,
@@ -157,6 +159,7 @@ impl Hub {
             streams: Slab::default(),
             stream_ids: HashMap::new(),
             watchers: Slab::default(),
+            holds: BTreeMap::new(),
             groups: Groups::new(config.seed),
             ring: Ring::new(config.ring_bytes, config.ring_revisions),
             budget: EventBudget::new(usize::MAX),
@@ -448,10 +451,9 @@ impl Hub {
             .map(|(key, _)| key)
             .collect();
         for key in fallen {
-            let watcher = &mut self.watchers[key];
-            watcher.hold = hold
-                .filter(|_| !self.streams[watcher.stream].blocked)
-                .cloned();
+            if let Some(hold) = hold.filter(|_| !self.streams[self.watchers[key].stream].blocked) {
+                self.holds.insert(key, hold.clone());
+            }
             self.fall_behind(key, first);
         }
         // A compaction may have been told before what the hub has missed.
@@ -478,7 +480,9 @@ impl Hub {
             .filter(|(_, watcher)| watcher.state != State::Synced);
         let lost: Vec<u32> = behind
             .filter(|(_, watcher)| watcher.next_revision < revision)
-            .filter(|(_, it)| it.hold.is_none() || it.next_revision <= removed_through)
+            .filter(|(key, it)| {
+                !self.holds.contains_key(key) || it.next_revision <= removed_through
+            })
             .map(|(key, _)| key)
             .collect();
         for key in lost {

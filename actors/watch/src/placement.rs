@@ -26,6 +26,7 @@ impl Hub {
             self.unqueue(key);
         }
         self.unsynced -= 1;
+        self.holds.remove(&key);
         if let Some(watcher) = self.watchers.remove(key) {
             self.groups.leave(watcher.group);
             self.wants_previous -= usize::from(watcher.wants.previous);
@@ -69,7 +70,7 @@ impl Hub {
         let stream = watcher.stream;
         if watcher.next_revision > self.revision {
             watcher.state = State::Synced;
-            watcher.hold = None;
+            self.holds.remove(&key);
             let synced = &mut self.groups.get_mut(watcher.group).synced;
             watcher.position = synced.len() as u32;
             synced.push(key);

@@ -2,7 +2,6 @@
 
 use crate::range::Range;
 use bytes::Bytes;
-use rusd_messages::cells::history_holds::HistoryHold;
 use rusd_messages::watch::Unread;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_proto::etcdserverpb::watch_create_request::FilterType;
@@ -63,8 +62,6 @@ pub struct Watcher {
     pub progress_notify: bool,
     /// It was sent events since the last periodic progress.
     pub heard: bool,
-    /// Set while it is behind only because the hub has missed revisions. A compaction then does not cancel it.
-    pub hold: Option<HistoryHold>,
 }
 
 impl Watcher {
@@ -108,7 +105,6 @@ impl Watcher {
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             heard: false,
-            hold: None,
         }
     }
 }
