@@ -35,6 +35,6 @@ mod weather;
 mod world;
 
 pub use planted::Planted;
-pub use seeds::{Found, Report, explore, has_read_leases, run};
+pub use seeds::{Found, Report, explore, has_many_changes, has_read_leases, run};
 pub use tally::Tally;
 pub use trace::Tracing;

@@ -43,6 +43,12 @@ pub fn has_read_leases(seed: u64) -> bool {
     seed.is_multiple_of(3)
 }
 
+/// Whether the operator of a seed changes a cluster of five often.
+pub fn has_many_changes(seed: u64) -> bool {
+    let settings = crate::settings::Settings::draw(&mut crate::random::Random::new(seed));
+    settings.founders == 5 && settings.changes_percent > 10
+}
+
 /// Runs a seed.
 pub fn run(seed: u64, planted: Option<Planted>, tracing: Tracing) -> Result<Report, Found> {
     note_panics();

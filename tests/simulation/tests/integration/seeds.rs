@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use rusd_simulation::{Tracing, explore, run};
+use rusd_simulation::{Tracing, explore, has_many_changes, run};
 
 /// Few, as most cores are not optimised here: `scripts/simulate.sh` runs thousands.
 const SEEDS: u64 = 200;
@@ -77,7 +77,9 @@ fn every_promise_is_kept_whatever_happens() {
 /// This is rare. The first seed has it, and the others follow if the simulation has changed.
 #[test]
 fn every_promise_is_kept_with_two_wiped_members() {
-    let happens = (152..2_000).any(|seed| {
+    let mut likely = (937..10_000).filter(|seed| has_many_changes(*seed));
+    let happens = likely.any(|seed| {
+        println!("seed {seed}");
         let report = run(seed, None, Tracing::Off).unwrap();
         report.tally.of("members wiped beside a wiped founder") > 0
     });
