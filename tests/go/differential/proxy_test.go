@@ -79,7 +79,9 @@ func TestScriptsThroughTheProxy_O21(t *testing.T) {
 	for _, p := range proxies {
 		files := map[string][]*Case{}
 		for _, c := range harness.Must(Load("cases")) {
-			if c.File != "http" && harness.Size(slices.Contains(p.shortFiles, c.File), true) {
+			if p.namespace != "" && c.Title == openEnd {
+				t.Run(p.title+"/"+openEnd, p.refusesAnOverlapWithAnOpenEnd)
+			} else if c.File != "http" && harness.Size(slices.Contains(p.shortFiles, c.File), true) {
 				files[c.File] = append(files[c.File], c)
 			}
 		}
@@ -90,6 +92,27 @@ func TestScriptsThroughTheProxy_O21(t *testing.T) {
 			})
 		}
 	}
+}
+
+const openEnd = "KV-T07 a delete with an open end is not seen as overlapping"
+
+// In a namespace an open end becomes the end of the prefix, so the cluster sees the overlap. This asserts that
+// documented difference.
+func (p proxied) refusesAnOverlapWithAnOpenEnd(t *testing.T) {
+	pair := harness.Must(p.start())
+	defer pair.Close()
+	kv := pb.NewKVClient(pair.Subject.Conn)
+	putAndDeleteFrom := func(key string) error {
+		_, err := kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{
+			{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(key), RangeEnd: []byte{0}}}},
+			{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("b")}}},
+		}})
+		return err
+	}
+	if err := putAndDeleteFrom("a"); !strings.Contains(status.Convert(err).Message(), "duplicate key") {
+		t.Errorf("an overlapping delete and put: got %v, want the error for a duplicate key", err)
+	}
+	harness.Check(t, putAndDeleteFrom("c"))
 }
 
 func TestRandomSequencesThroughTheProxy(t *testing.T) {
