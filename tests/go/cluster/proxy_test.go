@@ -15,6 +15,12 @@ func TestProxiesDiscoverEndpoints_O21(t *testing.T) {
 	if harness.SelfCheck() {
 		t.Skip("it checks the messages of rusd")
 	}
+	// As a subtest, it ends before the parallel tests of this package begin. Beside their members, the first TLS
+	// handshake of a debug build can exceed the proxy's timeout of 5 s.
+	t.Run("alone", discoverEndpoints)
+}
+
+func discoverEndpoints(t *testing.T) {
 	namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
 		names := serveNames(t)
 		ca := harness.NewAuthority(t, "ca")
