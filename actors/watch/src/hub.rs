@@ -320,13 +320,18 @@ impl Hub {
                 self.revision = revision.revision;
                 continue;
             }
-            self.pending_bytes += revision_bytes(&revision);
-            self.pending.push(revision);
-            if self.pending.len() >= self.config.batch_revisions
-                || self.pending_bytes >= self.config.batch_bytes
-            {
-                self.pass_on();
-            }
+            self.add_pending(revision);
+        }
+    }
+
+    /// Passes the batch on once it is full.
+    fn add_pending(&mut self, revision: RevisionEvents) {
+        self.pending_bytes += revision_bytes(&revision);
+        self.pending.push(revision);
+        if self.pending.len() >= self.config.batch_revisions
+            || self.pending_bytes >= self.config.batch_bytes
+        {
+            self.pass_on();
         }
     }
 

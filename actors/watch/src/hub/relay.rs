@@ -1,7 +1,6 @@
 //! Inputs for a hub that relays one watch of another server. It gets only the revisions that have events in that watch.
 
 use super::Hub;
-use crate::ring::revision_bytes;
 use crate::stream::NO_WATCH;
 use rusd_messages::watch::{Content, RevisionEvents, StreamId, StreamRequest};
 
@@ -31,13 +30,7 @@ impl Hub {
             if revision.revision <= self.pending.last().map_or(self.revision, |it| it.revision) {
                 continue;
             }
-            self.pending_bytes += revision_bytes(&revision);
-            self.pending.push(revision);
-            if self.pending.len() >= self.config.batch_revisions
-                || self.pending_bytes >= self.config.batch_bytes
-            {
-                self.pass_on();
-            }
+            self.add_pending(revision);
         }
         self.pass_on();
     }
