@@ -224,7 +224,7 @@ impl Core {
             now_ms: 0,
             sample: Sample::default(),
             started_ms: None,
-            clock: Clock::new(heartbeat_ms(config.policy)),
+            clock: Clock::new(heartbeat_ms(config.policy.interval_ms)),
             marks: Marks::new(),
             appended: (0, 0),
             news: News::default(),
@@ -348,7 +348,7 @@ impl Core {
     }
 
     fn heartbeat_ms(&self) -> u64 {
-        heartbeat_ms(self.config.policy)
+        heartbeat_ms(self.config.policy.interval_ms)
     }
 
     fn survey_in(&mut self, paces: u64) {
@@ -532,14 +532,13 @@ impl Core {
     }
 }
 
-fn heartbeat_ms(policy: Policy) -> u64 {
-    (policy.interval_ms.saturating_mul(HEARTBEAT_INTERVALS)).min(HEARTBEAT_MS_MAX)
+fn heartbeat_ms(interval_ms: u64) -> u64 {
+    interval_ms
+        .saturating_mul(HEARTBEAT_INTERVALS)
+        .min(HEARTBEAT_MS_MAX)
 }
 
 /// A running cluster with this upload interval changes its archive within this time, even if it is idle.
 pub fn silence_ms(interval_ms: u64) -> u64 {
-    let heartbeat_ms = interval_ms
-        .saturating_mul(HEARTBEAT_INTERVALS)
-        .min(HEARTBEAT_MS_MAX);
-    2 * heartbeat_ms + interval_ms.min(PACE_MS_MAX) * SURVEY_INTERVALS
+    2 * heartbeat_ms(interval_ms) + interval_ms.min(PACE_MS_MAX) * SURVEY_INTERVALS
 }
