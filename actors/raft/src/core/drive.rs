@@ -102,6 +102,7 @@ impl Core {
         if !self.reads.any() {
             return;
         }
+        self.reads.follow(leader);
         if self.gate.leads() && !self.gate.confirms_reads() {
             return;
         }
@@ -234,7 +235,6 @@ impl Core {
         {
             self.leader_changes += 1;
             self.status.elected.set(Some(self.now_ms));
-            self.reads.leader_changed(leader);
             if let Some(transfer) = self.transfer.take_if(|transfer| transfer.target == leader) {
                 transfer.reply.send(Ok(()));
             }

@@ -145,13 +145,19 @@ impl Reads {
         }
     }
 
-    /// Another member leads now: what was asked of the former leader will not be answered (KV-R14).
-    pub(super) fn leader_changed(&mut self, leader: MemberId) {
-        if let Some(round) = self.round.take_if(|round| round.leader != leader) {
-            self.failed_rounds += 1;
-            for waiting in round.waiting {
-                waiting.reply.send(Err(EtcdError::LeaderChanged));
-            }
+    /// A former leader will not answer. A round in its first attempt starts again, so that a leadership transfer
+    /// fails no read. A round that was already repeated fails (KV-R14).
+    pub(super) fn follow(&mut self, leader: MemberId) {
+        let Some(round) = self.round.take_if(|round| round.leader != leader) else {
+            return;
+        };
+        if round.attempts.start() == round.attempts.end() {
+            self.next.splice(..0, round.waiting);
+            return;
+        }
+        self.failed_rounds += 1;
+        for waiting in round.waiting {
+            waiting.reply.send(Err(EtcdError::LeaderChanged));
         }
     }
 
