@@ -23,6 +23,7 @@ pub fn metric_prefixes() -> Vec<&'static str> {
         TLS_RELOAD_FAILING,
         crate::etcd_size::RECORDS_METRIC,
         "rusd_checkpoint_missing",
+        "rusd_snapshot_lacks_space",
         "rusd_client_connections",
         "rusd_disk_",
         "rusd_memory_",

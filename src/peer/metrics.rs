@@ -63,6 +63,13 @@ metrics! {
         "Times until a snapshot was received.", &["From"], SNAPSHOT_SECONDS);
 }
 
+pub(super) static SNAPSHOT_LACKS_SPACE: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "rusd_snapshot_lacks_space",
+        "1 if the last snapshot from the leader did not fit on the disk.",
+    )
+});
+
 pub(super) static SNAPSHOT_APPLYING: LazyLock<IntGauge> = LazyLock::new(|| {
     gauge(
         "etcd_server_snapshot_apply_in_progress_total",
@@ -137,6 +144,7 @@ pub(super) fn knows_itself(own: MemberId) {
     let own = own.to_string();
     KNOWN.with_label_values(&[&own, &own]).set(1);
     LazyLock::force(&SNAPSHOT_APPLYING);
+    LazyLock::force(&SNAPSHOT_LACKS_SPACE);
 }
 
 /// Another member is known from now on.

@@ -1,7 +1,7 @@
 //! Reachability, health, the quorum, and whether a member can be restarted.
 
 use super::{Findings, Observed, names};
-use crate::observed::{Cluster, Member, Observer};
+use crate::observed::{Member, Observer};
 use crate::report::{Finding, Level};
 
 /// A learner that is further behind the leader is reported.
@@ -30,7 +30,16 @@ const REMEDIES: &[(&str, &str)] = &[
 ];
 pub const ADD_ENDPOINT: &str = "Add an address at which you can reach the member to --endpoints.";
 
-fn remedy(cluster: &Cluster, error: &str) -> &'static str {
+fn remedy(cluster: &Observed<'_>, error: &str) -> &'static str {
+    if error.contains("not started")
+        && cluster.members.iter().any(|it| {
+            cluster
+                .details(it)
+                .is_some_and(|it| it.membership.is_some())
+        })
+    {
+        return "Wait until it has joined. Otherwise read its log, or its /readyz.";
+    }
     if cluster.observer == Observer::Member && !error.contains("not started") {
         return "Start the member. If it runs, check its peer URLs, the peer certificates and the firewall.";
     }

@@ -52,6 +52,13 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
             let message = format!("The disk of {name} is nearly full: {amounts}.");
             found.add(Level::Warning, message, "Free space or enlarge the volume.");
         }
+        if is_set("rusd_snapshot_lacks_space") {
+            found.add(
+                Level::Warning,
+                format!("{name} cannot catch up, because the leader's snapshot does not fit on its disk: {amounts}."),
+                "Free space or enlarge the volume. `membership/replaced` in its data directory may be deleted.",
+            );
+        }
         if is_set("rusd_checkpoint_missing") {
             found.add(
                 Level::Warning,

@@ -6,7 +6,7 @@ use super::handle::{Handle, Worker, ask, try_ask};
 use super::image::{self, Arriving, Origin};
 use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
-use crate::peer::metrics::{self, SNAPSHOT_APPLYING, Transfer};
+use crate::peer::metrics::{self, SNAPSHOT_APPLYING, SNAPSHOT_LACKS_SPACE, Transfer};
 use crate::peer::peers::Peers;
 use crate::peer::responses::{Answer, PeerBody, empty, text};
 use bytes::Bytes;
@@ -339,8 +339,13 @@ async fn counted(
     transfer: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let result = Transfer::RECEIVED.count(from, transfer).await;
+    let lacks_space = result
+        .as_ref()
+        .is_err_and(|it| it.kind == FailureKind::NoSpace);
+    SNAPSHOT_LACKS_SPACE.set(lacks_space.into());
     if let Err(Failure { reason, .. }) = &result {
-        warn!(%from, error = %reason, "failed to receive or install a snapshot; keeping the current data");
+        let remedy = lacks_space.then_some("free space or enlarge the volume");
+        warn!(%from, error = %reason, remedy, "failed to receive or install a snapshot; keeping the current data");
     }
     result
 }
