@@ -3,6 +3,7 @@
 //! ```text
 //! <data-dir>/member/snap/db/HISTORY      whose data this is; it moves with the data
 //! <data-dir>/membership/NOTES            the recorded bootstrap, and the count of replacements
+//! <data-dir>/membership/FORCED           exists if the last start forced a new cluster
 //! <data-dir>/membership/replaced/<id>/   the data directory of the member that was last replaced
 //! <wal-dir>/membership/HISTORY           a copy, for the loss of the data directory
 //! <wal-dir>/membership/replaced/<id>/    that member's log
@@ -26,6 +27,8 @@ use tracing::warn;
 
 /// The directory beside `member/`.
 pub(super) const DIR: &str = "membership";
+
+const FORCED: &str = "FORCED";
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -97,6 +100,29 @@ impl MembershipFiles {
         make_dir(&dir)?;
         write(SmallFile::new(&dir, "NOTES"), notes)?;
         sync(&self.layout.root)
+    }
+
+    /// A forced recovery evicts all other members, so a flag that was left on the command line must not repeat it.
+    pub(crate) fn check_force(&self, forces: bool) -> Result<()> {
+        let path = self.layout.root.join(DIR).join(FORCED);
+        match (path.exists(), forces) {
+            (false, _) => Ok(()),
+            (true, false) => Ok(fs::remove_file(&path).map_err(|source| io_error("delete", &path, source))?),
+            (true, true) => Err(format!(
+                "the previous start has already applied --force-new-cluster, and repeating it would evict the other \
+                 members. Remove the flag. To force the cluster again, delete {}",
+                path.display()
+            )
+            .into()),
+        }
+    }
+
+    pub(crate) fn note_force(&self) -> Result<()> {
+        let dir = self.layout.root.join(DIR);
+        let path = dir.join(FORCED);
+        make_dir(&dir)?;
+        File::create(&path).map_err(|source| io_error("create", &path, source))?;
+        dir.ancestors().take(2).try_for_each(sync)
     }
 
     /// A directory that cannot be judged counts as data, and opening it then reports why.

@@ -34,6 +34,9 @@ impl Held {
     pub(super) fn lock(config: Config, parts: &mut Parts) -> Result<Self, ServeError> {
         if let Some(settings) = parts.auto_membership.take() {
             let files = MembershipFiles::lock(&parts.data_dir, parts.wal_dir.as_deref())?;
+            files
+                .check_force(config.cluster.force_new)
+                .map_err(|error| membership_error(error.to_string()))?;
             return Ok(Self::Automatic(config.into(), settings, files));
         }
         parts.node.continue_claim(restore::if_empty(&config)?);

@@ -246,6 +246,11 @@ impl Membership {
 
     /// Raft runs.
     pub(crate) fn attach(self: &Arc<Self>, node: &Node) {
+        if self.config.cluster.force_new
+            && let Err(error) = self.files.note_force()
+        {
+            tracing::warn!(%error, "the next start will not refuse --force-new-cluster; remove the flag");
+        }
         self.cluster.get_or_init(|| cluster::Cluster {
             context: node.context(),
             intent: node.intent.clone(),

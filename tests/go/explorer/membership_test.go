@@ -120,6 +120,8 @@ func (w *world) loseQuorum(t turn) {
 	t.m.odd = []string{"--force-new-cluster=true"}
 	w.start(t.m)
 	t.m.odd = nil
+	t.m.stop()
+	w.start(t.m)
 	w.admitAll(nil)
 	w.recover()
 }

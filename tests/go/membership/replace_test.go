@@ -82,6 +82,8 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	w.startWith(m[2], "--force-new-cluster")
 	w.settle(m[2])
 	w.stop(m[2])
+	w.startWith(m[2], "--force-new-cluster")
+	w.exits(m[2], "Remove the flag")
 	w.start(m[2])
 	w.resize(m...)
 	if w.history(m...) == history {
