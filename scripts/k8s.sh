@@ -2,7 +2,7 @@
 # Kubernetes on rusd ($RUSD_BIN, or the release build) beside etcd: see docs/kubernetes.md.
 #
 #   build     Kubernetes, kwok, Kind and the tests, into target/k8s; the other commands do that too
-#   check     control planes on one member and on three, their moves from etcd and back, the ready files
+#   check     control planes on one member and on three, also behind the proxy; moves from etcd and back; the ready files
 #   storage   Kubernetes' own tests of its storage
 #   short     those two, without the control planes on one member
 #   bench     what the store costs: -members 3 for a cluster; -test.bench Pods, Nodes1000, Nodes5000 or Objects

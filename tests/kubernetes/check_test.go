@@ -47,22 +47,26 @@ resources: [{resources: [secrets], providers: [secretbox: {keys: [{name: a, secr
 }
 
 func TestChecksOnOneMember(t *testing.T) {
-	compare(t, 1, slices.Concat(compactionChecks, faultChecks))
+	compare(t, rusd, 1, slices.Concat(compactionChecks, faultChecks))
 }
 
 func TestChecksOnThreeMembers(t *testing.T) {
-	compare(t, 3, slices.Concat(compactionChecks, clusterChecks, faultChecks))
+	compare(t, rusd, 3, slices.Concat(compactionChecks, clusterChecks, faultChecks))
+}
+
+func TestChecksThroughTheProxy(t *testing.T) {
+	compare(t, proxied, 3, slices.Concat(compactionChecks, clusterChecks, proxyChecks, faultChecks))
 }
 
 // compare makes the checks on both products. All have to pass on rusd, but one
 // that fails on etcd does not count.
-func compare(t *testing.T, members int, disturbing []check) {
+func compare(t *testing.T, subject product, members int, disturbing []check) {
 	t.Parallel()
 	calm := slices.Concat(planeChecks, workloadChecks, watchChecks, listChecks, writeChecks)
 	var outcomes [2][]outcome
 	insist(t, func() {
 		parallel(2, 2, func(i int) {
-			outcomes[i] = startPlane(t, []product{etcd, rusd}[i], members, checkFlags(t)...).undergo(calm, disturbing)
+			outcomes[i] = startPlane(t, []product{etcd, subject}[i], members, checkFlags(t)...).undergo(calm, disturbing)
 		})
 	})
 	table, counted := "| check | etcd | rusd |\n|---|---:|---:|\n", 0

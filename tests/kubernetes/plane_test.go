@@ -27,6 +27,7 @@ import (
 type plane struct {
 	store     *store
 	apiserver *pod
+	proxy     *pod
 	config    *rest.Config
 	typed     *kubernetes.Clientset
 	dynamic   *dynamic.DynamicClient
@@ -38,6 +39,9 @@ func startPlane(t testing.TB, on product, members int, flags ...string) *plane {
 	p := &plane{store: startStore(t, on, members)}
 	node, dir := p.store.members[0].node.DeepCopy(), t.TempDir()
 	node.Etcd = kubeadm.Etcd{External: p.store.asExternal()}
+	if on == proxied {
+		p.startProxy(node.Etcd.External)
+	}
 	address := node.LocalAPIEndpoint.AdvertiseAddress
 	manifests := controlplane.GetStaticPodSpecs(&node.ClusterConfiguration, &node.LocalAPIEndpoint, nil)
 	start := func(name string, flags ...string) *pod {
