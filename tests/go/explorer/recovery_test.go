@@ -66,6 +66,7 @@ func (w *world) applyRemedy(m *member, message string) bool {
 		if r.message.MatchString(message) && r.fits(w, m) {
 			w.logf("remedy: %s", r.name)
 			r.apply(w, m)
+			w.remedied = true
 			return true
 		}
 	}
@@ -76,7 +77,8 @@ func (w *world) applyRemedy(m *member, message string) bool {
 func (w *world) recover() {
 	w.cure()
 	starts := map[*member]int{}
-	err := eventually(patience, func() error {
+	w.remedied = false
+	look := func() error {
 		for _, m := range w.members {
 			w.revive(m, starts)
 		}
@@ -97,7 +99,12 @@ func (w *world) recover() {
 			return fmt.Errorf("%w; doctor: %s", err, advice)
 		}
 		return w.compareMembers()
-	})
+	}
+	err := eventually(patience, look)
+	if err != nil && w.remedied {
+		// The diagnosis may have used up the time that the remedy needs.
+		err = eventually(patience, look)
+	}
 	if err != nil {
 		w.abort(6, "the cluster does not recover", "%v", err)
 	}
@@ -152,6 +159,10 @@ func (w *world) recoverBackup() {
 		if err == nil && revision < goal {
 			err = fmt.Errorf("the newest point has revision %d of %d", revision, goal)
 		}
+		// etcd does not keep the evidence that the data continues the archive.
+		if err != nil && w.config.has("etcd") {
+			w.mendClaim("timeline.json")
+		}
 		for name := range w.archive.spoilt {
 			if filepath.Base(name) == "timeline.json" {
 				w.mendClaim(name)
@@ -167,7 +178,7 @@ func (w *world) recoverBackup() {
 	w.archive.promised = goal
 }
 
-// mendClaim follows doctor's advice on a spoilt claim. It names the archive's owner, so no member replaces it unasked.
+// mendClaim follows doctor's advice on a spoilt or unproven claim. It names the archive's owner, so no member replaces it unasked.
 func (w *world) mendClaim(name string) {
 	switch advice := w.doctor().about(concernsBackup); {
 	case strings.Contains(advice, "--take-over"):

@@ -39,6 +39,8 @@ type world struct {
 	squeezed bool
 	// hasPrefixQuota says that the recovery has one to delete.
 	hasPrefixQuota bool
+	// remedied says that the present recovery has applied a remedy.
+	remedied bool
 	// isOverLimit says that a member has passed its memory limit, which later steps would inherit.
 	isOverLimit bool
 	// mayLose says that a quorum's logs are not intact, so rule 1 allows a loss. Clients wait until it is known whether
