@@ -7,6 +7,8 @@ use rusd_x509::{Certificate, Malformed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+const STALL_METRIC: &str = "rusd_write_stall_seconds";
+
 /// A part of [`metric_prefixes`].
 pub const METRIC_PREFIXES: [&str; 6] = [
     "etcd_disk_wal_fsync_duration_seconds",
@@ -27,6 +29,7 @@ pub fn metric_prefixes() -> Vec<&'static str> {
         "rusd_client_connections",
         "rusd_disk_",
         "rusd_memory_",
+        STALL_METRIC,
     ];
     [&METRIC_PREFIXES[..], &others].concat()
 }
@@ -219,6 +222,12 @@ impl Member {
     /// Whether it is reachable and can serve.
     pub fn is_healthy(&self) -> bool {
         self.probe.as_ref().is_ok_and(|probe| probe.health.is_ok())
+            && self.stall_seconds().is_none()
+    }
+
+    /// A member with a hung disk still serves reads.
+    pub(crate) fn stall_seconds(&self) -> Option<f64> {
+        self.metrics()?.value(STALL_METRIC).filter(|it| *it > 0.0)
     }
 
     /// Whether it is healthy and names itself as the leader.

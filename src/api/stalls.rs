@@ -4,9 +4,11 @@
 //! thread hangs or the disk under the log stands still. So all that a write goes through writes down since when it has
 //! been waited for, and a probe looks how long that is.
 
+use prometheus::IntGauge;
+use rusd_messages::metrics::gauge;
 use rusd_messages::{Clock, Moment, RaftStatus};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
@@ -15,6 +17,13 @@ use tokio::task::AbortHandle;
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// How often somebody looks whether there is something to write to the log of the server.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+static STALL_SECONDS: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "rusd_write_stall_seconds",
+        "How long the write path has been stalled, or 0.",
+    )
+});
 
 /// What a write goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +104,7 @@ impl Stalls {
             raft,
             machine_ticked,
         };
+        LazyLock::force(&STALL_SECONDS);
         let reporter = tokio::spawn(report(watched.clone())).abort_handle();
         Self { watched, reporter }
     }
@@ -117,6 +127,7 @@ async fn report(watched: Watched) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let stall = watched.stall();
+        STALL_SECONDS.set(stall.map_or(0, |it| it.age.as_secs() as i64));
         match (stall, reported) {
             (Some(stall), None) => tracing::warn!(reason = %stall, "write path stalled"),
             (None, Some(_)) => tracing::info!("write path resumed"),

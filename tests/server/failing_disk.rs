@@ -161,6 +161,7 @@ async fn stands_still(value_bytes: usize) {
     let ended = writes(&client).await;
     assert!(ended.into_iter().all(timed_out) && timed_out(first.await.unwrap()));
     assert!(began.elapsed() >= Duration::from_secs(5));
+    assert!(server.metric("rusd_write_stall_seconds") >= 2.0);
     assert_eq!(client.get("before", None).await.unwrap().count(), 1);
 
     disk.unlock().unwrap();

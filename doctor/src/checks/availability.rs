@@ -111,7 +111,14 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
             }
         };
         let lag = cluster.lag(member).unwrap_or(0);
-        if let Err(error) = &probe.health {
+        if let Some(seconds) = member.stall_seconds() {
+            let remedy = "Check the member's disk and CPU. Its log names the step that hangs.";
+            found.add(
+                level,
+                format!("{name} is unhealthy: its writes have been stalled for {seconds} s."),
+                remedy,
+            );
+        } else if let Err(error) = &probe.health {
             let remedy = "Restore the quorum if it is lost. Otherwise check the member's log and its peer connections.";
             found.add(level, format!("{name} is unhealthy: {error}."), remedy);
         } else if member.listed.is_learner && lag > LEARNER_LAG_MAX {
