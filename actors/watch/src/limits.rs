@@ -20,11 +20,11 @@ pub const RING_REVISIONS: usize = 16 * 1024;
 /// Pages taken from the ring before other messages get their turn.
 pub const ROUNDS_PER_TURN: usize = 8;
 
-/// A stream's queue. Ten thousand watches on one stream fill it for every event; each filling costs the stream
-/// and the hub one message, so it holds many responses; they are small and share their events. Its bytes
-/// are what a client that has stopped reading can hold back.
+/// A stream's queue. It is short, because queued responses are not merged, and a response costs a client as much as
+/// several events. The backlog of a slow client waits in the ring, and comes in one response per watch. The bytes are
+/// what a client that has stopped reading can hold back.
 pub const SINK: SinkLimits = SinkLimits {
-    responses: 1024,
+    responses: 128,
     bytes: 2 << 20,
     requests: 64,
 };
