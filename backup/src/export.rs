@@ -123,8 +123,7 @@ impl Export {
     }
 
     fn step(&mut self, Pass { mut writer, cursor }: Pass) -> Result<Bytes, BackupError> {
-        let page = self.snapshot.page(&cursor, STEP_BYTES)?;
-        for (key, value) in &page.records {
+        let (cursor, is_last) = self.snapshot.visit(&cursor, STEP_BYTES, |key, value| {
             let read = RecordRevision::from_engine_key(key);
             let (revision, tombstone) =
                 read.ok_or_else(|| BackupError::record(schema::KEY, key))?;
@@ -133,12 +132,13 @@ impl Export {
             if self.hash_kv.is_none() {
                 self.rewritten.add(length + value.len());
             }
-        }
-        if page.is_last {
-            self.hash_kv = page.next.hash;
+            Ok::<_, BackupError>(())
+        })?;
+        if is_last {
+            self.hash_kv = cursor.hash;
             return self.end_pass(writer);
         }
-        let (pages, cursor) = (writer.take(), page.next);
+        let pages = writer.take();
         self.stage = Some(Stage::Records(Pass { writer, cursor }));
         Ok(self.head.map_or_else(Bytes::new, |_| pages.into()))
     }

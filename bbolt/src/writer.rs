@@ -183,7 +183,8 @@ impl Writer {
 
     /// The pages that were completed since the last call.
     pub fn take(&mut self) -> Vec<u8> {
-        let next = Vec::with_capacity(self.out.len());
+        // With no margin, every piece that is longer than the one before would be copied to grow.
+        let next = Vec::with_capacity(self.out.len() + self.out.len() / 4);
         std::mem::replace(&mut self.out, next)
     }
 

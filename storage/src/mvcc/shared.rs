@@ -61,7 +61,7 @@ impl Shared {
     /// Reads from the engine, once more if it was replaced meanwhile: the old one may be closed by then.
     pub(super) fn with_engine<T>(
         &self,
-        read: impl Fn(&dyn Engine) -> Result<T, EngineError>,
+        mut read: impl FnMut(&dyn Engine) -> Result<T, EngineError>,
     ) -> StorageResult<T> {
         let engine = self.engine.load();
         match read(engine.0.as_ref()) {

@@ -119,28 +119,11 @@ impl Snapshot {
 
     /// Looks at `bytes_max` from a cursor on, and at the rest of the record that they end in.
     pub fn page(&self, from: &Cursor, bytes_max: usize) -> StorageResult<SnapshotPage> {
-        let view = &*self.view;
-        let (found, is_last) = self.read(&from.key, bytes_max)?;
-        let key = found.last().map(|(key, _)| [key, &[0][..]].concat());
-        let mut hash = PartialHash::new(view.revision, view.kept_at(view.revision));
-        hash.hash = from.hash.unwrap_or(hash.hash);
-        let mut records = Vec::with_capacity(found.len());
-        for (key, value) in found {
-            if key.starts_with(&[Tree::KvRev.prefix()]) {
-                let (revision, tombstone) =
-                    RecordRevision::from_engine_key(&key).ok_or_else(|| damaged_key(&key))?;
-                let of = &value[Fields::read(&value)?.key];
-                if revision.main < view.compacted && !view.holds(of, revision, view.compacted) {
-                    continue;
-                }
-                hash.add(view, revision, tombstone, &value)?;
-            }
-            records.push((key, value));
-        }
-        let next = Cursor {
-            key: key.unwrap_or_default(),
-            hash: Some(hash.hash),
-        };
+        let mut records = Vec::new();
+        let (next, is_last) = self.visit(from, bytes_max, |key, value| {
+            records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            Ok::<_, StorageError>(())
+        })?;
         Ok(SnapshotPage {
             records,
             next,
@@ -148,35 +131,92 @@ impl Snapshot {
         })
     }
 
-    /// The records from a key on, superseded or not, and whether these are the last.
-    fn read(&self, from: &[u8], bytes_max: usize) -> StorageResult<(Vec<(Bytes, Bytes)>, bool)> {
-        let first = self.small_trees.partition_point(|(key, _)| key < from);
+    /// As [`page`](Self::page), but lends each record to `take` instead of copying it. Returns the next cursor, and
+    /// whether these were the last records. `take` runs within a scan of the engine, so it must not wait.
+    pub fn visit<E: From<StorageError>>(
+        &self,
+        from: &Cursor,
+        bytes_max: usize,
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(Cursor, bool), E> {
+        let view = &*self.view;
+        let mut hash = PartialHash::new(view.revision, view.kept_at(view.revision));
+        hash.hash = from.hash.unwrap_or(hash.hash);
+        let (mut bytes, mut taken) = (0, Ok(()));
+        let key = self.scan(&from.key, |key, value| {
+            bytes += key.len() + value.len();
+            taken = match self.hash_if_kept(&mut hash, key, value) {
+                Ok(true) => take(key, value),
+                Ok(false) => Ok(()),
+                Err(error) => Err(error.into()),
+            };
+            match taken.is_ok() && bytes < bytes_max {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        let hash = Some(hash.hash);
+        taken.map(|()| (Cursor { key, hash }, bytes < bytes_max))
+    }
+
+    /// False if a compaction has superseded the record.
+    fn hash_if_kept(
+        &self,
+        hash: &mut PartialHash,
+        key: &[u8],
+        value: &[u8],
+    ) -> StorageResult<bool> {
+        if key.starts_with(&[Tree::KvRev.prefix()]) {
+            let view = &*self.view;
+            let (revision, tombstone) =
+                RecordRevision::from_engine_key(key).ok_or_else(|| damaged_key(key))?;
+            if revision.main < view.compacted
+                && !view.holds(&value[Fields::read(value)?.key], revision, view.compacted)
+            {
+                return Ok(false);
+            }
+            hash.add(view, revision, tombstone, value)?;
+        }
+        Ok(true)
+    }
+
+    /// Visits the records from a key on, superseded or not. Returns the key after the last one, or an empty key.
+    fn scan(
+        &self,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> StorageResult<Vec<u8>> {
         let (start, _) = Tree::KvRev.range();
         let end = RecordRevision::engine_floor(self.view.revision.next());
-        let start = from.clamp(&start[..], &end[..]);
-        let read = |engine: &dyn Engine| {
-            let (mut records, mut bytes) = (Vec::new(), 0);
+        let (mut next, mut flow) = (Vec::new(), ControlFlow::Continue(()));
+        // If the engine is replaced during the scan, its successor continues after the last record that was visited.
+        let mut read = |engine: &dyn Engine| {
+            if flow.is_break() {
+                return Ok(());
+            }
+            let from = from.max(&next[..]).to_vec();
             let mut take = |key: &[u8], value: &[u8]| {
-                bytes += key.len() + value.len();
-                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-                match bytes < bytes_max {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
+                key.clone_into(&mut next);
+                next.push(0);
+                flow = visit(key, value);
+                flow
             };
+            let first = self.small_trees.partition_point(|(key, _)| key < &from);
             let mut small = self.small_trees[first..].iter();
             if small
                 .try_for_each(|(key, value)| take(key, value))
-                .is_continue()
+                .is_break()
             {
-                engine.scan(start, &end, Direction::Forward, &mut take)?;
+                return Ok(());
             }
-            Ok((records, bytes < bytes_max))
+            let start = from.as_slice().clamp(&start[..], &end[..]);
+            engine.scan(start, &end, Direction::Forward, &mut take)
         };
         match self.engine.upgrade().map(|engine| read(&*engine)) {
-            None | Some(Err(EngineError::Closed { .. })) => self.view.shared.with_engine(read),
-            Some(found) => Ok(found?),
+            None | Some(Err(EngineError::Closed { .. })) => self.view.shared.with_engine(read)?,
+            Some(scanned) => scanned?,
         }
+        Ok(next)
     }
 }
 

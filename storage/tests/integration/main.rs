@@ -7,4 +7,5 @@ mod engine_dir;
 mod mvcc_concurrent;
 mod mvcc_damage;
 mod mvcc_model;
+mod mvcc_snapshot;
 mod scripts;
