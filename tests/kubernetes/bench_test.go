@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	core "k8s.io/api/core/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -29,6 +30,15 @@ type load struct {
 func BenchmarkPods(b *testing.B)      { measure(b, rollout(50), rollout(500)) }
 func BenchmarkNodes1000(b *testing.B) { measure(b, heartbeats(1000)) }
 func BenchmarkNodes5000(b *testing.B) { measure(b, heartbeats(5000)) }
+
+// BenchmarkLight has the loads of a small cluster, which leave the store mostly idle.
+func BenchmarkLight(b *testing.B) {
+	wait := func(d time.Duration) func(scope) { return func(scope) { time.Sleep(d) } }
+	measure(b,
+		load{"an idle control plane, 60 s", wait(10 * time.Second), wait(time.Minute)},
+		load{name: "1,000 objects of 1 kB written and watched", work: func(s scope) { writeAndWatch(s, 1000) }},
+		rollout(200))
+}
 
 func BenchmarkObjects(b *testing.B) {
 	const count = 30_000

@@ -151,7 +151,7 @@ func (s *settings) round(sub subject, number int) ([]measure, error) {
 	if _, err := fillKeys(srv.Addr, s.keys, s.valueSize); err != nil {
 		return nil, fmt.Errorf("fill: %w", err)
 	}
-	for _, step := range []func(*recorder) error{reads, pages, writes, leases, watches, openLoops, gateway} {
+	for _, step := range []func(*recorder) error{reads, pages, writes, leases, watches, slowWatches, openLoops, gateway} {
 		if err := step(r); err != nil {
 			return r.measures, err
 		}
