@@ -565,6 +565,7 @@ impl Hub {
             // Before live events take the room.
             self.catch_up();
         }
+        self.continue_progress(stream);
     }
 
     /// Time passes. Returns how many streams had watches to be told of their progress.

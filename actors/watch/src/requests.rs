@@ -108,36 +108,43 @@ impl Hub {
                 stream.progress_at_ms += (missed + 1) * every_ms;
                 stream.progress_from = (stream.progress_watchers > 0).then_some(i64::MIN);
             }
-            let Some(from) = stream.progress_from.filter(|_| !stream.blocked) else {
-                continue;
-            };
-            stream.progress_from = None;
-            for (watch_id, key) in stream.watchers.range(from..) {
-                let watcher = &mut self.watchers[*key];
-                let due = watcher.progress_notify
-                    && watcher.state == State::Synced
-                    && watcher.start_revision <= self.revision;
-                if std::mem::take(&mut watcher.heard) || !due {
-                    continue;
-                }
-                let response = Response {
-                    watch_id: *watch_id,
-                    revision: self.revision,
-                    content: Content::Progress,
-                };
-                if stream.sink.offer(response).is_err() {
-                    // The rest is told when there is room, so that late ids get their turn.
-                    stream.progress_from = Some(*watch_id);
-                    stream.blocked = true;
-                    break;
-                }
+            if stream.progress_from.is_some() && !stream.blocked {
+                told.push(index);
             }
-            told.push(index);
         }
-        let streams = told.len();
-        for stream in told {
-            self.mark_dirty(stream);
+        for stream in &told {
+            self.continue_progress(*stream);
         }
-        streams
+        told.len()
+    }
+
+    /// Sends the periodic progress that a stream is due, as far as it has room.
+    pub(crate) fn continue_progress(&mut self, index: u32) {
+        let stream = &mut self.streams[index];
+        let Some(from) = stream.progress_from.filter(|_| !stream.blocked) else {
+            return;
+        };
+        stream.progress_from = None;
+        for (watch_id, key) in stream.watchers.range(from..) {
+            let watcher = &mut self.watchers[*key];
+            let due = watcher.progress_notify
+                && watcher.state == State::Synced
+                && watcher.start_revision <= self.revision;
+            if std::mem::take(&mut watcher.heard) || !due {
+                continue;
+            }
+            let response = Response {
+                watch_id: *watch_id,
+                revision: self.revision,
+                content: Content::Progress,
+            };
+            if stream.sink.offer(response).is_err() {
+                // The rest is told when there is room, so that late ids get their turn.
+                stream.progress_from = Some(*watch_id);
+                stream.blocked = true;
+                break;
+            }
+        }
+        self.mark_dirty(index);
     }
 }
