@@ -23,13 +23,9 @@ fn at(main: i64) -> RecordRevision {
 
 /// Resident memory of this process.
 fn resident_bytes() -> usize {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    statm
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse().ok())
-        .unwrap_or(0)
-        * 4096
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mut words = status.split_whitespace().skip_while(|it| *it != "VmRSS:");
+    words.nth(1).and_then(|kib| kib.parse().ok()).unwrap_or(0) * 1024
 }
 
 fn random_keys(random: &mut StdRng) -> Vec<Vec<u8>> {

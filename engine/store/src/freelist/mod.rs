@@ -13,6 +13,7 @@ mod stored;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -34,6 +35,8 @@ impl Leases {
         let mut leases = self.0.lock();
         leases.retain(|lease| lease.strong_count() > 0);
         leases.push(Arc::downgrade(&lease));
+        // A failed upgrade is a relaxed load. The reads of an ended lease must precede the reuse of its pages.
+        fence(Ordering::Acquire);
         lease
     }
 
@@ -44,6 +47,8 @@ impl Leases {
             .iter()
             .filter_map(Weak::upgrade)
             .for_each(|lease| pages.insert_all(&lease));
+        // A failed upgrade is a relaxed load. The reads of an ended lease must precede the reuse of its pages.
+        fence(Ordering::Acquire);
         pages
     }
 }

@@ -265,7 +265,7 @@ impl Merger {
 
     /// Allows it to merge the journals below `end`. Returns the error of an earlier merge.
     pub(super) fn allow(&mut self, end: u64, sizes: MergeSizes) -> io::Result<()> {
-        self.orders.end.fetch_max(end, Ordering::Relaxed);
+        self.orders.end.fetch_max(end, Ordering::Release);
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             self.wait()?;
         }
@@ -276,7 +276,7 @@ impl Merger {
         let thread = std::thread::Builder::new().name("index-merge".to_owned());
         self.thread = Some(thread.spawn(move || {
             loop {
-                let end = orders.end.load(Ordering::Relaxed);
+                let end = orders.end.load(Ordering::Acquire);
                 if !merge_if_due(&dir, sizes, end, 1, &orders.is_stopped)? {
                     return Ok(end);
                 }
