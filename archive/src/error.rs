@@ -70,6 +70,12 @@ impl ArchiveError {
         Self::new(Kind::Settings, text)
     }
 
+    pub(crate) fn not_built(action: &str, feature: &str) -> Self {
+        Self::settings(format!(
+            "this build cannot {action}: build it with the cargo feature {feature}, which is on by default"
+        ))
+    }
+
     pub(crate) fn damaged(object: &str, reason: impl Display) -> Self {
         let text = format!("the object {object} is damaged: {reason}");
         Self::new(Kind::Damaged, text)

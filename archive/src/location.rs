@@ -76,12 +76,17 @@ impl FromStr for Location {
                         invalid(&"the URL is not the absolute path of a directory")
                     })?)
                 }
+                "s3" if !cfg!(feature = "s3") => return Err(without_s3()),
                 "s3" => Place::Bucket(bucket(&url)?),
                 _ => return Err(invalid(&"the URL has an unknown scheme")),
             };
         let text = url.to_string();
         Ok(Self { text, place })
     }
+}
+
+pub(crate) fn without_s3() -> ArchiveError {
+    ArchiveError::not_built("use an s3:// URL", "s3")
 }
 
 /// Whether a bucket or region can be part of a host name and a header.

@@ -465,6 +465,8 @@ const ROOMS: &[Room] = &[
             "jiff",
             "prost",
             "ratatui",
+            "terminal_size",
+            "unicode-width",
             "prost-reflect",
             "rand",
             "rustls",

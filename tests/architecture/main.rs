@@ -9,6 +9,7 @@
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! context  api::Context gains no field, and has methods in one file only
 //! size     lines of functions, files and shells; columns
+//! profiles the shipped build has none of the quick build's shortcuts
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! ```
 //!
@@ -20,6 +21,7 @@ mod context;
 mod habits;
 mod layers;
 mod modules;
+mod profiles;
 mod purity;
 mod size;
 mod tree;

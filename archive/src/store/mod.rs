@@ -1,9 +1,13 @@
 //! A directory or an S3 bucket as [`Objects`], through the `object_store` crate.
 
+#[cfg(feature = "s3")]
 mod answer;
 mod directory;
+#[cfg(feature = "s3")]
 mod https;
+#[cfg_attr(not(feature = "s3"), path = "without_s3.rs")]
 mod s3;
+#[cfg(feature = "s3")]
 mod transfer;
 
 use crate::location::Place;
@@ -13,12 +17,12 @@ use futures_util::StreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
+use s3::Contact;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
-use transfer::Contact;
 
 /// The size of a part of a multipart upload. S3 accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;

@@ -2,7 +2,7 @@
 
 use super::Access;
 use super::https::Connector;
-use super::transfer::Contact;
+pub(super) use super::transfer::Contact;
 use crate::location::{self, Bucket, is_word};
 use crate::{ArchiveError, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};

@@ -1,14 +1,14 @@
 //! Fits a table into the width of a terminal. Its last column has the names.
 
 use crate::text;
-use ratatui::text::Span;
+use unicode_width::UnicodeWidthStr;
 
 /// Columns of figures are dropped until names have this width, or all that they need.
 const NAME_WIDTH_MIN: usize = 32;
 const GAP: usize = 2;
 
 fn width_of(text: &str) -> usize {
-    Span::raw(text).width()
+    text.width()
 }
 
 /// Aligned lines of at most `width` columns. `optional` has the headings of the columns that may be dropped, in order.

@@ -4,6 +4,7 @@
 mod layout;
 mod members;
 mod sample;
+#[cfg(feature = "tui")]
 mod screen;
 mod tables;
 
@@ -13,11 +14,12 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use members::Members;
 use std::io::{IsTerminal, stdin, stdout};
 use std::process::ExitCode;
-use std::time::Duration;
 
 const NOTES: &str = "\
 If the output is not a terminal, or with -w json, top prints one sample.
 It then exits with status 1 if a member gave none.";
+const WITHOUT_TUI: &str =
+    "this build has no interactive view: add --once, or build it with the cargo feature tui";
 
 pub fn command() -> Command {
     let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
@@ -42,22 +44,18 @@ pub fn command() -> Command {
 
 /// A pipe gets every column and whole names.
 fn output_width() -> usize {
-    match stdout()
-        .is_terminal()
-        .then(ratatui::crossterm::terminal::size)
-    {
-        Some(Ok((columns @ 1.., _))) => columns.into(),
-        _ => usize::MAX,
-    }
+    terminal_size::terminal_size_of(stdout()).map_or(usize::MAX, |(width, _)| width.0.into())
 }
 
 /// Returns the output and the exit status.
 pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
-    let interval: Duration = *args.get_one("interval").ok_or("--interval is missing")?;
     let limit: u16 = *args.get_one("limit").ok_or("--limit is missing")?;
     let has_connections = args.get_flag("connections");
     let is_live =
         stdout().is_terminal() && stdin().is_terminal() && !settings.json && !args.get_flag("once");
+    if is_live && !cfg!(feature = "tui") {
+        return Err(WITHOUT_TUI.into());
+    }
     usage::block_on(async {
         let mut members = Members::connect(settings, limit.into()).await?;
         let prefix = match usage::prefix(args) {
@@ -66,7 +64,9 @@ pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)
             None => members.common_prefix().await?,
         };
         let sample = members.sample(prefix).await;
+        #[cfg(feature = "tui")]
         if is_live {
+            let interval = *args.get_one("interval").ok_or("--interval is missing")?;
             screen::run(members, sample, interval, has_connections).await?;
             return Ok((Vec::new(), ExitCode::SUCCESS));
         }

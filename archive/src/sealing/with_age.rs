@@ -1,4 +1,4 @@
-//! Compression with zstd, and optional encryption with age.
+//! Encryption with age.
 
 use crate::{ArchiveError, Kind, Result};
 use age::stream::StreamWriter;
@@ -8,11 +8,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-/// zstd's fastest regular level.
-const LEVEL: i32 = 1;
 const IDENTITY_BYTES_MAX: u64 = 1 << 20;
-/// The first bytes of an age file.
-pub(crate) const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 
 /// The public keys that objects are encrypted to. Without any, objects are not encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,13 +105,6 @@ impl<W: Write> Write for Encrypting<W> {
             Self::Age(writer) => writer.flush(),
         }
     }
-}
-
-/// A writer of one zstd frame with a checksum.
-pub(crate) fn compress<W: Write>(output: W) -> io::Result<zstd::Encoder<'static, W>> {
-    let mut encoder = zstd::Encoder::new(output, LEVEL)?;
-    encoder.include_checksum(true)?;
-    Ok(encoder)
 }
 
 impl Identities {
