@@ -33,7 +33,11 @@ def entries(block: str) -> list[Entry]:
 
 def paragraphs(programs: Path, command: list[str], inherited: set[Entry]) -> Iterator[str]:
     """Describes a command and its subcommands, without the flags that a parent has."""
-    text = subprocess.check_output([programs / command[0], *command[1:], "--help"], text=True, env={})
+    # The programs wrap their help to a terminal on any standard stream, or else to COLUMNS.
+    text = subprocess.check_output(
+        [programs / command[0], *command[1:], "--help"],
+        input="", stderr=subprocess.STDOUT, text=True, env={"COLUMNS": "1000"},
+    )
     yield f"{'#' * len(command)} {' '.join(command)}"
     children = []
     for block in re.split(r"\n\n(?=\S)", text.strip()):

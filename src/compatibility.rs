@@ -5,7 +5,8 @@ pub mod cli {
     use crate::config::{ConfigError, cli};
     use std::ffi::OsString;
 
-    pub use crate::config::cli::{GivenFlag, help};
+    pub use crate::config::cli::GivenFlag;
+    pub use crate::config::help::help;
 
     /// What the command line asks for.
     #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub mod cli {
     pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigError> {
         let not_a_flag = |word: &str| ConfigError::Rule(format!("{word:?} is not a valid flag"));
         match cli::parse(args)? {
-            cli::Request::Help => Ok(Request::Help),
+            cli::Request::Help | cli::Request::ShortHelp => Ok(Request::Help),
             cli::Request::Version(given) => Ok(Request::Version(given)),
             cli::Request::Run(given) => Ok(Request::Run(given)),
             cli::Request::Manual => Err(not_a_flag("man")),

@@ -18,8 +18,10 @@ use super::value::Kind;
 /// What the command line asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// `--help`, `-h`.
+    /// `--help`.
     Help,
+    /// `-h`.
+    ShortHelp,
     /// `--version`, with the flags beside it.
     Version(Vec<GivenFlag>),
     /// `man`.
@@ -90,7 +92,10 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
         }
         if matches!(name, "h" | "help") {
             check(&mut command, normal)?;
-            return Ok(Request::Help);
+            return Ok(match name {
+                "h" => Request::ShortHelp,
+                _ => Request::Help,
+            });
         }
         if !is_known(name) {
             return Err(usage(format!("unknown flag --{name}")));
@@ -211,6 +216,7 @@ pub(super) fn documented_command() -> Command {
         .about("rusd is a drop-in replacement for the etcd v3 server.")
         .disable_help_flag(true)
         .disable_version_flag(true)
+        .next_line_help(true)
         .args_override_self(true)
         .override_usage(
             "rusd [flags]\n       rusd gateway|grpc-proxy start [flags]\n       \
@@ -260,11 +266,6 @@ fn help_text(flag: &flags::Flag) -> String {
         text.push_str(&format!(" Default: {}.", flag.default));
     }
     text + &flag.status.remark()
-}
-
-/// What `--help` prints.
-pub fn help() -> String {
-    server_command().render_help().to_string()
 }
 
 #[cfg(test)]
@@ -376,7 +377,10 @@ mod tests {
 
     #[test]
     fn f01_help_and_version() {
-        for word in ["-h", "--help", "-help", "--h"] {
+        for word in ["-h", "--h"] {
+            assert_eq!(run(&[word]).unwrap(), Request::ShortHelp);
+        }
+        for word in ["--help", "-help"] {
             assert_eq!(run(&[word]).unwrap(), Request::Help);
         }
         assert_eq!(run(&["--version"]).unwrap(), Request::Version(Vec::new()));

@@ -34,6 +34,7 @@ mod extensions;
 pub mod flags;
 pub mod gates;
 mod given;
+pub(crate) mod help;
 mod layers;
 mod literal;
 mod manual;
@@ -123,7 +124,8 @@ pub fn load_with(
 ) -> Result<Action, ConfigError> {
     let env: HashMap<String, String> = env.collect();
     match cli::parse(args)? {
-        Request::Help => Ok(Action::PrintHelp(cli::help())),
+        Request::Help => Ok(Action::PrintHelp(help::for_terminal())),
+        Request::ShortHelp => Ok(Action::PrintHelp(help::SHORT.to_owned())),
         Request::Manual => Ok(Action::PrintHelp(manual::page())),
         Request::Completion(shell) => manual::completion(&shell).map(Action::PrintHelp),
         Request::Version(given) => Ok(Action::PrintVersion(version::version_text(reported(

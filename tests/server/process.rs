@@ -274,6 +274,26 @@ fn f_01_versions_and_usage_errors() {
 }
 
 #[test]
+fn help_fits_the_terminal_and_its_short_form_one_screen() {
+    let print = |flag, columns: usize| {
+        let mut rusd = Command::new(binary());
+        let output = rusd.arg(flag).env("COLUMNS", columns.to_string()).output();
+        let text = String::from_utf8(output.unwrap().stdout).unwrap();
+        let too_wide = text.lines().find(|line| line.chars().count() > columns);
+        assert_eq!(too_wide, None);
+        text
+    };
+    let (long, short) = (print("--help", 72), print("-h", 80));
+    assert!((10..24).contains(&short.lines().count()), "{short}");
+    for flag in short.split_whitespace().filter(|it| it.starts_with("--")) {
+        assert!(
+            flag == "--help" || long.contains(&format!("  {flag} <")),
+            "{flag}"
+        );
+    }
+}
+
+#[test]
 fn f_03_a_flag_and_its_variable_together_are_fatal() {
     let output = Command::new(binary())
         .args(["--name", "a"])
