@@ -20,6 +20,7 @@ pub const METRIC_PREFIXES: [&str; 6] = [
 /// Once they know the kind of a member and its recent counts, the rules read only metrics with these prefixes.
 pub fn metric_prefixes() -> Vec<&'static str> {
     let others = [
+        BUILD_INFO,
         TLS_RELOAD_FAILING,
         crate::etcd_size::RECORDS_METRIC,
         "rusd_checkpoint_missing",
@@ -32,6 +33,8 @@ pub fn metric_prefixes() -> Vec<&'static str> {
 
 /// The gauge that is 1 for each TLS file that a member cannot reload.
 pub const TLS_RELOAD_FAILING: &str = "rusd_tls_reload_failing";
+/// The metric whose label `version` is rusd's own version. Releases before 1.0.0 lack it.
+pub const BUILD_INFO: &str = "rusd_build_info";
 
 /// Part of the error of a [`Chain`] that has a certificate which rusd rejects.
 pub const MALFORMED_CERTIFICATE: &str = "is malformed";
@@ -231,6 +234,10 @@ impl Member {
         let shows = |prefix| self.metrics().is_some_and(|it| it.has_prefix(prefix));
         let shown = kinds.into_iter().find(|it| shows(it.0)).map(|it| it.1);
         shown.or(self.probe.as_ref().ok()?.kind)
+    }
+
+    pub(crate) fn rusd_version(&self) -> Option<&str> {
+        self.metrics()?.samples(BUILD_INFO).next()?.label("version")
     }
 
     /// The last value of a flag on its command line, in any of the forms that Go accepts.

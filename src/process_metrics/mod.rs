@@ -5,6 +5,7 @@ mod following;
 mod memory;
 mod usage;
 
+use crate::config::version::{RUSD_VERSION, git_sha};
 use crate::config::{FeatureGates, ReportedVersion};
 use crate::process;
 use following::Following;
@@ -69,6 +70,12 @@ fn show_once(facts: Facts, member: MemberId) {
         "The version reported to clients.",
         &["server_version"],
         &[&version],
+    );
+    labelled(
+        rusd_doctor::observed::BUILD_INFO,
+        "rusd's own version, and the commit that it was built from.",
+        &["version", "revision"],
+        &[RUSD_VERSION, git_sha()],
     );
     labelled("etcd_server_id", "This member.", &["server_id"], &[&member]);
     show_quota(quota_bytes);

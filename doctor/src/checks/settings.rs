@@ -25,11 +25,12 @@ const ABSENT: &str = "not on the command line";
 pub fn versions(cluster: &Observed<'_>, found: &mut Findings) {
     let version = |it: &Member| Some(it.status()?.version.clone());
     let all = Groups::by(cluster, |it| {
-        Some(format!(
-            "{} {}",
-            it.kind().unwrap_or("version"),
-            version(it)?
-        ))
+        let reported = version(it)?;
+        Some(match (it.kind(), it.rusd_version()) {
+            (_, Some(own)) => format!("rusd {own} as {reported}"),
+            (Some("rusd"), None) => format!("rusd of unknown version as {reported}"),
+            (kind, None) => format!("{} {reported}", kind.unwrap_or("version")),
+        })
     });
     let minors = Groups::by(cluster, |it| {
         Some(

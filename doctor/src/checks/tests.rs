@@ -251,7 +251,7 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).status.db_size_quota = 0, Unchecked, "quota", "m2", "yyy"),
     (|c| probe(c, 2).status.db_size_quota = -1, Warning, "settings", "none on m2", "yyy"),
     (|c| probe(c, 2).command_line = Ok(vec!["-max-txn-ops".into(), "9".into()]), Warning, "settings", "9 on m2", "yyy"),
-    (|c| probe(c, 2).status.version = "3.6.5".into(), Warning, "versions", "rusd 3.6.5 on m2", "yyy"),
+    (|c| probe(c, 2).status.version = "3.6.5".into(), Warning, "versions", "as 3.6.5 on m2", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "disk", "m2: 404", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),
     (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
@@ -413,6 +413,27 @@ fn of_kinds(kinds: &[&str]) -> Cluster {
         }
     }
     cluster
+}
+
+#[test]
+fn rusds_own_version_is_shown_where_it_is_known() {
+    let mut cluster = healthy(3);
+    add_metric(
+        &mut cluster,
+        2,
+        r#"rusd_build_info{revision="a",version="1.2.3"} 1"#,
+    );
+    let findings = diagnose(&cluster).findings;
+    let finding = findings.iter().find(|it| it.check == "versions");
+    for text in [
+        "rusd 1.2.3 as 3.7.1 on m2",
+        "unknown version as 3.7.1 on m1",
+    ] {
+        assert!(
+            finding.is_some_and(|it| it.message.contains(text)),
+            "{finding:?}"
+        );
+    }
 }
 
 #[test]
