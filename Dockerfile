@@ -1,4 +1,5 @@
 # An image with the layout of etcd's. After scripts/vendor.sh it builds with --network=none.
+# The image of scripts/release.sh has the same layout, and profile-guided optimization too.
 
 FROM golang:1.26-bookworm AS etcdctl
 WORKDIR /src
@@ -8,9 +9,9 @@ RUN CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o /etcdctl go.etcd.io/etc
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN if [ -d vendor ]; then set -- --offline --config vendor/config.toml; fi; cargo build --release --locked "$@"
+RUN if [ -d vendor ]; then set -- --offline --config vendor/config.toml; fi; cargo build --profile dist --locked "$@"
 COPY --from=etcdctl /etcdctl /etcdctl
-RUN packaging/rootfs.sh target/release /etcdctl /rootfs
+RUN packaging/rootfs.sh target/dist /etcdctl /rootfs
 
 FROM scratch
 COPY --from=build /rootfs /

@@ -13,8 +13,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-export RUSD_BIN="${RUSD_BIN:-$PWD/target/release/rusd}" ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
-[[ -x "$RUSD_BIN" ]] || cargo build --release --locked
+RUSD_BIN="${RUSD_BIN:-$(scripts/dist.sh)/rusd}"
+export RUSD_BIN ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
 [[ -x "$ETCD_BIN" ]] || scripts/go-tools.sh
 cd tests/go
 [[ ${1:-} != membership ]] || exec go run ./bench "$@"

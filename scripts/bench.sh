@@ -27,7 +27,8 @@ fi
 
 scripts/go-tools.sh >/dev/null
 if [[ -z "${RUSD_BIN:-}" ]]; then
-    cargo build --release --locked
+    RUSD_BIN=$(scripts/dist.sh)/rusd
+    export RUSD_BIN
 fi
 (cd tests/go && go build -o ../../target/go-bin/bench ./bench)
 

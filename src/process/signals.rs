@@ -25,7 +25,8 @@ impl StopSignal {
     /// was. The first process of a container has no default action: it exits with 0.
     pub fn end_process(self) -> ExitCode {
         const INIT: u32 = 1;
-        if std::process::id() != INIT {
+        // An instrumented server writes its profile only at a normal exit.
+        if std::process::id() != INIT && !cfg!(pgo_training) {
             let number = match self {
                 Self::Terminate => libc::SIGTERM,
                 Self::Interrupt => libc::SIGINT,

@@ -10,6 +10,7 @@
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
 //	bench cost      counts instructions and allocations per request, against a budget
+//	bench train     runs the load for profile-guided optimization
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -29,7 +30,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|membership|backup|scale|cost|usage|proxy|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|membership|backup|scale|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -56,6 +57,8 @@ func main() {
 		err = usageCost(os.Args[2:])
 	case "proxy":
 		err = proxies(os.Args[2:])
+	case "train":
+		err = train(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

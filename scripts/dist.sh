@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Builds the static programs that are shipped, and prints their directory.
+#
+#   scripts/dist.sh [amd64|arm64]    the default is this host's processor
+#
+# PGO=1 first builds an instrumented server, and trains it with `bench train`. That is the default for this host's
+# processor. A profile fits only one target, so another processor is trained under QEMU, and its default is PGO=0.
+# PROFILE=dev builds without optimization, to try the scripts. A second run on the same commit builds nothing.
+#
+# Needs rustup, and glibc 2.34 or newer. PGO=1 needs Go. musl is not used, because its memcmp and memcpy are not
+# vectorized.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source scripts/targets.sh
+
+arch=${1:-$host_arch} profile=${PROFILE:-dist}
+machine=$(machine_of "$arch")
+triple=$machine-unknown-linux-gnu
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+built=$target/$triple/${profile/#dev/debug} out=$target/programs/$profile/$arch
+[[ $arch == "$host_arch" && $profile != dev ]] && pgo=${PGO:-1} || pgo=${PGO:-0}
+[[ $pgo == [01] ]] || { echo "PGO is '$pgo': use 0 or 1" >&2 && exit 2; }
+[[ ! -e .git ]] || export RUSD_GIT_SHA=${RUSD_GIT_SHA:-$(git describe --always --dirty --exclude '*')}
+
+flags=(-Ctarget-feature=+crt-static "-Clink-arg=$PWD/packaging/static-nss.c")
+if [[ $arch != "$host_arch" ]]; then
+    require "$machine-linux-gnu-gcc" "the Debian packages gcc-${machine/_/-}-linux-gnu and libc6-dev-$arch-cross"
+    rustup --quiet target add "$triple"
+    flags+=("-Clinker=$machine-linux-gnu-gcc")
+fi
+
+# Both builds need the same profile and packages, or their symbols differ and the counts match nothing. With --target,
+# the flags do not apply to macros and build scripts, so those are built once.
+build() { # which programs, more flags of rustc
+    local all=("${flags[@]}" "${@:2}") IFS=$'\x1f'
+    CARGO_ENCODED_RUSTFLAGS="${all[*]}" cargo build --locked --profile "$profile" --target "$triple" "$1"
+}
+
+train() { # directory
+    local server tools
+    rustup --quiet component add llvm-tools
+    tools=$(rustc --print target-libdir)/../bin
+    build --bin=rusd -Cprofile-generate --cfg=pgo_training
+    if [[ -f $1/rusd.profdata ]] && cmp -s "$built/rusd" "$1/rusd"; then return; fi
+    rm -rf "$1"
+    install -D -t "$1" "$built/rusd"
+    server=$(runnable "$arch" "$1")/rusd
+    LLVM_PROFILE_FILE=$1/%p.profraw RUSD_BIN=$server go -C tests/go run ./bench train
+    if [[ -n $(find "$1" -name '*.profraw' -empty) ]]; then
+        echo "a server left an empty profile in $1: it must exit normally after SIGTERM" >&2 && exit 1
+    fi
+    "$tools/llvm-profdata" merge --output "$1/merged" "$1"/*.profraw
+    mv "$1/merged" "$1/rusd.profdata"
+}
+
+if ((pgo)); then
+    require go "Go, or set PGO=0"
+    train "$out-training" >&2
+    # The tools link the same libraries, so nothing is compiled a third time.
+    build --bins "-Cprofile-use=$out-training/rusd.profdata"
+else
+    build --bins
+fi
+install -D -t "$out" "$built"/{rusd,rusdutl,rusdctl}
+echo "$out"
