@@ -8,7 +8,8 @@ bin=$root/usr/local/bin
 install -D -t "$bin" "$built/rusd" "$built/rusdutl" "$built/rusdctl" "$etcdctl"
 ln -s rusd "$bin/etcd"
 ln -s rusdutl "$bin/etcdutl"
-ldd "$bin/rusd" "$bin/rusdutl" "$bin/rusdctl" | grep -oP '/\S+(?= \(0x)' | sort -u | while read -r library; do
+# Static programs list no library.
+{ ldd "$bin/rusd" "$bin/rusdutl" "$bin/rusdctl" 2>/dev/null | grep -oP '/\S+(?= \(0x)' || true; } | sort -u | while read -r library; do
     install -D "$library" "$root$library"
 done
 install -D -m 644 -t "$root/etc/ssl/certs" /etc/ssl/certs/ca-certificates.crt

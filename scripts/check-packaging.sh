@@ -1,17 +1,50 @@
 #!/usr/bin/env bash
-# Tries the files of the container image, and installs, lints, runs and purges the Debian package. Needs root, a release
-# build and scripts/go-tools.sh. It all happens in namespaces and on overlays: nothing is left on the machine.
-# PROFILE=dev takes the debug build.
+# Installs each x86-64 artifact of scripts/release.sh outside the checkout, and checks that it serves. The ARM64 server
+# of each artifact must be the same file, and pass the smoke test under QEMU. Needs root. Packages are installed in
+# namespaces and on overlays, so nothing is left on the machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/targets.sh
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+artifacts=$PWD/target/artifacts
+
+unpack() { # processor, directory
+    mkdir -p "$2/archive"
+    tar -xzf "$artifacts"/rusd-*-linux-"$1".tar.gz --strip-components=1 -C "$2/archive"
+    skopeo --override-arch "$1" copy --quiet "oci-archive:$(echo "$artifacts"/*.oci.tar)" "oci:$2/layout:rusd"
+    umoci unpack --image "$2/layout:rusd" "$2/image"
+    cmp "$2/archive/rusd" "$2/image/rootfs/usr/local/bin/rusd"
+    dpkg-deb --fsys-tarfile "$artifacts"/rusd_*_"$1".deb | tar -xO ./usr/bin/rusd | cmp - "$2/archive/rusd"
+}
 
 if [[ $# -eq 0 ]]; then
-    deb="$(scripts/deb.sh | tail -1)"
-    exec unshare --mount --net --pid --fork --kill-child --mount-proc scripts/check-packaging.sh "$deb"
+    [[ -d $artifacts ]] || { echo "$artifacts is missing: run scripts/release.sh" >&2 && exit 1; }
+    (cd "$artifacts" && sha256sum --check SHA256SUMS)
+    grep -q "^FROM rust:$(grep -oP 'channel = "\K[^"]+' rust-toolchain.toml)-" Dockerfile
+    for name in tokio go.etcd.io/etcd/client/v3 libc6; do
+        jq -e --arg name $name 'any(.packages[]; .name == $name)' "$artifacts"/*.spdx.json >/dev/null
+    done
+    scratch=$(mktemp -d -p /tmp)
+    trap 'rm -rf "$scratch"' EXIT
+    for arch in amd64 arm64; do
+        echo "the archive for $arch: each engine keeps a write across a kill"
+        unpack $arch "$scratch/$arch"
+        RUSD_BIN=$(runnable $arch "$scratch/$arch/archive")/rusd go -C tests/go test ./smoke -vet=off -count=1
+    done
+    unshare --mount --net --pid --fork --kill-child --mount-proc scripts/check-packaging.sh "$scratch/amd64"
+
+    echo "the chart: installs and serves, with the programs of the image"
+    bin=$scratch/amd64/image/rootfs/usr/local/bin
+    scripts/go-tools.sh >/dev/null
+    cp "$artifacts"/*.tgz "$scratch/chart.tgz"
+    RUSD_TEST_CHART=$scratch/chart.tgz RUSD_BIN=$bin/rusd ETCDCTL_BIN=$bin/etcdctl \
+        scripts/helm.sh test -short -run TestLostVolumeAndReinstall
+    exit
 fi
 [[ $$ -eq 1 ]] || { echo "usage: $0" >&2 && exit 2; }
-trap 'echo "failed: $BASH_COMMAND" >&2' ERR
-deb=$1 etcdctl=$PWD/target/go-bin/etcdctl profile=${PROFILE:-release}
+cd "$1"
+image=$PWD/image/rootfs
+etcdctl=$image/usr/local/bin/etcdctl
 ip link set lo up
 mount -t tmpfs tmpfs /run
 
@@ -28,19 +61,20 @@ says_nothing() {
 }
 
 echo "the image: its command serves, and its tools make and read a backup"
-grep -q "^FROM rust:$(grep -oP 'channel = "\K[^"]+' rust-toolchain.toml)-" Dockerfile
-image=/run/image
-packaging/rootfs.sh "target/${profile/#dev/debug}" "$etcdctl" $image
-contained=(env -i PATH=/usr/local/bin "$(command -v unshare)" --root=$image --wd=/var/lib/etcd)
+setting() { jq -er ".process.$1" image/config.json; }
+contained=(env -i "$(setting 'env[]' | grep ^PATH=)" "$(command -v unshare)" --root="$image" --wd="$(setting cwd)")
+# The programs must resolve a name without loading the library of a name service.
+echo '127.0.0.1 localhost member.test' >"$image/etc/hosts"
+echo 'hosts: absent [UNAVAIL=return] files' >"$image/etc/nsswitch.conf"
 # What every container engine adds.
-mkdir $image/{proc,dev}
-mount -t proc proc $image/proc
-mount --rbind /dev $image/dev
-"${contained[@]}" "$(grep -oP '^CMD \["\K[^"]+' Dockerfile)" --log-level=error &
+mkdir "$image"/{proc,dev}
+mount -t proc proc "$image/proc"
+mount --rbind /dev "$image/dev"
+"${contained[@]}" "$(setting 'args[0]')" --log-level=error &
 eventually "${contained[@]}" etcdctl put k v
 "${contained[@]}" etcdctl snapshot save /tmp/backup 2>/dev/null
 "${contained[@]}" etcdutl snapshot status /tmp/backup
-"${contained[@]}" rusdctl doctor --command-timeout=30s
+"${contained[@]}" rusdctl doctor --endpoints member.test:2379 --command-timeout=30s
 kill $! && wait
 
 echo "the package: installs, and its unit, pages and completions are sound"
@@ -48,7 +82,7 @@ for directory in /etc /usr /var; do
     mkdir -p /run/{upper,work}$directory
     mount -t overlay overlay -o "lowerdir=$directory,upperdir=/run/upper$directory,workdir=/run/work$directory" $directory
 done
-dpkg --no-triggers --path-include='*' --install "$deb"
+dpkg --no-triggers --path-include='*' --install "$artifacts"/rusd_*_amd64.deb
 says_nothing systemd-analyze verify --man=no --recursive-errors=no rusd.service
 # A call that the unit's filter forbids must fail, and not kill the process.
 grep -qx 'SystemCallErrorNumber=EPERM' /lib/systemd/system/rusd.service

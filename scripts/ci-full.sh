@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The long forms of the tests, the release build with LTO, other platforms and Kubernetes. Run it after .ci/run, which
+# The long forms of the tests, the artifacts of a release, other platforms and Kubernetes. Run it after .ci/run, which
 # has the other linters, before a release.
 #
 #   scripts/ci-full.sh            the steps that have not passed on this commit, one at a time
@@ -12,6 +12,7 @@ cd "$(dirname "$0")/.."
 logs=$PWD/target/ci-full resume=1
 source scripts/ci-steps.sh
 
+# Several suites inject faults with LD_PRELOAD, which the static programs of scripts/dist.sh ignore.
 export RUSD_BIN=$PWD/target/release/rusd
 
 step_release() {
@@ -28,10 +29,9 @@ prepare_go_suites() {
 
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
-step_request_cost() {
-    step_release
-    scripts/request-cost.sh release
-}
+step_dist() { scripts/dist.sh; }
+
+step_request_cost() { env -u RUSD_BIN scripts/request-cost.sh release; }
 
 step_faults() { scripts/faults.sh relay 300; }
 
@@ -65,19 +65,25 @@ step_store_soak() { scripts/store-soak.sh 120; }
 
 step_soak() {
     local engine
-    step_release
+    RUSD_BIN=$(scripts/dist.sh)/rusd
     for engine in redb sled store; do
         scripts/soak.sh --short -engine $engine
     done
 }
 
-# Without the feature otlp. Naming a test keeps the dependencies' features.
-step_analysis() { cargo clippy --workspace --test docs --locked --no-default-features -- -D warnings; }
+# Without the optional features. The tests' dependencies would turn them on again.
+step_analysis() { cargo clippy --locked --no-default-features -- -D warnings; }
+
+step_install() { scripts/check-install.sh; }
 
 step_packaging() {
-    scripts/go-tools.sh
-    step_release
+    scripts/release.sh
     scripts/check-packaging.sh
+}
+
+step_arm64() {
+    scripts/release.sh tools
+    scripts/platforms.sh arm64
 }
 
 step_helm() {
@@ -96,11 +102,11 @@ step_musl() {
 step_kubernetes_build() { scripts/k8s.sh build; }
 
 step_kubernetes() {
-    step_release
+    RUSD_BIN=$(scripts/dist.sh)/rusd
     scripts/k8s.sh short
 }
 
 run_steps "
-    tools! go-tools! build! release! request-cost test faults explore upgrade simulation go store-soak soak packaging
-    helm analysis macos musl kubernetes-build! kubernetes
+    tools! go-tools! build! release! dist request-cost test faults explore upgrade simulation go store-soak soak packaging
+    arm64 install helm analysis macos musl kubernetes-build! kubernetes
 " "$@"

@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
-# Makes the Debian package of what `cargo build --release` has built, and prints its path. Builds cargo-deb if there is
-# none on the PATH; with --tool it does only that. PROFILE=dev packs the debug build.
+# Makes a Debian package, and prints its path.
+#
+#   scripts/deb.sh [amd64|arm64 [PROGRAMS [OUTPUT]]]    PROGRAMS is a directory from scripts/dist.sh, which runs by default
+#   scripts/deb.sh --tool                               only builds cargo-deb, if there is none on the PATH
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/targets.sh
 
 PATH="$PATH:$PWD/target/cargo-deb/bin"
 if ! command -v cargo-deb >/dev/null; then
@@ -12,10 +15,12 @@ if ! command -v cargo-deb >/dev/null; then
 fi
 [[ "${1:-}" != --tool ]] || exit 0
 
-profile="${PROFILE:-release}"
-built="target/${profile/#dev/debug}"
-share=target/share
-mkdir -p $share/{man,bash,zsh,fish}
+arch=${1:-$host_arch} output=${3:-$PWD/target/debian} share=target/share
+triple=$(machine_of "$arch")-unknown-linux-gnu
+programs=${2:-$(scripts/dist.sh "$arch")}
+built=$(runnable "$arch" "$programs")
+mkdir -p $share/{man,bash,zsh,fish} "$output"
+install -D -t $share/bin "$programs"/{rusd,rusdutl,rusdctl}
 for program in rusd rusdutl rusdctl; do
     "$built/$program" man | gzip -9n >$share/man/$program.1.gz
     "$built/$program" completion bash >$share/bash/$program
@@ -23,4 +28,6 @@ for program in rusd rusdutl rusdctl; do
     "$built/$program" completion fish >$share/fish/$program.fish
 done
 gzip -9n <CHANGELOG.md >$share/changelog.gz
-cargo deb --package rusd --profile "$profile" --no-build --no-strip --locked --compress-type gzip --compress-system
+scripts/dependencies.py licenses | gzip -9n >$share/licenses.txt.gz
+cargo deb --package rusd --target "$triple" --output "$output/" --no-build --no-strip --locked \
+    --compress-type gzip --compress-system

@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Checks the platforms other than Linux with glibc, from Debian on x86-64: see docs/installing.md.
+# Checks the platforms other than Linux with glibc on x86-64, from Debian: see docs/installing.md.
 #
 #   scripts/platforms.sh macos    type-checks the libraries and programs for Apple silicon, and compiles their C code
 #   scripts/platforms.sh musl     builds static programs, and checks that each engine keeps a write across a kill
+#   scripts/platforms.sh arm64    runs the smoke test and the data fixtures under QEMU, and moves data from and to x86-64
 #
-# Needs rustup. macos needs Python with venv; musl needs Go and the package musl-tools.
+# Needs rustup. macos needs Python with venv; musl needs Go and the package musl-tools. arm64 needs
+# `scripts/release.sh tools`, and tests $PROGRAMS_ARM64, or what scripts/dist.sh builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/targets.sh
 target_dir="${CARGO_TARGET_DIR:-$PWD/target}"
 
 macos() {
@@ -35,8 +38,20 @@ musl() {
     RUSD_BIN=$target_dir/$triple/debug/rusd go -C tests/go test ./smoke -count=1 -v
 }
 
+arm64() {
+    local programs server bytes
+    programs=${PROGRAMS_ARM64:-$(scripts/dist.sh arm64)}
+    server=$(runnable arm64 "$programs")/rusd
+    RUSD_TEST_SERVER=$server cargo test --workspace --locked --test compatibility data::
+    RUSD_BIN=$server RUSD_TEST_OTHER_PROCESSOR=$target_dir/debug/rusd go -C tests/go test ./smoke -vet=off -count=1 -v
+    for bytes in 16384 65536; do
+        QEMU_PAGESIZE=$bytes RUSD_BIN=$server go -C tests/go test ./smoke -vet=off -count=1
+    done
+}
+
 case "${1:-}" in
 macos) macos ;;
 musl) musl ;;
-*) echo "usage: $0 macos|musl" >&2 && exit 2 ;;
+arm64) arm64 ;;
+*) echo "usage: $0 macos|musl|arm64" >&2 && exit 2 ;;
 esac

@@ -14,6 +14,10 @@ on:
         description: The folder of target that is kept after a failure
         type: string
         required: true
+      result:
+        description: The folder of target that is kept after a success
+        type: string
+        default: ""
 
 permissions:
   contents: read
@@ -45,6 +49,12 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: ${{ inputs.command }}
+      - uses: actions/upload-artifact@v4
+        if: inputs.result != ''
+        with:
+          name: ${{ inputs.result }}
+          path: target/${{ inputs.result }}
+          if-no-files-found: error
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

@@ -261,7 +261,8 @@ async fn restore_archive(release: &str) -> tempfile::TempDir {
         &["-xzf", &format!("{RELEASES}/{release}/backup.tar.gz")],
     );
     let url = format!("file://{}/archive", directory.path().display());
-    let (tool, key) = (env!("CARGO_BIN_EXE_rusdutl"), "--backup-identity=key.txt");
+    let tool = Path::new(crate::support::binary()).with_file_name("rusdutl");
+    let (tool, key) = (tool.to_str().unwrap(), "--backup-identity=key.txt");
     run(tool, &["backup", "verify", &url, key]);
     run(tool, &["backup", "restore", &url, key, "--data-dir=new"]);
     let server = Server::start(&directory.path().join("new"), &Options::default());

@@ -72,8 +72,11 @@ impl Options {
     }
 }
 
+/// The server of this build, unless `RUSD_TEST_SERVER` names that of another platform.
 pub fn binary() -> &'static str {
-    env!("CARGO_BIN_EXE_rusd")
+    static OTHER: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
+    let other = OTHER.get_or_init(|| std::env::var("RUSD_TEST_SERVER").ok());
+    other.as_deref().unwrap_or(env!("CARGO_BIN_EXE_rusd"))
 }
 
 impl Server {

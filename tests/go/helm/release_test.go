@@ -1,7 +1,9 @@
 package helm
 
 import (
+	"cmp"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -84,7 +86,8 @@ func (r *release) await(condition func() error) {
 
 // deploy is the command that installs or upgrades the release.
 func (r *release) deploy(flags string) string {
-	return "helm upgrade --install " + r.name + " packaging/helm --reuse-values " + flags
+	chart := cmp.Or(os.Getenv("RUSD_TEST_CHART"), "packaging/helm")
+	return "helm upgrade --install " + r.name + " " + chart + " --reuse-values " + flags
 }
 
 func (r *release) member(ordinal int) (box sandbox) {
