@@ -37,6 +37,7 @@ pub struct Prefix {
     #[serde(skip)]
     pub name: Bytes,
     #[serde(skip)]
+    #[cfg_attr(not(feature = "tui"), allow(dead_code))]
     pub is_key: bool,
     #[serde(flatten)]
     json: JsonPrefix,
