@@ -23,6 +23,8 @@ built=$target/$triple/${profile/#dev/debug} out=$target/programs/$profile/$arch
 [[ ! -e .git ]] || export RUSD_GIT_SHA=${RUSD_GIT_SHA:-$(git describe --always --dirty --exclude '*')}
 
 flags=(-Ctarget-feature=+crt-static "-Clink-arg=$PWD/packaging/static-nss.c")
+# Rust makes no static PIE for ARM64. Position-independent code would only overflow the 32 KiB GOT that glibc can address.
+[[ $arch != arm64 ]] || flags+=(-Crelocation-model=static)
 if [[ $arch != "$host_arch" ]]; then
     require "$machine-linux-gnu-gcc" "the Debian packages gcc-${machine/_/-}-linux-gnu and libc6-dev-$arch-cross"
     rustup --quiet target add "$triple"

@@ -173,6 +173,7 @@ const ROOMS: &[Room] = &[
         ours: &["rusd-archive", "rusd-messages"],
         foreign: &["actix", "flume", "prometheus", "tracing"],
         ours_for_tests: &[
+            "rusd-archive",
             "rusd-backup",
             "rusd-kit",
             "rusd-model",
