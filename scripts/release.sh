@@ -45,15 +45,15 @@ make_archive() { # processor
 
 # The settings are those of the Dockerfile's last stage.
 make_image() { # processor
-    local image=$work/image:$1 root=$work/$1/root
+    local image=$work/image:$1 root=$work/$1/root created
+    created=$(date --utc --date "@$SOURCE_DATE_EPOCH" +%FT%TZ)
     CGO_ENABLED=0 GOARCH=$1 go -C tests/go/tools build -trimpath -ldflags '-s -w' -o "$work/$1/etcdctl" go.etcd.io/etcd/etcdctl/v3
     packaging/rootfs.sh "${programs[$1]}" "$work/$1/etcdctl" "$root"
     install -D -m 644 -t "$root/usr/share/doc/rusd" LICENSE "$work/licenses.txt"
     pack --file "$root.tar" -C "$root" .
     umoci new --image "$image"
-    umoci raw add-layer --no-history --image "$image" "$root.tar"
-    umoci config --no-history --image "$image" --os linux --architecture "$1" \
-        --created "$(date --utc --date "@$SOURCE_DATE_EPOCH" +%FT%TZ)" \
+    umoci raw add-layer --history.created "$created" --image "$image" "$root.tar"
+    umoci config --no-history --image "$image" --os linux --architecture "$1" --created "$created" \
         --config.env PATH=/usr/local/bin --config.workingdir /var/lib/etcd --config.cmd /usr/local/bin/etcd \
         --config.exposedports 2379/tcp --config.exposedports 2380/tcp \
         --config.label "org.opencontainers.image.version=$version"
