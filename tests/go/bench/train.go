@@ -44,7 +44,7 @@ var trainingClusters = []trainingCluster{
 // measure what was not trained. It counts requests instead of seconds, so a slow host gives a similar profile.
 func train(args []string) error {
 	fs := flag.NewFlagSet("train", flag.ExitOnError)
-	rounds := fs.Int("rounds", 24, "objects that each client creates, times the weight of the cluster")
+	rounds := fs.Int("rounds", 12, "objects that each client creates, times the weight of the cluster")
 	fs.Parse(args)
 	for _, t := range trainingClusters {
 		began := time.Now()
