@@ -173,6 +173,7 @@ const ROOMS: &[Room] = &[
         ours: &["rusd-archive", "rusd-messages"],
         foreign: &["actix", "flume", "prometheus", "tracing"],
         ours_for_tests: &[
+            "rusd-archive",
             "rusd-backup",
             "rusd-kit",
             "rusd-model",
@@ -465,6 +466,8 @@ const ROOMS: &[Room] = &[
             "jiff",
             "prost",
             "ratatui",
+            "terminal_size",
+            "unicode-width",
             "prost-reflect",
             "rand",
             "rustls",
