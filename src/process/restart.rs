@@ -18,13 +18,16 @@ pub(crate) fn may_restart() -> bool {
 }
 
 /// For a program whose server has ended with [`Ended::Removed`](crate::server::Ended::Removed). It returns only if the
-/// member is not to wait for its cluster.
+/// member is not to wait for its cluster, or was asked to stop.
 pub fn restart_if_allowed() {
     if !may_restart() {
         return;
     }
-    tracing::info!("restarting in place, to wait for the cluster");
     crate::audit::flush();
+    if !super::signals::hold_stop_signals() {
+        return;
+    }
+    tracing::info!("restarting in place, to wait for the cluster");
     crate::logging::flush();
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();

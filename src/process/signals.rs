@@ -1,7 +1,16 @@
 //! The signals that ask the process to stop, and those that must not.
 
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use tokio::signal::unix::{SignalKind, signal};
+
+const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
+
+/// Set by the signal handler itself, so it needs no runtime.
+static WAS_ASKED_TO_STOP: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// While this is set, the signal handler exits with 0.
+static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// A signal that asks the process to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +40,7 @@ impl StopSignal {
                 Self::Terminate => libc::SIGTERM,
                 Self::Interrupt => libc::SIGINT,
             };
+            mask_stop_signals(libc::SIG_UNBLOCK);
             // SAFETY: restoring a default action and raising a signal touch no memory of ours.
             unsafe {
                 libc::signal(number, libc::SIG_DFL);
@@ -78,8 +88,37 @@ fn stray_signals() -> impl Iterator<Item = libc::c_int> {
 pub async fn stop_signal() -> std::io::Result<StopSignal> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    for number in STOP_SIGNALS {
+        signal_hook::flag::register(number, WAS_ASKED_TO_STOP.clone())?;
+        signal_hook::flag::register_conditional_shutdown(number, 0, IS_RESTARTING.clone())?;
+    }
+    // A signal that came during a restart in place is pending.
+    mask_stop_signals(libc::SIG_UNBLOCK);
     Ok(tokio::select! {
         _ = terminate.recv() => StopSignal::Terminate,
         _ = interrupt.recv() => StopSignal::Interrupt,
     })
+}
+
+/// Prepares this thread to execute a new process image. False if a stop signal has come already.
+///
+/// A later signal either reaches another thread, which exits, or stays pending until the new image listens. Unblocked,
+/// the first process of a container would drop it, because it has no handler in between.
+pub(super) fn hold_stop_signals() -> bool {
+    IS_RESTARTING.store(true, Ordering::SeqCst);
+    mask_stop_signals(libc::SIG_BLOCK);
+    !WAS_ASKED_TO_STOP.load(Ordering::SeqCst)
+}
+
+/// Blocks or unblocks them for this thread.
+fn mask_stop_signals(how: libc::c_int) {
+    let mut set = std::mem::MaybeUninit::uninit();
+    // SAFETY: `sigemptyset` initializes the set before the other calls read it. The old mask may be null.
+    unsafe {
+        libc::sigemptyset(set.as_mut_ptr());
+        for number in STOP_SIGNALS {
+            libc::sigaddset(set.as_mut_ptr(), number);
+        }
+        libc::pthread_sigmask(how, set.as_ptr(), std::ptr::null_mut());
+    }
 }

@@ -72,10 +72,6 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     );
     let ended = runtimes.shared.block_on(serving)?;
     runtimes.shut_down(DRAIN_TIMEOUT);
-    // A restart in place would lose a signal that came meanwhile.
-    if matches!(ended, Ended::Removed) && signal.is_finished() {
-        process::allow_restart(false);
-    }
     Ok(ended)
 }
 

@@ -98,6 +98,20 @@ func TestARemovedMemberReturnsOnlyAfterAResize(t *testing.T) {
 	w.checkHistory(m...)
 }
 
+// Kubernetes stops a pod right after its member was removed, which is when the member restarts in place.
+func TestASignalDuringARestartInPlaceStopsTheMember(t *testing.T) {
+	w, m := threeMembers(t)
+	stopped := make(chan error, 1)
+	go func() {
+		for began := time.Now(); time.Since(began) < patience && !strings.Contains(wholeLog(m[1]), "closed the server"); {
+			time.Sleep(50 * time.Microsecond)
+		}
+		stopped <- m[1].Terminate(patience)
+	}()
+	w.remove(m[1], m[0])
+	h.Check(t, <-stopped)
+}
+
 func TestAResizeOutlastsItsCommandAndARestartOfAll(t *testing.T) {
 	w, m := threeMembers(t)
 	w.succeeds(w.rusdctl("resize", "1", "--wait=none"))
