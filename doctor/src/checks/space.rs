@@ -52,7 +52,10 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
             let message = format!("The disk of {name} is nearly full: {amounts}.");
             found.add(Level::Warning, message, "Free space or enlarge the volume.");
         }
-        if is_set("rusd_snapshot_lacks_space") {
+        // The metric is about the last snapshot. The member may since have caught up from another leader's log.
+        if is_set("rusd_snapshot_lacks_space")
+            && !(member.is_healthy() && cluster.lag(member) == Some(0))
+        {
             found.add(
                 Level::Warning,
                 format!("{name} cannot catch up, because the leader's snapshot does not fit on its disk: {amounts}."),

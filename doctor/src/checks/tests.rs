@@ -259,7 +259,6 @@ const CASES: &[Case] = &[
     (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
     (|c| add_metric(c, 2, "rusd_disk_short 1"), Warning, "space", "m2 is short of space", "yyy"),
     (|c| add_metric(c, 2, "rusd_disk_full 1"), Blocker, "space", "m2 does not fit", "yyy"),
-    (|c| add_metric(c, 2, "rusd_snapshot_lacks_space 1"), Warning, "space", "m2 cannot catch up", "yyy"),
     (|c| add_metric(c, 2, "rusd_checkpoint_missing 1"), Warning, "space", "m2 has no usable checkpoint", "yyy"),
     (|c| probe(c, 2).metrics = Ok(Metrics(METRICS.replace("rusd_disk", "other"))), Unchecked, "space", "m2", "yyy"),
     (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyy"),
@@ -276,6 +275,18 @@ const CASES: &[Case] = &[
     (|c| expose(c, 2, false, true), Warning, "exposure", "and --host-whitelist is open", "yyy"),
     (|c| probe(c, 2).exposure = None, Unchecked, "exposure", "m2", "yyy"),
 ];
+
+#[test]
+fn a_snapshot_that_did_not_fit_is_reported_until_the_member_has_caught_up() {
+    let mut cluster = healthy(3);
+    add_metric(&mut cluster, 2, "rusd_snapshot_lacks_space 1");
+    for (applied, is_reported) in [(5, true), (9, false)] {
+        probe(&mut cluster, 1).status.raft_index = 9;
+        probe(&mut cluster, 2).status.raft_applied_index = applied;
+        let report = format!("{:?}", diagnose(&cluster));
+        assert_eq!(report.contains("m2 cannot catch up"), is_reported);
+    }
+}
 
 #[test]
 fn a_member_has_its_lag_and_its_own_alarms() {
