@@ -162,6 +162,7 @@ func (w *world) revert(t turn) {
 	// An interrupted attempt may have been complete.
 	backend, err := os.Stat(filepath.Join(m.dataDir, "member/snap/db"))
 	m.isEtcd = r.ok() || err == nil && backend.Mode().IsRegular()
+	m.hasForgotten = m.hasForgotten || m.isEtcd
 	w.start(m)
 	if r.ok() && wasWell {
 		if err := eventually(notice, w.probe); err != nil {

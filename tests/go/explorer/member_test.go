@@ -29,6 +29,8 @@ type member struct {
 	size    uint64
 	dataDir string
 	isEtcd  bool
+	// hasForgotten says that a revert or an empty disk has taken its record of the backup's timeline.
+	hasForgotten bool
 	// hasJoined selects --initial-cluster-state=existing.
 	hasJoined bool
 	// odd are flags in which it differs from the others.
@@ -212,7 +214,10 @@ func (m *member) signal(signal syscall.Signal) {
 }
 
 // wipe empties the disk of a member that does not run.
-func (m *member) wipe() { h.Must(0, os.RemoveAll(m.dataDir)) }
+func (m *member) wipe() {
+	h.Must(0, os.RemoveAll(m.dataDir))
+	m.hasForgotten = true
+}
 
 // output is what the member has written since its last start.
 func (m *member) output() string { return string(h.Must(os.ReadFile(m.LogPath()))[m.logStart:]) }

@@ -38,6 +38,14 @@ var remedies = []remedy{
 		(*world).admitAll,
 	},
 	{
+		"add the member by hand", regexp.MustCompile("add this one with `etcdctl member add`"),
+		func(w *world, m *member) bool {
+			return m != nil && slices.ContainsFunc(w.members, func(other *member) bool { return other.isEtcd }) &&
+				strings.Contains(strings.Join(last(strings.Split(m.output(), "\n"), 3), " "), "waiting for the cluster")
+		},
+		(*world).replace,
+	},
+	{
 		"replace the member", regexp.MustCompile(`add it (again|as a new)`),
 		func(w *world, m *member) bool { return hasExited(m) && len(w.members) > 1 },
 		(*world).replace,
@@ -160,7 +168,8 @@ func (w *world) recoverBackup() {
 			err = fmt.Errorf("the newest point has revision %d of %d", revision, goal)
 		}
 		// etcd does not keep the evidence that the data continues the archive.
-		if err != nil && w.config.has("etcd") {
+		remembers := func(m *member) bool { return !m.isEtcd && !m.hasForgotten }
+		if err != nil && w.config.has("etcd") && !slices.ContainsFunc(w.members, remembers) {
 			w.mendClaim("timeline.json")
 		}
 		for name := range w.archive.spoilt {
