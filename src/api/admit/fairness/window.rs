@@ -16,6 +16,9 @@ const WINDOW_MIN: u64 = 64 << 10;
 const WINDOW_INITIAL: u64 = 512 << 10;
 /// A full window also grows by this much in every round. That makes the windows of busy members converge.
 const WINDOW_STEP: u64 = 8 << 10;
+/// The step of a member that gets less than a third of the throughput. A follower's latency is above the leader's, so
+/// with equal steps its writers would wait several times as long.
+const WINDOW_STEP_BEHIND: u64 = 64 << 10;
 /// No target is lower. Below it, batches become so small that they cost throughput.
 const TARGET_US_MIN: u64 = 10_000;
 /// With group commit, a write waits for the sync in progress and then for its own. The target allows for both, and for
@@ -183,9 +186,15 @@ impl Window {
         let target_us = self.target_us();
         // A round shows the effect of the window before it. Half of the correction avoids oscillation.
         let corrected = self.size.saturating_mul(target_us.midpoint(latency_us)) / latency_us;
+        // Far above the target, the window must be able to reach its minimum.
+        let is_behind = round.own_cost < applied / 3 && latency_us < 2 * target_us;
+        let step = match is_behind {
+            true => WINDOW_STEP_BEHIND,
+            false => WINDOW_STEP,
+        };
         let size = match latency_us > target_us {
             _ if was_probing => self.size,
-            _ if round.was_full => corrected.min(self.size + self.size / 2) + WINDOW_STEP,
+            _ if round.was_full => corrected.min(self.size + self.size / 2) + step,
             true if round.peak >= WINDOW_MIN => corrected,
             _ => self.size,
         };
