@@ -80,6 +80,9 @@ pub struct Children {
     below: Summary,
 }
 
+/// The smallest key that a client can name. A restore with `--bump-revision` leaves a record of the empty key.
+const KEY_MIN: &[u8] = &[0];
+
 impl IndexView {
     /// The size of a range at the newest revision.
     pub fn size(&self, range: &KeyRange) -> RangeSize {
@@ -91,12 +94,12 @@ impl IndexView {
             Bound::Excluded(end) => self.tree.summary_below(end),
             Bound::Included(key) => self.tree.summary_below(&[key, &[0]].concat()),
         };
-        RangeSize::between(&self.tree.summary_below(range.start()), &upper)
+        RangeSize::between(&self.tree.summary_below(range.start().max(KEY_MIN)), &upper)
     }
 
     /// The children of `prefix`, from the key `from` on. An empty `from` starts at the first child.
     pub fn children(&self, prefix: Bytes, from: &[u8]) -> Children {
-        let start = from.max(&prefix[..]);
+        let start = from.max(&prefix[..]).max(KEY_MIN);
         Children {
             index: self.clone(),
             next: self.first_stored(start, &prefix),

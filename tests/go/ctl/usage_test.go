@@ -75,6 +75,11 @@ func TestUsageAndTop(t *testing.T) {
 		!strings.Contains(table, "(1 more") || !strings.Contains(table, "total /app/\n") {
 		t.Fatalf("unexpected table:\n%q", table)
 	}
+	restored := filepath.Join(t.TempDir(), "data")
+	run(0, harness.RusdutlBin(), "snapshot", "restore", file, "--data-dir="+restored, "--bump-revision=9", "--mark-compacted")
+	if table := run(0, harness.RusdutlBin(), "usage", restored); !strings.Contains(table, "total /app/\n") {
+		t.Fatalf("the record of the bump counts as a key:\n%q", table)
+	}
 	if refusal := run(2, ctl, "usage", "--endpoints="+etcd.Addr); !strings.Contains(refusal, "rusdutl usage") {
 		t.Fatal(refusal)
 	}
