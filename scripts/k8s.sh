@@ -5,7 +5,7 @@
 #   check     control planes on one member and on three, also behind the proxy; moves from etcd and back; the ready files
 #   storage   Kubernetes' own tests of its storage
 #   short     those two, without the control planes on one member
-#   bench     what the store costs: -members 3 for a cluster; -test.bench Pods, Nodes1000, Nodes5000 or Objects
+#   bench     what the store costs: -members 3 for a cluster; -test.bench Light, Pods, Nodes1000, Nodes5000 or Objects
 set -euo pipefail
 cd "$(dirname "$0")/../tests/kubernetes"
 out=$PWD/../../target/k8s
