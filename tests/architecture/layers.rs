@@ -420,6 +420,7 @@ const ROOMS: &[Room] = &[
             "rustix",
             "rustls",
             "saphyr-parser",
+            "signal-hook",
             "socket2",
             "tempfile",
             "thiserror",
