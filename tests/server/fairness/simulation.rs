@@ -28,6 +28,8 @@ type Proposed = (Write, u64, Ticket);
 struct Cluster {
     members: [Scheduler<Write>; 3],
     now_us: u64,
+    /// How long a write of a follower takes to reach member 0, the leader.
+    forward_us: u64,
     collecting: Vec<Proposed>,
     committing: (u64, Vec<Proposed>),
     applied_cost: u64,
@@ -45,6 +47,7 @@ impl Cluster {
         let mut cluster = Self {
             members: [(); 3].map(|()| Scheduler::new(bounds)),
             now_us: 0,
+            forward_us: 0,
             collecting: Vec::new(),
             committing: (0, Vec::new()),
             applied_cost: 0,
@@ -52,6 +55,7 @@ impl Cluster {
             cost_by_member: [0; 3],
         };
         for (member, callers) in callers.into_iter().enumerate() {
+            cluster.members[member].set_members(3);
             (0..callers).for_each(|caller| cluster.call(member, 1 + caller % 6, cost));
         }
         cluster
@@ -96,7 +100,9 @@ impl Cluster {
                 self.collecting.push((write, self.now_us, ticket));
             }
         }
-        let batch = std::mem::take(&mut self.collecting);
+        let has_arrived =
+            |it: &mut Proposed| it.0.member == 0 || it.1 + self.forward_us <= self.now_us;
+        let batch = Vec::from_iter(self.collecting.extract_if(.., has_arrived));
         let cost: u64 = batch.iter().map(|it| it.0.cost).sum();
         self.committing = (self.now_us + sync_us + cost / RATE, batch);
     }
@@ -169,4 +175,14 @@ fn a_flood_that_starts_later_at_another_member_gets_its_share() {
     let [first, second, _] = cluster.cost_by_member;
     println!("{latency_ms} ms, {first} and {second}");
     assert!(latency_ms <= 25 && first.max(second) <= 2 * first.min(second));
+}
+
+#[test]
+fn followers_get_their_share_although_their_latency_is_higher() {
+    let mut cluster = Cluster::flooded([333; 3], SMALL);
+    cluster.forward_us = 2_000;
+    let (latency_ms, percent) = cluster.measure(500);
+    let [leader, first, second] = cluster.cost_by_member;
+    println!("{latency_ms} ms, {percent} %, {leader}, {first} and {second}");
+    assert!(latency_ms <= 40 && leader <= 2 * first.min(second));
 }

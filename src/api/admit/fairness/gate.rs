@@ -70,6 +70,7 @@ impl Gate {
         self: &Arc<Self>,
         key: ClientKey,
         weight: Weight,
+        members: usize,
     ) -> Result<Pass<'_>, EtcdError> {
         let arrived_us = self.now_us();
         let pressure = self.rations.refresh();
@@ -83,6 +84,7 @@ impl Gate {
         }
         let mut waiter = {
             let mut state = self.lock();
+            state.scheduler.set_members(members);
             state.scheduler.tick(arrived_us);
             if let Some(ticket) = state.scheduler.admit_express(key, weight.cost) {
                 drop(state);
@@ -263,7 +265,7 @@ mod tests {
     async fn a_write_that_is_canceled_at_its_turn_passes_the_turn_on() {
         let gate = gate(MemoryLimit::NONE);
         let first = gate.try_enter(LARGE).unwrap();
-        let [mut second, mut third] = [(); 2].map(|()| Box::pin(gate.enter(KEY, LARGE)));
+        let [mut second, mut third] = [(); 2].map(|()| Box::pin(gate.enter(KEY, LARGE, 1)));
         assert!(second.as_mut().now_or_never().is_none());
         assert!(third.as_mut().now_or_never().is_none());
         first.finish(false);
@@ -278,7 +280,7 @@ mod tests {
         let gate = gate(MemoryLimit::NONE);
         gate.raft.apply_load.set_engine_behind(true);
         assert!(gate.try_enter(LARGE).is_none());
-        let mut held = Box::pin(gate.enter(KEY, LARGE));
+        let mut held = Box::pin(gate.enter(KEY, LARGE, 1));
         assert!(tokio::time::timeout(4 * TICK, &mut held).await.is_err());
         gate.raft.apply_load.set_engine_behind(false);
         let resumed = tokio::time::timeout(2 * TICK, held).await;
@@ -293,9 +295,9 @@ mod tests {
         let gate = gate(MemoryLimit::of_bytes(1));
         // No earlier write has read the memory use.
         assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
-        let refused = gate.enter(KEY, Weight::LEASE_GRANT).await;
+        let refused = gate.enter(KEY, Weight::LEASE_GRANT, 1).await;
         assert_eq!(refused.err(), Some(EtcdError::TooManyRequests));
         assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
-        assert!(gate.enter(KEY, Weight::LEASE_REVOKE).await.is_ok());
+        assert!(gate.enter(KEY, Weight::LEASE_REVOKE, 1).await.is_ok());
     }
 }

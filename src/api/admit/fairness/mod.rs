@@ -67,7 +67,8 @@ impl Api {
                 true => Some(self.costly_writes.turn(key).await?),
                 false => None,
             };
-            Ok::<_, EtcdError>((turn, self.write_gate.enter(key, weight).await?))
+            let members = self.context.published.load().members.len();
+            Ok::<_, EtcdError>((turn, self.write_gate.enter(key, weight, members).await?))
         };
         let answer = consensus.in_time(async {
             // A write that is proposed just before its timeout would be applied, and still fail.

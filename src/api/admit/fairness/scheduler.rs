@@ -210,6 +210,11 @@ impl<T> Scheduler<T> {
         }
     }
 
+    /// The size of the cluster, whose members share its throughput.
+    pub fn set_members(&mut self, members: usize) {
+        self.window.other_members = members.saturating_sub(1) as u64;
+    }
+
     /// The time. It is needed before a write takes way 2 or 3, and every few milliseconds while writes wait.
     pub fn tick(&mut self, now_us: u64) {
         while self.abandoned.front().is_some_and(|(at, _)| *at <= now_us)

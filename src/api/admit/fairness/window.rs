@@ -16,9 +16,11 @@ const WINDOW_MIN: u64 = 64 << 10;
 const WINDOW_INITIAL: u64 = 512 << 10;
 /// A full window also grows by this much in every round. That makes the windows of busy members converge.
 const WINDOW_STEP: u64 = 8 << 10;
-/// The step of a member that gets less than a third of the throughput. A follower's latency is above the leader's, so
-/// with equal steps its writers would wait several times as long.
-const WINDOW_STEP_BEHIND: u64 = 64 << 10;
+/// A full window below the other members' average load grows towards that average, by up to this much more. A
+/// follower's latency is above the leader's, so with equal steps its writers would wait several times as long.
+const CATCH_UP_MAX: u64 = 192 << 10;
+/// At a latency of so many targets, a window does not catch up. It must be able to reach its minimum.
+const CATCH_UP_TARGETS_MAX: u64 = 3;
 /// No target is lower. Below it, batches become so small that they cost throughput.
 const TARGET_US_MIN: u64 = 10_000;
 /// With group commit, a write waits for the sync in progress and then for its own. The target allows for both, and for
@@ -81,6 +83,7 @@ struct Rise {
 pub(super) struct Window {
     size: u64,
     size_max: u64,
+    pub(super) other_members: u64,
     base_us: u64,
     /// The latency that the base moves towards.
     unloaded_us: u64,
@@ -95,6 +98,7 @@ impl Window {
         Self {
             size: WINDOW_INITIAL.min(size_max),
             size_max,
+            other_members: 0,
             base_us: 0,
             unloaded_us: 0,
             rise: None,
@@ -186,10 +190,10 @@ impl Window {
         let target_us = self.target_us();
         // A round shows the effect of the window before it. Half of the correction avoids oscillation.
         let corrected = self.size.saturating_mul(target_us.midpoint(latency_us)) / latency_us;
-        // Far above the target, the window must be able to reach its minimum.
-        let is_behind = round.own_cost < applied / 3 && latency_us < 2 * target_us;
-        let step = match is_behind {
-            true => WINDOW_STEP_BEHIND,
+        let others_load = load(applied.saturating_sub(round.own_cost));
+        let average = others_load.checked_div(self.other_members).unwrap_or(0);
+        let step = match latency_us < CATCH_UP_TARGETS_MAX * target_us {
+            true => WINDOW_STEP + CATCH_UP_MAX.min(average.saturating_sub(self.size)),
             false => WINDOW_STEP,
         };
         let size = match latency_us > target_us {
@@ -198,7 +202,7 @@ impl Window {
             true if round.peak >= WINDOW_MIN => corrected,
             _ => self.size,
         };
-        let fair_share = load(applied.saturating_sub(round.own_cost)) / OTHERS_LOAD_DIVISOR;
+        let fair_share = others_load / OTHERS_LOAD_DIVISOR;
         self.size = size.max(fair_share).clamp(WINDOW_MIN, self.size_max);
         self.plan_probe(last.now_us);
     }
