@@ -42,7 +42,8 @@ train() { # directory
     local server tools
     rustup --quiet component add llvm-tools
     tools=$(rustc --print target-libdir)/../bin
-    build --bin=rusd -Cprofile-generate --cfg=pgo_training
+    # rustc keeps dead code in an instrumented program. Some of it names versioned symbols, which the static glibc lacks.
+    build --bin=rusd -Cprofile-generate --cfg=pgo_training -Clink-arg=-Wl,--gc-sections
     if [[ -f $1/rusd.profdata ]] && cmp -s "$built/rusd" "$1/rusd"; then return; fi
     rm -rf "$1"
     install -D -t "$1" "$built/rusd"
