@@ -64,6 +64,7 @@ check 3
 
 echo "=== reinstall on the kept volumes"
 helm uninstall rusd --cascade foreground --wait
+kubectl wait --for=delete statefulset/rusd --timeout 5m
 deploy 3
 check 3
 echo "all passed"

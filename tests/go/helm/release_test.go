@@ -171,5 +171,6 @@ func (r *release) awaitWaiting(ordinal int) {
 
 func (r *release) uninstall() {
 	r.Helper()
-	r.run("helm uninstall " + r.name + " --cascade foreground --wait")
+	// Helm 4's default wait can return while the StatefulSet still exists. The legacy one polls each object.
+	r.run("helm uninstall " + r.name + " --cascade foreground --wait=legacy")
 }
