@@ -127,7 +127,7 @@ impl Peering {
 
     /// What answers other members. Those that are known already are connected from here on.
     pub fn server(&self, api: Arc<Api>) -> PeerServer {
-        self.peers.follow(&api.context().published.load());
+        self.peers.follow_newest();
         let agreement = Agreement::new(self.peers.clone(), api.clone(), self.pins.clone());
         let agreement = Arc::new(agreement);
         let shared = self.peers.shared();

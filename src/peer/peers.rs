@@ -129,9 +129,18 @@ impl Peers {
     /// Connects the members of the applied state, and lets go of those that have left it. Call it in the runtime that
     /// the connections are to run in.
     pub fn follow(&self, published: &Published) {
+        self.update(&mut self.lock(), published);
+    }
+
+    /// The same for the newest applied state. It is read under the lock, so that it cannot undo a newer change.
+    pub(crate) fn follow_newest(&self) {
+        let mut peers = self.lock();
+        self.update(&mut peers, &self.shared.published.load());
+    }
+
+    fn update(&self, peers: &mut BTreeMap<MemberId, Peer>, published: &Published) {
         let own = self.shared.identity.member;
         metrics::knows_itself(own);
-        let mut peers = self.lock();
         let has_left = |id: &MemberId, peer: &mut Peer| match peer.is_member {
             true => published.members.iter().all(|member| member.id != id.0),
             false => published.removed.contains(id),
