@@ -89,10 +89,16 @@ test("an expired token asks for the password, and the open edit is then saved", 
     await signIn(page, "root");
     await click(page, "Edit");
     await page.getByRole("textbox", { name: "Value" }).fill("typed before the expiry");
+    let token;
     const expire = (route) => {
       const headers = route.request().headers();
-      return route.continue({ headers: { ...headers, authorization: expired(headers.authorization) } });
+      token = headers.authorization;
+      return route.continue({ headers: { ...headers, authorization: expired(token) } });
     };
+    // A second login within the same second gets the same token.
+    await page.route("**/v3/auth/authenticate", async (route) =>
+      route.fulfill({ response: await route.fetch(), json: { token } }),
+    );
     await page.route("**/v3/kv/txn", expire, { times: 1 });
     await click(page, "Save");
     await see(page, "Your login has expired");

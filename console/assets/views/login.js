@@ -98,13 +98,14 @@ export function sessionPage(start, error) {
  */
 export function renewLogin(signal, signOut) {
   return new Promise((resolve, reject) => {
-    const expired = credentials.token;
+    // The token does not show a new login: two JWTs of the same second are equal.
+    let isRenewed = false;
     const finish = () => {
-      if (credentials.token !== expired) return resolve();
+      if (isRenewed) return resolve();
       signOut();
       reject(new Error("You are signed out."));
     };
-    if (!expired) return finish();
+    if (!credentials.token) return finish();
     const password = passwordInput();
     password.autofocus = true;
     const name = input({ autocomplete: "username", value: identity.user, readonly: true });
@@ -115,7 +116,7 @@ export function renewLogin(signal, signOut) {
     ];
     const { submit } = openDialog({ title: "Your login has expired", verb: "Sign in", signal }, body, ({ say }) =>
       logIn(identity.user, password.value).then(
-        () => true,
+        () => (isRenewed = true),
         (error) => (say(refusal(error)), false),
       ),
     );
