@@ -194,7 +194,7 @@ print_times() {
 print_failures() {
     printf '\n=== failures in %s; the whole output is in %s\n' "$1" "$logs/$1.log"
     awk '
-        /^ *--- FAIL|^---- .* stdout ----$|^error/ { left = 20 }
+        /^ *--- FAIL|^---- .* stdout ----$|^error|failing tests:$/ { left = 20 }
         /^ *(=== |[{]"level")/ || /^$/ { next }
         left > 0 { left--; if (shown++ < 45) print substr($0, 1, 300) }
     ' "$logs/$1.log"
