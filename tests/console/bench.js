@@ -51,24 +51,25 @@ async function firstView(browser, url, selector) {
 /** These threads scrub and checkpoint the new keys, whether or not a console is open. */
 const STORAGE_THREADS = /^(engine|checkpoint|index)-/;
 
-/** The CPU seconds that the other threads of the server have used. */
+/** The CPU seconds that each other thread of the server has used. A sum would drop when a thread exits. */
 const cpuSeconds = (pid) =>
   readdirSync(`/proc/${pid}/task`)
     .filter((task) => !STORAGE_THREADS.test(readFileSync(`/proc/${pid}/task/${task}/comm`, "utf8")))
-    .map((task) => Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, "utf8").split(" ")[0]) / 1e9)
-    .reduce((sum, used) => sum + used);
+    .map((task) => [task, Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, "utf8").split(" ")[0]) / 1e9]);
 
 /** The percentage of a core that the server and all of Chromium's processes use. */
 async function cpuShares(server, browser) {
   const session = await browser.newBrowserCDPSession();
   const read = async () => {
     const { processInfo } = await session.send("SystemInfo.getProcessInfo");
-    return new Map([[server, cpuSeconds(server)], ...processInfo.map(({ id, cpuTime }) => [id, cpuTime])]);
+    return [new Map(cpuSeconds(server)), new Map(processInfo.map(({ id, cpuTime }) => [id, cpuTime]))];
   };
   const before = await read();
   await sleep(seconds * 1000);
-  const shares = [...(await read())].map(([pid, used]) => ((used - (before.get(pid) ?? 0)) / seconds) * 100);
-  return [shares[0], shares.slice(1).reduce((sum, share) => sum + share)].map((share) => `${share.toFixed(2)}%`);
+  return (await read()).map((after, program) => {
+    const used = [...after].reduce((sum, [id, total]) => sum + total - (before[program].get(id) ?? 0), 0);
+    return `${((used / seconds) * 100).toFixed(2)}%`;
+  });
 }
 
 const cluster = await startCluster({ flags: ["--quota-backend-bytes=17179869184"] });
