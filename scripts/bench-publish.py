@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parent.parent
 # Each page, and the text between which its results are.
 PAGES = [
     ("README.md", "\n## Performance\n", "\n!["),
-    ("docs/performance.md", "\n## Single member\n", "\n## Where rusd is not faster\n"),
+    ("docs/performance.md", "\n## Three members at fixed rates\n", "\n## Where rusd is not faster\n"),
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
 
