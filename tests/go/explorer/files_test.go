@@ -54,6 +54,23 @@ func fingerprint(dir string) checksums {
 	return sums
 }
 
+// withSledOf has the current checksums of each sled engine that existed and still exists. sled rewrites its files
+// when it is opened, so only the comparison with the model can show that its data is unchanged.
+func (before checksums) withSledOf(dir string) checksums {
+	now := fingerprint(dir)
+	isKept := func(name string, _ uint32) bool {
+		engine, _, isSled := strings.Cut(name, "-sled/")
+		_, existed := before[engine+"-sled/db"]
+		_, exists := now[engine+"-sled/db"]
+		return isSled && existed && exists
+	}
+	kept, others := maps.Clone(now), maps.Clone(before)
+	maps.DeleteFunc(kept, func(name string, sum uint32) bool { return !isKept(name, sum) })
+	maps.DeleteFunc(others, isKept)
+	maps.Copy(others, kept)
+	return others
+}
+
 // changes describes how a directory differs from its earlier fingerprint.
 func (before checksums) changes(dir string) string {
 	var all []string

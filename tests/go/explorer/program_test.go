@@ -121,6 +121,10 @@ func (w *world) run(p program) result {
 		w.report(4, p.name+" changes what it only reads", "%s; %s", changes, r)
 	}
 	if !r.ok() && !r.isInterrupted {
+		// A full disk stops a command after it has opened the engine.
+		if strings.Contains(r.stderr, "no space left") {
+			written = written.withSledOf(p.writes)
+		}
 		if changes := written.changes(p.writes); changes != "" {
 			w.report(4, p.name+" refuses and changes files", "%s; %s", changes, r)
 		}
