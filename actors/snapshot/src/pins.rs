@@ -29,8 +29,15 @@ impl Pinned for Arc<Pin> {
 pub struct Pins<P> {
     timeouts: Timeouts,
     now_ms: u64,
-    /// Each member's pin and its expiry time.
-    held: BTreeMap<MemberId, (P, u64)>,
+    held: BTreeMap<MemberId, Held<P>>,
+}
+
+/// The pin of one member's transfer.
+struct Held<P> {
+    pin: P,
+    /// When the first page was read.
+    since_ms: u64,
+    until_ms: u64,
 }
 
 impl<P: Pinned> Pins<P> {
@@ -55,7 +62,7 @@ impl<P: Pinned> Pins<P> {
         }
         // Its own comes first: two pins of one index have the same records, but not the same file.
         let own = self.held.get(&request.member).into_iter();
-        let held = own.chain(self.held.values()).map(|(pin, _)| pin);
+        let held = own.chain(self.held.values()).map(|it| &it.pin);
         let found = match request.fresh.iter().chain(held).find(fits) {
             Some(pin) => FoundPin::Use(pin.clone()),
             None if request.is_first && request.fresh.is_none() => FoundPin::PinNow,
@@ -66,27 +73,34 @@ impl<P: Pinned> Pins<P> {
 
     /// Keeps the pin for the member's next request.
     pub fn page_read(&mut self, read: PageRead<P>) {
+        let earlier = self.held.get(&read.member);
+        let since_ms = earlier.map_or(self.now_ms, |it| it.since_ms);
         let keep_ms = match read.is_last {
-            true => self.timeouts.linger_ms,
+            // Compaction must not wait longer than a repeat of the whole transfer would take.
+            true => (self.timeouts.linger_ms).min(self.now_ms.saturating_sub(since_ms)),
             false => self.timeouts.peer_ms,
         };
-        let held = (read.pin, self.now_ms + keep_ms);
+        let held = Held {
+            pin: read.pin,
+            since_ms,
+            until_ms: self.now_ms + keep_ms,
+        };
         self.held.insert(read.member, held);
     }
 
     /// Releases the pins that have expired.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
-        self.held.retain(|_, (_, until_ms)| *until_ms > now_ms);
+        self.held.retain(|_, it| it.until_ms > now_ms);
     }
 
     /// The earliest time at which a tick may do something, unless another input comes first.
     pub(crate) fn next_tick_ms(&self) -> Option<u64> {
-        self.held.values().map(|(_, until_ms)| *until_ms).min()
+        self.held.values().map(|it| it.until_ms).min()
     }
 
     /// The pin held for each member.
     pub fn held(&self) -> impl Iterator<Item = (MemberId, &P)> {
-        self.held.iter().map(|(member, (pin, _))| (*member, pin))
+        self.held.iter().map(|(member, it)| (*member, &it.pin))
     }
 }

@@ -12,7 +12,7 @@ pub struct Timeouts {
     pub peer_ms: u64,
     /// The pause after the receiver ran out of disk space.
     pub no_space_ms: u64,
-    /// How long a pin outlives its last page. A receiver that lost the page asks again after its request times out.
+    /// How long a pin may outlive its last page. A receiver that lost the page asks again after its request times out.
     pub linger_ms: u64,
 }
 
