@@ -190,7 +190,11 @@ impl Core {
             Some(_) if is_known && self.role == Role::Uploading => self.continue_timeline(),
             // An anchor would prove no more.
             Some(claim) if is_claimed_here(claim) && head.tip == claim.start => {
-                self.take_verdict(Verdict::Same);
+                self.accept_head();
+                self.take_verdict(match self.sample.log_begins_after > head.tip.point.index {
+                    true => Verdict::Gone,
+                    false => Verdict::Same,
+                });
             }
             Some(_) => self.run(Job::Compare {
                 tip: head.tip,

@@ -114,6 +114,20 @@ fn beyond_the_bound_a_dead_store_leaves_a_gap_and_a_new_base() {
 }
 
 #[test]
+fn a_timeline_that_loses_its_log_before_the_first_segment_gets_a_successor() {
+    let store = Store::new(0);
+    let mut cluster = Cluster::new(&store, 1, config());
+    cluster.held_max = 100;
+    store.denied.set(Some("/log/"));
+    cluster.run(3_000, 5);
+    store.denied.set(None);
+    cluster.run(3_000, 1);
+    cluster.check_newest();
+    assert_eq!((failure(&cluster), cluster.uploaders()), (None, vec![1]));
+    assert!(timelines(&store).len() > 1);
+}
+
+#[test]
 fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
     let store = Store::new(0);
     let mut cluster = started(&store, 3);
