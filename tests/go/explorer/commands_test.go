@@ -80,7 +80,7 @@ func (w *world) offline(t turn) {
 		}
 		p.writes = m.dataDir
 		r := w.operate(t, p)
-		if engines, _ := filepath.Glob(m.dataDir + "/member/snap/db/*-" + engine); r.ok() && t.variant == "migrate" && len(engines) == 0 {
+		if r.ok() && t.variant == "migrate" && !m.hasEngine(engine) {
 			w.report(2, "migrate keeps the engine", "there is no %s: %s", engine, r)
 		}
 	}

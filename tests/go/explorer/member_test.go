@@ -158,9 +158,15 @@ func (w *world) launch(m *member) {
 	m.logStart, m.isWanted = len(log), true
 	m.Configure(opts)
 	h.Check(w.t, m.Relaunch())
-	if engines, _ := filepath.Glob(m.dataDir + "/member/snap/db/*-sled"); !m.isEtcd && len(engines) == 0 && !slices.Contains(opts.Flags, "--storage-engine=sled") {
+	if !m.isEtcd && !m.hasEngine("sled") && !slices.Contains(opts.Flags, "--storage-engine=sled") {
 		m.gauged.Store(int64(m.Pid()))
 	}
+}
+
+// hasEngine looks at the disk, because a step may have changed the engine.
+func (m *member) hasEngine(name string) bool {
+	engines, _ := filepath.Glob(m.dataDir + "/member/snap/db/*-" + name)
+	return len(engines) > 0
 }
 
 // toldByPeers matches the reasons for which a member exits although its files are sound. It records them on its disk.

@@ -23,6 +23,8 @@ type program struct {
 	reads, writes string
 	// isFresh says that writes is a new directory, which the operator empties if a second attempt asks for that.
 	isFresh bool
+	// original is the fingerprint of writes before an interrupted attempt. A refusal may clean up after that attempt.
+	original checksums
 	// limit is the time after which signal interrupts it.
 	limit  time.Duration
 	signal syscall.Signal
@@ -73,6 +75,7 @@ func (w *world) operate(t turn, p program) result {
 	}
 	if manner == "interrupted" {
 		first := p
+		p.original = fingerprint(p.writes)
 		first.limit, first.signal = time.Duration(5+t.IntN(150))*time.Millisecond, pick(t, syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL)
 		if r := w.run(first); r.ok() || !r.isInterrupted {
 			return r
@@ -125,13 +128,15 @@ func (w *world) run(p program) result {
 		if strings.Contains(r.stderr, "no space left") {
 			written = written.withSledOf(p.writes)
 		}
-		if changes := written.changes(p.writes); changes != "" {
+		hasCleanedUp := p.original != nil && p.original.changes(p.writes) == ""
+		if changes := written.changes(p.writes); changes != "" && !hasCleanedUp {
 			w.report(4, p.name+" refuses and changes files", "%s; %s", changes, r)
 		}
 	}
-	// Only a decrypted copy must be gone after a signal.
+	// Only a decrypted copy must be gone after a signal. A temporary engine has a name only while it is empty.
+	const emptyEngineBytes = 8192
 	decrypts := strings.Contains(strings.Join(p.argv, " "), "--backup-identity")
-	if left, _ := h.DiskUse(tmp); left > 0 && (decrypts || !r.isInterrupted) {
+	if left, _ := h.DiskUse(tmp); left > 0 && !r.isInterrupted || left > emptyEngineBytes && decrypts {
 		w.report(5, "a command leaves data in TMPDIR", "%s leaves %d bytes in %q; %s", p.name, left, last(filesIn(tmp), 3), r)
 	}
 	w.checkPrintedCommands(p.name, r.stdout, p.writes)

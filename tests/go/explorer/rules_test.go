@@ -108,7 +108,8 @@ func (w *world) checkAlarms() {
 			w.report(1, "members diverge", "%v", alarm)
 		}
 		// etcd counts pages, and sled frees space only when it is defragmented.
-		isExplained := w.squeezed || w.config.has("etcd") || w.config["engine"] == "sled" && w.config.has("disk-mib")
+		hasSled := w.config["engine"] == "sled" || slices.ContainsFunc(w.members, func(m *member) bool { return m.hasEngine("sled") })
+		isExplained := w.squeezed || w.config.has("etcd") || hasSled && w.config.has("disk-mib")
 		if alarm.Alarm == pb.AlarmType_NOSPACE && !isExplained && w.follow() == nil && w.model.mostRetained < bound/2 {
 			w.report(5, "NOSPACE although the data fits", "keys and history had at most %d bytes, with room for %d", w.model.mostRetained, bound)
 		}
