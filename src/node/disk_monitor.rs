@@ -197,6 +197,7 @@ impl Monitor {
     /// Measures and acts. Returns the pause until the next turn.
     fn turn(&mut self) -> Duration {
         let admitted = (self.budget.left_bytes(), self.budget.in_flight_bytes());
+        let applied_bytes = self.status.apply_load.bytes();
         let usage = match self.measure() {
             Ok(usage) => usage,
             Err(error) => {
@@ -228,6 +229,10 @@ impl Monitor {
             // If it is refused, the next growth asks again.
             let _refused = self.raise_alarm.tell(RaiseAlarm { alarm, reply });
         }
+        // Writes through other members spend none of the budget, and could fill the disk within one pause.
+        let due_bytes = applied_bytes + verdict.budget_bytes.min(BUDGET_BYTES_MAX) / 4;
+        let load = &self.status.apply_load;
+        load.wake_at(due_bytes, self.budget.waker());
         match is_wanted && verdict.budget_bytes < NEAR_BYTES {
             true => NEAR_PAUSE,
             false => PAUSE,

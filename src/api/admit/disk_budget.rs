@@ -75,6 +75,11 @@ impl DiskBudget {
         let _asked_already = self.measure.try_send(());
     }
 
+    /// A sender that wakes the monitor.
+    pub(crate) fn waker(&self) -> flume::Sender<()> {
+        self.measure.clone()
+    }
+
     /// Takes `bytes` from the budget, unless it is spent.
     pub(in crate::api) fn take(&self, bytes: u64) -> Option<Admitted<'_>> {
         let spend = |left: i64| (left > 0).then(|| left.saturating_sub_unsigned(bytes));

@@ -1,6 +1,7 @@
 //! The load on the state machine. Writer: the state machine. Readers: the write scheduler and the disk monitor.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// The numbers guide scheduling only, so they need no order among themselves.
 #[derive(Debug, Default)]
@@ -9,6 +10,9 @@ pub struct ApplyLoad {
     bytes: AtomicU64,
     is_engine_behind: AtomicBool,
     unwritten_bytes: AtomicU64,
+    /// The value of `bytes` from which `waiter` is woken.
+    wake_at_bytes: AtomicU64,
+    waiter: Mutex<Option<flume::Sender<()>>>,
 }
 
 impl ApplyLoad {
@@ -40,11 +44,37 @@ impl ApplyLoad {
     /// Counts a group of entries.
     pub fn add(&self, entries: usize, bytes: usize) {
         self.entries.fetch_add(entries as u64, Ordering::Relaxed);
-        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        let total = self.bytes.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
+        if total >= self.wake_at_bytes.load(Ordering::Relaxed) {
+            let mut waiter = self.waiter.lock().unwrap_or_else(PoisonError::into_inner);
+            let _woken_already = waiter.take().map(|waiter| waiter.try_send(()));
+        }
+    }
+
+    /// Wakes `waiter` once, at the first group that leaves [`ApplyLoad::bytes`] at `bytes` or more. It replaces the
+    /// previous waiter.
+    pub fn wake_at(&self, bytes: u64, waiter: flume::Sender<()>) {
+        self.wake_at_bytes.store(bytes, Ordering::Relaxed);
+        *self.waiter.lock().unwrap_or_else(PoisonError::into_inner) = Some(waiter);
     }
 
     /// Publishes whether the engine is behind.
     pub fn set_engine_behind(&self, is_behind: bool) {
         self.is_engine_behind.store(is_behind, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiter_is_woken_once_when_enough_bytes_are_applied() {
+        let (load, (waiter, woken)) = (ApplyLoad::default(), flume::bounded(2));
+        load.wake_at(100, waiter);
+        for (bytes, wakes) in [(99, 0), (1, 1), (500, 1)] {
+            load.add(1, bytes);
+            assert_eq!(woken.len(), wakes);
+        }
     }
 }
