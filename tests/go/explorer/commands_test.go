@@ -92,6 +92,9 @@ func (w *world) offline(t turn) {
 // check runs `rusdutl check` on a stopped member. The next start shows whether it was right.
 func (w *world) check(t turn, m *member) {
 	p := rusdutl("check", "--data-dir="+m.dataDir)
+	if len(m.odd) > 0 && strings.HasPrefix(m.odd[0], "--wal-dir=") {
+		p.argv = append(p.argv, m.odd[0])
+	}
 	p.reads = m.dataDir
 	r := w.operate(t, p)
 	if m.isVouchedFor = r.ok(); !r.ok() && !r.isInterrupted && !m.mayExit {

@@ -254,6 +254,11 @@ func (w *world) putBack(m *member) {
 
 // makeRoom follows the runbook for NOSPACE.
 func (w *world) makeRoom(*member) {
+	if strings.Contains(w.doctor().about(concernsWrites), "`membership/replaced`") {
+		for _, m := range w.members {
+			h.Check(w.t, os.RemoveAll(filepath.Join(m.dataDir, "membership/replaced")))
+		}
+	}
 	t := turn{m: w.members[0]}
 	w.deleteAll(t)
 	w.compact(t)
