@@ -37,7 +37,7 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
                 Level::Blocker,
                 format!("The data of {name} does not fit on its disk, so writes are refused: {amounts}."),
                 "Free space, enlarge the volume, or delete keys, compact and defragment. Then run `etcdctl alarm \
-                 disarm`.",
+                 disarm`. If its data directory has `membership/replaced`, that may be deleted.",
             );
         } else if is_set("rusd_disk_short") {
             found.add(
