@@ -137,6 +137,7 @@ func (w *world) adopt(t turn) {
 		return
 	}
 	pick(t, m.stop, m.kill)()
+	m.hasForgotten = m.hasForgotten || w.config.has("backup") && len(filesIn(w.archive.dir)) > 0 && !w.remembersArchive()
 	m.isEtcd = false
 	if t.IntN(3) == 0 && w.config.has("operator") {
 		w.launch(m)

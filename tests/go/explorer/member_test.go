@@ -29,7 +29,7 @@ type member struct {
 	size    uint64
 	dataDir string
 	isEtcd  bool
-	// hasForgotten says that a revert or an empty disk has taken its record of the backup's timeline.
+	// hasForgotten says that it has no record of the backup's timeline, after a revert, an empty disk or a late adoption.
 	hasForgotten bool
 	// hasJoined selects --initial-cluster-state=existing.
 	hasJoined bool

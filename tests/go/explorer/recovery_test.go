@@ -167,9 +167,7 @@ func (w *world) recoverBackup() {
 		if err == nil && revision < goal {
 			err = fmt.Errorf("the newest point has revision %d of %d", revision, goal)
 		}
-		// etcd does not keep the evidence that the data continues the archive.
-		remembers := func(m *member) bool { return !m.isEtcd && !m.hasForgotten }
-		if err != nil && w.config.has("etcd") && !slices.ContainsFunc(w.members, remembers) {
+		if err != nil && w.config.has("etcd") && !w.remembersArchive() {
 			w.mendClaim("timeline.json")
 		}
 		for name := range w.archive.spoilt {
@@ -185,6 +183,11 @@ func (w *world) recoverBackup() {
 		return
 	}
 	w.archive.promised = goal
+}
+
+// remembersArchive says whether a member has the evidence that the data continues the archive. etcd does not keep it.
+func (w *world) remembersArchive() bool {
+	return slices.ContainsFunc(w.members, func(m *member) bool { return !m.isEtcd && !m.hasForgotten })
 }
 
 // mendClaim follows doctor's advice on a spoilt or unproven claim. It names the archive's owner, so no member replaces it unasked.
