@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use rusd_proto::rusdpb::backup_client::BackupClient;
 use rusd_proto::rusdpb::{BackupNowRequest, BackupNowResponse};
 use std::time::{Duration, Instant};
-use tonic::{Code, Status};
+use tonic::{Code, Response};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A line of progress is repeated after this time.
@@ -29,22 +29,27 @@ pub fn command() -> Command {
     Command::new("backup").about("Gives orders to the continuous backup").subcommand_required(true).subcommand(now)
 }
 
+/// None if the member lacks the command.
 async fn ask(
     client: &Client,
     to: &Connection,
     request: BackupNowRequest,
-) -> Result<BackupNowResponse> {
-    let explain = |status: Status| match status.code() {
-        Code::Unimplemented => Status::unimplemented(format!(
-            "{} runs etcd or an earlier release of rusd, which lack this command: ask another member",
-            to.url
-        )),
-        _ => status,
-    };
+) -> Result<Option<BackupNowResponse>> {
     let mut service = BackupClient::new(to.channel.clone());
-    client
-        .call(async { service.now(client.request(request)).await.map_err(explain) })
-        .await
+    let call = async {
+        match service.now(client.request(request)).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+            answer => answer.map(|response| response.map(Some)),
+        }
+    };
+    client.call(call).await
+}
+
+fn lacks_command(member: &Connection) -> String {
+    format!(
+        "{} runs etcd or an earlier release of rusd, which lack this command: ask another member",
+        member.url
+    )
 }
 
 fn progress(response: &BackupNowResponse) -> String {
@@ -72,10 +77,14 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
     let (mut shown, mut worked) = (began, began);
     loop {
         let response = match ask(&client, &member, request).await {
-            Ok(response) => response,
-            Err(error) => {
+            Ok(Some(response)) => response,
+            other => {
+                let has_command = other.is_err();
+                let error = other.err().unwrap_or_else(|| lacks_command(&member));
                 settings.endpoints.retain(|url| *url != member.url);
-                if settings.endpoints.is_empty() || client.has_quorum(&member).await.is_ok() {
+                if settings.endpoints.is_empty()
+                    || has_command && client.has_quorum(&member).await.is_ok()
+                {
                     return Err(error);
                 }
                 eprintln!(

@@ -50,6 +50,16 @@ func TestBackupNowReturnsWhenAllWritesAreRestorable(t *testing.T) {
 	run(t, rusd.tool, "backup", "verify", url)
 }
 
+func TestBackupNowPassesOverAnEtcdMember(t *testing.T) {
+	t.Parallel()
+	kinds := []h.Options{{Bin: h.EtcdBin()}, {Bin: rusd.server, Flags: []string{quickBackup, "--backup-url=file://" + t.TempDir()}}}
+	c := h.Need(h.StartCluster(kinds))(t)
+	t.Cleanup(c.Close)
+	endpoints := "--endpoints=" + c.Members[0].Addr + "," + c.Members[1].Addr
+	out := run(t, h.RusdctlBin(), "backup", "now", endpoints, "--timeout=3m", "--command-timeout=1m", "--dial-timeout=1m")
+	equal(t, "a restorable point in "+out, strings.Contains(out, "is restorable from timeline 1"), true)
+}
+
 func TestAProofSaysWhatItHasVerified(t *testing.T) {
 	t.Parallel()
 	identity, recipient := agePair(t)
