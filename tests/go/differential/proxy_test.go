@@ -1,11 +1,13 @@
 package differential
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -42,13 +44,13 @@ func (p proxied) start(flags ...string) (*harness.Pair, error) {
 		return nil, err
 	}
 	if p.namespace != "" {
-		maskPrefix(pair)
+		maskPrefix(pair, p.namespace)
 	}
 	return pair, nil
 }
 
 // maskPrefix hides what the prefix changes: the hash of the stored keys, and the size of a request.
-func maskPrefix(pair *harness.Pair) {
+func maskPrefix(pair *harness.Pair, prefix string) {
 	mask := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 		err := invoke(ctx, method, request, reply, conn, options...)
 		if hashed, ok := reply.(*pb.HashKVResponse); ok {
@@ -60,10 +62,42 @@ func maskPrefix(pair *harness.Pair) {
 		return err
 	}
 	for _, side := range pair.Sides() {
+		chain := []grpc.UnaryClientInterceptor{mask}
+		if side == pair.Subject {
+			chain = append(chain, prefixPermissions(prefix))
+		}
 		side.Conn.Close()
-		side.Conn = harness.Must(grpc.NewClient(side.Conn.Target(), grpc.WithUnaryInterceptor(mask),
+		side.Conn = harness.Must(grpc.NewClient(side.Conn.Target(), grpc.WithChainUnaryInterceptor(chain...),
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30), grpc.WaitForReady(true))))
+	}
+}
+
+// prefixPermissions grants as an operator must. Roles belong to the whole cluster, so they name the stored keys.
+func prefixPermissions(prefix string) grpc.UnaryClientInterceptor {
+	stored := func(key []byte) []byte {
+		if len(key) == 0 || string(key) == "\x00" {
+			return key
+		}
+		return append([]byte(prefix), key...)
+	}
+	return func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		switch r := request.(type) {
+		case *pb.AuthRoleGrantPermissionRequest:
+			if r.Perm != nil {
+				perm := &authpb.Permission{PermType: r.Perm.PermType, Key: stored(r.Perm.Key), RangeEnd: stored(r.Perm.RangeEnd)}
+				request = &pb.AuthRoleGrantPermissionRequest{Name: r.Name, Perm: perm}
+			}
+		case *pb.AuthRoleRevokePermissionRequest:
+			request = &pb.AuthRoleRevokePermissionRequest{Role: r.Role, Key: stored(r.Key), RangeEnd: stored(r.RangeEnd)}
+		}
+		err := invoke(ctx, method, request, reply, conn, options...)
+		if role, ok := reply.(*pb.AuthRoleGetResponse); ok {
+			for _, perm := range role.Perm {
+				perm.Key, perm.RangeEnd = bytes.TrimPrefix(perm.Key, []byte(prefix)), bytes.TrimPrefix(perm.RangeEnd, []byte(prefix))
+			}
+		}
+		return err
 	}
 }
 
