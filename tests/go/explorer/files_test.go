@@ -54,15 +54,18 @@ func fingerprint(dir string) checksums {
 	return sums
 }
 
-// withSledOf has the current checksums of each sled engine that existed and still exists. sled rewrites its files
-// when it is opened, so only the comparison with the model can show that its data is unchanged.
-func (before checksums) withSledOf(dir string) checksums {
+// withEnginesOf has the current checksums of each sled or redb engine that existed and still exists. Opening rewrites
+// sled's files, and repairs redb's after a kill. So only the comparison with the model shows that the data is unchanged.
+func (before checksums) withEnginesOf(dir string) checksums {
 	now := fingerprint(dir)
 	isKept := func(name string, _ uint32) bool {
 		engine, _, isSled := strings.Cut(name, "-sled/")
-		_, existed := before[engine+"-sled/db"]
-		_, exists := now[engine+"-sled/db"]
-		return isSled && existed && exists
+		if isSled {
+			name = engine + "-sled/db"
+		}
+		_, existed := before[name]
+		_, exists := now[name]
+		return (isSled || filepath.Base(name) == "data.redb") && existed && exists
 	}
 	kept, others := maps.Clone(now), maps.Clone(before)
 	maps.DeleteFunc(kept, func(name string, sum uint32) bool { return !isKept(name, sum) })

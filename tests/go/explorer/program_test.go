@@ -126,7 +126,7 @@ func (w *world) run(p program) result {
 	if !r.ok() && !r.isInterrupted {
 		// A full disk stops a command after it has opened the engine.
 		if strings.Contains(r.stderr, "no space left") {
-			written = written.withSledOf(p.writes)
+			written = written.withEnginesOf(p.writes)
 		}
 		hasCleanedUp := p.original != nil && p.original.changes(p.writes) == ""
 		if changes := written.changes(p.writes); changes != "" && !hasCleanedUp {
