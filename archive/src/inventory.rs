@@ -195,7 +195,7 @@ impl Inventory {
     pub fn plan(&self, policy: &Policy, now_ms: u64, trusted_ms: u64, pack_bytes_max: u64) -> Plan {
         let mut catalog = self.without_damaged_bases();
         catalog.stored_ms = catalog.stored_ms.min(trusted_ms);
-        let mut plan = policy.plan_within(&catalog, now_ms, pack_bytes_max);
+        let mut plan = policy.plan_within(&catalog, &self.trusted(), now_ms, pack_bytes_max);
         let newest = catalog.timelines.keys().next_back().copied();
         // A pack would hide that its parts were dated ahead.
         let hides =

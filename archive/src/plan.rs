@@ -64,12 +64,19 @@ impl Policy {
 
     /// Plans the work that is due.
     pub fn plan(&self, catalog: &Catalog, now_ms: u64) -> Plan {
-        self.plan_within(catalog, now_ms, PACK_BYTES_MAX)
+        self.plan_within(catalog, catalog, now_ms, PACK_BYTES_MAX)
     }
 
-    pub(crate) fn plan_within(&self, catalog: &Catalog, now_ms: u64, pack_bytes_max: u64) -> Plan {
+    /// Only a timeline that is restorable in `trusted` replaces the earlier ones.
+    pub(crate) fn plan_within(
+        &self,
+        catalog: &Catalog,
+        trusted: &Catalog,
+        now_ms: u64,
+        pack_bytes_max: u64,
+    ) -> Plan {
         let cutoff_ms = self.cutoff_ms(catalog, now_ms);
-        let timelines = catalog.timelines.iter();
+        let timelines = trusted.timelines.iter();
         let restorable: Vec<_> = timelines.filter(|(_, it)| it.is_restorable()).collect();
         let mut plan = Plan::default();
         for (&number, timeline) in &catalog.timelines {

@@ -28,17 +28,17 @@ const NAMES: [&str; 14] = [
     "00000002/timeline.json",
     "00000002/base/04611686018427387903-4611686018427387903-4611686018427387903.db.zst",
 ];
+/// The first timeline is the only sound one, because the log of the second is noted as damaged.
+const DAMAGED_SUCCESSOR: [&str; 3] = [
+    "00000001/base/00000000000000000004-1-1000.db.zst",
+    "00000002/base/00000000000000000008-5-3000.db.zst",
+    "00000002/note/damage-4000-9",
+];
 const NOW_MS: u64 = 9_000;
 
 fn corpus() -> Vec<Case> {
-    let case = |count| {
-        NAMES
-            .iter()
-            .take(count)
-            .map(|it| it.as_bytes().to_vec())
-            .collect()
-    };
-    vec![case(2), case(12), case(14)]
+    let case = |names: &[&str]| names.iter().map(|it| it.as_bytes().to_vec()).collect();
+    Vec::from([&NAMES[..2], &NAMES[..12], &NAMES, &DAMAGED_SUCCESSOR].map(case))
 }
 
 fn run(parts: &[Vec<u8>]) -> Outcome {
