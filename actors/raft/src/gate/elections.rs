@@ -91,6 +91,17 @@ impl Gate {
             && (!self.membership.is_sole_voter() || log.persisted == log.last_index())
     }
 
+    /// Takes the commit index from an admitted `MsgTimeoutNow`. That message may overtake the append which commits the
+    /// leader's removal. The successor would then need a quorum of the old voters, and its new term would reject the
+    /// append.
+    pub(super) fn learn_commit(&mut self, message: &Message) {
+        if message.get_msg_type() == MessageType::MsgTimeoutNow {
+            // An entry of the leader's own term proves that the logs match through it.
+            let log = &mut self.node.raft.raft_log;
+            log.maybe_commit(message.commit, message.term);
+        }
+    }
+
     /// raft-rs does not campaign before it has applied what is committed of the membership, and forgets that it was
     /// called. A leader that was removed calls its successor at that very moment.
     pub(super) fn is_early(&self, message: &Message) -> bool {

@@ -118,7 +118,8 @@ impl Gate {
     /// What a peer says. What is refused is counted.
     pub(crate) fn step(&mut self, mut message: Message) -> Result<(), Refusal> {
         let from = message.from;
-        let taken = match self.admit(&mut message) {
+        let admitted = self.admit(&mut message);
+        let taken = match admitted.map(|()| self.learn_commit(&message)) {
             Err(refusal) => Err(refusal),
             Ok(()) if self.is_early(&message) => {
                 self.early_call = Some(message);
@@ -326,12 +327,14 @@ impl Gate {
         let voters = self.membership.conf().state.voters.iter();
         let voters = voters.filter(|id| **id != raft.id);
         let known = voters.filter_map(|id| Some((raft.prs().get(*id)?.matched, *id)));
-        if let Some((_, successor)) = known.max()
+        if let Some((matched, successor)) = known.max()
             && raft.state == StateRole::Leader
         {
             let mut call = Message::default();
             call.set_msg_type(MessageType::MsgTimeoutNow);
             (call.from, call.to, call.term) = (raft.id, successor, raft.term);
+            // For `learn_commit`. etcd ignores it.
+            call.commit = matched.min(raft.raft_log.committed);
             raft.msgs.push(call);
         }
     }

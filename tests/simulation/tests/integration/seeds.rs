@@ -77,7 +77,7 @@ fn every_promise_is_kept_whatever_happens() {
 /// This is rare. The first seed has it, and the others follow if the simulation has changed.
 #[test]
 fn every_promise_is_kept_with_two_wiped_members() {
-    let mut likely = (937..10_000).filter(|seed| has_many_changes(*seed));
+    let mut likely = (1098..10_000).filter(|seed| has_many_changes(*seed));
     let happens = likely.any(|seed| {
         println!("seed {seed}");
         let report = run(seed, None, Tracing::Off).unwrap();
