@@ -103,11 +103,15 @@ fn an_old_copy_of_a_disk_takes_the_archive_only_if_it_was_forced() {
             .set(Some(Lineage::parse(&lineage.to_string())));
         copy.restart(0);
         copy.run(1_000, 0);
-        copy.held_max = 0;
+        let held_max = std::mem::take(&mut copy.held_max);
         copy.run(RETENTION_MS / 2, 1);
+        copy.held_max = held_max;
         copy.restart(0);
         copy.run(RETENTION_MS, 1);
         assert_eq!(timelines(&store).last(), Some(&(1 + u32::from(is_forced))));
+        if is_forced {
+            copy.check_newest();
+        }
     }
 }
 
