@@ -116,7 +116,8 @@ func TestAuditOnAFullDisk(t *testing.T) {
 		h.Check(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"))
 		t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
 		m := start(t, "", "--audit-log="+dir+"/audit.log")
-		contains(t, os.WriteFile(dir+"/ballast", make([]byte, 1<<20), 0o600), "no space")
+		// The ballast is larger than the disk, because the audit log may still be empty.
+		contains(t, os.WriteFile(dir+"/ballast", make([]byte, 2<<20), 0o600), "no space")
 		const served = 100
 		for i := range served {
 			h.Check(t, m.put(fmt.Sprintf("%01000d", i), ""))
