@@ -6,6 +6,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Naming the server gives dependencies its features, so that what its build has compiled is used again.
-cargo build --release --locked -p rusd -p rusd-simulation --bin rusd-simulation
+# Naming the default packages gives dependencies the features of the release build, so they are not compiled again.
+cargo build --release --locked -p rusd -p rusdctl -p rusd-simulation --bin rusd-simulation
 exec "${CARGO_TARGET_DIR:-target}/release/rusd-simulation" --seeds 5000 "$@"
