@@ -47,8 +47,8 @@ step_upgrade() {
     last="$(scripts/last-release.sh)"
     oldest="$(scripts/last-release.sh d290ad7)"
     test_upgrade_from "$last"
-    test_upgrade_from "$oldest"
-    # That release has no quotas, apply modes or adoption.
+    # That release has no backup, quotas, apply modes or adoption, and cannot open a data directory after an upgrade.
+    test_rolling_upgrade_from "$oldest"
     RUSD_TEST_RELEASE_D290AD7=$oldest go -C tests/go test ./neighbours ./ctl ./adopt -p 1 -count=1 -timeout 30m \
         -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
 }

@@ -62,11 +62,17 @@ step_go_tools() {
 # Also builds the programs and examples that other steps run.
 step_build() { cargo test --workspace --locked --no-run; }
 
-# Usage: test_upgrade_from BINARY
-test_upgrade_from() {
+# Usage: test_rolling_upgrade_from BINARY, of release d290ad7 or later
+test_rolling_upgrade_from() {
     export RUSD_TEST_LAST_RELEASE=$1
-    cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade a_lease_needs_a_quorum
+    cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_under_load a_lease_needs_a_quorum
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
+}
+
+# Usage: test_upgrade_from BINARY, of the last release. It adds the backup, quotas and a downgrade.
+test_upgrade_from() {
+    test_rolling_upgrade_from "$1"
+    cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_continues_the_timeline
     go -C tests/go test ./ctl -vet=off -count=1 -run BesideTheLastRelease
     go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease
 }
