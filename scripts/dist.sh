@@ -21,6 +21,8 @@ built=$target/$triple/${profile/#dev/debug} out=$target/programs/$profile/$arch
 [[ $arch == "$host_arch" && $profile != dev ]] && pgo=${PGO:-1} || pgo=${PGO:-0}
 [[ $pgo == [01] ]] || { echo "PGO is '$pgo': use 0 or 1" >&2 && exit 2; }
 [[ ! -e .git ]] || export RUSD_GIT_SHA=${RUSD_GIT_SHA:-$(git describe --always --dirty --exclude '*')}
+# As in scripts/release.sh. With another value, cargo would compile the C code and all that uses it again.
+[[ ! -e .git ]] || export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 
 flags=(-Ctarget-feature=+crt-static "-Clink-arg=$PWD/packaging/static-nss.c")
 # Rust makes no static PIE for ARM64. Position-independent code would only overflow the 32 KiB GOT that glibc can address.
