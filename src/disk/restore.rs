@@ -215,7 +215,9 @@ impl Restoring {
                 return Err(OfflineError::NotEmpty(flag, dir.to_owned()));
             }
         }
-        let dir = DataDir::open(path, log_dir)?;
+        // A full disk can stop this halfway, and the next attempt needs an empty directory.
+        let dir = DataDir::open(path, log_dir)
+            .inspect_err(|_| drop(Self::clear_if_unused(path, log_dir)))?;
         let path = path.join("member");
         let marked = replace_file(&path, UNFINISHED, mark).map_err(OfflineError::at(&path));
         let engines = marked.and_then(|()| Ok(EngineDir::open(&dir.store, options)?));
