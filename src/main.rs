@@ -10,6 +10,7 @@ use rusd::config::{self, Action, Config, ConfigError, LogLevel, Warning};
 use rusd::disk::DataDir;
 use rusd::server::Ended;
 use rusd::{logging, process, server};
+use std::io::{self, Write};
 use std::process::ExitCode;
 use tracing::{error, info, warn};
 
@@ -25,10 +26,7 @@ fn main() -> ExitCode {
         return code;
     }
     match config::load(std::env::args_os().skip(1), config::process_env()) {
-        Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => {
-            println!("{}", text.trim_end());
-            ExitCode::SUCCESS
-        }
+        Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => print(&text),
         Ok(Action::Serve(mut config, warnings)) => {
             // Listening everywhere under default names, a member is known by its address (F-10).
             if let Some(host) = config::default_route_host() {
@@ -37,6 +35,18 @@ fn main() -> ExitCode {
             serve(*config, &warnings)
         }
         Err(error) => refuse(&error),
+    }
+}
+
+/// `println!` would panic on a full disk or a closed pipe.
+fn print(text: &str) -> ExitCode {
+    match writeln!(io::stdout(), "{}", text.trim_end()) {
+        // The reader has what it wanted, as in `rusd --help | head`.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            eprintln!("cannot write to standard output: {error}");
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::SUCCESS,
     }
 }
 

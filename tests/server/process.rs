@@ -274,6 +274,19 @@ fn f_01_versions_and_usage_errors() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn help_reports_a_full_disk_and_accepts_a_closed_pipe() {
+    let help =
+        |stdout: std::process::Stdio| Command::new(binary()).arg("-h").stdout(stdout).output();
+    let full = help(fs::File::create("/dev/full").unwrap().into()).unwrap();
+    let error = String::from_utf8(full.stderr).unwrap();
+    assert_eq!(full.status.code(), Some(1), "{error}");
+    assert!(error.contains("No space left"), "{error}");
+    let (_, writer) = std::io::pipe().unwrap();
+    assert!(help(writer.into()).unwrap().status.success());
+}
+
+#[test]
 fn help_fits_the_terminal_and_its_short_form_one_screen() {
     let print = |flag, columns: usize| {
         let mut rusd = Command::new(binary());
