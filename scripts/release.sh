@@ -39,7 +39,9 @@ pack() { tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@
 make_archive() { # processor
     local name=rusd-$version-linux-$1
     install -D -t "$work/$name" "${programs[$1]}"/{rusd,rusdutl,rusdctl}
-    cp -r LICENSE README.md CHANGELOG.md config docs "$work/licenses.txt" "$work/$name"
+    # The manual links to the charts and to the example files.
+    cp -r --parents LICENSE ./*.md config docs benches/*.svg packaging/{debian,helm,kubernetes,prometheus} "$work/$name"
+    cp "$work/licenses.txt" "$work/$name"
     pack --gzip --file "$new/$name.tar.gz" -C "$work" "$name"
 }
 
