@@ -199,6 +199,7 @@ impl LeaseTimer {
             return Settled::Nothing;
         };
         entry.close();
+        let deducted_s = entry.ttl_s.saturating_sub(entry.time_left_s());
         entry.remaining_ttl_s = remaining_ttl_s;
         let mut settled = Settled::Nothing;
         match (entry.checkpoint, remaining_ttl_s) {
@@ -208,6 +209,11 @@ impl LeaseTimer {
                 if !entry.is_over(self.now_ms) {
                     settled = Settled::Renewed(entry.ttl_s);
                 }
+            }
+            (Checkpoint::Stands, 0) if leads && deducted_s > 0 && !self.resets.contains(&id) => {
+                // An earlier leader renewed the lease, and this timer has already inherited the shorter time.
+                entry.checkpoint = Checkpoint::None;
+                entry.extend(ms(deducted_s));
             }
             (Checkpoint::None, 1..) => {
                 // Of a leader before this one. The lease may have been renewed since.

@@ -134,6 +134,16 @@ impl Entry {
         renewed
     }
 
+    /// Postpones the deadline of a closed lease that has not expired.
+    pub(super) fn extend(&mut self, by_ms: u64) {
+        if let Phase::Counting {
+            closed_deadline_ms, ..
+        } = &mut self.phase
+        {
+            *closed_deadline_ms = closed_deadline_ms.saturating_add(by_ms);
+        }
+    }
+
     /// When its time is over; None if nobody counts it.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         match self.phase {
