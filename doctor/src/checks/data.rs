@@ -38,7 +38,8 @@ pub fn alarms(cluster: &Observed<'_>, found: &mut Findings) {
         let name = member.map_or_else(|| format!("member {id:x}"), |it| it.name());
         let remedy = match alarm {
             "NOSPACE" => {
-                "Delete keys, compact, and defragment etcd members, or raise --quota-backend-bytes."
+                "Delete keys, compact, and defragment etcd members, or raise --quota-backend-bytes. \
+                 If a full disk raised it, make room there instead."
             }
             "CORRUPT" => REPLACE,
             _ => "Find the cause in the member's log.",
