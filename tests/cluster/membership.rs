@@ -26,7 +26,7 @@ pub async fn once_possible<T>(mut change: impl AsyncFnMut() -> Result<T, Error>)
 }
 
 /// A member that was promoted may learn of it last.
-async fn has_a_vote(own: &mut Client) {
+pub async fn has_a_vote(own: &mut Client) {
     let deadline = Instant::now() + PATIENCE;
     while own.status().await.unwrap().is_learner() {
         assert!(Instant::now() < deadline, "it stays a learner");
