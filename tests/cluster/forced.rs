@@ -1,7 +1,7 @@
 //! `--force-new-cluster`: the old members return at any time and in any order, and never form a second cluster.
 
 use crate::behaviour::{hash, insist, read};
-use crate::membership::{learner, members, once_possible};
+use crate::membership::{has_a_vote, learner, members, once_possible};
 use crate::support::cluster::{Cluster, connect};
 use crate::support::relay::Flow;
 use crate::support::{READY, free_port};
@@ -151,6 +151,7 @@ async fn o_16_a_flag_that_stays_acts_again_and_the_new_members_exit() {
     let put = client.put("k", "new", None).await.unwrap();
     let revision = put.header().unwrap().revision();
     let mut own = connect(&joined.client_url).await;
+    has_a_vote(&mut own).await;
     assert_eq!(
         hash(&mut own, revision).await,
         hash(&mut client, revision).await
