@@ -69,6 +69,12 @@ pub fn takes_vote_of(entry: &Entry, member: MemberId) -> bool {
     })
 }
 
+/// Whether this entry, once applied, removes a member.
+pub(crate) fn is_removal(entry: &Entry) -> bool {
+    let removes = |it: &ConfChangeSingle| it.get_change_type() == ConfChangeType::RemoveNode;
+    matches!(decode(entry), Ok(Some(change)) if change.get_changes().iter().any(removes))
+}
+
 /// Whether this entry, once applied, gives anyone but `me` a vote. An unreadable one counts as if it did.
 pub fn gives_others_a_vote(entry: &Entry, me: MemberId) -> bool {
     decode(entry).map_or(true, |change| {

@@ -5,7 +5,7 @@ use crate::gate::Standing;
 use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
-use raft::eraftpb::MessageType;
+use raft::eraftpb::{Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged};
 
 impl Core {
@@ -33,7 +33,7 @@ impl Core {
         self.send_what_is_persisted(effects);
         self.release_memory();
         self.release_append(effects);
-        if !self.stopping {
+        if !self.stopping && !self.is_storing_removal() {
             while let Some(apply) = self.applying.next_batch(&mut self.proposals, self.now_ms) {
                 effects.push(Effect::Apply(apply));
                 self.applying.refill(self.gate.log());
@@ -50,6 +50,13 @@ impl Core {
     /// Whether a write is in flight or about to be.
     pub(super) fn is_writing(&self) -> bool {
         self.in_flight.is_some() || !self.collecting.is_empty()
+    }
+
+    /// Whether a removal is committed, and the commit index on disk does not show that yet. Until it does, nothing is
+    /// applied and a leader holds its messages. Otherwise the removed member could exit, and this one could restart with
+    /// the old voters. Of two voters, it would then wait for ever for the other's vote.
+    fn is_storing_removal(&self) -> bool {
+        self.persisted_through < self.removal_ready
     }
 
     fn submit_proposals(&mut self) {
@@ -137,7 +144,12 @@ impl Core {
             self.vote.vote = hard_state.vote;
             self.vote.commit = hard_state.commit;
         }
-        if ready.must_write {
+        let (given, committed) = (Index(self.vote_given.commit), Index(self.vote.commit));
+        let commits_removal = self.gate.membership().has_removal_in(given, committed);
+        if commits_removal {
+            self.removal_ready = ready.number;
+        }
+        if ready.must_write || commits_removal {
             self.vote_given = self.vote;
             let entry_bytes = ready.entries.iter().map(size_of).sum();
             if let Some(first) = ready.entries.first() {
@@ -161,6 +173,12 @@ impl Core {
                 self.kept_log
                     .sends_snapshot(MemberId(message.to), truncated);
             }
+        }
+        if self.gate.leads() && self.is_storing_removal() {
+            // Held messages can be dropped, and raft-rs does not repeat a snapshot. It has only applied entries.
+            let is_held = |it: &mut Message| it.get_msg_type() != MessageType::MsgSnapshot;
+            let held = ready.messages.extract_if(.., is_held);
+            ready.promises.extend(held);
         }
         if !ready.messages.is_empty() {
             effects.push(Effect::Send(ready.messages));

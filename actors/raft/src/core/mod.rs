@@ -121,6 +121,8 @@ pub struct Core {
     vote: Vote,
     /// The vote that the last append batch carried.
     vote_given: Vote,
+    /// The newest ready that has committed the removal of a member.
+    removal_ready: ReadyNumber,
     truncate: Option<Truncated>,
     kept_log: KeptLog,
     truncate_since_ms: u64,
@@ -192,6 +194,7 @@ impl Core {
             after_persist: Vec::new(),
             vote,
             vote_given: vote,
+            removal_ready: ReadyNumber::default(),
             truncate: None,
             kept_log: KeptLog::default(),
             truncate_since_ms: 0,

@@ -16,6 +16,7 @@ struct Unapplied {
     index: Index,
     gives_others_a_vote: bool,
     takes_my_vote: bool,
+    is_removal: bool,
 }
 
 /// The configuration, and the changes to it that the log holds beyond.
@@ -58,6 +59,7 @@ impl Membership {
             index: Index(entry.index),
             gives_others_a_vote: conf_change::gives_others_a_vote(entry, self.me),
             takes_my_vote: conf_change::takes_vote_of(entry, self.me),
+            is_removal: conf_change::is_removal(entry),
         }));
         self.unapplied
             .iter()
@@ -91,6 +93,12 @@ impl Membership {
         self.unapplied
             .front()
             .is_some_and(|change| change.index <= committed)
+    }
+
+    /// Whether the log has a removal in `(after, through]` that is not applied yet.
+    pub(crate) fn has_removal_in(&self, after: Index, through: Index) -> bool {
+        let mut changes = self.unapplied.iter();
+        changes.any(|change| change.is_removal && after < change.index && change.index <= through)
     }
 
     /// See [`Core::check`](super::Core::check).

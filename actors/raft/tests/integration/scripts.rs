@@ -660,6 +660,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_member_that_has_lost_entries
     a_leader_whose_disk_hangs
     a_leaders_own_proposals
+    a_removal_waits_for_its_commit_index
     a_removed_leader_calls_its_successor
     a_restart_goes_by_the_members_table
     apply_is_withheld_without_credit
