@@ -142,7 +142,7 @@ pub fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
             "Check the store and the members' logs.",
         );
     } else {
-        found.ok(message);
+        found.otherwise_ok(message);
     }
 }
 

@@ -560,5 +560,6 @@ fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
             found[0].0 == level && found[0].1.contains(text),
             "{found:?}"
         );
+        assert!(found.iter().all(|it| it.0 == level), "{found:?}");
     }
 }
