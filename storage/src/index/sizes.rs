@@ -19,7 +19,8 @@ pub struct RangeSize {
     pub keys: u64,
     /// The newest records of the live keys.
     pub bytes: u64,
-    /// Superseded records and tombstones that compaction has not removed yet.
+    /// Superseded records and tombstones that compaction has not removed yet. The tombstones of a large delete stop
+    /// counting when the store is compacted at their revision.
     pub history_bytes: u64,
     /// Live keys that are attached to a lease.
     pub leased_keys: u64,
