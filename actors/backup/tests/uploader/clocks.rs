@@ -186,11 +186,19 @@ fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
         println!("seed {seed}");
         let store = Store::new(seed);
         let mut cluster = keeping_all(&store, 3);
+        // A restart loses the times of the writes that the member could not upload.
+        let (mut uploaded_ms, mut forgotten) = (0, Vec::new());
         for _ in 0..20 {
+            if store.failing_percent.get() < 100 {
+                uploaded_ms = store.now_ms.get();
+            }
             let at = store.below(4) as usize;
             match store.below(6) {
                 0 => cluster.elect(1 + store.below(3)),
-                1 => cluster.restart(at % 3),
+                1 => {
+                    cluster.restart(at % 3);
+                    forgotten.push(uploaded_ms..store.now_ms.get());
+                }
                 2 => store.failing_percent.set([0, 30, 100][at % 3]),
                 _ => {
                     let skew_ms = [0, DAY_MS, -DAY_MS, 20_000, -20_000][store.below(5) as usize];
@@ -205,8 +213,10 @@ fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
         store.failing_percent.set(0);
         cluster.run(4_000, 1);
         cluster.check_newest();
-        let refused = refusals(&cluster, 500..25_000, 1_250);
-        assert!(refused.len() <= 10, "{refused:?}");
+        let mut refused = refusals(&cluster, 500..25_000, 1_250);
+        refused.retain(|ms| !forgotten.iter().any(|period| period.contains(ms)));
+        // A step of a clock leaves 60 intervals in doubt, which have five of these times.
+        assert!(refused.len() <= 5, "{refused:?}");
     }
 }
 

@@ -63,7 +63,14 @@ fn check_windows(cluster: &Cluster<'_>, seen: &mut Vec<Window>) {
     }
     seen.retain(|window| window.end.time_ms > cutoff_ms);
     for window in &*seen {
-        let oldest = Target::Time(window.start.time_ms.max(cutoff_ms));
+        // An older base snapshot may arrive late, from a member whose clock is ahead. The window then starts at its time.
+        let first = catalog.timeline(window.timeline).bases.first();
+        let older = first.filter(|base| base.point.index < window.start.index);
+        let start_ms = window.start.time_ms;
+        let start_ms = older.map_or(start_ms, |base| {
+            base.point.time_ms.clamp(start_ms, start_ms + SKEW_MS_MAX)
+        });
+        let oldest = Target::Time(start_ms.max(cutoff_ms));
         let found = catalog.select(oldest, Some(window.timeline));
         assert!(found.is_ok(), "a point was deleted early: {found:?}");
         let found = catalog.select(Target::Revision(window.end.revision), Some(window.timeline));
