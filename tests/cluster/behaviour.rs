@@ -19,8 +19,17 @@ async fn local(client: &mut Client, key: &str) -> Option<String> {
     Some(value.to_owned())
 }
 
+/// A linearizable read. Like etcd's Go client, it repeats a read that an election has interrupted.
 pub async fn read(client: &mut Client, key: &str) -> Option<String> {
-    let found = client.get(key, None).await.unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    let found = loop {
+        match client.get(key, None).await {
+            Err(etcd_client::Error::GRpcStatus(status))
+                if status.message() == "etcdserver: leader changed"
+                    && Instant::now() < deadline => {}
+            found => break found.unwrap(),
+        }
+    };
     let value = found.kvs().first()?.value_str().unwrap();
     Some(value.to_owned())
 }
