@@ -63,7 +63,7 @@ fn check_windows(cluster: &Cluster<'_>, seen: &mut Vec<Window>) {
     }
     seen.retain(|window| window.end.time_ms > cutoff_ms);
     for window in &*seen {
-        // An older base snapshot may arrive late, from a member whose clock is ahead. The window then starts at its time.
+        // An older base snapshot may arrive late, from a member whose clock is ahead. The window starts at its time.
         let first = catalog.timeline(window.timeline).bases.first();
         let older = first.filter(|base| base.point.index < window.start.index);
         let start_ms = window.start.time_ms;

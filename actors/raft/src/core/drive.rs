@@ -53,8 +53,8 @@ impl Core {
     }
 
     /// Whether a removal is committed, and the commit index on disk does not show that yet. Until it does, nothing is
-    /// applied and a leader holds its messages. Otherwise the removed member could exit, and this one could restart with
-    /// the old voters. Of two voters, it would then wait for ever for the other's vote.
+    /// applied and a leader holds its messages. Otherwise the removed member could exit, and this one could restart
+    /// with the old voters. Of two voters, it would then wait for ever for the other's vote.
     fn is_storing_removal(&self) -> bool {
         self.persisted_through < self.removal_ready
     }
