@@ -53,8 +53,8 @@ impl Core {
     }
 
     /// Whether a removal is committed, and the commit index on disk does not show that yet. Until it does, nothing is
-    /// applied and a leader holds its messages. Otherwise the removed member could exit, and this one could restart
-    /// with the old voters. Of two voters, it would then wait for ever for the other's vote.
+    /// applied and messages are held. Otherwise the removed member could exit, and this one could restart with the old
+    /// voters. Of two voters, it would then wait for ever for the other's vote.
     fn is_storing_removal(&self) -> bool {
         self.persisted_through < self.removal_ready
     }
@@ -174,7 +174,7 @@ impl Core {
                     .sends_snapshot(MemberId(message.to), truncated);
             }
         }
-        if self.gate.leads() && self.is_storing_removal() {
+        if self.is_storing_removal() {
             // Held messages can be dropped, and raft-rs does not repeat a snapshot. It has only applied entries.
             let is_held = |it: &mut Message| it.get_msg_type() != MessageType::MsgSnapshot;
             let held = ready.messages.extract_if(.., is_held);

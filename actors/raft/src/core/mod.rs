@@ -25,6 +25,8 @@
 //! later changes are met again. The new configuration is also written to the log, with the index it belongs to: for a
 //! member that has lost its engine, and applies changes again that are part of it. Raft passes over those.
 //!
+//! A commit index that covers a removal is written at once. Messages and committed entries wait for that write.
+//!
 //! # One voter
 //!
 //! It campaigns as soon as no committed membership change waits to be applied, rather than after an election timeout.
