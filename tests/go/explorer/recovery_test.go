@@ -109,8 +109,9 @@ func (w *world) recover() {
 		return w.compareMembers()
 	}
 	err := eventually(patience, look)
-	if err != nil && w.remedied {
-		// The diagnosis may have used up the time that the remedy needs.
+	// A diagnosis may use up the time that its remedy needs, and one remedy may reveal the need for the next.
+	for round := 0; err != nil && w.remedied && round < 3; round++ {
+		w.remedied = false
 		err = eventually(patience, look)
 	}
 	if err != nil {
