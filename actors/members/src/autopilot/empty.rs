@@ -161,7 +161,10 @@ impl Autopilot {
         let (name, by) = (&self.config.own.name, &leader.own.name);
         let holder = view.members.iter().find(|it| it.name == *name);
         if let Some(off) = &leader.off {
-            format!("automatic membership is off: {off}")
+            format!(
+                "automatic membership is off: {off}. Correct that, or remove any earlier member {name} and add \
+                 this one with `etcdctl member add`"
+            )
         } else if leader.cluster_token != self.config.cluster_token {
             format!(
                 "the leader {by} has another --initial-cluster-token: set the same value on all members"

@@ -2,7 +2,8 @@
 //!
 //! - `new [list=N] [data] [removed] [replacements=N] [archive=keep|restore]` starts it. Data is of history 7.
 //! - `peer N silent|etcd|empty|unusable|running` sets what uN answers. Its options are `name=`, `list=`, `history=`,
-//!   `open=NAME`, and `agrees` to record whatever m1 has recorded. An empty peer's ticket is 10 + N, in hex.
+//!   `open=NAME`, `off=REASON`, and `agrees` to record whatever m1 has recorded. An empty peer's ticket is 10 + N, in
+//!   hex.
 //! - `cluster VOTERS leader=N [learners=] [removed=] [old=] [unmanaged]` sets the replicated state. Lists are `1/2`.
 //! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`.
 //! - `wait SECONDS` lets time pass. Tasks succeed at once.
@@ -182,7 +183,7 @@ impl Runner {
             },
             proposal: own.proposal.filter(|_| args.word(2) == "agrees"),
             open: args.text("open").into_iter().map(str::to_owned).collect(),
-            off: None,
+            off: args.text("off").map(str::to_owned),
             waiting: None,
         }))
     }
