@@ -1,10 +1,13 @@
 package explorer
 
 import (
+	"regexp"
 	"time"
 
 	h "rusd/tests/harness"
 )
+
+var lastGoodPoint = regexp.MustCompile(`last good point before it is revision (\d+)`)
 
 // loseAll destroys every disk, and brings the cluster back from its backup. In the variant "restart", the members first
 // start with their usual flags, as under a supervisor. Faults of the store last through that start.
@@ -25,9 +28,18 @@ func (w *world) loseAll(t turn) {
 	for _, m := range w.members {
 		m.kill()
 		m.wipe()
-		p := w.backupTool("restore", w.archive.url, w.identityFlags(m)...)
-		p.writes, p.isFresh = m.dataDir, true
-		if r := w.operate(t, p); !r.ok() && w.archive.promised > 0 {
+		restore := func(flags ...string) result {
+			p := w.backupTool("restore", w.archive.url, append(flags, w.identityFlags(m)...)...)
+			p.writes, p.isFresh = m.dataDir, true
+			return w.operate(t, p)
+		}
+		r := restore()
+		// The store has lost an object. The point before it must still have all that was promised.
+		if point := lastGoodPoint.FindStringSubmatch(r.stderr); !r.ok() && point != nil {
+			w.logf("remedy: restore the last good point")
+			r = restore("--to-revision=" + point[1])
+		}
+		if !r.ok() && w.archive.promised > 0 {
 			w.abort(3, "a backup that was restorable is gone", "revision %d was restorable; %s", w.archive.promised, r)
 		} else if !r.ok() {
 			w.conclude("the disks and the archive are both destroyed")

@@ -267,7 +267,12 @@ func (w *world) makeRoom(*member) {
 	w.deleteAll(t)
 	w.compact(t)
 	for _, m := range w.members {
-		w.defragment(turn{m: m})
+		m = w.via(m)
+		_, err := pb.NewMaintenanceClient(m.Conn).Defragment(w.within(w.timeout()), &pb.DefragmentRequest{})
+		if err != nil && strings.Contains(err.Error(), "free space on this file system") && m.size < largeDisk {
+			w.logf("remedy: enlarge the disk of %s, because %v", m.Name, err)
+			m.enlarge()
+		}
 	}
 	disarm := w.client(h.EtcdctlBin(), w.members, "alarm disarm")
 	disarm.limit = attempt
