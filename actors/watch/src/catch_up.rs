@@ -227,7 +227,7 @@ impl Hub {
         } else {
             let batch = group
                 .entry
-                .and_then(|entry| matching.batch(entry as usize, watcher.wants, &self.budget));
+                .and_then(|entry| matching.batch(entry as usize, watcher, &self.budget));
             match batch.and_then(|batch| batch.for_watcher(watcher, group.range())) {
                 Some((events, _)) => events,
                 None => return Served::Done,

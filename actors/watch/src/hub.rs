@@ -380,7 +380,7 @@ impl Hub {
             let group = self.groups.get(group);
             for key in &group.synced {
                 let watcher = &mut self.watchers[*key];
-                let Some(batch) = matching.batch(entry, watcher.wants, &self.budget) else {
+                let Some(batch) = matching.batch(entry, watcher, &self.budget) else {
                     continue;
                 };
                 let Some((events, newest)) = batch.for_watcher(watcher, group.range()) else {

@@ -14,7 +14,15 @@ use rusd_messages::watch::{EventBudget, Events, RevisionEvents};
 struct Entry {
     group: u32,
     hits: Vec<(u32, u32)>,
-    built: Vec<(Wants, Batch)>,
+    built: Vec<(Form, Batch)>,
+}
+
+/// Watchers of one group with the same form share a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Form {
+    wants: Wants,
+    /// A revision whose previous records are left out, because they are compacted (W-10).
+    without_previous: Option<i64>,
 }
 
 /// What watchers with the same range and wants are sent of a batch.
@@ -96,16 +104,27 @@ impl<'r> Matching<'r> {
         self.entries.get(entry).map(|entry| entry.group)
     }
 
-    /// What watchers with these wants get of the group at `entry`.
-    pub fn batch(&mut self, entry: usize, wants: Wants, budget: &EventBudget) -> Option<&Batch> {
+    /// What this watcher, and all with the same wants, get of the group at `entry`.
+    pub fn batch(
+        &mut self,
+        entry: usize,
+        watcher: &Watcher,
+        budget: &EventBudget,
+    ) -> Option<&Batch> {
         let revisions = self.revisions;
         let entry = self.entries.get_mut(entry)?;
-        let known = entry.built.iter().position(|(of, _)| *of == wants);
+        let has_compacted_start =
+            watcher.starts_at_compaction && revisions.first()?.revision <= watcher.start_revision;
+        let form = Form {
+            wants: watcher.wants,
+            without_previous: has_compacted_start.then_some(watcher.start_revision),
+        };
+        let known = entry.built.iter().position(|(of, _)| *of == form);
         let at = match known {
             Some(at) => at,
             None => {
-                let batch = build(revisions, &entry.hits, wants, budget);
-                entry.built.push((wants, batch));
+                let batch = build(revisions, &entry.hits, form, budget);
+                entry.built.push((form, batch));
                 entry.built.len() - 1
             }
         };
@@ -123,7 +142,7 @@ impl<'r> Matching<'r> {
 fn build(
     revisions: &[RevisionEvents],
     hits: &[(u32, u32)],
-    wants: Wants,
+    form: Form,
     budget: &EventBudget,
 ) -> Batch {
     let mut events = Vec::with_capacity(hits.len());
@@ -137,15 +156,16 @@ fn build(
         let event = revision
             .events
             .get(*e as usize)
-            .filter(|event| wants.passes(event.deleted));
+            .filter(|event| form.wants.passes(event.deleted));
         let Some(event) = event else {
             continue;
         };
+        let with_previous = form.wants.previous && form.without_previous != Some(revision.revision);
         let encoded = match &event.encoded_with_previous {
-            Some(encoded) if wants.previous => encoded,
+            Some(encoded) if with_previous => encoded,
             _ => &event.encoded,
         };
-        lacks_previous |= wants.previous && !revision.with_previous;
+        lacks_previous |= with_previous && !revision.with_previous;
         bytes += encoded.len();
         events.push(encoded.clone());
         numbers.push(revision.revision);

@@ -45,6 +45,7 @@ impl Hub {
         if request.start_revision > 0 {
             watcher.next_revision = request.start_revision;
             watcher.start_revision = request.start_revision;
+            watcher.starts_at_compaction = request.start_revision == compacted;
         } else {
             watcher.next_revision = revision + 1;
             watcher.start_revision = revision;

@@ -46,6 +46,8 @@ pub struct Watcher {
     pub next_revision: i64,
     /// No progress is reported below this revision (W-05, W-16).
     pub start_revision: i64,
+    /// Its start was the compacted revision when it was created. The hub may still hold what that revision replaced.
+    pub starts_at_compaction: bool,
     /// Index of its stream in the hub.
     pub stream: u32,
     /// Index of the group of its range.
@@ -93,6 +95,7 @@ impl Watcher {
             watch_id,
             next_revision: 0,
             start_revision: 0,
+            starts_at_compaction: false,
             stream,
             group,
             position: 0,

@@ -91,6 +91,8 @@ struct Watch {
     no_put: bool,
     no_delete: bool,
     previous: bool,
+    /// The compacted revision at its creation. That revision has no previous records.
+    compacted: i64,
     created: bool,
     /// Ended by compaction.
     lost: bool,
@@ -152,7 +154,8 @@ impl World {
                     watch.no_put
                 };
                 if in_range(watch.range, &change.key) && !filtered {
-                    expected.push(text(revision, change, watch.previous));
+                    let with_previous = watch.previous && revision != watch.compacted;
+                    expected.push(text(revision, change, with_previous));
                 }
             }
         }
@@ -206,6 +209,7 @@ impl World {
                     no_put,
                     no_delete,
                     previous,
+                    compacted: seen.compacted_revision,
                     created: false,
                     lost: false,
                     canceled: false,

@@ -292,6 +292,7 @@ rusd_kit::run_dir!("tests/scripts", Script::new(), [
     w_07_compaction
     w_09_filters
     w_10_previous_records
+    w_10_a_start_at_the_compacted_revision
     w_12_whole_revisions_in_batches
     w_13_header_revisions
     w_14_fragments
