@@ -102,8 +102,11 @@ func (w *world) check(t turn, m *member) {
 	}
 }
 
-func (w *world) defragment(t turn) {
-	pb.NewMaintenanceClient(w.via(t.m).Conn).Defragment(w.within(w.timeout()), &pb.DefragmentRequest{})
+func (w *world) defragment(t turn) { w.defragmentAt(w.via(t.m)) }
+
+func (w *world) defragmentAt(m *member) error {
+	_, err := pb.NewMaintenanceClient(m.Conn).Defragment(w.within(w.timeout()), &pb.DefragmentRequest{})
+	return err
 }
 
 func (w *world) moveLeader(t turn) {

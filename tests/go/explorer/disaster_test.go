@@ -34,8 +34,8 @@ func (w *world) loseAll(t turn) {
 			return w.operate(t, p)
 		}
 		r := restore()
-		// The store has lost an object. The point before it must still have all that was promised.
-		if point := lastGoodPoint.FindStringSubmatch(r.stderr); !r.ok() && point != nil {
+		// The point before a lost object must still have all that was promised.
+		if point := lastGoodPoint.FindStringSubmatch(r.stderr); !r.ok() && point != nil && w.archive.mayHaveHole() {
 			w.logf("remedy: restore the last good point")
 			r = restore("--to-revision=" + point[1])
 		}

@@ -40,8 +40,7 @@ var remedies = []remedy{
 	{
 		"add the member by hand", regexp.MustCompile("add this one with `etcdctl member add`"),
 		func(w *world, m *member) bool {
-			return m != nil && slices.ContainsFunc(w.members, func(other *member) bool { return other.isEtcd }) &&
-				strings.Contains(strings.Join(last(strings.Split(m.output(), "\n"), 3), " "), "waiting for the cluster")
+			return m != nil && slices.ContainsFunc(w.members, func(other *member) bool { return other.isEtcd }) && isWaiting(m)
 		},
 		(*world).replace,
 	},
@@ -68,6 +67,15 @@ var remedies = []remedy{
 }
 
 func hasExited(m *member) bool { return m != nil && !m.Running() }
+
+// isWaiting says whether a member's last complaint is that it has no cluster, and it still does not serve.
+func isWaiting(m *member) bool {
+	if !strings.Contains(m.lastWords(), "waiting for the cluster") {
+		return false
+	}
+	_, err := m.Status()
+	return err != nil
+}
 
 func (w *world) applyRemedy(m *member, message string) bool {
 	for _, r := range remedies {
@@ -263,12 +271,12 @@ func (w *world) makeRoom(*member) {
 			h.Check(w.t, os.RemoveAll(filepath.Join(m.dataDir, "membership/replaced")))
 		}
 	}
-	t := turn{m: w.members[0]}
+	t := turn{m: w.leader()}
 	w.deleteAll(t)
 	w.compact(t)
 	for _, m := range w.members {
 		m = w.via(m)
-		_, err := pb.NewMaintenanceClient(m.Conn).Defragment(w.within(w.timeout()), &pb.DefragmentRequest{})
+		err := w.defragmentAt(m)
 		if err != nil && strings.Contains(err.Error(), "free space on this file system") && m.size < largeDisk {
 			w.logf("remedy: enlarge the disk of %s, because %v", m.Name, err)
 			m.enlarge()

@@ -60,11 +60,18 @@ func (w *world) newArchive() *archive {
 	return a
 }
 
+// mayHaveHole says whether a fault has lost or changed an object.
+func (a *archive) mayHaveHole() bool {
+	return len(a.spoilt) > 0 || a.store != nil && a.store.hasLost.Load()
+}
+
 // store is a mock of S3 with one bucket. It verifies no signatures.
 type store struct {
 	root     string
 	fault    atomic.Value
 	requests atomic.Int64
+	// hasLost says that it has acknowledged an object and not stored it.
+	hasLost atomic.Bool
 
 	mu      sync.Mutex
 	uploads map[string]map[int][]byte
@@ -98,6 +105,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		io.WriteString(w, "<!doctype html><html><head><title>Maintenance</title></head><body></body></html>")
 	case fault == "loses-objects" && isOdd && r.Method == http.MethodPut && r.URL.RawQuery == "":
+		s.hasLost.Store(true)
 		w.Header().Set("ETag", etag(body.Bytes()))
 	default:
 		s.answer(w, r, body.Bytes())
