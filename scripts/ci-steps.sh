@@ -5,10 +5,9 @@
 # error. Its output is also kept in $logs/NAME.log. The script may set $logs before it sources this file.
 
 export CARGO_TARGET_DIR="$PWD/target"
-# Everything is built once, so incremental state and debug information would only cost time.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_TERM_COLOR=never
-# One unit takes the least CPU time, and there are enough crates to keep the cores busy.
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+# The settings of the profile dev. They also apply to builds of older releases, which then reuse the dependencies.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+export CARGO_TERM_COLOR=never
 unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
 
 logs=${logs:-$PWD/target/ci}
