@@ -238,6 +238,9 @@ impl Member for LiveMember {
         let mut around = Surroundings::default();
         around.memory = rusd_messages::MemoryLimit::of_process();
         around.last_index = self.log.last_index().map_or(0, |index| index.0);
+        around.committed = self.status.committed().0;
+        let waits = [&self.status.ticked, &self.status.writing];
+        around.raft_waits_since_ms = waits.into_iter().filter_map(|it| it.get()).min();
         let clocks = self.connections.clocks().into_iter();
         around.clocks = clocks
             .map(|(at_ms, time_ms)| Reading::new(at_ms, time_ms))

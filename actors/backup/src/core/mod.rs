@@ -20,6 +20,7 @@ mod clock;
 mod encryption;
 mod failures;
 mod health;
+mod lag;
 mod maintenance;
 mod marks;
 mod ownership;
@@ -37,6 +38,7 @@ use crate::job::{Head, Job, Outcome, Uploaded};
 use crate::lineage::{Lineage, history};
 use clock::Clock;
 use failures::{Activity, Failures};
+use lag::Lag;
 use maintenance::Maintenance;
 use marks::Marks;
 use proofs::Proofs;
@@ -149,6 +151,7 @@ pub struct Core {
     started_ms: Option<u64>,
     clock: Clock,
     marks: Marks,
+    lag: Lag,
     /// The last entry of the member's log, and the time when it appeared.
     appended: (u64, u64),
     news: News,
@@ -226,6 +229,7 @@ impl Core {
             started_ms: None,
             clock: Clock::new(heartbeat_ms(config.policy.interval_ms)),
             marks: Marks::new(),
+            lag: Lag::default(),
             appended: (0, 0),
             news: News::default(),
             overview: Overview::default(),

@@ -5,7 +5,7 @@ use crate::brief::Reading;
 use rusd_archive::segment::Mark;
 use tracing::{info, warn};
 
-/// The process has stalled if two samples are further apart than this.
+/// The member has stalled if two samples are further apart than this, or if Raft or a committed entry waits longer.
 const STALL_MS: u64 = 2_000;
 
 /// What the member knows besides its [`Sample`].
@@ -14,6 +14,10 @@ const STALL_MS: u64 = 2_000;
 pub struct Surroundings {
     /// The last entry of its log, committed or not. 0 if that is unknown.
     pub last_index: u64,
+    /// The last entry that it knows to be committed.
+    pub committed: u64,
+    /// Since when the Raft thread or a write of the log is waited for, by the monotonic clock.
+    pub raft_waits_since_ms: Option<u64>,
     /// The clocks of the other members.
     pub clocks: Vec<Reading>,
     /// Its memory limit.
@@ -32,6 +36,7 @@ impl Core {
         self.now_ms = self.now_ms.max(now_ms);
         self.started_ms.get_or_insert(self.now_ms);
         let before = std::mem::replace(&mut self.sample, sample);
+        let lags = self.lags(&around);
         self.clock.peers = around.clocks;
         self.maintenance.memory = around.memory;
         self.vote();
@@ -44,7 +49,7 @@ impl Core {
             // The new leader knows the times of the first entries better.
             self.upload_due_ms = self.upload_due_ms.max(self.now_ms + self.paces_ms(2));
         }
-        if has_stalled || is_elected && !self.leads() {
+        if has_stalled || lags || is_elected && !self.leads() {
             self.marks.fall_behind(self.now_ms);
             self.survey_in(2);
         } else if is_elected {
@@ -69,6 +74,16 @@ impl Core {
         self.check_hold();
         self.expire_request();
         self.drive();
+    }
+
+    /// Whether the others may be acknowledging writes long before this member applies them, as when its disk hangs.
+    fn lags(&mut self, around: &Surroundings) -> bool {
+        let (now_ms, applied) = (self.now_ms, self.applied());
+        let is_late = self
+            .lag
+            .exceeds(STALL_MS, now_ms, around.committed, applied);
+        let hangs = (around.raft_waits_since_ms).is_some_and(|it| now_ms > it + STALL_MS);
+        self.sample.members > 1 && (is_late || hangs)
     }
 
     /// The present time, as far as the clocks agree on it.

@@ -1,6 +1,6 @@
 //! Clocks that step or are wrong, and members that apply entries late. A restore to a time is exact, or is refused.
 
-use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
+use crate::cluster::{Cluster, INTERVAL_MS, Node, RETENTION_MS, config, restore};
 use crate::scenarios::{started, timelines};
 use crate::store::{EPOCH_MS, Store};
 use rusd_archive::{Identities, Kind, Target};
@@ -164,6 +164,37 @@ fn the_times_of_a_member_that_catches_up_after_a_partition_are_refused() {
         refused.contains(&4_100) && refused.iter().all(|ms| (2_000..11_200).contains(ms)),
         "{refused:?}"
     );
+}
+
+/// Only the third member has a backup, as beside etcd. It keeps its leader while `fault` delays it for six seconds.
+fn refusals_around(fault: impl Fn(&mut Node)) -> Vec<u64> {
+    let store = Store::new(0);
+    let mut cluster = keeping_all(&store, 3);
+    cluster.etcd_members = cluster.nodes.drain(..2).count() as u64;
+    cluster.run(6_000, 1);
+    fault(&mut cluster.nodes[0]);
+    cluster.run(6_000, 4);
+    let node = &mut cluster.nodes[0];
+    (node.pace, node.is_cut_off, node.hangs_since_ms) = (u64::MAX, false, None);
+    cluster.run(6_000, 1);
+    cluster.check_newest();
+    refusals(&cluster, 7_100..20_000, 2_000)
+}
+
+#[test]
+fn the_times_of_a_follower_that_applies_late_are_refused() {
+    assert_eq!(refusals_around(|_| {}), [0; 0]);
+    assert_eq!(
+        refusals_around(|node| node.pace = 0),
+        [9_100, 11_100, 13_100]
+    );
+    assert_eq!(refusals_around(|node| node.pace = 1), [11_100, 13_100]);
+}
+
+#[test]
+fn the_times_of_a_follower_whose_raft_thread_hangs_are_refused() {
+    let hang = |node: &mut Node| (node.is_cut_off, node.hangs_since_ms) = (true, Some(8_000));
+    assert_eq!(refusals_around(hang), [9_100, 11_100, 13_100]);
 }
 
 #[test]

@@ -49,6 +49,8 @@ pub struct Node {
     pub skew_ms: i64,
     /// The entries that it applies in a step.
     pub pace: u64,
+    /// Since when its Raft thread hangs, by its monotonic clock.
+    pub hangs_since_ms: Option<u64>,
     pub lineage: Cell<Option<Lineage>>,
     former: FormerLog,
     /// Replaces the cluster's.
@@ -75,6 +77,8 @@ pub struct Cluster<'a> {
     pub log: Vec<Committed>,
     pub model: Model,
     pub nodes: Vec<Node>,
+    /// The number of further members, which have no backup.
+    pub etcd_members: u64,
     /// How many of 100 jobs and outcomes are delayed by seconds.
     pub stalling_percent: u64,
     /// The entries that a log retains for the backup.
@@ -164,6 +168,7 @@ impl<'a> Cluster<'a> {
             is_cut_off: false,
             skew_ms: 0,
             pace: u64::MAX,
+            hangs_since_ms: None,
             lineage: Cell::new(None),
             former: FormerLog::default(),
             recipients: None,
@@ -180,6 +185,7 @@ impl<'a> Cluster<'a> {
             identity: None,
             verify_interval_ms: None,
             has_room: true,
+            etcd_members: 0,
             provers: Vec::new(),
             log: Vec::new(),
             model: Model::new(),
@@ -456,7 +462,7 @@ impl Member for View<'_> {
             },
             log_begins_after: node.begins_after,
             leader: node.leader,
-            members: cluster.nodes.len() as u64,
+            members: cluster.nodes.len() as u64 + cluster.etcd_members,
             rank: node.id - 1,
         }
     }
@@ -507,8 +513,10 @@ impl Member for View<'_> {
     fn surroundings(&self) -> Surroundings {
         let Self(cluster, node) = self;
         let mut around = Surroundings::default();
+        around.raft_waits_since_ms = node.hangs_since_ms;
         if !node.is_cut_off {
             around.last_index = cluster.log.len() as u64;
+            around.committed = around.last_index;
             let peers = cluster
                 .nodes
                 .iter()
