@@ -39,9 +39,7 @@ var remedies = []remedy{
 	},
 	{
 		"add the member by hand", regexp.MustCompile("add this one with `etcdctl member add`"),
-		func(w *world, m *member) bool {
-			return m != nil && slices.ContainsFunc(w.members, func(other *member) bool { return other.isEtcd }) && isWaiting(m)
-		},
+		func(w *world, m *member) bool { return m != nil && w.config.has("etcd") && isWaiting(m) },
 		(*world).replace,
 	},
 	{

@@ -169,6 +169,11 @@ impl Autopilot {
             format!(
                 "the leader {by} has another --initial-cluster-token: set the same value on all members"
             )
+        } else if view.intent.is_none() {
+            format!(
+                "the leader {by} turns automatic membership on only when all members answer. Start them, or remove \
+                 any earlier member {name} and add this one with `etcdctl member add`"
+            )
         } else if !view.intended().contains(name) {
             let intended = view.intended().join(", ");
             format!("the intended members are {intended}. To admit {name}, run `rusdctl resize`")
