@@ -1,7 +1,7 @@
 //! The times at which this member applied its entries. They date the entries only while it keeps up with its cluster.
 //!
-//! After a start, a stall, a lag or a change of leader, the member may be applying old entries. Its marks are then undated,
-//! until it reaches an index that was the end of the cluster's log after that event.
+//! After a start, a stall, a lag or a change of leader, the member may be applying old entries. Its marks are then
+//! undated, until it reaches an index that was the end of the cluster's log after that event.
 
 use rusd_archive::segment::Mark;
 use std::collections::VecDeque;
