@@ -244,7 +244,8 @@ impl Space {
             // Each byte goes to the log and to the engine.
             budget_bytes: admitted.div_ceil(2),
             kept_bytes_max: log.reserve_bytes(),
-            retained_bytes_max: log.floor_bytes(),
+            // A purge of the log may copy what is retained, and gets half of the free space.
+            retained_bytes_max: log.floor_bytes().min(log.free_bytes / 4),
         }
     }
 }
@@ -279,6 +280,15 @@ mod tests {
         space.measured(0, &usage);
         let verdict = space.measured(0, &usage);
         (verdict.is_short, verdict.is_full, verdict.budget_bytes > 0)
+    }
+
+    #[test]
+    fn p11_the_retained_log_can_be_copied() {
+        let retained = |free| {
+            let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100));
+            verdict.retained_bytes_max
+        };
+        assert_eq!([100, 12, 0].map(retained), [100 * MB / 8, 3 * MB, 0]);
     }
 
     #[test]

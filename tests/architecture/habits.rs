@@ -9,7 +9,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 const PANICS: &[(&str, &str, &str)] = &[
     ("actors/messages/src/metrics.rs", ".expect", "a name that is registered twice is a bug"),
     ("actors/raft/src/actor.rs", "panic!", "the state machine's thread has died: its panic is told already"),
-    ("actors/raft/src/log/writer.rs", "panic!", "the writer's threads have died: their panics are told already"),
+    ("actors/raft/src/log/purge.rs", "panic!", "the thread that purges has died: its panic is told already"),
+    ("actors/raft/src/log/writer.rs", "panic!", "the writer's thread has died: its panic is told already"),
     ("engine/store/src/executor/mod.rs", ".expect", "a task or a timer without an executor is a bug"),
 ];
 

@@ -206,6 +206,7 @@ const ROOMS: &[Room] = &[
             "bytes",
             "crc32fast",
             "flume",
+            "fs2",
             "prometheus",
             "protobuf",
             "raft",

@@ -161,7 +161,7 @@ pub fn start(
 ) -> std::io::Result<Started> {
     metrics::init();
     core.limit_memory(MemoryLimit::of_process());
-    let thread_writer = writer.another();
+    let (thread_writer, status) = (writer.another(), core.status.clone());
     let deferring = Deferring::default();
     let running = Running {
         core,
@@ -170,7 +170,7 @@ pub fn start(
     };
     let address = Raft::start_in_arbiter(arbiter, move |_| Raft::new(running, config));
     let persisted = Port::new("raft_persisted", limits::CONTROL_QUEUE, &address);
-    let thread = WriterThread::start(thread_writer, persisted)?;
+    let thread = WriterThread::start_with(thread_writer, persisted, Some(status))?;
     let ports = Ports {
         propose: Port::with_bytes(
             "raft_propose",

@@ -104,7 +104,7 @@ pub struct Core {
     config: CoreConfig,
     bounds: limits::Scaled,
     gate: Gate,
-    status: Arc<RaftStatus>,
+    pub(crate) status: Arc<RaftStatus>,
     now_ms: u64,
     next_tick_ms: u64,
     proposals: Proposals,

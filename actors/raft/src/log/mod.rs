@@ -28,6 +28,7 @@ mod files;
 pub mod force;
 mod import;
 mod inherited;
+mod purge;
 mod read_only;
 pub mod reader;
 pub mod segment;

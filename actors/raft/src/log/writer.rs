@@ -1,12 +1,13 @@
 //! Writing: one append batch is one record, and one sync.
 #![allow(clippy::disallowed_methods)]
 
+use super::purge::Purger;
 use super::state::{self, Conf, Serial, Truncated, Vote};
 use super::{Engine, LogConfig, LogError, REGION, RaftEntry};
 use crate::metrics;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, LogBatch};
-use rusd_messages::{Port, fatal};
+use rusd_messages::{Port, RaftStatus, fatal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -104,8 +105,8 @@ pub struct Persisted {
 
 /// Writes append batches, one after the other.
 pub struct LogWriter {
-    engine: Arc<Engine>,
-    dir: PathBuf,
+    pub(super) engine: Arc<Engine>,
+    pub(super) dir: PathBuf,
     fsync: bool,
     batch: LogBatch,
 }
@@ -211,14 +212,6 @@ impl LogWriter {
             batch: LogBatch::default(),
         }
     }
-
-    /// Removes segments that truncation has emptied. May take a while; runs beside writes.
-    pub fn purge(&self) -> Result<(), LogError> {
-        self.engine
-            .purge_expired_files()
-            .map(|_regions_with_much_left| ())
-            .map_err(|error| LogError::engine("remove old segments of", &self.dir, error))
-    }
 }
 
 /// Ends the process: what is on disk is unknown, and only a restart finds out.
@@ -235,10 +228,19 @@ pub struct WriterThread {
 
 impl WriterThread {
     /// Starts it. Each batch is answered at `persisted`.
-    pub fn start(mut writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
+    pub fn start(writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
+        Self::start_with(writer, persisted, None)
+    }
+
+    /// The same. `status` says when the disk is short of space.
+    pub(crate) fn start_with(
+        mut writer: LogWriter,
+        persisted: Port<Persisted>,
+        status: Option<Arc<RaftStatus>>,
+    ) -> std::io::Result<Self> {
         // Room for one: the core has one write in flight.
         let (appends, queue) = flume::bounded::<Append>(1);
-        let purger = Purger::start(writer.another())?;
+        let purger = Purger::start(writer.another(), status)?;
         let thread = std::thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(move || {
@@ -274,39 +276,6 @@ impl WriterThread {
         drop(self.appends);
         if self.writer.join().is_err() {
             panic!("the log writer failed");
-        }
-    }
-}
-
-/// Removes old segments; a wake-up while it works makes it work once more.
-struct Purger {
-    wake: flume::Sender<()>,
-    thread: JoinHandle<()>,
-}
-
-impl Purger {
-    fn start(writer: LogWriter) -> std::io::Result<Self> {
-        let (wake, woken) = flume::bounded::<()>(1);
-        let thread = std::thread::Builder::new()
-            .name("log-purge".to_owned())
-            .spawn(move || {
-                for () in woken {
-                    if let Err(error) = writer.purge() {
-                        failed(&error);
-                    }
-                }
-            })?;
-        Ok(Self { wake, thread })
-    }
-
-    fn wake(&self) {
-        let _already_awake = self.wake.try_send(());
-    }
-
-    fn stop(self) {
-        drop(self.wake);
-        if self.thread.join().is_err() {
-            panic!("failed to remove old Raft log segments");
         }
     }
 }

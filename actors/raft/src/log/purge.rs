@@ -1,0 +1,170 @@
+//! Removes the segments that truncation has emptied.
+//!
+//! raft-engine may first copy the entries that remain in old segments, and a full disk ends the process. So a purge
+//! waits while those entries would take more than half of the free space. The disk monitor ends that wait: once space
+//! is short, the log is no longer retained for others, and few entries remain.
+#![allow(clippy::disallowed_methods)]
+
+use super::writer::failed;
+use super::{LogError, LogWriter, REGION, RaftEntry};
+use flume::RecvTimeoutError;
+use rusd_messages::RaftStatus;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// A purge that lacked room is tried again after this time, or after the next truncation.
+const RETRY: Duration = Duration::from_millis(200);
+/// The attempts on a short disk after which truncation has done what it can. Only a purge frees space then.
+const SHORT_ATTEMPTS_MAX: u32 = 10;
+/// The size of a longer log is estimated from this many entries.
+const SAMPLES_MAX: u64 = 128;
+
+impl LogWriter {
+    /// Removes segments that truncation has emptied. May take a while; runs beside writes.
+    pub fn purge(&self) -> Result<(), LogError> {
+        self.engine
+            .purge_expired_files()
+            .map(|_regions_with_much_left| ())
+            .map_err(|error| LogError::engine("remove old segments of", &self.dir, error))
+    }
+
+    /// Whether the entries that a purge may copy fit into `room_bytes`.
+    fn has_room_to_purge(&self, room_bytes: u64) -> bool {
+        let engine = &self.engine;
+        let range = engine.first_index(REGION).zip(engine.last_index(REGION));
+        let Some((first, last)) = range.filter(|_| engine.get_used_size() as u64 > room_bytes)
+        else {
+            return true;
+        };
+        let stride = (last.saturating_sub(first) + 1).div_ceil(SAMPLES_MAX);
+        let mut bytes = 0;
+        (first..=last).step_by(stride as usize).all(|index| {
+            // An entry may be truncated meanwhile. The purge itself reports one that cannot be read.
+            let entry = engine.get_entry::<RaftEntry>(REGION, index).ok().flatten();
+            bytes += stride * entry.map_or(0, |it| it.data.len() as u64);
+            bytes <= room_bytes
+        })
+    }
+
+    /// Unlimited if the file system does not tell.
+    fn free_bytes(&self) -> u64 {
+        let stats = fs2::statvfs(&self.dir)
+            .ok()
+            .filter(|it| it.total_space() > 0);
+        stats.map_or(u64::MAX, |it| it.available_space())
+    }
+}
+
+/// Decides when a purge runs.
+#[derive(Default)]
+struct Wait {
+    short_attempts: u32,
+}
+
+impl Wait {
+    fn ends(&mut self, has_room: bool, is_short: bool) -> bool {
+        let ends = has_room || self.short_attempts >= SHORT_ATTEMPTS_MAX;
+        self.short_attempts = match is_short && !ends {
+            true => self.short_attempts + 1,
+            false => 0,
+        };
+        ends
+    }
+}
+
+/// The thread that purges. A wake-up while it works makes it work once more.
+pub(super) struct Purger {
+    wake: flume::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Purger {
+    /// `status` says when the disk is short of space. Without it, every wait is brief.
+    pub(super) fn start(
+        writer: LogWriter,
+        status: Option<Arc<RaftStatus>>,
+    ) -> std::io::Result<Self> {
+        let (wake, woken) = flume::bounded::<()>(1);
+        let is_short = move || {
+            status
+                .as_ref()
+                .is_none_or(|it| it.retained_bytes_max().is_some())
+        };
+        let thread = std::thread::Builder::new()
+            .name("log-purge".to_owned())
+            .spawn(move || {
+                let mut wait = Wait::default();
+                for () in &woken {
+                    while !wait.ends(
+                        writer.has_room_to_purge(writer.free_bytes() / 2),
+                        is_short(),
+                    ) {
+                        if woken.recv_timeout(RETRY) == Err(RecvTimeoutError::Disconnected) {
+                            return;
+                        }
+                    }
+                    if let Err(error) = writer.purge() {
+                        failed(&error);
+                    }
+                }
+            })?;
+        Ok(Self { wake, thread })
+    }
+
+    pub(super) fn wake(&self) {
+        let _already_awake = self.wake.try_send(());
+    }
+
+    pub(super) fn stop(self) {
+        drop(self.wake);
+        if self.thread.join().is_err() {
+            panic!("failed to remove old Raft log segments");
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::log::{Append, Log, LogConfig, Truncated};
+    use raft::eraftpb::Entry;
+
+    #[test]
+    fn p11_only_the_entries_that_remain_need_room() {
+        for (count, bytes) in [(20, 50_000), (1_000, 1_000)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut writer = Log::open(LogConfig::new(dir.path())).unwrap().writer();
+            let entry = |index| Entry {
+                index,
+                term: 1,
+                data: vec![7; bytes].into(),
+                ..Entry::default()
+            };
+            let mut append = Append {
+                entries: (1..=count).map(entry).collect(),
+                ..Append::default()
+            };
+            writer.write(&append).unwrap();
+            assert!(!writer.has_room_to_purge(950_000));
+            assert!(writer.has_room_to_purge(1_050_000));
+            let index = count / 10 * 9;
+            (append.entries, append.truncate) = (Vec::new(), Some(Truncated { index, term: 1 }));
+            writer.write(&append).unwrap();
+            assert!(!writer.has_room_to_purge(95_000));
+            assert!(writer.has_room_to_purge(105_000));
+        }
+    }
+
+    #[test]
+    fn p11_a_purge_without_room_waits_until_the_disk_has_been_short_for_a_while() {
+        let mut wait = Wait::default();
+        assert!((0..100).all(|_| !wait.ends(false, false)));
+        for _ in 0..2 {
+            assert!((0..SHORT_ATTEMPTS_MAX).all(|_| !wait.ends(false, true)));
+            assert!(wait.ends(false, true));
+        }
+        assert!(wait.ends(true, false));
+    }
+}
