@@ -3,6 +3,7 @@ package explorer
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -172,8 +173,20 @@ func (w *world) revert(t turn) {
 	m.hasForgotten = m.hasForgotten || m.isEtcd
 	w.start(m)
 	if r.ok() && wasWell {
-		if err := eventually(notice, w.probe); err != nil {
+		if err := eventually(notice, w.probe); err != nil && !w.onlyOthersAreFull(m) {
 			w.report(2, "writes stop after a revert", "%v; etcd says: %s", err, m.lastWords())
 		}
 	}
+}
+
+// onlyOthersAreFull says whether there are alarms, and all of them are NOSPACE of other members.
+func (w *world) onlyOthersAreFull(m *member) bool {
+	list, err := pb.NewMaintenanceClient(m.Conn).Alarm(w.within(attempt), &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+	if err != nil || len(list.Alarms) == 0 {
+		return false
+	}
+	w.logf("alarms after the revert of %x: %v", list.Header.MemberId, list.Alarms)
+	return !slices.ContainsFunc(list.Alarms, func(alarm *pb.AlarmMember) bool {
+		return alarm.MemberID == list.Header.MemberId || alarm.Alarm != pb.AlarmType_NOSPACE
+	})
 }
