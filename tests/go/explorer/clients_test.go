@@ -241,12 +241,14 @@ func (w *world) compete(ctx context.Context, t turn, m *member) {
 }
 
 // probe writes a new key through every member.
-func (w *world) probe() error {
+func (w *world) probe() error { return w.probeWith(0) }
+
+func (w *world) probeWith(valueBytes int) error {
 	if w.mayLose.Load() {
 		w.follow()
 	}
 	for _, m := range w.members {
-		if _, err := w.ask(w.within(attempt), m, &request{Put: w.put(fmt.Sprint(appPrefix, "probe/", w.model.unique()), 0)}); err != nil {
+		if _, err := w.ask(w.within(attempt), m, &request{Put: w.put(fmt.Sprint(appPrefix, "probe/", w.model.unique()), valueBytes)}); err != nil {
 			return fmt.Errorf("a put at %s: %w", m.Name, err)
 		}
 	}

@@ -136,7 +136,8 @@ func (w *world) checkHealth() {
 		return w.probe()
 	})
 	persists("a healthy cluster has a blocker", func(d diagnosis) error {
-		if !d.Blocked || !w.isCalm() || w.probe() != nil {
+		// A member that is short of memory rejects writes, apart from a few small ones.
+		if !d.Blocked || !w.isCalm() || w.probeWith(20_000) != nil {
 			return nil
 		}
 		return fmt.Errorf("every member takes writes; doctor: %s", d.about(isBlocker))
