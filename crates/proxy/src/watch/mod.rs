@@ -12,6 +12,7 @@
 //! check each caller at the same two moments (`access`).
 
 mod access;
+mod compacted;
 mod feed;
 mod follow;
 mod history;

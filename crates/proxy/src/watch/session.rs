@@ -1,6 +1,7 @@
 //! The watch stream of one client. It runs only while the client takes responses.
 
 use super::access::{self, Verdict};
+use super::compacted::without_previous;
 use super::feed::Subscription;
 use super::output::Output;
 use super::progress::Progress;
@@ -46,6 +47,8 @@ struct Watcher {
     /// Its id in the hub. It is never used again, so late responses to a cancelled watcher reach nobody.
     serial: i64,
     subscription: StreamId,
+    /// Its start, until its first events, if that is the compacted revision and it asks for previous records.
+    compacted_start: Option<i64>,
     _memory: OwnedSemaphorePermit,
 }
 
@@ -194,7 +197,7 @@ impl Session {
         if let Some(subscribers) = feed.subscribers.try_lock() {
             self.header = subscribers.header;
         }
-        for (response, _) in batch {
+        for (mut response, _) in batch {
             match (
                 &response.content,
                 self.ids_by_serial.get(&response.watch_id),
@@ -207,10 +210,18 @@ impl Session {
                         ..response
                     });
                 }
-                (_, Some(&watch_id)) => self.progress.send(Response {
-                    watch_id,
-                    ..response
-                }),
+                (_, Some(&watch_id)) => {
+                    if let Content::Events { events, .. } = &mut response.content
+                        && let Some(watcher) = self.watchers.get_mut(&watch_id)
+                        && let Some(start) = watcher.compacted_start.take()
+                    {
+                        *events = without_previous(events, start)?;
+                    }
+                    self.progress.send(Response {
+                        watch_id,
+                        ..response
+                    });
+                }
                 (_, None) => {}
             }
         }
@@ -291,6 +302,8 @@ impl Session {
         let watcher = Watcher {
             serial,
             subscription: subscription.id,
+            compacted_start: Some(verdict.compacted)
+                .filter(|it| request.prev_kv && *it > 0 && *it == request.start_revision),
             _memory,
         };
         let watch_id = if request.watch_id == 0 {
