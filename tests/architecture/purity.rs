@@ -112,6 +112,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/mod.rs",
     "actors/raft/src/log/read_only.rs",
     "actors/raft/src/log/reader.rs",
+    "actors/raft/src/log/revived.rs",
     "actors/raft/src/log/segment.rs",
     "actors/raft/src/log/segment/",
     "actors/raft/src/log/shed.rs",

@@ -31,6 +31,7 @@ mod inherited;
 mod purge;
 mod read_only;
 pub mod reader;
+mod revived;
 pub mod segment;
 mod shed;
 pub mod state;
@@ -165,7 +166,9 @@ impl Log {
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
-        Self::load_from(engine, config, torn_rewrite)
+        let log = Self::load_from(engine, config, torn_rewrite)?;
+        log.remove_revived()?;
+        Ok(log)
     }
 
     /// `torn_rewrite` is the newest file of the rewrite queue, if its tail is torn.
@@ -419,7 +422,6 @@ impl Log {
         let dir = &self.config.dir;
         let get = |key: &[u8]| self.engine.get(REGION, key);
         let first = self.engine.first_index(REGION);
-        let last = self.engine.last_index(REGION);
         let Some(identity) = get(state::IDENTITY_KEY) else {
             if first.is_some() || get(state::VOTE_KEY).is_some() {
                 return Err(LogError::damaged(
@@ -455,14 +457,14 @@ impl Log {
             .index
             .checked_add(1)
             .ok_or_else(|| missing("truncation point"))?;
-        if let Some(first) = first.filter(|first| *first != expected) {
+        if let Some(first) = first.filter(|first| *first > expected) {
             let reason = format!(
                 "entries {expected} to {} are missing",
                 first.saturating_sub(1)
             );
             return Err(LogError::damaged(dir, reason));
         }
-        let last_index = last.unwrap_or(truncated.index);
+        let last_index = self.last_index_after(truncated)?;
         if vote.commit > last_index {
             let reason = format!(
                 "entries through {} are committed, but it ends at {last_index}",

@@ -171,9 +171,7 @@ impl LogWriter {
         if let Some(lost) = &append.lost {
             put(state::LOST_KEY, lost.clone().into_bytes())?;
         }
-        if let Some(truncated) = append.truncate {
-            let last = self.engine.last_index(REGION).filter(|_| append.resets);
-            let index = truncated.index.max(last.unwrap_or(0)) + 1;
+        if let Some(index) = compaction(&self.engine, append) {
             batch.add_command(REGION, Command::Compact { index });
         }
         let before = get(state::SERIAL_KEY).and_then(|bytes| Serial::decode(&bytes));
@@ -212,6 +210,20 @@ impl LogWriter {
             batch: LogBatch::default(),
         }
     }
+}
+
+/// The first entry that raft-engine is told to keep, if it is told.
+///
+/// raft-engine forgets this command with its segment. Entries that it had copied to its rewrite queue then come back at
+/// the next start, unless a later append replaces them. So every record of an empty log removes all entries.
+fn compaction(engine: &Engine, append: &Append) -> Option<u64> {
+    let first = append.truncate.map(|it| it.index.saturating_add(1));
+    let is_empty = append.entries.is_empty()
+        && (append.resets
+            || engine
+                .last_index(REGION)
+                .is_none_or(|last| Some(last) < first));
+    if is_empty { Some(u64::MAX) } else { first }
 }
 
 /// Ends the process: what is on disk is unknown, and only a restart finds out.

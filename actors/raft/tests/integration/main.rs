@@ -7,4 +7,5 @@ mod disk;
 mod gate;
 mod log;
 mod model;
+mod revived;
 mod scripts;
