@@ -9,6 +9,8 @@ use rusd_storage::engine::Volume;
 const GIVE_WAY_MS: u64 = 30_000;
 /// A removed file takes its space until it is closed. That is expected within this time.
 const RELEASE_MS: u64 = 10_000;
+/// However full its disk is, a follower takes this much at a time. Deletes and compaction must reach it.
+const UNPERSISTED_BYTES_MIN: u64 = 256 << 10;
 
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +29,8 @@ pub(crate) struct Usage {
     pub(crate) logical_bytes: u64,
     /// The part of the data that the engine has yet to be given.
     pub(crate) unwritten_bytes: u64,
+    /// The entries of the log that the engine has not persisted. It may have them in memory.
+    pub(crate) unpersisted_bytes: u64,
     pub(crate) checkpoint_bytes: u64,
     /// Engines that are being written or removed.
     pub(crate) copies_bytes: u64,
@@ -48,6 +52,8 @@ pub(crate) struct Verdict {
     pub(crate) kept_bytes_max: u64,
     /// The log that may be retained for others while space is short.
     pub(crate) retained_bytes_max: u64,
+    /// How far a follower's log may be ahead of what its engine has persisted.
+    pub(crate) unpersisted_bytes_max: u64,
 }
 
 /// See the module.
@@ -106,6 +112,20 @@ impl Usage {
     /// The size of the data that the engine has, before compression.
     fn written_bytes(&self) -> u64 {
         self.logical_bytes.saturating_sub(self.unwritten_bytes)
+    }
+
+    /// What stays free even if the engine can reuse no page yet. Pages that a compaction has freed stay taken until
+    /// later commits are persisted and no reader needs them. A purge of the log may copy the pending entries too.
+    fn certain_bytes(&self) -> u64 {
+        let pending = self.unpersisted_bytes.max(self.unwritten_bytes);
+        (self.storage.free_bytes).saturating_sub(self.storage.floor_bytes() + 2 * pending)
+    }
+
+    /// A follower cannot refuse writes. It takes them in parts that fit the log and the engine together.
+    fn unpersisted_bytes_max(&self) -> u64 {
+        let room = |it: Volume| it.free_bytes.saturating_sub(it.floor_bytes());
+        let room = room(self.storage).min(room(self.log.unwrap_or(self.storage)));
+        (room / 4).max(UNPERSISTED_BYTES_MIN)
     }
 }
 
@@ -241,11 +261,12 @@ impl Space {
             is_short: self.is_short,
             is_full: is_tight && was_tight || is_stuck,
             has_room: of_storage.now >= storage.floor_bytes() && of_log.now >= log.floor_bytes(),
-            // Each byte goes to the log and to the engine.
-            budget_bytes: admitted.div_ceil(2),
+            // Each byte goes to the log and to the engine, and a purge of the log may copy it.
+            budget_bytes: admitted.min(usage.certain_bytes()).div_ceil(3),
             kept_bytes_max: log.reserve_bytes(),
-            // A purge of the log may copy what is retained, and gets half of the free space.
-            retained_bytes_max: log.floor_bytes().min(log.free_bytes / 4),
+            // A purge of the log may copy what is retained, and gets a quarter of the free space.
+            retained_bytes_max: log.floor_bytes().min(log.free_bytes / 8),
+            unpersisted_bytes_max: usage.unpersisted_bytes_max(),
         }
     }
 }
@@ -269,6 +290,7 @@ mod tests {
             reuses_space: true,
             logical_bytes: engine * MB,
             unwritten_bytes: 0,
+            unpersisted_bytes: 0,
             checkpoint_bytes: checkpoint * MB,
             copies_bytes: 0,
             log_bytes: log * MB,
@@ -288,7 +310,7 @@ mod tests {
             let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100));
             verdict.retained_bytes_max
         };
-        assert_eq!([100, 12, 0].map(retained), [100 * MB / 8, 3 * MB, 0]);
+        assert_eq!([100, 12, 0].map(retained), [100 * MB / 8, 3 * MB / 2, 0]);
     }
 
     #[test]
@@ -357,9 +379,28 @@ mod tests {
         let refilled = Usage {
             logical_bytes: 41 * MB,
             unwritten_bytes: 40 * MB,
-            ..usage(90, 120, 0, 35)
+            ..usage(95, 120, 0, 35)
         };
         assert_eq!(settle(space, refilled), (true, false, true));
+    }
+
+    #[test]
+    fn writes_wait_while_the_unpersisted_ones_fit_only_into_pages_that_may_be_taken() {
+        for (unpersisted, is_admitted) in [(5, true), (20, false)] {
+            let compacted = Usage {
+                unused_bytes: Some(400 * MB),
+                unpersisted_bytes: unpersisted * MB,
+                ..usage(40, 730, 0, 30)
+            };
+            let settled = settle(&mut Space::new(10 * MB), compacted);
+            assert_eq!(settled, (true, false, is_admitted));
+        }
+    }
+
+    #[test]
+    fn a_follower_takes_less_at_a_time_as_its_disk_fills() {
+        let window = |free| usage(free, 600, 0, 30).unpersisted_bytes_max();
+        assert_eq!([112, 0].map(window), [199 * MB / 8, UNPERSISTED_BYTES_MIN]);
     }
 
     #[test]

@@ -177,6 +177,7 @@ impl Monitor {
     fn measure(&self) -> Result<Usage, Box<dyn Error>> {
         let Self { engines, log, .. } = self;
         let unwritten_bytes = self.status.apply_load.unwritten_bytes();
+        let unpersisted_bytes = self.status.unpersisted_bytes();
         let (base, stats) = (engines.base(), engines.engine().stats()?);
         let is_shared = base.metadata()?.dev() == log.metadata()?.dev();
         // Free space comes last. What is removed meanwhile then counts twice, instead of not at all.
@@ -186,6 +187,7 @@ impl Monitor {
             reuses_space: engines.options().kind != EngineKind::Sled,
             logical_bytes: self.views.peek().sizes().used_bytes(),
             unwritten_bytes,
+            unpersisted_bytes,
             checkpoint_bytes: EngineDir::checkpoint_bytes(base),
             copies_bytes: engines.copies_bytes(),
             log_bytes: crate::disk::log_bytes(log)?,
@@ -206,6 +208,7 @@ impl Monitor {
                     warn!(%error, "cannot measure the disk; writes are admitted without a check of its free space");
                     self.granted_bytes = i64::MAX;
                     self.budget.grant(i64::MAX, false, true);
+                    self.status.set_unpersisted_bytes_max(None);
                 }
                 return self.last.map_or(PAUSE, |_| NEAR_PAUSE);
             }
@@ -217,7 +220,9 @@ impl Monitor {
         let logical_before = before.map_or(usage.logical_bytes, |(it, _)| it.logical_bytes);
         let is_wanted = self.grant(verdict, admitted)
             || usage.logical_bytes != logical_before
-            || usage.unwritten_bytes > 0;
+            || usage.unwritten_bytes > 0
+            || usage.unpersisted_bytes > verdict.unpersisted_bytes_max;
+        (self.status).set_unpersisted_bytes_max(Some(verdict.unpersisted_bytes_max));
         self.limit_housekeeping(verdict, is_wanted);
         let is_raised = || {
             self.published

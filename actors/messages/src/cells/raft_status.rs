@@ -22,6 +22,9 @@ pub struct RaftStatus {
     /// The bytes of log that may be retained for others while the disk is short of space; 0 while it is not. The disk
     /// monitor writes it, and Raft reads it.
     retained_bytes_max: AtomicU64,
+    unpersisted_bytes: AtomicU64,
+    /// 0 for no limit. The disk monitor writes it, and Raft reads it.
+    unpersisted_bytes_max: AtomicU64,
     /// Whether the member has begun to shut down. The server writes it, and the members actor reads it.
     is_stopping: AtomicBool,
     /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
@@ -110,6 +113,27 @@ impl RaftStatus {
     pub fn set_retained_bytes_max(&self, bytes: Option<u64>) {
         let bytes = bytes.map_or(0, |bytes| bytes.max(1));
         self.retained_bytes_max.store(bytes, Ordering::Release);
+    }
+
+    /// The size of the entries in the log that the storage engine has not persisted.
+    pub fn unpersisted_bytes(&self) -> u64 {
+        self.unpersisted_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Publishes it.
+    pub fn set_unpersisted_bytes(&self, bytes: u64) {
+        self.unpersisted_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The size of those entries above which a follower takes no more.
+    pub fn unpersisted_bytes_max(&self) -> Option<u64> {
+        Some(self.unpersisted_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Sets or lifts that limit.
+    pub fn set_unpersisted_bytes_max(&self, bytes: Option<u64>) {
+        let bytes = bytes.map_or(0, |bytes| bytes.max(1));
+        self.unpersisted_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Asks Raft to retain the entries after `index`.

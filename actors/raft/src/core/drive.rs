@@ -152,8 +152,9 @@ impl Core {
         if ready.must_write || commits_removal {
             self.vote_given = self.vote;
             let entry_bytes = ready.entries.iter().map(size_of).sum();
-            if let Some(first) = ready.entries.first() {
+            if let Some((first, last)) = ready.entries.first().zip(ready.entries.last()) {
                 self.kept_log.wrote(first.index, entry_bytes);
+                (self.unpersisted).appended(Index(first.index), Index(last.index), entry_bytes);
             }
             self.collecting.merge(Append {
                 ready: ready.number,
@@ -235,10 +236,12 @@ impl Core {
         effects.push(Effect::Append(append));
     }
 
-    /// Whether a truncation has waited long enough for entries to be written with, or the log is about to be closed.
+    /// Whether a truncation has waited long enough for entries to be written with. It does not wait if the log is about
+    /// to be closed, or if the disk is short of space.
     fn truncation_is_overdue(&self) -> bool {
         self.truncate.is_some()
             && (self.stopping
+                || self.status.retained_bytes_max().is_some()
                 || self.now_ms >= self.truncate_since_ms + limits::TRUNCATION_DELAY_MS_MAX)
     }
 
@@ -280,6 +283,7 @@ impl Core {
         self.status.set_committed(self.gate.committed());
         self.status.set_applied(self.applied);
         self.status.applying.set(self.applying.since_ms());
+        self.status.set_unpersisted_bytes(self.unpersisted.bytes());
 
         let (is_leader, membership) = (self.gate.leads(), self.gate.membership());
         if is_leader && self.led_term != Some(term) && self.gate.has_applied_in_term() {

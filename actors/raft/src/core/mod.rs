@@ -50,6 +50,7 @@ mod read_lease;
 mod reads;
 mod snapshot;
 mod timing;
+mod unpersisted;
 mod waiting;
 
 use crate::gate::{Gate, Refusal, Standing};
@@ -60,7 +61,7 @@ use forwarded::Forwarded;
 use kept_log::KeptLog;
 use proposals::Proposals;
 use raft::Storage;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::Message;
 use read_lease::ReadLease;
 use reads::Reads;
 use rusd_messages::mvcc::Apply;
@@ -128,6 +129,7 @@ pub struct Core {
     removal_ready: ReadyNumber,
     truncate: Option<Truncated>,
     kept_log: KeptLog,
+    unpersisted: unpersisted::Unpersisted,
     truncate_since_ms: u64,
     applied: Index,
     /// Where the log ended at start: entries up to here were acknowledged by an earlier process.
@@ -200,6 +202,7 @@ impl Core {
             removal_ready: ReadyNumber::default(),
             truncate: None,
             kept_log: KeptLog::default(),
+            unpersisted: unpersisted::Unpersisted::default(),
             truncate_since_ms: 0,
             applied,
             replay_through: Index(last),
@@ -310,7 +313,7 @@ impl Core {
         if is_early && Forwarded::is_change(&message) && self.gate.hears(&message) {
             return self.forwarded.hold(message, self.now_ms);
         }
-        if message.get_msg_type() == MessageType::MsgPropose && self.is_flooded() {
+        if self.has_no_room_for(&message) {
             return self.refuse(Refusal::Busy);
         }
         if self.awaits_handover(&message) {
@@ -436,6 +439,7 @@ impl Core {
     /// The engine has made something durable: the log is truncated through what is not needed any more. It is needed
     /// from the checkpoint on, to rebuild a damaged engine, and for a while by members that are a little behind.
     pub fn engine_persisted(&mut self, persisted: EnginePersisted) {
+        self.unpersisted.persisted(persisted.applied);
         let applied = persisted.applied.0.min(self.applied.0);
         let needed = persisted
             .checkpoint

@@ -88,6 +88,7 @@ impl Core {
                 self.persisted_through = self.newest_ready;
                 self.applied = Index(after.index);
                 self.acknowledged = self.applied;
+                self.unpersisted = Default::default();
                 self.applying = Applying::new(self.applied, self.bounds);
                 self.publish(effects);
                 reply.send(());

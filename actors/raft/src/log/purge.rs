@@ -1,10 +1,11 @@
 //! Removes the segments that truncation has emptied.
 //!
 //! raft-engine may first copy the entries that remain in old segments, and a full disk ends the process. So a purge
-//! waits while those entries would take more than half of the free space. The disk monitor ends that wait: once space
-//! is short, the log is no longer retained for others, and few entries remain.
+//! waits while those entries would take more than a quarter of the free space. The disk monitor ends that wait: once
+//! space is short, the log is no longer retained for others, and few entries remain.
 #![allow(clippy::disallowed_methods)]
 
+use super::verify::segments;
 use super::writer::failed;
 use super::{LogError, LogWriter, REGION, RaftEntry};
 use flume::RecvTimeoutError;
@@ -29,12 +30,15 @@ impl LogWriter {
             .map_err(|error| LogError::engine("remove old segments of", &self.dir, error))
     }
 
-    /// Whether the entries that a purge may copy fit into `room_bytes`.
-    fn has_room_to_purge(&self, room_bytes: u64) -> bool {
+    /// Whether the entries that a purge may copy fit into its share of the free space.
+    pub(super) fn has_room_to_purge(&self) -> bool {
+        self.entries_fit(self.free_bytes() / 4)
+    }
+
+    fn entries_fit(&self, room_bytes: u64) -> bool {
         let engine = &self.engine;
         let range = engine.first_index(REGION).zip(engine.last_index(REGION));
-        let Some((first, last)) = range.filter(|_| engine.get_used_size() as u64 > room_bytes)
-        else {
+        let Some((first, last)) = range.filter(|_| self.file_bytes() > room_bytes) else {
             return true;
         };
         let stride = (last.saturating_sub(first) + 1).div_ceil(SAMPLES_MAX);
@@ -45,6 +49,14 @@ impl LogWriter {
             bytes += stride * entry.map_or(0, |it| it.data.len() as u64);
             bytes <= room_bytes
         })
+    }
+
+    /// raft-engine's own figure assumes that no segment exceeds its target size.
+    fn file_bytes(&self) -> u64 {
+        let queues = [".raftlog", ".rewrite"].map(|suffix| segments(&self.dir, suffix));
+        let files = queues.into_iter().flatten().flatten();
+        let sizes = files.filter_map(|(_, path)| Some(path.metadata().ok()?.len()));
+        sizes.sum()
     }
 
     /// Unlimited if the file system does not tell.
@@ -96,10 +108,7 @@ impl Purger {
             .spawn(move || {
                 let mut wait = Wait::default();
                 for () in &woken {
-                    while !wait.ends(
-                        writer.has_room_to_purge(writer.free_bytes() / 2),
-                        is_short(),
-                    ) {
+                    while !wait.ends(writer.has_room_to_purge(), is_short()) {
                         if woken.recv_timeout(RETRY) == Err(RecvTimeoutError::Disconnected) {
                             return;
                         }
@@ -147,13 +156,13 @@ mod tests {
                 ..Append::default()
             };
             writer.write(&append).unwrap();
-            assert!(!writer.has_room_to_purge(950_000));
-            assert!(writer.has_room_to_purge(1_050_000));
+            assert!(!writer.entries_fit(950_000));
+            assert!(writer.entries_fit(1_050_000));
             let index = count / 10 * 9;
             (append.entries, append.truncate) = (Vec::new(), Some(Truncated { index, term: 1 }));
             writer.write(&append).unwrap();
-            assert!(!writer.has_room_to_purge(95_000));
-            assert!(writer.has_room_to_purge(105_000));
+            assert!(!writer.entries_fit(95_000));
+            assert!(writer.entries_fit(105_000));
         }
     }
 

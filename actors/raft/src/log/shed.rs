@@ -15,6 +15,11 @@ impl Log {
             })?;
             self.load()?;
         }
-        self.writer().purge()
+        let writer = self.writer();
+        match writer.has_room_to_purge() {
+            true => writer.purge(),
+            // The replay needs the space more. The truncation after it purges.
+            false => Ok(()),
+        }
     }
 }

@@ -8,7 +8,7 @@ use disk::SharedDisk;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
-use rusd_messages::raft::{Propose, ReadIndex};
+use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex};
 use rusd_messages::{Index, MemberId, MemoryLimit, Pending, RaftStatus, Reply, RequestId};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
@@ -23,6 +23,7 @@ const ME: u64 = 0xa1;
 /// A core, its disk and its state machine, in a cluster that is played by the test.
 struct Node {
     core: Core,
+    status: Arc<RaftStatus>,
     disk: SharedDisk,
     applies: bool,
     now_ms: u64,
@@ -46,9 +47,10 @@ impl Node {
             catch_up_entries: 5_000,
             priority_requests: false,
         };
-        let core = Core::new(config, disk.tail(), Arc::new(RaftStatus::default())).unwrap();
+        let status = Arc::new(RaftStatus::default());
         let mut node = Self {
-            core,
+            core: Core::new(config, disk.tail(), status.clone()).unwrap(),
+            status,
             disk,
             applies: true,
             now_ms: 0,
@@ -646,6 +648,23 @@ fn a_follower_is_backlogged_until_its_disk_takes_the_entries() {
     assert!(follower.core.is_backlogged());
     follower.settle();
     assert!(!follower.core.is_backlogged());
+}
+
+#[test]
+fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them() {
+    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
+    follower.status.set_unpersisted_bytes_max(Some(50_000));
+    // Entry 4 cannot be persisted before it commits, so it does not hold up entry 5.
+    for (index, commit, last) in [(4, 3, 4), (5, 5, 5), (6, 6, 5)] {
+        follower.step(append(index, 1, 100_000, commit));
+        assert_eq!(follower.disk.lock().last(), last);
+    }
+    follower.core.engine_persisted(EnginePersisted {
+        applied: Index(5),
+        checkpoint: None,
+    });
+    follower.step(append(6, 1, 100_000, 6));
+    assert_eq!(follower.disk.lock().last(), 6);
 }
 
 #[test]
