@@ -54,6 +54,8 @@ pub(crate) struct Verdict {
     pub(crate) retained_bytes_max: u64,
     /// How far a follower's log may be ahead of what its engine has persisted.
     pub(crate) unpersisted_bytes_max: u64,
+    /// That limit is near. The engine may not persist by itself, because entries can be large and write little.
+    pub(crate) wants_persist: bool,
 }
 
 /// See the module.
@@ -267,6 +269,7 @@ impl Space {
             // A purge of the log may copy what is retained, and gets a quarter of the free space.
             retained_bytes_max: log.floor_bytes().min(log.free_bytes / 8),
             unpersisted_bytes_max: usage.unpersisted_bytes_max(),
+            wants_persist: usage.unpersisted_bytes > usage.unpersisted_bytes_max() / 2,
         }
     }
 }
@@ -401,6 +404,21 @@ mod tests {
     fn a_follower_takes_less_at_a_time_as_its_disk_fills() {
         let window = |free| usage(free, 600, 0, 30).unpersisted_bytes_max();
         assert_eq!([112, 0].map(window), [199 * MB / 8, UNPERSISTED_BYTES_MIN]);
+    }
+
+    #[test]
+    fn the_engine_is_asked_to_persist_before_any_write_waits_for_it() {
+        for unpersisted_bytes in (0..400).map(|it| it * MB) {
+            let usage = Usage {
+                unpersisted_bytes,
+                ..usage(500, 200, 0, 100)
+            };
+            let verdict = Space::new(10 * MB).measured(0, &usage);
+            let waits =
+                verdict.budget_bytes == 0 || unpersisted_bytes > verdict.unpersisted_bytes_max;
+            assert!(!verdict.is_short && (verdict.wants_persist || !waits));
+            assert_eq!(verdict.wants_persist, unpersisted_bytes > 60 * MB);
+        }
     }
 
     #[test]

@@ -221,7 +221,7 @@ impl Monitor {
         let is_wanted = self.grant(verdict, admitted)
             || usage.logical_bytes != logical_before
             || usage.unwritten_bytes > 0
-            || usage.unpersisted_bytes > verdict.unpersisted_bytes_max;
+            || verdict.wants_persist;
         (self.status).set_unpersisted_bytes_max(Some(verdict.unpersisted_bytes_max));
         self.limit_housekeeping(verdict, is_wanted);
         let is_raised = || {
@@ -262,6 +262,7 @@ impl Monitor {
     fn limit_housekeeping(&mut self, verdict: Verdict, is_wanted: bool) {
         let Verdict {
             is_short,
+            wants_persist,
             kept_bytes_max,
             retained_bytes_max,
             ..
@@ -270,10 +271,11 @@ impl Monitor {
             .set_retained_bytes_max(is_short.then_some(retained_bytes_max));
         let space = DiskSpace {
             is_short,
+            wants_persist,
             kept_bytes_max,
         };
         // While space is short, each report has the engine persisted and the log truncated.
-        let is_due = self.reported != Some(space) || is_short && is_wanted;
+        let is_due = self.reported != Some(space) || is_short && is_wanted || wants_persist;
         if is_due && self.writer.space(space) {
             self.reported = Some(space);
         }

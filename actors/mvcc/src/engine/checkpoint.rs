@@ -72,6 +72,8 @@ pub struct CheckpointPolicy {
 pub struct DiskSpace {
     /// Whether the disk is short of space. No checkpoint is made or kept meanwhile.
     pub is_short: bool,
+    /// Whether writes will soon wait for the engine to persist the earlier ones.
+    pub wants_persist: bool,
     /// Lowers [`KEPT_BYTES_MIN`] on a small disk.
     pub kept_bytes_max: u64,
 }
@@ -143,6 +145,7 @@ impl Schedule {
             not_before_ms: None,
             space: DiskSpace {
                 is_short: false,
+                wants_persist: false,
                 kept_bytes_max: KEPT_BYTES_MIN,
             },
             kept_entries_min: KEPT_ENTRIES_MIN,
@@ -480,6 +483,7 @@ mod tests {
         let due = |schedule: &Schedule| schedule.due(START, Index(5), &sizes(0, 0));
         let space = |is_short| DiskSpace {
             is_short,
+            wants_persist: false,
             kept_bytes_max: 1000,
         };
         schedule.set_space(space(false));

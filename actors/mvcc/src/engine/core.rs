@@ -262,6 +262,9 @@ impl Core {
     /// engine so that the log can be truncated.
     pub fn set_space(&mut self, space: DiskSpace) {
         self.checkpoints.set_space(space);
+        if space.is_short || space.wants_persist {
+            self.persist_by(self.now_ms);
+        }
         if !space.is_short {
             return;
         }
@@ -269,7 +272,6 @@ impl Core {
         if self.copying.as_ref().is_some_and(is_housekeeping) || self.room_bytes().is_some() {
             self.copy_failed("the disk is short of space".to_owned());
         }
-        self.persist_by(self.now_ms);
     }
 
     /// A file of the checkpoint is missing or damaged.
