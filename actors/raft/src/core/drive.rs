@@ -5,7 +5,7 @@ use crate::gate::Standing;
 use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged};
 
 impl Core {
@@ -151,11 +151,7 @@ impl Core {
         }
         if ready.must_write || commits_removal {
             self.vote_given = self.vote;
-            let entry_bytes = ready.entries.iter().map(size_of).sum();
-            if let Some((first, last)) = ready.entries.first().zip(ready.entries.last()) {
-                self.kept_log.wrote(first.index, entry_bytes);
-                (self.unpersisted).appended(Index(first.index), Index(last.index), entry_bytes);
-            }
+            let entry_bytes = self.count_appended(&ready.entries);
             self.collecting.merge(Append {
                 ready: ready.number,
                 entry_bytes,
@@ -197,6 +193,16 @@ impl Core {
         if !self.is_writing() {
             self.persist_through(ready.number);
         }
+    }
+
+    /// Adds entries to the size of the log, and returns their bytes.
+    fn count_appended(&mut self, entries: &[Entry]) -> usize {
+        let bytes = entries.iter().map(size_of).sum();
+        if let Some((first, last)) = entries.first().zip(entries.last()) {
+            self.kept_log.wrote(first.index, bytes);
+            (self.unpersisted).appended(Index(first.index), Index(last.index), bytes);
+        }
+        bytes
     }
 
     /// Lets go of entries that are on disk: some are kept for followers, and more for the state machine.
