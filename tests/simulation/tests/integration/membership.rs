@@ -3,6 +3,11 @@
 use rusd_simulation::membership::{Bug, run};
 use std::collections::BTreeSet;
 
+fn run_and_name(seed: u64) -> BTreeSet<String> {
+    let outcome = std::panic::catch_unwind(|| run(seed, None, false));
+    outcome.unwrap_or_else(|_| panic!("seed {seed} breaks a rule"))
+}
+
 #[test]
 fn seeds_keep_the_rules_and_make_every_decision() {
     if let Ok(seed) = std::env::var("RUSD_TEST_SEED") {
@@ -13,10 +18,17 @@ fn seeds_keep_the_rules_and_make_every_decision() {
     } else {
         30
     };
-    let outcomes = (1..=seeds)
-        .inspect(|seed| println!("seed {seed}"))
-        .map(|seed| run(seed, None, false));
-    let outcomes: Vec<_> = outcomes.collect();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let share = |first: usize| {
+        let seeds = (first as u64..=seeds).step_by(threads);
+        seeds.map(run_and_name).collect::<Vec<_>>()
+    };
+    let outcomes: Vec<_> = std::thread::scope(|scope| {
+        let start = |first| scope.spawn(move || share(first));
+        let shares: Vec<_> = (1..=threads).map(start).collect();
+        let shares = shares.into_iter();
+        shares.flat_map(|it| it.join().unwrap()).collect()
+    });
     let converged = outcomes
         .iter()
         .filter(|it| it.contains("converged"))
