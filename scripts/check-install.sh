@@ -26,5 +26,7 @@ lacks() { # feature, command
 install_and_serve
 install_and_serve --no-default-features
 lacks s3 bin/rusd --backup-url 's3://bucket/prefix?endpoint=http://127.0.0.1:1'
+lacks azure bin/rusd --backup-url 'az://container/prefix?endpoint=http://127.0.0.1:1'
+lacks gcs bin/rusd --backup-url 'gs://bucket/prefix?endpoint=http://127.0.0.1:1'
 lacks encryption bin/rusd --backup-url "file://$root/archive" --backup-recipient age1
 lacks tui script --quiet --return --command 'bin/rusdctl top --endpoints 127.0.0.1:1' /dev/null

@@ -55,6 +55,7 @@ step_go_tools() {
     scripts/older-etcd.sh
     scripts/clients.sh
     scripts/seaweedfs.sh
+    scripts/azurite.sh
     go -C tests/go test -vet=off -run '^$' ./... >/dev/null
 }
 

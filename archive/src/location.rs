@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use url::Url;
 
-const FORMS: &str = "use file:///DIRECTORY or s3://BUCKET/PREFIX";
+const FORMS: &str =
+    "use file:///DIRECTORY, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX";
 
 /// Where an archive is. It contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +22,20 @@ pub(crate) enum Place {
     Bucket(Bucket),
 }
 
+/// The API of a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Cloud {
+    #[default]
+    S3,
+    Azure,
+    Google,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
+    pub cloud: Cloud,
+    /// Azure's storage account.
+    pub account: Option<String>,
     pub name: String,
     /// Percent-encoded.
     pub prefix: String,
@@ -48,6 +61,19 @@ impl Location {
             Place::Bucket(_) => None,
         }
     }
+
+    /// Tells archives apart. It ignores a trailing slash, and the parameters that do not select the archive.
+    pub fn fingerprint(&self) -> u32 {
+        let text = match &self.place {
+            Place::Directory(path) => PathBuf::from_iter(path.components()).display().to_string(),
+            Place::Bucket(it) => {
+                let [account, endpoint] =
+                    [&it.account, &it.endpoint].map(|it| it.as_deref().unwrap_or_default());
+                [it.cloud.scheme(), account, endpoint, &it.name, &it.prefix].join(" ")
+            }
+        };
+        crc32c::crc32c(text.as_bytes())
+    }
 }
 
 impl FromStr for Location {
@@ -58,10 +84,12 @@ impl FromStr for Location {
             |reason: &dyn fmt::Display| ArchiveError::settings(format!("{reason}: {FORMS}"));
         let url = Url::parse(text)
             .map_err(|error| invalid(&format!("the URL is not valid ({error})")))?;
+        let cloud = Cloud::of(url.scheme());
         if !url.username().is_empty() || url.password().is_some() {
-            return Err(ArchiveError::settings(
-                "the URL must not contain credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-            ));
+            let variables = cloud.unwrap_or_default().credentials().1;
+            return Err(ArchiveError::settings(format!(
+                "the URL must not contain credentials: set {variables}"
+            )));
         }
         let place =
             match url.scheme() {
@@ -76,17 +104,69 @@ impl FromStr for Location {
                         invalid(&"the URL is not the absolute path of a directory")
                     })?)
                 }
-                "s3" if !cfg!(feature = "s3") => return Err(without_s3()),
-                "s3" => Place::Bucket(bucket(&url)?),
-                _ => return Err(invalid(&"the URL has an unknown scheme")),
+                _ => Place::Bucket(bucket(
+                    &url,
+                    cloud.ok_or_else(|| invalid(&"the URL has an unknown scheme"))?,
+                )?),
             };
         let text = url.to_string();
         Ok(Self { text, place })
     }
 }
 
-pub(crate) fn without_s3() -> ArchiveError {
-    ArchiveError::not_built("use an s3:// URL", "s3")
+impl Cloud {
+    fn of(scheme: &str) -> Option<Self> {
+        [Self::S3, Self::Azure, Self::Google]
+            .into_iter()
+            .find(|it| it.scheme() == scheme)
+    }
+
+    fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Azure => "az",
+            Self::Google => "gs",
+        }
+    }
+
+    /// Its cargo feature, and whether this build has that.
+    fn feature(self) -> (&'static str, bool) {
+        match self {
+            Self::S3 => ("s3", cfg!(feature = "s3")),
+            Self::Azure => ("azure", cfg!(feature = "azure")),
+            Self::Google => ("gcs", cfg!(feature = "gcs")),
+        }
+    }
+
+    fn parameters(self) -> &'static str {
+        match self {
+            Self::S3 => "endpoint, region, ca-file, path-style or instance-credentials",
+            Self::Azure => "account, endpoint, ca-file or instance-credentials",
+            Self::Google => "endpoint, ca-file or instance-credentials",
+        }
+    }
+
+    /// Its name, and the variables of its simplest credentials.
+    pub fn credentials(self) -> (&'static str, &'static str) {
+        match self {
+            Self::S3 => ("S3", "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
+            Self::Azure => ("Azure", "AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN"),
+            Self::Google => ("Google Cloud", "GOOGLE_APPLICATION_CREDENTIALS"),
+        }
+    }
+
+    #[cfg(feature = "s3")]
+    pub fn variable_prefix(self) -> &'static str {
+        match self {
+            Self::S3 => "AWS_",
+            Self::Azure => "AZURE_",
+            Self::Google => "GOOGLE_",
+        }
+    }
+
+    pub fn not_built(self) -> ArchiveError {
+        ArchiveError::not_built(&format!("use {}:// URLs", self.scheme()), self.feature().0)
+    }
 }
 
 /// Whether a bucket or region can be part of a host name and a header.
@@ -97,16 +177,21 @@ pub(crate) fn is_word(text: &str) -> bool {
             .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
 }
 
-fn bucket(url: &Url) -> Result<Bucket> {
+fn bucket(url: &Url, cloud: Cloud) -> Result<Bucket> {
+    if !cloud.feature().1 {
+        return Err(cloud.not_built());
+    }
     let name = url
         .host_str()
         .filter(|name| is_word(name) && url.port().is_none());
     let name = name.ok_or_else(|| {
-        ArchiveError::settings(
-            "the URL names no bucket: use s3://BUCKET/PREFIX?endpoint=https://HOST:PORT",
-        )
+        ArchiveError::settings(format!(
+            "the URL names no bucket: use {}://BUCKET/PREFIX?endpoint=https://HOST:PORT",
+            cloud.scheme()
+        ))
     })?;
     let mut bucket = Bucket {
+        cloud,
         name: name.to_owned(),
         prefix: url.path().trim_matches('/').to_owned(),
         ..Bucket::default()
@@ -119,14 +204,15 @@ fn bucket(url: &Url) -> Result<Bucket> {
         };
         match &*key {
             "endpoint" => bucket.endpoint = Some(endpoint(&value)?),
-            "region" => bucket.region = Some(value.to_string()),
+            "account" if cloud == Cloud::Azure => bucket.account = Some(value.to_string()),
+            "region" if cloud == Cloud::S3 => bucket.region = Some(value.to_string()),
             "ca-file" => bucket.ca_file = Some(value.to_string()),
-            "path-style" => bucket.path_style = Some(switch()?),
+            "path-style" if cloud == Cloud::S3 => bucket.path_style = Some(switch()?),
             "instance-credentials" => bucket.instance_credentials = switch()?,
             _ => {
                 return Err(ArchiveError::settings(format!(
-                    "the URL has the unknown parameter {key:?}: use endpoint, region, ca-file, path-style or \
-                     instance-credentials"
+                    "the URL has the unknown parameter {key:?}: use {}",
+                    cloud.parameters()
                 )));
             }
         }
@@ -134,7 +220,7 @@ fn bucket(url: &Url) -> Result<Bucket> {
     Ok(bucket)
 }
 
-/// Validates and normalizes the URL of an S3 server.
+/// Validates and normalizes the URL of a server.
 pub(crate) fn endpoint(text: &str) -> Result<String> {
     let is_plain = |url: &Url| {
         let is_valid_host = |host: &str| host.starts_with('[') || is_word(host);
@@ -150,7 +236,7 @@ pub(crate) fn endpoint(text: &str) -> Result<String> {
     match Url::parse(text).ok().filter(is_plain) {
         Some(url) => Ok(url.as_str().trim_end_matches('/').to_owned()),
         None => Err(ArchiveError::settings(
-            "the S3 endpoint is not valid: use http://HOST:PORT or https://HOST:PORT",
+            "the store's endpoint is not valid: use http://HOST:PORT or https://HOST:PORT",
         )),
     }
 }

@@ -76,7 +76,10 @@ fn a_wrong_url_or_key_is_refused_without_repeating_it() {
         "file://SECRET/relative",
         "file:SECRET",
         "file:///",
-        "gs://SECRET/p",
+        "ftp://SECRET/p",
+        "gs://b/p?region=SECRET",
+        "az://c/p?sig=SECRET",
+        "az://SECRET@c/p",
         "s3:///SECRET",
         "s3://id:SECRET@b/p",
         "s3://b:9000/SECRET",
@@ -239,6 +242,100 @@ fn a_directory_has_conditional_writes_and_no_partial_objects() {
     assert_eq!(store.list(Some("a/1")).unwrap().len(), 1);
     assert_eq!(store.delete(&["a/2".to_owned(), "a/3".to_owned()]), Ok(()));
     assert_eq!(store.read("a/3", None).unwrap_err().kind, Kind::Missing);
+}
+
+#[test]
+fn retention_records_keep_their_names_and_stay_out_of_listings() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, folder) = (
+        directory_store(&directory),
+        directory.path().join("new archive/.rusd/retention"),
+    );
+    std::fs::create_dir_all(&folder).unwrap();
+    for file in ["00000000000000a1-0", "00000000000000b2-604800000", "README"] {
+        std::fs::write(folder.join(file), "").unwrap();
+    }
+    store.record_retention(0xb2, Some(15_000)).unwrap();
+    assert!(folder.join("00000000000000b2-15000").exists());
+    let mut records = store.retentions().unwrap();
+    records.sort_unstable();
+    assert_eq!(records, [(0xa1, None), (0xb2, Some(15_000))]);
+    assert_eq!(store.list(None), Ok(Vec::new()));
+}
+
+/// Opening sends no request.
+#[test]
+fn azure_and_google_need_complete_credentials() {
+    let (server, _requests) = mock(|_| (403, String::new()));
+    for (url, variable) in [
+        ("az://c/p?account=a&", ("AZURE_CLIENT_ID", "id")),
+        (
+            "az://c/p?account=a&",
+            ("AZURE_CREDENTIAL_TYPE", "managed_identity"),
+        ),
+        (
+            "az://c/p?",
+            (
+                "AZURE_STORAGE_CONNECTION_STRING",
+                "AccountName=a;AccountKey=",
+            ),
+        ),
+        ("gs://b/p?", ("GOOGLE_APPLICATION_CREDENTIALS", " ")),
+    ] {
+        let error = open(&format!("{url}endpoint={server}"), &[variable])
+            .err()
+            .unwrap();
+        assert!(error.text.contains("instance-credentials=true"), "{error}");
+    }
+}
+
+#[test]
+fn azure_and_google_send_their_credentials_and_keep_them_out_of_errors() {
+    let (server, requests) = mock(|head| match head.contains("/oauth2/") {
+        true => (
+            200,
+            r#"{"access_token":"FROMMOCK","expires_in":3600}"#.to_owned(),
+        ),
+        false => (403, format!("<Error><Code>Denied</Code>{head}</Error>")),
+    });
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let token = token.path().to_str().unwrap();
+    let common = [
+        ("AZURE_STORAGE_ACCOUNT", "a"),
+        ("AZURE_AUTHORITY_HOST", &*server),
+        ("AZURE_IDENTITY_ENDPOINT", &*server),
+        ("AZURE_CLIENT_ID", "id"),
+        ("AZURE_TENANT_ID", "tenant"),
+    ];
+    for (scheme, variable, sent) in [
+        ("az", ("AZURE_STORAGE_KEY", "SECRETAA"), "SharedKey a:"),
+        (
+            "az",
+            ("AZURE_STORAGE_SAS_TOKEN", "?sv=1&sig=SECRET"),
+            "sig=SECRET",
+        ),
+        ("az", ("AZURE_CLIENT_SECRET", "SECRET"), "Bearer FROMMOCK"),
+        (
+            "az",
+            ("AZURE_FEDERATED_TOKEN_FILE", token),
+            "Bearer FROMMOCK",
+        ),
+        ("gs", ("GOOGLE_BEARER_TOKEN", "SECRET"), "Bearer SECRET"),
+    ] {
+        let url = format!("{scheme}://b/p?endpoint={server}");
+        let store = open(&url, &[&common[..], &[variable]].concat()).unwrap();
+        for error in [
+            store.list(None).unwrap_err(),
+            store.read("x", None).unwrap_err(),
+        ] {
+            assert!(
+                error.kind == Kind::Denied && !error.text.contains("SECRET"),
+                "{error:?}"
+            );
+        }
+        let head = requests.try_iter().last().unwrap();
+        assert!(head.contains(sent), "{head}");
+    }
 }
 
 #[test]

@@ -60,9 +60,9 @@ auth:
   passwordKey: password
 
 backup:
-  # s3://BUCKET/PREFIX, or file:///backup with existingClaim. Empty: no backup.
+  # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, or file:///backup with existingClaim. Empty: no backup.
   url: ""
-  # A Secret with AWS_* variables.
+  # A Secret with AWS_*, AZURE_* or GOOGLE_* variables.
   credentialsSecret: ""
   # A claim that all members mount at /backup.
   existingClaim: ""

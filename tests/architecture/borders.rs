@@ -119,6 +119,7 @@ const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("archive/src/store/transfer.rs", "http", "the client of S3 watches the progress of each request"),
+    ("archive/src/store/checksum.rs", "http", "the checksum is a header of the request"),
     ("archive/src/lib.rs", "store::", "its own module, not the crate"),
     ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
     ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),

@@ -145,6 +145,7 @@ const ROOMS: &[Room] = &[
         foreign: &[
             "age",
             "async-trait",
+            "base64",
             "bytes",
             "crc32c",
             "flume",
@@ -153,6 +154,7 @@ const ROOMS: &[Room] = &[
             "http-body-util",
             "humantime",
             "jiff",
+            "md-5",
             "object_store",
             "prost",
             "rand",

@@ -132,6 +132,15 @@ impl Identities {
         }
     }
 
+    /// The keys of all these files.
+    pub fn read_all(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self> {
+        let mut keys = Vec::new();
+        for path in paths {
+            keys.extend(Self::read(Some(path.as_ref()))?.0);
+        }
+        Ok(Self(keys))
+    }
+
     /// Whether they decrypt what is encrypted to these recipients.
     pub fn can_read(&self, recipients: &Recipients) -> bool {
         let sealed = recipients.encrypt(Vec::new()).and_then(Encrypting::finish);

@@ -67,6 +67,11 @@ impl Identities {
         }
     }
 
+    /// Fails if there is a path.
+    pub fn read_all(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self> {
+        Self::read(paths.into_iter().next().as_ref().map(AsRef::as_ref))
+    }
+
     /// Whether they read what is written for these recipients.
     pub fn can_read(&self, recipients: &Recipients) -> bool {
         recipients.is_empty()

@@ -1,4 +1,4 @@
-//! Checks that an answer comes from S3. `object_store` would read a proxy's web page as an empty listing.
+//! Checks that an answer comes from a store. `object_store` would read a proxy's web page as an empty listing.
 
 use object_store::path::Path;
 
@@ -40,11 +40,24 @@ pub(super) fn listing(body: &[u8]) -> Result<String, &'static str> {
             "the listing is truncated and names no next page: the server must support ListObjectsV2",
         );
     }
-    let mut rows = root.split("<Contents>");
+    without_invalid_keys(root, ["<Contents>", "</Contents>"], "Key").ok_or(WRONG)
+}
+
+/// As [`listing`], for Azure.
+pub(super) fn blob_listing(body: &[u8]) -> Result<String, &'static str> {
+    let text = String::from_utf8_lossy(body);
+    Some(text.trim_start_matches('\u{feff}').trim())
+        .filter(|it| it.ends_with("</EnumerationResults>"))
+        .and_then(|it| without_invalid_keys(it, ["<Blob>", "</Blob>"], "Name"))
+        .ok_or("the answer is not a listing of blobs: check the endpoint, and any proxy before it")
+}
+
+fn without_invalid_keys(page: &str, [open, close]: [&str; 2], key: &str) -> Option<String> {
+    let mut rows = page.split(open);
     let mut kept = rows.next().unwrap_or_default().to_owned();
     for row in rows {
-        let (fields, rest) = row.split_once("</Contents>").ok_or(WRONG)?;
-        let key = element(fields, "Key").ok_or(WRONG)?;
+        let (fields, rest) = row.split_once(close)?;
+        let key = element(fields, key)?;
         // A control character is escaped as a number.
         let has_control = [
             "&#x0", "&#x1", "&#x7F", "&#x9;", "&#xA;", "&#xD;", "&#9;", "&#10;", "&#13;",
@@ -52,11 +65,11 @@ pub(super) fn listing(body: &[u8]) -> Result<String, &'static str> {
         .iter()
         .any(|it| key.contains(it));
         if Path::parse(key).is_ok() && !has_control {
-            kept.extend(["<Contents>", fields, "</Contents>"]);
+            kept.extend([open, fields, close]);
         }
         kept.push_str(rest);
     }
-    Ok(kept)
+    Some(kept)
 }
 
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {

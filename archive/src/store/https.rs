@@ -1,4 +1,4 @@
-//! The HTTP client for S3. It verifies servers with rusd's verifier.
+//! The HTTP client for buckets. It verifies servers with rusd's verifier.
 //!
 //! `object_store` cannot give its own client a verifier, so this one applies the same [`ClientOptions`].
 
@@ -129,8 +129,7 @@ impl Connector {
 fn parsed<T>(options: &ClientOptions, key: Key, parse: fn(&str) -> Option<T>) -> Result<Option<T>> {
     let parse = |text: String| {
         let variable = key.as_ref().to_ascii_uppercase();
-        parse(&text)
-            .ok_or_else(|| format!("{text:?} is not a valid value of AWS_{variable}").into())
+        parse(&text).ok_or_else(|| format!("{text:?} is not a valid value of *_{variable}").into())
     };
     options.get_config_value(&key).map(parse).transpose()
 }

@@ -1,29 +1,44 @@
-//! A directory or an S3 bucket as [`Objects`], through the `object_store` crate.
+//! A directory or a cloud's bucket as [`Objects`], through the `object_store` crate.
 
 #[cfg(feature = "s3")]
 mod answer;
+#[cfg(feature = "azure")]
+mod azure;
+mod ballots;
+#[cfg_attr(not(feature = "s3"), path = "without_s3.rs")]
+mod bucket;
+#[cfg(feature = "s3")]
+mod checksum;
+mod deletion;
 mod directory;
+#[cfg(feature = "gcs")]
+mod gcs;
 #[cfg(feature = "s3")]
 mod https;
-#[cfg_attr(not(feature = "s3"), path = "without_s3.rs")]
+mod probe;
+mod retention;
+#[cfg(feature = "s3")]
 mod s3;
 #[cfg(feature = "s3")]
 mod transfer;
 
 use crate::location::Place;
 use crate::{ArchiveError, Fill, Kind, Listed, Location, Objects, Result};
+use bucket::Contact;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
-use s3::Contact;
+use probe::Condition;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Once};
 use tokio::runtime::{Builder, Runtime};
 
+/// The folder for objects that belong to no timeline. It sorts before all timelines, and listings omit it.
+const PRIVATE: &str = ".rusd";
 /// The size of a part of a multipart upload. S3 accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
 /// A listing with more objects is not that of an archive.
@@ -43,6 +58,9 @@ pub enum Access {
 /// Shows the operator a line about a request that is retried.
 pub type Notice = fn(&str);
 
+/// Fails if so many more bytes must not be written.
+type SpaceCheck = Box<dyn Fn(u64) -> Result<()> + Send + Sync>;
+
 /// An open store. Drop it outside any async runtime.
 pub struct Store {
     inner: Box<dyn ObjectStore>,
@@ -52,10 +70,16 @@ pub struct Store {
     root: Option<PathBuf>,
     contact: Arc<Contact>,
     runtime: Runtime,
+    /// The result of the probe. Its attempts share one name, so that a locked bucket does not collect them.
+    condition: Mutex<Option<Condition>>,
+    probe_id: u64,
+    /// Only a running member has one.
+    space_check: Option<SpaceCheck>,
+    lock_notice: Once,
 }
 
 impl Store {
-    /// Opens a store with the process's `AWS_*` variables. It sends no request yet.
+    /// Opens a store with the process's environment variables. It sends no request yet.
     pub fn open(location: &Location, access: Access) -> Result<Self> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -72,7 +96,7 @@ impl Store {
         let ((inner, secrets), root) = match &location.place {
             Place::Directory(path) => ((directory(path, access)?, Vec::new()), Some(path.clone())),
             Place::Bucket(bucket) => (
-                s3::open(bucket, (access, contact.clone()), variables)?,
+                bucket::open(bucket, (access, contact.clone()), variables)?,
                 None,
             ),
         };
@@ -85,14 +109,58 @@ impl Store {
             root,
             contact,
             runtime,
+            condition: Mutex::default(),
+            probe_id: rand::random(),
+            space_check: None,
+            lock_notice: Once::new(),
         })
     }
 
-    /// Has a restore report its retries.
+    /// Has it report the retries of a restore, and the store's limitations.
     #[must_use]
     pub fn with_notice(self, notice: Notice) -> Self {
         self.contact.notice.get_or_init(|| notice);
         self
+    }
+
+    /// Makes it the store of a running member. Each write first passes its size to `check_space`, and a delete that a
+    /// lock refuses is no error.
+    #[must_use]
+    pub fn in_background(
+        mut self,
+        check_space: impl Fn(u64) -> Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.space_check = Some(Box::new(check_space));
+        self
+    }
+
+    fn check_space(&self, bytes: usize) -> Result<()> {
+        let check = self.space_check.as_ref().filter(|_| bytes > 0);
+        check.map_or(Ok(()), |check| check(bytes as u64))
+    }
+
+    fn tell(&self, text: &str) {
+        if let Some(notice) = self.contact.notice.get() {
+            notice(text);
+        }
+    }
+
+    /// A write with the store's own precondition that the name is free.
+    async fn put(&self, name: &str, bytes: Bytes) -> object_store::Result<()> {
+        let (path, mode) = (Path::from(name), PutMode::Create);
+        self.inner
+            .put_opts(&path, bytes.into(), mode.into())
+            .await
+            .map(drop)
+    }
+
+    /// The last parts of the names in a folder.
+    fn names_in(&self, folder: &str) -> Result<Vec<String>> {
+        self.run("list", folder, async {
+            let objects = self.inner.list(Some(&Path::from(folder))).take(OBJECTS_MAX);
+            let names = objects.map_ok(|it| it.location.filename().unwrap_or_default().to_owned());
+            names.try_collect().await
+        })
     }
 
     fn list_bucket(&self, after: Option<&str>) -> Result<Vec<Listed>> {
@@ -160,6 +228,12 @@ fn directory(path: &std::path::Path, access: Access) -> Result<Box<dyn ObjectSto
     Ok(Box::new(store.with_fsync(true)))
 }
 
+/// Whether an error, with the body of its response, has one of these lowercase texts.
+fn mentions(error: &object_store::Error, texts: &[&str]) -> bool {
+    let error = error.to_string().to_ascii_lowercase();
+    texts.iter().any(|text| error.contains(text))
+}
+
 /// An error and its root cause. Of a response body only the error code is kept: S3 quotes the signed request in it.
 fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> String {
     let mut text = error.to_string();
@@ -183,12 +257,18 @@ fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> St
 
 impl Objects for Store {
     fn list(&self, after: Option<&str>) -> Result<Vec<Listed>> {
-        let listing = match &self.root {
+        let mut listing = match &self.root {
             Some(root) => directory::list(root, after, OBJECTS_MAX)?,
             None => self.list_bucket(after)?,
         };
         match listing.len() <= OBJECTS_MAX {
-            true => Ok(listing),
+            true => {
+                // Some servers ignore the start of a listing.
+                listing.retain(|it| {
+                    Some(it.name.as_str()) > after && it.name.split('/').next() != Some(PRIVATE)
+                });
+                Ok(listing)
+            }
             false => Err(ArchiveError::settings(format!(
                 "the archive has more than {OBJECTS_MAX} objects: give it a prefix of its own"
             ))),
@@ -217,14 +297,19 @@ impl Objects for Store {
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let path = Path::from(name);
-        let put = self
-            .inner
-            .put_opts(&path, bytes.into(), PutMode::Create.into());
-        self.run("write", name, put).map(drop)
+        self.check_space(bytes.len())?;
+        // Writers of one log object or base snapshot write the same data, so either may win.
+        let is_contested = !(bytes.is_empty() || name.contains("/log/") || name.contains("/base/"));
+        match self.condition()? {
+            Condition::Ignored if is_contested => {
+                ballots::create(self, name, &bytes, rand::random())
+            }
+            _ => self.run("write", name, self.put(name, bytes)),
+        }
     }
 
     fn stream(&self, name: &str, fill: Fill<'_>) -> Result<()> {
+        self.condition()?;
         let mut parts = Parts {
             store: self,
             name,
@@ -243,21 +328,28 @@ impl Objects for Store {
     }
 
     fn delete(&self, names: &[String]) -> Result<()> {
-        let Some(first) = names.first() else {
-            return Ok(());
-        };
-        let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
-        self.run("delete the objects from", first, async {
-            let paths = futures_util::stream::iter(paths).boxed();
-            let mut results = self.inner.delete_stream(paths);
-            while let Some(result) = results.next().await {
-                match result {
-                    Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-            Ok(())
-        })
+        self.delete_unlocked(names)
+    }
+}
+
+impl ballots::Registers for Store {
+    fn set(&self, name: &str, bytes: Bytes) -> Result<()> {
+        self.run("write", name, self.put(name, bytes))
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        match self.read(name, None) {
+            Err(error) if error.kind == Kind::Missing => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn names(&self, folder: &str) -> Result<Vec<String>> {
+        self.names_in(folder)
+    }
+
+    fn remove(&self, names: &[String]) -> Result<()> {
+        self.delete(names)
     }
 }
 
@@ -274,6 +366,7 @@ struct Parts<'a> {
 impl Parts<'_> {
     fn send(&mut self) -> Result<()> {
         let (store, path) = (self.store, Path::from(self.name));
+        store.check_space(self.buffer.len())?;
         store.run("write", self.name, async {
             let upload = match self.upload.take() {
                 Some(upload) => upload,

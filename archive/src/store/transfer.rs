@@ -1,5 +1,6 @@
-//! Performs the HTTP requests to S3. A request may take any time while it makes progress.
+//! Performs the HTTP requests to a bucket. A request may take any time while it makes progress.
 
+use super::checksum::{self, Signer};
 use super::{Access, Notice, answer};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
@@ -32,6 +33,7 @@ const DATE_DELAY_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Contact {
     pub notice: OnceLock<Notice>,
+    pub signer: OnceLock<Box<dyn Signer>>,
     has_answered: AtomicBool,
     failures: AtomicU64,
     noticed: Mutex<Option<Instant>>,
@@ -102,13 +104,16 @@ fn stalled(limit: Duration) -> HttpError {
 #[async_trait::async_trait]
 impl HttpService for Transfer {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let is_listing = request
-            .uri()
-            .query()
-            .is_some_and(|it| it.contains("list-type="));
+        let query = request.uri().query().unwrap_or_default();
+        let (is_listing, is_blob_listing) =
+            (query.contains("list-type="), query.contains("comp=list"));
         // The metadata service answers a PUT with its token. S3 answers one with no body.
         let is_put =
             request.method() == Method::PUT && !request.uri().path().ends_with("/api/token");
+        let request = match is_put {
+            true => checksum::add(request, self.contact.signer.get().map(|it| &**it)).await?,
+            false => request,
+        };
         let (parts, body) = match self.exchange(request).await {
             Ok(response) => response,
             Err(error) => return Err(self.judge(error)),
@@ -121,12 +126,13 @@ impl HttpService for Transfer {
             || is_put && status == StatusCode::OK && !body.trim_ascii().is_empty()
         {
             return Err(fatal(format!(
-                "the answer ({status}) is a web page, not that of S3: check the endpoint, and any proxy before it"
+                "the answer ({status}) is a web page, not that of a store: check the endpoint, and any proxy before it"
             )));
         }
-        let body = match is_listing && status.is_success() {
-            true => answer::listing(&body).map_err(fatal)?.into(),
-            false => body,
+        let body = match status.is_success() {
+            true if is_listing => answer::listing(&body).map_err(fatal)?.into(),
+            true if is_blob_listing => answer::blob_listing(&body).map_err(fatal)?.into(),
+            _ => body,
         };
         self.contact.has_answered.store(true, Relaxed);
         if is_retried && self.access == Access::Restore {

@@ -2,7 +2,7 @@
 
 use super::{Access, Notice};
 use crate::Result;
-use crate::location::{Bucket, without_s3};
+use crate::location::Bucket;
 use object_store::ObjectStore;
 use std::sync::{Arc, OnceLock};
 
@@ -18,9 +18,9 @@ impl Contact {
 }
 
 pub(super) fn open(
-    _bucket: &Bucket,
+    bucket: &Bucket,
     _user: (Access, Arc<Contact>),
     _variables: impl Iterator<Item = (String, String)>,
 ) -> Result<(Box<dyn ObjectStore>, Vec<String>)> {
-    Err(without_s3())
+    Err(bucket.cloud.not_built())
 }

@@ -176,6 +176,8 @@ fn every_dependency_is_named_in_a_source() {
         }
     }
     let found = unnamed(&dependencies(&metadata), &|of, on| {
+        // The library of the package md-5 has another name.
+        let on = if on == "md_5" { "md5" } else { on };
         named.contains(&(of.to_owned(), on.to_owned()))
     });
     assert!(found.is_empty(), "\n{}", found.join("\n"));
