@@ -22,10 +22,13 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 /// The requests in flight.
 const BATCH_KEYS: usize = 32;
+/// How often a long phase shows its progress, and renews its token.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// What a member and its transport say of a request over their limits.
 const TOO_LARGE: [&str; 3] = [
     "request is too large",
@@ -47,8 +50,8 @@ pub fn command() -> Command {
             flag("to-revision", "REVISION", "The revision whose keys to restore")
                 .value_parser(value_parser!(i64).range(1..)),
             flag("timeline", "NUMBER", "Use only this timeline").value_parser(value_parser!(u32)),
-            flag("backup-identity", "FILE", "The age private key of an encrypted archive")
-                .value_parser(value_parser!(PathBuf)).value_hint(ValueHint::FilePath),
+            flag("backup-identity", "FILE", "The age private key of an encrypted archive; repeat it for several")
+                .action(ArgAction::Append).value_parser(value_parser!(PathBuf)).value_hint(ValueHint::FilePath),
             switch("overwrite", "Also write keys that exist now with another value"),
             flag("expired-leases", "ACTION", "Skip keys whose lease is gone, or write them without a lease")
                 .value_parser(["skip", "detach"]).default_value("skip"),
@@ -130,6 +133,7 @@ struct Cluster<'a> {
     client: Client,
     connection: Connection,
     runtime: Runtime,
+    logged_in: Instant,
 }
 
 impl<'a> Cluster<'a> {
@@ -146,16 +150,27 @@ impl<'a> Cluster<'a> {
             client,
             connection,
             runtime,
+            logged_in: Instant::now(),
         })
     }
 
     /// A token may expire during the replay or the question, so each phase logs in.
     fn log_in(&mut self) -> Result<()> {
+        self.logged_in = Instant::now();
         let Some((name, password)) = &self.settings.user else {
             return Ok(());
         };
         self.runtime
             .block_on(self.client.log_in(&self.connection, name, password))
+    }
+
+    /// Under a rate limit, a phase can outlast a token.
+    fn report_progress(&mut self, done: &str, keys: usize) -> Result<()> {
+        if self.logged_in.elapsed() < PROGRESS_INTERVAL {
+            return Ok(());
+        }
+        eprintln!("{done} {keys} keys");
+        self.log_in()
     }
 
     fn plan(
@@ -168,6 +183,7 @@ impl<'a> Cluster<'a> {
         let (mut steps, mut leases, mut cluster_id) =
             (Vec::new(), BTreeMap::from([(0, true)]), None);
         in_batches(restored, range, |batch| {
+            self.report_progress("compared", steps.len())?;
             let read = |kv: &KeyValue| {
                 let request = pb::RangeRequest {
                     key: kv.key.clone(),
@@ -229,6 +245,7 @@ impl<'a> Cluster<'a> {
         let (mut steps, written) = (report.keys.iter_mut(), &mut report.written);
         let mut too_large = Vec::new();
         let result = in_batches(restored, range, |batch| {
+            self.report_progress("wrote", *written)?;
             let pairs = batch.iter().zip(steps.by_ref());
             let puts = pairs.filter(|(_, step)| step.writes()).map(|(kv, step)| {
                 let put = pb::PutRequest {
@@ -305,10 +322,8 @@ fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary> {
         .get_one::<String>("from")
         .map_or("", String::as_str)
         .parse()?;
-    let keys = Identities::read(
-        args.get_one::<PathBuf>("backup-identity")
-            .map(PathBuf::as_path),
-    )?;
+    let files = args.get_many::<PathBuf>("backup-identity");
+    let keys = Identities::read_all(files.into_iter().flatten())?;
     let (store, scratch) = (
         Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}")),
         std::env::temp_dir(),

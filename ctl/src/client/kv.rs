@@ -1,4 +1,4 @@
-//! Reading and writing keys.
+//! Reading and writing keys. Each request waits for as long as a rate limit tells it to.
 
 use super::{Client, Connection};
 use crate::Result;
@@ -8,6 +8,42 @@ use rusd_proto::etcdserverpb::kv_client::KvClient;
 use rusd_proto::etcdserverpb::lease_client::LeaseClient;
 use rusd_proto::etcdserverpb::{self as pb, request_op};
 use rusd_proto::mvccpb::KeyValue;
+use std::sync::Once;
+use std::time::Duration;
+
+/// A request fails after so many refusals, which take at least ten minutes. Other clients then use up the limit.
+const REFUSALS_MAX: u64 = 6_000;
+/// The shortest wait grows by a millisecond with each refusal, up to this.
+const BACKOFF_MS_MAX: u64 = 110;
+
+/// The wait that a rate limit asks for. The text before it quotes a prefix, which may contain anything.
+fn requested_wait_ms(error: &str) -> Option<u64> {
+    let (_, rest) = error.split_once("rate limit exceeded for ")?;
+    rest.rsplit_once("; retry in ")?
+        .1
+        .split_once(" ms")?
+        .0
+        .parse()
+        .ok()
+}
+
+/// A request that a limit refuses was not proposed, so it is safe to repeat.
+async fn within_rate_limit<T>(request: impl AsyncFn() -> Result<T>) -> Result<T> {
+    static NOTICE: Once = Once::new();
+    for refusals in 1..REFUSALS_MAX {
+        let error = match request().await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        let Some(wait_ms) = requested_wait_ms(&error) else {
+            return Err(error);
+        };
+        NOTICE.call_once(|| eprintln!("Waiting: {}", crate::text::printable(&error)));
+        let wait_ms = wait_ms.max(refusals.min(BACKOFF_MS_MAX));
+        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+    }
+    request().await
+}
 
 impl Client {
     /// A linearizable read.
@@ -16,8 +52,12 @@ impl Client {
         to: &Connection,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse> {
-        let mut client = KvClient::new(to.channel.clone()).max_decoding_message_size(usize::MAX);
-        self.call(client.range(self.request(request))).await
+        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(usize::MAX);
+        let range = async || {
+            self.call(client.clone().range(self.request(request.clone())))
+                .await
+        };
+        within_rate_limit(range).await
     }
 
     /// Writes a key if it still has this modification revision. That of an absent key is 0.
@@ -40,11 +80,11 @@ impl Client {
             }],
             failure: Vec::new(),
         };
-        let mut client = KvClient::new(to.channel.clone());
-        Ok(self
-            .call(client.txn(self.request(request)))
-            .await?
-            .succeeded)
+        let txn = async || {
+            self.call(KvClient::new(to.channel.clone()).txn(self.request(request.clone())))
+                .await
+        };
+        Ok(within_rate_limit(txn).await?.succeeded)
     }
 
     /// As [`put_if_unchanged`](Self::put_if_unchanged), for a value that is too large for a transaction. If another
@@ -68,8 +108,11 @@ impl Client {
         if read(0).await?.mod_revision != mod_revision {
             return Ok(false);
         }
-        let mut client = KvClient::new(to.channel.clone());
-        let written = self.call(client.put(self.request(put))).await?;
+        let put = async || {
+            self.call(KvClient::new(to.channel.clone()).put(self.request(put.clone())))
+                .await
+        };
+        let written = within_rate_limit(put).await?;
         let revision = written.header.unwrap_or_default().revision;
         let replaced = read(revision - 1).await?;
         // A key that was deleted meanwhile is absent, and so may be written.
