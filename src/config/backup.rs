@@ -24,8 +24,10 @@ pub struct Backup {
     pub recipients: Recipients,
     /// Whether a member without data restores itself from the archive.
     pub restore_if_empty: bool,
-    /// The private key for that, and for proofs.
+    /// The last of `identities`.
     pub identity: Option<PathBuf>,
+    /// The files with the private keys for a restore, and for proofs.
+    pub identities: Vec<PathBuf>,
     /// The time between proofs that the backup restores. None: never.
     pub verify_interval: Option<Duration>,
 }
@@ -38,6 +40,8 @@ pub(super) fn backup(settings: &Settings) -> Result<Option<Backup>, ConfigError>
     let keys: Vec<String> = settings.get("backup-recipient")?;
     let restore_if_empty: bool = settings.get("restore-if-empty")?;
     let identity: String = settings.get("backup-identity")?;
+    let identity = identity.lines().filter(|it| !it.is_empty());
+    let identity: Vec<PathBuf> = identity.map(PathBuf::from).collect();
     let rule = |text: &str| Err(ConfigError::Rule(text.to_owned()));
     if url.is_empty() {
         return match keys.is_empty() && !restore_if_empty && identity.is_empty() {
@@ -75,7 +79,8 @@ pub(super) fn backup(settings: &Settings) -> Result<Option<Backup>, ConfigError>
         retention,
         recipients: Recipients::parse(&keys).map_err(invalid("backup-recipient"))?,
         restore_if_empty,
-        identity: (!identity.is_empty()).then(|| identity.into()),
+        identity: identity.last().cloned(),
+        identities: identity,
         verify_interval,
     }))
 }

@@ -133,13 +133,22 @@ fn subcommand(words: &[String]) -> Option<Request> {
     }
 }
 
-/// Adds a flag in normal form. Of those given more than once the last counts; only feature gates add up.
+/// Adds a flag in normal form. Of those given more than once the last counts; feature gates and identities add up.
 fn add(normal: &mut Vec<String>, name: &str, value: &str) {
-    const GATES: &str = "--feature-gates=";
-    let given = format!("--{name}={value}");
-    match normal.iter_mut().find(|flag| flag.starts_with(GATES)) {
-        Some(gates) if given.starts_with(GATES) => *gates = format!("{gates},{value}"),
-        _ => normal.push(given),
+    let separator = match name {
+        "feature-gates" => Some(','),
+        // A path may contain a comma. An empty value clears the flag.
+        "backup-identity" if !value.is_empty() => Some('\n'),
+        _ => None,
+    };
+    let flag = format!("--{name}=");
+    match normal
+        .iter_mut()
+        .rfind(|it| it.starts_with(&flag))
+        .zip(separator)
+    {
+        Some((earlier, separator)) => *earlier = format!("{earlier}{separator}{value}"),
+        None => normal.push(flag + value),
     }
 }
 

@@ -21,7 +21,7 @@ Usage: rusd [flags]
   --trusted-ca-file FILE              CA of the clients' certificates
   --auto-compaction-retention TIME    How much history to keep
   --quota-backend-bytes SIZE          Largest size of the data
-  --backup-url URL                    Back up continuously to file:// or s3://
+  --backup-url URL                    Back up to file://, s3://, az:// or gs://
   --adopt-etcd-data                   Convert a data directory of etcd
   --version                           Print the version
 

@@ -96,6 +96,7 @@ const SHELLS: &[&str] = &[
     "actors/backup/src/actor.rs",
     "actors/backup/src/lib.rs",
     "actors/backup/src/metrics.rs",
+    "actors/backup/src/retention.rs",
     "actors/backup/src/start.rs",
     "actors/backup/src/worker/",
     "actors/raft/src/actor.rs",

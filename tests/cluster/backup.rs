@@ -290,21 +290,30 @@ fn leave_interrupted_restore(data_dir: &Path, wal_dir: &Path) {
     fs::write(wal_dir.join("log"), "").unwrap();
 }
 
+/// Writes a private key. Returns its flag, and the public key.
+fn new_key(file: &Path) -> (String, String) {
+    let identity = age::pq::Identity::generate();
+    fs::write(file, identity.to_string().expose_secret()).unwrap();
+    let flag = format!("--backup-identity={}", file.display());
+    (flag, identity.to_public().to_string())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unreadable() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let identity = age::pq::Identity::generate();
-    fs::write(path("key"), identity.to_string().expose_secret()).unwrap();
+    let (key_flag, recipient) = new_key(&path("key"));
+    // Every file of a repeated flag counts, not only the last.
+    let (other_flag, _) = new_key(&path("other,key"));
     let url = url(&path("archive"));
     let peer = format!("http://127.0.0.1:{}", lasting_port());
-    let key_flag = format!("--backup-identity={}", path("key").display());
     let flags = [
         format!("--backup-url={url}"),
-        format!("--backup-recipient={}", identity.to_public()),
+        format!("--backup-recipient={recipient}"),
         "--restore-if-empty".to_owned(),
         QUICK[0].to_owned(),
         key_flag.clone(),
+        other_flag.clone(),
     ];
     let launch = |name: &str, data: &str| {
         let wal_flag = format!("--wal-dir={}-wal", path(data).display());
@@ -344,14 +353,9 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
     assert_eq!(archived(&url, 2, put(&server, "k", "w").await), 2);
     server.kill();
     assert_eq!(tool(&["get", &url, "k", &key_flag]).unwrap(), "k\nw\n");
-    assert_eq!(
-        tool(&["history", &url, "k", &key_flag])
-            .unwrap()
-            .lines()
-            .count(),
-        3
-    );
-    tool(&["verify", &url, &key_flag]).unwrap();
+    let history = tool(&["history", &url, "k", &key_flag]).unwrap();
+    assert_eq!(history.lines().count(), 3);
+    tool(&["verify", &url, &key_flag, &other_flag]).unwrap();
 
     let data_flag = format!("--data-dir={}", path("refused").display());
     let error = tool(&["restore", &url, &data_flag]).unwrap_err();

@@ -42,6 +42,8 @@ pub struct Brief {
     pub(crate) news: News,
     /// The objects that maintenance reads back.
     pub(crate) pieces: Vec<Piece>,
+    /// Whether the archive has a restorable point of this cluster.
+    pub(crate) has_backup: bool,
 }
 
 /// What a worker has learned besides the outcome.
@@ -60,6 +62,8 @@ pub struct Facts {
     pub(crate) noted: Option<(u32, u64)>,
     /// Of `List`.
     pub(crate) inventory: Option<Inventory>,
+    /// Of `List`: the member's policy, with the longest retention in the cluster.
+    pub(crate) policy: Option<rusd_archive::plan::Policy>,
     /// Whether the base snapshot of `Maintain` was read back whole.
     pub(crate) is_read_back: bool,
 }

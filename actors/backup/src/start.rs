@@ -6,6 +6,7 @@ use crate::brief::{Brief, Facts};
 use crate::core::{Config, Core, Options};
 use crate::job::{Job, Outcome, Proof};
 use crate::metrics::Report;
+use crate::retention::Retention;
 use crate::worker::{Member, Worker};
 use actix::{Actor, ArbiterHandle};
 use rusd_archive::{Access, ArchiveError, Identities, Location, Recipients, Store};
@@ -44,6 +45,7 @@ struct Shared {
     store: Mutex<Option<Arc<Store>>>,
     done: Port<Done>,
     identity: Option<PathBuf>,
+    retention: Retention,
 }
 
 /// Starts the actor on an arbiter, which it may share. Call it before Raft can truncate its log.
@@ -80,6 +82,7 @@ pub fn start_with(
     let address = Backup::start_in_arbiter(arbiter, move |_| actor);
     let lower_priority = settings.lower_priority;
     let shared = Arc::new(Shared {
+        retention: Retention::new(settings.config.member, settings.config.policy.retention_ms),
         settings,
         member,
         store: Mutex::default(),
@@ -109,7 +112,14 @@ impl Shared {
         let mut store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = match store.take() {
             Some(opened) => opened,
-            None => Arc::new(Store::open(&self.settings.location, Access::Upload)?),
+            None => {
+                let (opened, member) = (
+                    Store::open(&self.settings.location, Access::Upload)?,
+                    self.member.clone(),
+                );
+                let opened = opened.with_notice(|text| tracing::warn!("{text}"));
+                Arc::new(opened.in_background(move |bytes| member.check_archive_space(bytes)))
+            }
         };
         Ok(store.insert(opened).clone())
     }
@@ -117,7 +127,7 @@ impl Shared {
     fn work(&self, jobs: &flume::Receiver<(Job, Brief)>) {
         for (job, brief) in jobs {
             let done = self.with_worker(&|| jobs.is_disconnected(), |it| {
-                it.perform_with(job, &brief)
+                self.exchange_retention(it.perform_with(job, &brief), &brief)
             });
             // Until a survey has succeeded, every job is a survey.
             let done =
@@ -126,9 +136,38 @@ impl Shared {
         }
     }
 
+    /// Records this member's retention after a survey of its own archive, and adds the cluster's to a listing.
+    fn exchange_retention(
+        &self,
+        (outcome, mut facts): (Outcome, Facts),
+        brief: &Brief,
+    ) -> (Outcome, Facts) {
+        let now_ms = self.member.now_ms();
+        match (&outcome, self.store()) {
+            (Outcome::Surveyed(Ok(head)), Ok(store))
+                if brief.has_backup && head.claim == brief.claim =>
+            {
+                self.retention.record(&store, now_ms);
+            }
+            (Outcome::Listed(Ok(_)), Ok(store)) => {
+                let policy = facts.policy.insert(self.settings.config.policy);
+                match self
+                    .retention
+                    .longest(&store, &self.member.member_ids(), now_ms)
+                {
+                    Ok(retention_ms) => policy.retention_ms = retention_ms,
+                    Err(error) => return (Outcome::Listed(Err(error)), facts),
+                }
+            }
+            _ => {}
+        }
+        (outcome, facts)
+    }
+
     fn prove(&self, proofs: &flume::Receiver<Proof>) {
         for proof in proofs {
-            let keys = Identities::read(self.identity.as_deref());
+            let keys =
+                Identities::read_all(self.identity.iter().chain(self.member.more_identities()));
             let result =
                 self.with_worker(&|| proofs.is_disconnected(), |it| it.prove(&proof, keys));
             let _stopped = self.done.deliver(Done::Proof(result.flatten()));

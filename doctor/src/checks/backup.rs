@@ -15,8 +15,8 @@ fn value(member: &Member, name: &str) -> Option<f64> {
 fn explain(reason: &str) -> (&'static str, &'static str) {
     match reason {
         "settings" => (
-            "its settings are not usable",
-            "Check --backup-url, --backup-recipient and the AWS_* variables.",
+            "its settings are not usable, or the store lacks a feature",
+            "Check --backup-url, --backup-recipient and the store's credentials.",
         ),
         "denied" => (
             "the store denies access",
@@ -77,6 +77,10 @@ fn examine(member: &Member, found: &mut Findings) {
             "settings" if is_plain => (
                 "the archive is encrypted, and the member has no --backup-recipient",
                 "Give it the recipients of the other members, or run `rusdctl backup now --end-encryption`.",
+            ),
+            "local" if super::backup_layout::shares_disk(member) => (
+                "the archive is on the data disk, which is short of space or fails",
+                "Move --backup-url to another disk or to a bucket, or free space.",
             ),
             reason => explain(reason),
         };

@@ -3,6 +3,7 @@
 mod adoption;
 mod availability;
 mod backup;
+mod backup_layout;
 mod data;
 mod exposure;
 mod membership;
@@ -109,10 +110,16 @@ const CHECKS: [(&str, Check); 24] = [
     ("settings", settings::differences),
     ("quota", resources::quota),
     ("etcd-quota", adoption::quota),
-    ("disk", resources::disk),
+    ("disk", |cluster, found| {
+        resources::disk(cluster, found);
+        backup_layout::shared_disk(cluster, found);
+    }),
     ("space", space::disk_space),
     ("network", resources::network),
-    ("backup", backup::continuous),
+    ("backup", |cluster, found| {
+        backup::continuous(cluster, found);
+        backup_layout::differences(cluster, found);
+    }),
     ("backup-proof", backup::proof),
     ("exposure", exposure::gateway),
 ];

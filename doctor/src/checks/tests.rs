@@ -498,6 +498,26 @@ fn a_member_is_adopted_only_among_supported_patches_that_agree() {
 
 #[test]
 #[rustfmt::skip]
+fn backup_settings_are_compared_between_members() {
+    let usual = "age_seconds 1,newest_point_timestamp_seconds 5,url_fingerprint 7,retention_seconds 0";
+    for (figures, level, text) in [
+        (usual, Level::Ok, "The newest restorable point"),
+        ("other 1", Warning, "--backup-url is missing on m2"),
+        ("age_seconds 1,url_fingerprint 8", Warning, "differ in --backup-url"),
+        ("age_seconds 1,url_fingerprint 7,retention_seconds 90", Warning, "1m30s on m2"),
+        ("age_seconds 1", Unchecked, "unknown on m2"),
+    ] {
+        let mut cluster = healthy(2);
+        for (id, figures) in [(1, usual), (2, figures)] {
+            figures.split(',').for_each(|it| add_metric(&mut cluster, id, &format!("rusd_backup_{it}")));
+        }
+        let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup").unwrap();
+        assert!(found.level == level && found.message.contains(text), "{found:?}");
+    }
+}
+
+#[test]
+#[rustfmt::skip]
 fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
     for (figures, level, text) in [
         ("unproven_seconds 30", Unchecked, "No restore has been tried yet"),
@@ -526,6 +546,9 @@ fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
     };
     let mut cluster = healthy(3);
     assert_eq!(findings(&cluster), []);
+    for id in [2, 3] {
+        add_metric(&mut cluster, id, "rusd_backup_age_seconds 2");
+    }
     for (id, line, level, text) in [
         (
             1,

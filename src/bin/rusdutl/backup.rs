@@ -30,8 +30,9 @@ fn replaying(name: &'static str, about: &'static str) -> Command {
         url(),
         flag(
             "backup-identity",
-            "A file with the age private key of an encrypted archive",
+            "A file with the age private key of an encrypted archive; repeat it for several",
         )
+        .action(clap::ArgAction::Append)
         .value_name("FILE")
         .value_parser(value_parser!(PathBuf)),
         flag(
@@ -118,7 +119,7 @@ pub fn run(args: Args<'_>) -> Result {
 }
 
 fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
-    let keys = Identities::read(args.path("backup-identity"))?;
+    let keys = Identities::read_all(args.paths("backup-identity"))?;
     let mut archive = Archive::open(store, keys, scratch)?;
     if args.is_set("skip-hash-check") {
         archive.skip_comparisons();

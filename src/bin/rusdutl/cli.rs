@@ -30,6 +30,12 @@ impl<'a> Args<'a> {
             .ok_or_else(|| format!("{name} is missing").into())
     }
 
+    /// The values of a repeated flag.
+    pub fn paths(self, name: &str) -> Vec<&'a PathBuf> {
+        let paths = self.0.try_get_many(name).ok().flatten();
+        paths.into_iter().flatten().collect()
+    }
+
     /// An empty path asks for the default.
     pub fn path(self, name: &str) -> Option<&'a Path> {
         let path = self.optional(name).map(PathBuf::as_path);

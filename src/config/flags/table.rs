@@ -293,16 +293,18 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Disarm this member's NOSPACE alarm when the data is down to this percentage of the quota. At most 95. 0: \
              never disarm it automatically.";
         "backup-url", Text, "", Works,
-            "Back up continuously to this archive: file:///DIRECTORY or s3://BUCKET/PREFIX. Set the same value on all \
-             members. Empty: no backup.";
+            "Back up continuously to this archive: file:///DIRECTORY, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
+             gs://BUCKET/PREFIX. Set the same value on all members. Empty: no backup.";
         "backup-interval", Duration, "1s", Works, "Interval between uploads of committed changes, from 10ms to 1h.";
-        "backup-retention", Duration, "168h", Works, "How long every point stays restorable. 0: for ever.";
+        "backup-retention", Duration, "168h", Works,
+            "How long every point stays restorable. 0: for ever. The longest value among the members applies.";
         "backup-recipient", List, "", Works, "Encrypt the backup to these age public keys. Empty: no encryption.";
         "restore-if-empty", Bool, "false", Works,
             "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
              dead. An unreadable archive stops the start. With --auto-membership, all members restore together.";
         "backup-identity", Text, "", Works,
-            "Path to the age private key for --restore-if-empty and --backup-verify-interval.";
+            "Path to the age private key for --restore-if-empty and --backup-verify-interval. For several files, \
+             repeat the flag, or give one path per line.";
         "backup-verify-interval", Duration, "24h", Works,
             "Interval at which one member restores the newest point and compares it with its own data. 0: never.";
         "enable-console", Bool, "true", Works, "Serve the web console at /ui/ wherever the JSON gateway is served.";

@@ -4,7 +4,7 @@ use crate::process::MemoryUse;
 use rusd_archive::{ArchiveError, Guard};
 use rusd_storage::engine::Volume;
 use rusd_storage::{ReadAt, Views};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// What a replay may allocate between two calls of its guard: a pack, and a segment before and after decoding.
@@ -26,6 +26,24 @@ pub(super) fn disk(dir: PathBuf) -> Guard {
             ))),
         }
     })
+}
+
+/// Fails if `bytes` more of an archive do not fit beside the member's `dir`. The member cannot take that space back,
+/// so the archive stops one reserve before the checkpoint and the retained log would give way.
+pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
+    let volume = Volume::of(dir).map_err(ArchiveError::local)?;
+    let (free, spare) = (
+        volume.free_bytes,
+        volume.margin_bytes() + volume.reserve_bytes(),
+    );
+    match free >= spare + bytes {
+        true => Ok(()),
+        false => Err(ArchiveError::local(format!(
+            "the archive shares a disk with {}, and must leave {spare} bytes free; it needs {bytes} more, and {free} \
+             are free: move --backup-url to another disk, or free space",
+            dir.display()
+        ))),
+    }
 }
 
 /// Fails before the member would have to slow down writes.

@@ -2,6 +2,7 @@
 
 mod guards;
 pub(crate) mod obstacles;
+mod placement;
 pub(crate) mod restore;
 
 use super::clock::{COARSE_TICK, unix_ms};
@@ -11,6 +12,7 @@ use super::threads::Threads;
 use crate::config;
 use crate::disk::lineage::{Stored, archived};
 use crate::disk::{self, DataDir, Disk};
+use placement::Placement;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
 use rusd_archive::{Anchor, ArchiveError, Guard, Result, base};
@@ -44,7 +46,7 @@ pub(super) struct BackupParts {
 }
 
 /// The backup's part of the disk, taken before the actors get the rest. None without `--backup-url`.
-pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf)>);
+pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf, Placement)>);
 
 /// The running actor, the period of its ticks, and its port for orders. None without `--backup-url`.
 pub(super) struct Running(Option<(Ports, Duration, Port<BackUp>)>);
@@ -61,21 +63,28 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
                 retention_ms: parts.config.retention.map(millis),
             },
         };
-        (parts, config, disk.log.reader(), data_dir.store.clone())
+        let placement = Placement::new(&parts.config, data_dir);
+        (
+            parts,
+            config,
+            disk.log.reader(),
+            data_dir.store.clone(),
+            placement,
+        )
     }))
 }
 
 impl Prepared {
     /// Starts the actor. Raft is not linked yet, so it has truncated nothing that the backup needs.
     pub fn start(self, actors: &Unlinked, threads: &Threads, clock: Clock) -> io::Result<Running> {
-        let Some((parts, config, log, store)) = self.0 else {
+        let Some((parts, config, log, store, placement)) = self.0 else {
             return Ok(Running(None));
         };
         let config::Backup {
             location,
             interval,
             recipients,
-            identity,
+            mut identities,
             verify_interval,
             ..
         } = parts.config;
@@ -84,6 +93,7 @@ impl Prepared {
         options.verify_interval_ms = verify_interval.map(millis);
         let stored = disk::lineage::read(&store);
         options.lineage = stored.lineage();
+        let identity = identities.pop();
         let member = LiveMember {
             store,
             lineage: Mutex::new(stored),
@@ -97,6 +107,8 @@ impl Prepared {
             learners_max: parts.learners_max,
             lease_ttl_min_s: parts.lease_ttl_min_s,
             clock,
+            placement,
+            more_identities: identities,
         };
         let settings = Settings {
             config,
@@ -148,6 +160,8 @@ struct LiveMember {
     learners_max: u32,
     lease_ttl_min_s: i64,
     clock: Clock,
+    placement: Placement,
+    more_identities: Vec<PathBuf>,
 }
 
 /// Sends a request to an actor and blocks for the reply.
@@ -275,6 +289,19 @@ impl Member for LiveMember {
 
     fn memory_guard(&self) -> Guard {
         guards::memory()
+    }
+
+    fn check_archive_space(&self, bytes: u64) -> Result<()> {
+        self.placement.check_space(bytes)
+    }
+
+    fn member_ids(&self) -> Vec<u64> {
+        let published = self.publications.published.load();
+        published.members.iter().map(|it| it.id).collect()
+    }
+
+    fn more_identities(&self) -> &[PathBuf] {
+        &self.more_identities
     }
 
     fn pause(&self, ms: u64) {

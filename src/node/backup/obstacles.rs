@@ -48,9 +48,9 @@ pub(crate) fn report(config: &Config) {
     let Some(backup) = config.backup() else {
         return;
     };
-    let identity = backup.identity.as_deref().and_then(|path| {
+    let identity = backup.identity.as_ref().and_then(|_| {
         let mismatch = "--backup-identity does not match --backup-recipient: give the private key of a recipient";
-        match Identities::read(Some(path)) {
+        match Identities::read_all(&backup.identities) {
             Ok(keys) => (!keys.can_read(&backup.recipients)).then(|| mismatch.to_owned()),
             Err(error) => Some(error.text),
         }

@@ -46,7 +46,7 @@ fn with_archive<T>(
     work: impl FnOnce(&Store, &mut Archive<'_>) -> Result<T>,
 ) -> Result<T> {
     let backup = config.backup().ok_or("--backup-url is not set")?;
-    let keys = Identities::read(backup.identity.as_deref())?;
+    let keys = Identities::read_all(&backup.identities)?;
     let store = Store::open(&backup.location, Access::Restore)?.with_notice(|text| warn!("{text}"));
     let scratch = config.member.data_dir.join("member");
     work(&store, &mut Archive::open(&store, keys, &scratch)?)

@@ -22,7 +22,7 @@ const quickBackup = "--backup-interval=50ms"
 type listing struct {
 	Windows []struct {
 		Timeline int
-		To       struct {
+		From, To struct {
 			Revision int64
 			Time     string
 		}

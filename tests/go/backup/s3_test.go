@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"crypto/rand"
 	"fmt"
 	"io"
 	"log"
@@ -150,11 +149,7 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	m := connect(t, c.Members[2].Server, "root")
 	m.awaitFinding(t, "the store denies access")
 	// The first base snapshot needs a multipart upload.
-	for i := range 10 {
-		value := make([]byte, 1<<20)
-		rand.Read(value)
-		h.Need(m.Client.Put(m.Ctx, fmt.Sprint("/random/", i), string(value)))(t)
-	}
+	m.putRandom(t, 10)
 	faults.spoilsSignatures.Store(false)
 	m.awaitArchived(t, archive)
 	m.liveAndCompact(t)

@@ -113,7 +113,8 @@ impl Core {
             self.maintenance.is_running = false;
             return;
         };
-        let (policy, time_ms, trusted) = (self.config.policy, self.time_ms(), inventory.trusted());
+        let policy = facts.policy.unwrap_or(self.config.policy);
+        let (time_ms, trusted) = (self.time_ms(), inventory.trusted());
         let timeline = trusted.timeline(claim.timeline);
         let base = timeline.bases.last();
         let rekeying = self.rekeying(timeline);

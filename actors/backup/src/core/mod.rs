@@ -276,6 +276,7 @@ impl Core {
             notes_after: self.notes_after(),
             news: self.news,
             pieces: self.maintenance.pieces.clone(),
+            has_backup: self.status.newest_ms.is_some(),
         }
     }
 

@@ -75,6 +75,21 @@ pub trait Member {
         Arc::new(|| Ok(()))
     }
 
+    /// Fails if the member needs the disk space that so many more bytes of the archive would take.
+    fn check_archive_space(&self, _bytes: u64) -> Result<()> {
+        Ok(())
+    }
+
+    /// The IDs of the cluster's members.
+    fn member_ids(&self) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// The files with private keys, besides the one that the actor was started with.
+    fn more_identities(&self) -> &[PathBuf] {
+        &[]
+    }
+
     /// Blocks the calling thread for a time.
     fn pause(&self, _ms: u64) {}
 }
