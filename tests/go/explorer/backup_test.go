@@ -31,6 +31,9 @@ type window struct {
 func (w *world) windows() []window {
 	var listed struct{ Windows []window }
 	json.Unmarshal([]byte(w.run(rusdutl("backup list", w.archive.direct, "-w", "json")).stdout), &listed)
+	if n := len(listed.Windows); n > 0 {
+		w.model.listings = append(w.model.listings, listing{time.Now(), listed.Windows[n-1].To.Revision})
+	}
 	return listed.Windows
 }
 
@@ -68,9 +71,14 @@ type target struct {
 	least, most int64
 }
 
+// targetAt must have each write that the archive had before the moment, and none that was sent after it.
 func (w *world) targetAt(moment time.Time) target {
 	flags := []string{"--to-time=" + moment.UTC().Format("2006-01-02T15:04:05.000Z")}
-	return target{"a time", flags, w.model.acknowledged(moment.Add(-slack)), w.model.possible(moment.Add(slack))}
+	least := w.model.listed(moment.Add(-w.clockError))
+	if isTimed {
+		least = max(least, w.model.acknowledged(moment.Add(-slack)))
+	}
+	return target{"a time", flags, least, w.model.possible(moment.Add(w.clockError))}
 }
 
 func targetOf(revision int64) target {
@@ -93,7 +101,10 @@ func (w *world) judge(to target, revision int64, err error) {
 // checkPoint is a cheap restore. A refusal breaks no rule.
 func (w *world) checkPoint(to target) {
 	if revision, err := w.archived(to.flags...); err == nil || errors.As(err, new(mismatch)) {
+		w.logf("a restore to %s gives revision %d, of %d to %d", to.name, revision, to.least, to.most)
 		w.judge(to, revision, err)
+	} else {
+		w.logf("a restore to %s is refused: %v", to.name, err)
 	}
 }
 
@@ -211,8 +222,13 @@ func (w *world) auditBackup() {
 	}
 	t := turn{dice(), "", w.members[0]}
 	w.write(t)
-	time.Sleep(min(slack, 2*time.Second) + 200*time.Millisecond)
+	if w.follow() != nil || w.awaitArchived(w.model.reached, notice) != nil {
+		return
+	}
+	// Only one revision is right for this moment.
+	time.Sleep(w.clockError)
 	late := time.Now()
+	time.Sleep(w.clockError)
 	if w.probe() != nil || w.follow() != nil || w.awaitArchived(w.model.reached, notice) != nil {
 		return
 	}

@@ -94,6 +94,8 @@ func (w *world) stepClock(t turn) {
 		m.setClock(offset)
 		w.until(func() { m.setClock(0) })
 	}
+	// Another clock may win the vote, and the manual allows it 3 s.
+	w.clockError = 3 * time.Second
 	w.skewed++
 	w.until(func() { w.skewed-- })
 }

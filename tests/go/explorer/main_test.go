@@ -37,8 +37,10 @@ var (
 	notice = patience / 3
 	// attempt is how long a request or a command may take while a fault lasts.
 	attempt = patience / 6
-	// slack is how far a restored point may be from the time that it claims. The manual allows 2 s if the uploader lags.
-	slack = seconds("RUSD_EXPLORE_SLACK", 3600, 2)
+	// slack is how much older than it claims a point may be. The manual allows 2 s if the uploader lags.
+	slack = seconds("RUSD_EXPLORE_SLACK", 2, 2)
+	// isTimed is false for the fixed seeds, which judge a restore to a time only by the order of events.
+	isTimed = chosenSeed+chosenPlan != ""
 	// shortening is how long the plan of one seed is shortened.
 	shortening = seconds("RUSD_EXPLORE_SHORTEN", 120, 300)
 )

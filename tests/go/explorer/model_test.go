@@ -28,6 +28,8 @@ type model struct {
 	bumps []bump
 	// moments are times at which all clocks were right.
 	moments []time.Time
+	// listings are the ends of the archive that the explorer has seen.
+	listings []listing
 	// compacted is the last compaction that was acknowledged.
 	compacted int64
 	// mostRetained is the most bytes of keys and history that the store has had to hold.
@@ -41,6 +43,11 @@ type model struct {
 }
 
 type bump struct{ to, by int64 }
+
+type listing struct {
+	at       time.Time
+	revision int64
+}
 
 func newModel() *model { return &model{began: time.Now(), reached: 1, refused: map[string]bool{}} }
 
@@ -68,6 +75,16 @@ func (m *model) acknowledged(before time.Time) int64 {
 	for _, c := range m.calls {
 		if c.Reply != nil && c.EndUs < before.Sub(m.began).Microseconds() {
 			revision = max(revision, c.Revision)
+		}
+	}
+	return revision
+}
+
+// listed is the end of the archive that was last seen before a time.
+func (m *model) listed(before time.Time) (revision int64) {
+	for _, l := range m.listings {
+		if l.at.Before(before) {
+			revision = l.revision
 		}
 	}
 	return revision
@@ -136,7 +153,7 @@ func (m *model) rewind(revision, continues int64) {
 	m.events = slices.DeleteFunc(m.events, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > revision })
 	m.calls = slices.DeleteFunc(m.calls, func(c *h.Call) bool { return c.Revision > revision })
 	m.bumps = slices.DeleteFunc(m.bumps, func(b bump) bool { return b.to > revision })
-	m.reached, m.moments, m.compacted = continues, nil, 0
+	m.reached, m.moments, m.listings, m.compacted = continues, nil, nil, 0
 	if continues > revision {
 		m.bumps, m.compacted = append(m.bumps, bump{continues, continues - revision}), continues
 	}

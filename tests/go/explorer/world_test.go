@@ -35,6 +35,8 @@ type world struct {
 	cures []func()
 	// skewed counts the present faults of clocks.
 	skewed int
+	// clockError is how far the backup's clock may be from the explorer's. It does not depend on the machine's load.
+	clockError time.Duration
 	// squeezed says that a fault or a setting has taken space away since the last recovery.
 	squeezed bool
 	// hasPrefixQuota says that the recovery has one to delete.
@@ -105,7 +107,7 @@ func (w *world) logf(format string, args ...any) {
 
 // play runs a plan on a new cluster, and returns the rules that it broke.
 func (l *lab) play(t *testing.T, p plan, verbose bool) violations {
-	w := &world{lab: l, config: p.config, model: newModel(), verbose: verbose, index: -1}
+	w := &world{lab: l, config: p.config, model: newModel(), verbose: verbose, index: -1, clockError: 5 * time.Millisecond}
 	t.Run("run", func(t *testing.T) {
 		w.t = t
 		defer w.close()
