@@ -42,6 +42,8 @@ struct Resize<'a> {
     intended: Vec<String>,
     /// The client URLs of the members. The resize may remove every given endpoint.
     advertised: Vec<Url>,
+    /// The members and the intended names before the first request.
+    before: Option<(Vec<Member>, Vec<String>)>,
 }
 
 fn has_only(members: &[Member], names: &[String]) -> bool {
@@ -68,6 +70,15 @@ impl Resize<'_> {
                 .filter(|it| it.tls || !to.url.tls)
                 .take(MEMBERS_MAX)
                 .collect();
+            if self.before.is_none() {
+                // A member without the service is recognized below.
+                let status = service.status(client.request(MembershipStatusRequest {}));
+                self.before = client
+                    .call(status)
+                    .await
+                    .ok()
+                    .map(|it| (members, it.intended));
+            }
             let mut code = Code::Ok;
             let request = client.request(self.request.clone());
             let response = client
@@ -109,6 +120,48 @@ impl Resize<'_> {
                 _ => status.pending.join("; "),
             },
         ))
+    }
+
+    /// Takes back a resize that would remove a member and has changed nothing yet. It would otherwise take effect at
+    /// any time after the command has failed. Returns the names that are intended again.
+    async fn withdraw(&self, client: &Client, to: &Connection) -> Option<Vec<String>> {
+        let (members, intended) = self.before.as_ref()?;
+        if has_only(members, &self.intended) || *intended == self.intended {
+            return None;
+        }
+        let mut service = MembershipClient::new(to.channel.clone());
+        let now = client.members(to, true).await.ok()?.members;
+        let status = service.status(client.request(MembershipStatusRequest {}));
+        let is_current = client.call(status).await.ok()?.intended == self.intended;
+        if !is_current
+            || !now
+                .iter()
+                .map(|it| it.id)
+                .eq(members.iter().map(|it| it.id))
+        {
+            return None;
+        }
+        let request = client.request(ResizeRequest {
+            size: u32::try_from(intended.len()).ok()?,
+            members: intended.clone(),
+        });
+        Some(client.call(service.resize(request)).await.ok()?.intended)
+    }
+
+    /// Ends a resize that has timed out, and says what becomes of it.
+    async fn give_up(&self, open: Option<(Client, Connection)>) -> String {
+        if self.intended.is_empty() {
+            return "No member has confirmed the new size".to_owned();
+        }
+        if let Some((client, to)) = open
+            && let Some(names) = self.withdraw(&client, &to).await
+        {
+            return format!(
+                "It is cancelled, and the intended members are {} again",
+                names.join(", ")
+            );
+        }
+        "The cluster continues it. To cancel it, resize to the previous size".to_owned()
     }
 
     /// Nothing can change, but nothing may have to.
@@ -167,6 +220,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         wait,
         intended: Vec::new(),
         advertised: Vec::new(),
+        before: None,
     };
     let (began, mut open) = (Instant::now(), None);
     let mut shown = (String::new(), began);
@@ -196,10 +250,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         };
         let waited = began.elapsed().as_secs();
         if began.elapsed() >= timeout {
-            let next = match resize.intended.is_empty() {
-                true => "No member has confirmed the new size",
-                false => "The cluster continues it. To cancel it, resize to the previous size",
-            };
+            let next = resize.give_up(open).await;
             return Err(format!(
                 "the resize is not complete after {waited} s: {state}. {next}"
             ));

@@ -141,6 +141,14 @@ func TestAResizeToAnUnknownNameRemovesNobody(t *testing.T) {
 	if members := w.membership(m[0]); len(members) != 3 {
 		t.Fatalf("the members are now %v", members)
 	}
+	w.history(m...)
+	w.fails(w.rusdctl("resize", "3", "--members=m1,m2,mx", "--timeout="+observation.String()), "cancelled", "m1, m2, m3")
+	// Nothing cancels this one.
+	w.succeeds(w.rusdctl("resize", "3", "--members=m1,m2,mx", "--wait=none"))
+	w.stop(m[2])
+	time.Sleep(observation)
+	w.start(m[2])
+	w.unchanged(m...)
 	w.checkHistory(m...)
 }
 

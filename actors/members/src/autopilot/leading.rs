@@ -138,21 +138,31 @@ impl Autopilot {
             .then_some((Task::Intend(intent), decision))
     }
 
+    /// A resize removes a voter only when all intended members are voters, so a misspelt name removes nobody. That
+    /// holds for a voter that is down too, unless an intended process has taken over its URL.
+    fn awaits_successor(&self, view: &View, intent: &MembershipIntent, member: &Member) -> bool {
+        let is_intended = |name: &str| intent.seats.iter().any(|it| it.name == name);
+        let is_vacant = |seat: &MembershipSeat| view.voters().all(|it| it.id != seat.member);
+        let is_displaced = self.peers.at(&member.urls).is_some_and(|it| {
+            it.ticket().is_some()
+                && it.cluster_token == self.config.cluster_token
+                && is_intended(&it.own.name)
+                && it.own.urls.iter().any(|url| member.urls.contains(url))
+        });
+        !member.is_learner
+            && !is_intended(&member.name)
+            && !is_displaced
+            && intent.seats.iter().any(is_vacant)
+    }
+
     /// Unhealthy members go first, and otherwise the last of the list.
     fn remove(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
         let leaving = intent.leaving.iter().rev().filter_map(|id| view.get(*id));
+        let leaving = leaving.filter(|it| !self.awaits_successor(view, intent, it));
         let member = leaving.min_by_key(|it| !it.is_learner && self.health.is_healthy(it.id))?;
         let is_replaced = intent.seats.iter().any(|it| it.name == member.name);
         let others = view.voters().filter(|it| it.id != member.id);
-        // A resize that swaps members adds the new ones first. So a misspelt name removes nobody.
-        let is_needed = !member.is_learner
-            && !is_replaced
-            && view.reaches(member.id)
-            && intent
-                .seats
-                .iter()
-                .any(|it| view.voters().all(|voter| voter.id != it.member));
-        if is_needed || !self.is_safe(others.clone()) {
+        if !self.is_safe(others.clone()) {
             return None;
         }
         if view.is_leaving(view.member) {

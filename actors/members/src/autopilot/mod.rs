@@ -183,6 +183,7 @@ pub struct Autopilot {
     step: Option<Step>,
     /// Why the last task failed, and when the next one may start.
     failure: Option<(String, u64)>,
+    lacks_a_volume: bool,
     has_surveyed: bool,
     serves: bool,
     has_ended: bool,
@@ -242,6 +243,7 @@ impl Autopilot {
             health: health::Health::default(),
             step: None,
             failure: None,
+            lacks_a_volume: false,
             has_surveyed: false,
             serves: false,
             has_ended: false,

@@ -5,8 +5,19 @@ use super::{Autopilot, Effect, Notes, Owner, Phase, RUNBOOK, Report, Step, Task}
 
 /// The backoff doubles up to this power of two, in units of `--auto-membership-timeout`.
 const DOUBLINGS_MAX: u32 = 10;
+/// A missing volume is awaited for this many times `--auto-membership-timeout`, before the member is replaced.
+const MOUNT_TIMEOUTS: u64 = 6;
+const MOUNT: &str = "If a volume is not mounted yet, the member starts by itself once it is. Otherwise check --data-dir \
+                     and --wal-dir";
 
 impl Autopilot {
+    /// Says whether only one of `--data-dir` and `--wal-dir` has data. That may pass, so a replacement waits longer.
+    #[must_use]
+    pub fn lacking_a_volume(mut self, lacks_a_volume: bool) -> Self {
+        self.lacks_a_volume = lacks_a_volume;
+        self
+    }
+
     pub(super) fn damaged(&mut self, reason: String) {
         if self.owner.history == 0 {
             return self.end(Effect::Stop(format!(
@@ -21,9 +32,31 @@ impl Autopilot {
     }
 
     fn backoff_ms(&self) -> u64 {
-        match self.notes.replacements {
+        let timeouts: u64 = match self.notes.replacements {
             0 => 0,
-            count => self.config.timeout_ms << count.min(DOUBLINGS_MAX),
+            count => 1 << count.min(DOUBLINGS_MAX),
+        };
+        self.config.timeout_ms * timeouts.max(MOUNT_TIMEOUTS * u64::from(self.lacks_a_volume))
+    }
+
+    fn without_leader(&self) -> String {
+        match self.lacks_a_volume {
+            true => MOUNT.to_owned(),
+            false => format!(
+                "Start the other members. {RUNBOOK}. If it is the only member, \
+                 stop it and run `rusdutl check`"
+            ),
+        }
+    }
+
+    fn not_due(&self) -> String {
+        let number = self.notes.replacements.saturating_add(1);
+        let seconds = self.backoff_ms().div_ceil(1000);
+        match self.lacks_a_volume {
+            true => format!("{MOUNT}. It is replaced after {seconds} s"),
+            false => format!(
+                "This is replacement number {number}, so it waits {seconds} s: check the disk"
+            ),
         }
     }
 
@@ -52,8 +85,8 @@ impl Autopilot {
                 self.end(Effect::Stop(error));
             }
             return Err(format!(
-                "{cause}, and no leader of its cluster answers. {RUNBOOK}. If it is the only member, stop it and \
-                 run `rusdutl check`"
+                "{cause}, and no leader of its cluster answers. {}",
+                self.without_leader()
             ));
         };
         if let Some(owner) = view
@@ -66,11 +99,7 @@ impl Autopilot {
             ));
         }
         if self.now_ms < due_ms {
-            return Err(format!(
-                "{cause}. This is replacement number {}, so it waits {} s: check the disk",
-                self.notes.replacements.saturating_add(1),
-                self.backoff_ms().div_ceil(1000)
-            ));
+            return Err(format!("{cause}. {}", self.not_due()));
         }
         let is_wanted = leader.open.contains(&self.config.own.name)
             && leader.cluster_token == self.config.cluster_token;

@@ -123,7 +123,10 @@ impl Runner {
             ..Notes::default()
         };
         *self = Self {
-            core: Some(Autopilot::new(config, notes, found, 0)),
+            core: Some(
+                Autopilot::new(config, notes, found, 0)
+                    .lacking_a_volume(args.text("volume").is_some()),
+            ),
             runs: args.word(0) == "data",
             ..Self::default()
         };
