@@ -28,6 +28,10 @@ pub struct Details {
     pub quotas: Option<Vec<QuotaUse>>,
     /// The recorded peer URLs at which it cannot reach itself, each with the error.
     pub dead_peer_urls: Option<Vec<(String, String)>>,
+    /// The [traces](crate::tools::traces) around its data directory.
+    pub tool_traces: Option<Vec<String>>,
+    /// How data that is set aside leaves it short of space, and the remedy. None also if it does not.
+    pub set_aside: Option<(String, String)>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
     /// None also without `--auto-membership`.

@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod observed;
 pub mod recent;
 pub mod report;
+pub mod tools;
 pub mod units;
 
 pub use checks::{diagnose, diagnose_with};

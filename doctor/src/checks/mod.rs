@@ -6,6 +6,7 @@ mod backup;
 mod backup_layout;
 mod data;
 mod exposure;
+mod files;
 mod membership;
 mod peer_urls;
 mod requests;
@@ -91,7 +92,7 @@ const QUORUM_RUNBOOK: &str =
 
 type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 24] = [
+const CHECKS: [(&str, Check); 25] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("health", availability::health),
@@ -115,6 +116,7 @@ const CHECKS: [(&str, Check); 24] = [
         backup_layout::shared_disk(cluster, found);
     }),
     ("space", space::disk_space),
+    ("files", files::directories),
     ("network", resources::network),
     ("backup", |cluster, found| {
         backup::continuous(cluster, found);
