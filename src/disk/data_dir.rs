@@ -137,8 +137,8 @@ pub enum DataDirError {
     },
     /// `member/` was deleted, and `--wal-dir` was not.
     #[error(
-        "--wal-dir {log} holds a Raft log, but {member} is missing or empty. Check --data-dir, or put {member} back; \
-         or, to start without data, move away what is in {log}"
+        "--wal-dir {log} holds a Raft log, but {member} is missing or empty. Mount its volume, check --data-dir, or \
+         put {member} back; or, to start without data, move away what is in {log}"
     )]
     LogWithoutMember { log: PathBuf, member: PathBuf },
     /// `member/` has a log of its own beside that of `--wal-dir`.

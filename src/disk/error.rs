@@ -17,9 +17,9 @@ pub enum DiskError {
     Log(#[from] LogError),
     /// There is storage, but no log.
     #[error(
-        "the storage in {} holds data, but the log in {} is empty: acknowledged writes are lost, so this member \
-         refuses to start. Does --wal-dir name the right directory? Put the log that belongs to the storage back. \
-         {WAY_OUT}",
+        "the storage in {} holds data, but the log in {} is empty or missing. Nothing was changed. Mount its volume, \
+         correct --wal-dir, or put the log back. The rest applies only if the log is gone for good, so that this \
+         member's acknowledged writes are lost. {WAY_OUT}",
         store.display(), log.display()
     )]
     LostLog { store: PathBuf, log: PathBuf },

@@ -19,7 +19,7 @@ const TWIN: &str =
     "was written from another log with the same IDs, such as that of a cluster with the same flags";
 
 pub(super) fn file(store: &Path) -> SmallFile<'_> {
-    SmallFile::new(store, "IDENTITY")
+    super::small_files::IDENTITY.at(store)
 }
 
 fn ids(Identity { cluster, member }: Identity) -> String {

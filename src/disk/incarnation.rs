@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use tracing::warn;
 
-pub(super) const FILE: &str = "INCARNATION";
+pub(super) const FILE: &str = super::small_files::INCARNATION.name;
 
 pub(super) fn content(incarnation: Incarnation) -> String {
     note::sealed(&format!("{incarnation}\n"))

@@ -2,16 +2,17 @@
 
 use super::data_dir::{DataDirError, io_error};
 use super::plan::{self, Found, Old, Part, Refusal, Step, Top};
+use super::{naming, small_files};
 use rusd_raft::log::segment::SEGMENT_HEADER_BYTES;
 use rusd_storage::engine::SmallFile;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-pub(super) const FORMAT_FILE: &str = "FORMAT";
-pub(super) const LOCK_FILE: &str = "LOCK";
+pub(super) const FORMAT_FILE: &str = small_files::FORMAT.name;
+pub(super) const LOCK_FILE: &str = small_files::LOCK.name;
 /// The file that keeps a server from a directory until its restore is complete.
-pub(super) const UNFINISHED: &str = "RESTORING";
+pub(super) const UNFINISHED: &str = small_files::RESTORING.name;
 
 /// The content of `member/FORMAT`.
 pub(super) const FORMAT: &str = "rusd data format 2\n";
@@ -68,6 +69,18 @@ impl Layout {
             Part::Log => "wal",
             Part::Store => "snap/db",
         })
+    }
+
+    /// Where a member of format 2 uses a part.
+    pub(super) fn dir(&self, part: Part) -> PathBuf {
+        let wal_dir = self.wal_dir.clone().filter(|_| part == Part::Log);
+        wal_dir.unwrap_or_else(|| self.place(part))
+    }
+
+    /// `--wal-dir`, if it exists and outlives `member/`.
+    pub(super) fn own_wal_dir(&self) -> Option<&Path> {
+        let dir = self.wal_dir.as_deref();
+        dir.filter(|it| it.is_dir() && !it.starts_with(&self.member))
     }
 
     /// Where a part is now, also in the middle of a migration.
@@ -243,7 +256,7 @@ fn head(path: &Path) -> io::Result<Vec<u8>> {
 
 /// The file `FORMAT` of `dir`.
 pub(super) fn format_file(dir: &Path) -> SmallFile<'_> {
-    SmallFile::new(dir, FORMAT_FILE)
+    small_files::FORMAT.at(dir)
 }
 
 /// Which of the `known` texts is in the file `FORMAT` of `dir`; None if there is no such file.
@@ -283,7 +296,7 @@ pub(super) fn is_member(dir: &Path) -> bool {
 /// The files of rusd's log in a directory.
 pub(super) fn segments(dir: &Path) -> Result<Vec<String>, DataDirError> {
     let mut names = names(dir)?;
-    names.retain(|name| name.ends_with(".raftlog") || name.ends_with(".rewrite"));
+    names.retain(|name| naming::is_segment(name) && !name.ends_with(".reserved"));
     Ok(names)
 }
 
@@ -308,5 +321,5 @@ pub(super) fn has_log(dir: &Path) -> Result<bool, DataDirError> {
 }
 
 pub(super) fn has_etcd_log(dir: &Path) -> Result<bool, DataDirError> {
-    Ok(names(dir)?.iter().any(|name| name.ends_with(".wal")))
+    Ok(names(dir)?.iter().any(|name| naming::is_etcd_wal(name)))
 }

@@ -9,7 +9,7 @@ use rusd_uploader::{FormerLog, Lineage};
 use std::io;
 use std::path::Path;
 
-const FILE: &str = "BACKUP_LINEAGE";
+const FILE: &str = super::small_files::BACKUP_LINEAGE.name;
 
 /// What the file holds.
 pub(crate) enum Stored {

@@ -4,15 +4,16 @@
 //! <data-dir>/member/snap/db/HISTORY      whose data this is; it moves with the data
 //! <data-dir>/membership/NOTES            the recorded bootstrap, and the count of replacements
 //! <data-dir>/membership/FORCED           exists if the last start forced a new cluster
-//! <data-dir>/membership/replaced/<id>/   the data directory of the member that was last replaced
 //! <wal-dir>/membership/HISTORY           a copy, for the loss of the data directory
-//! <wal-dir>/membership/replaced/<id>/    that member's log
 //! ```
 
-use super::data_dir::{in_use, io_error, lock, make_dir};
-use super::layout::{Layout, names};
+use super::arrivals::{Arrivals, has_data};
+use super::data_dir::{in_use, io_error, make_dir};
+use super::layout::Layout;
 use super::plan::Part;
 use super::recovery::RecoveryError;
+use super::replaced::{self, Replaced};
+use super::small_files::{HISTORY, NOTES};
 use super::{DataDir, DataDirError, DiskError, Restoring, log};
 use crate::config::RaftLog;
 use rusd_members::autopilot::{Found, Notes, Owner};
@@ -22,13 +23,13 @@ use rusd_storage::engine::SmallFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tracing::warn;
 
 /// The directory beside `member/`.
 pub(super) const DIR: &str = "membership";
 
-const FORCED: &str = "FORCED";
+const FORCED: &str = super::small_files::FORCED.name;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -39,7 +40,7 @@ struct History {
 }
 
 pub(super) fn history_file(store: &Path) -> SmallFile<'_> {
-    SmallFile::new(store, "HISTORY")
+    HISTORY.at(store)
 }
 
 /// Only a copy with a valid checksum counts. The loss of either file is safe.
@@ -50,6 +51,10 @@ fn read<T: DeserializeOwned>(file: SmallFile<'_>) -> Option<T> {
         warn!(path = %file.path().display(), "ignoring a damaged file of --auto-membership");
     }
     parsed
+}
+
+fn owner_at(dir: &Path) -> Option<Owner> {
+    read(history_file(dir)).map(|it: History| it.owner)
 }
 
 fn write(file: SmallFile<'_>, content: &impl Serialize) -> Result<()> {
@@ -92,13 +97,13 @@ impl MembershipFiles {
     }
 
     pub(crate) fn notes(&self) -> Notes {
-        read(SmallFile::new(&self.layout.root.join(DIR), "NOTES")).unwrap_or_default()
+        read(NOTES.at(&self.layout.root.join(DIR))).unwrap_or_default()
     }
 
     pub(crate) fn record(&self, notes: &Notes) -> Result<()> {
         let dir = self.layout.root.join(DIR);
         make_dir(&dir)?;
-        write(SmallFile::new(&dir, "NOTES"), notes)?;
+        write(NOTES.at(&dir), notes)?;
         sync(&self.layout.root)
     }
 
@@ -131,7 +136,9 @@ impl MembershipFiles {
         let _opening_reports_it = Restoring::clear_if_interrupted(root, wal_dir.as_deref());
         let held = DataDir::open_in_place(&self.layout);
         if held.is_ok_and(|it| it.as_ref().is_none_or(log::is_unused)) {
-            return Found::Nothing;
+            return self
+                .owner_in_the_way()
+                .map_or(Found::Nothing, Found::Removed);
         }
         match read(history_file(&self.layout.place(Part::Store))) {
             Some(History {
@@ -147,28 +154,56 @@ impl MembershipFiles {
         }
     }
 
-    /// `--wal-dir`, if it outlives `member/`.
-    fn own_wal_dir(&self) -> Option<&Path> {
-        self.layout
-            .wal_dir
-            .as_deref()
-            .filter(|it| it.is_dir() && !it.starts_with(&self.layout.member))
+    fn replaced(&self) -> Replaced {
+        Replaced(self.layout.clone())
+    }
+
+    /// The member whose data is set aside, if that leaves no space for a new one. A restart must not end the wait.
+    fn owner_in_the_way(&self) -> Option<Owner> {
+        self.replaced().blocks_joining().ok()??;
+        let copies = replaced::copies(&self.layout.root).ok()?;
+        let stores = copies.iter().map(|it| it.join("member/snap/db"));
+        let mut dirs = stores.chain(self.layout.own_wal_dir().map(|it| it.join(DIR)));
+        dirs.find_map(|dir| owner_at(&dir))
+    }
+
+    pub(crate) fn watch(&self) -> Arrivals {
+        Arrivals::watch(&self.layout)
+    }
+
+    /// Whether only one of `--data-dir` and `--wal-dir` has data. The other's volume may be mounted late.
+    pub(crate) fn lacks_a_volume(&self) -> bool {
+        let has = |part| has_data(part, &self.layout.dir(part)).ok();
+        self.layout.wal_dir.is_some() && has(Part::Log) != has(Part::Store)
+    }
+
+    /// Whether one of the two volumes is that of a member which was replaced in its absence. The other volume then has
+    /// the rest of that member set aside.
+    pub(crate) fn has_outdated_volume(&self) -> bool {
+        let is_set_aside = |dir: &Path, on: &Path| {
+            owner_at(dir).is_some_and(|it| replaced::copy_of(on, it.member).exists())
+        };
+        self.layout.own_wal_dir().is_some_and(|wal_dir| {
+            is_set_aside(&wal_dir.join(DIR), &self.layout.root)
+                || is_set_aside(&self.layout.place(Part::Store), wal_dir)
+        })
     }
 
     /// The copy counts only for the log that it names, and only if the storage is gone. A forced recovery and a revert
     /// leave it behind.
     fn owner_of_log(&self) -> Option<Owner> {
         let dir = self
+            .layout
             .own_wal_dir()
             .filter(|_| !self.layout.place(Part::Store).exists())?;
-        let History { owner, .. } = read(history_file(&dir.join(DIR)))?;
+        let owner = owner_at(&dir.join(DIR))?;
         let identity = Log::open_read_only(dir).ok()?.identity()?;
         ((identity.cluster.0, identity.member.0) == (owner.cluster, owner.member)).then_some(owner)
     }
 
     pub(crate) fn mark(&self, owner: Owner, is_removed: bool) -> Result<()> {
         let history = History { owner, is_removed };
-        if let Some(dir) = self.own_wal_dir().map(|it| it.join(DIR)) {
+        if let Some(dir) = self.layout.own_wal_dir().map(|it| it.join(DIR)) {
             make_dir(&dir)?;
             write(history_file(&dir), &history)?;
         }
@@ -195,49 +230,15 @@ impl MembershipFiles {
         Ok(log::open(config, &dir)?.bootstrap_with(start, inherited)?)
     }
 
-    /// Moves the data of a removed member aside, and deletes the previous copy. It can be repeated after a crash.
+    /// Moves the data of a removed member aside. It fails until a new member fits beside that, and can be repeated.
     pub(crate) fn set_aside(&self, owner: Owner) -> Result<()> {
-        let Layout { root, member, .. } = &self.layout;
-        make_dir(member)?;
-        let _held = lock(member, root)?;
-        if let Some(wal_dir) = self.own_wal_dir() {
-            let mut files = names(wal_dir)?;
-            files.retain(|name| wal_dir.join(name).is_file());
-            move_aside(wal_dir, &files, owner)?;
+        let replaced = self.replaced();
+        replaced.add(owner.member)?;
+        match replaced.blocks_joining()? {
+            Some(shortage) => Err(format!("{shortage}. {}", replaced.remedy()).into()),
+            None => Ok(()),
         }
-        let kept = move_aside(root, &["member".to_owned()], owner)?;
-        warn!(path = %kept.display(), "kept the data of the removed member; delete it if the disk is short of space");
-        Ok(())
     }
-}
-
-fn move_aside(dir: &Path, entries: &[String], owner: Owner) -> Result<PathBuf> {
-    let (copies, id) = (
-        dir.join(DIR).join("replaced"),
-        format!("{:016x}", owner.member),
-    );
-    let kept = copies.join(&id);
-    // An older volume of the same member may have been set aside before.
-    let is_obsolete = |name: &String| match *name == id {
-        true => entries.iter().any(|it| kept.join(it).exists()),
-        false => name.len() == id.len() && u64::from_str_radix(name, 16).is_ok(),
-    };
-    for old in names(&copies)?
-        .into_iter()
-        .filter(is_obsolete)
-        .map(|name| copies.join(name))
-    {
-        fs::remove_dir_all(&old).map_err(|source| io_error("delete", &old, source))?;
-    }
-    make_dir(&kept)?;
-    kept.ancestors().skip(1).take(3).try_for_each(sync)?;
-    for name in entries {
-        let from = dir.join(name);
-        fs::rename(&from, kept.join(name))
-            .map_err(|source| io_error("move aside", &from, source))?;
-    }
-    sync(&kept)?;
-    sync(dir).map(|()| kept)
 }
 
 impl DiskError {

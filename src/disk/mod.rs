@@ -14,6 +14,7 @@
 //! `rusdutl`, which makes data directories (restore) and works on those of stopped members (offline, stopped).
 
 pub(crate) mod adoption;
+pub(crate) mod arrivals;
 mod check;
 pub(crate) mod compatibility;
 mod data_dir;
@@ -28,17 +29,21 @@ pub(crate) mod lineage;
 mod log;
 pub(crate) mod membership;
 mod migration;
+mod naming;
 mod note;
 mod offline;
 mod others;
+mod own_files;
 mod plan;
 mod promise;
 pub(crate) mod quota;
 mod recovery;
 mod rehearsal;
+mod replaced;
 mod restore;
 mod revert;
 mod sharing;
+mod small_files;
 pub(crate) mod space;
 mod stopped;
 
@@ -50,6 +55,7 @@ pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
 pub(crate) use rehearsal::{Untouched, rehearse};
+pub use replaced::Replaced;
 pub use restore::Restoring;
 pub(crate) use restore::restored_from;
 pub use revert::{Checked, Revert, RevertError};

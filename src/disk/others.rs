@@ -14,7 +14,7 @@ use rusd_storage::engine::{EngineError, EngineOptions, Replacement, SmallFile};
 use std::path::{Path, PathBuf};
 
 pub(super) fn file(store: &Path) -> SmallFile<'_> {
-    SmallFile::new(store, "OTHERS")
+    super::small_files::OTHERS.at(store)
 }
 
 fn text(store: &Path) -> String {

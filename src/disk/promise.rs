@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use tracing::warn;
 
-pub(super) const NAME: &str = "READ_LEASE";
+pub(super) const NAME: &str = super::small_files::READ_LEASE.name;
 
 /// See the module.
 #[derive(Debug)]

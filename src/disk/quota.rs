@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use tracing::warn;
 
-const FILE: &str = "QUOTA";
+const FILE: &str = super::small_files::QUOTA.name;
 
 /// Records the quota if it has changed.
 pub(crate) fn record(store: &Path, quota_bytes: Option<u64>) {

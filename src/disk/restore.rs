@@ -4,28 +4,27 @@
 //! member could come to the data, and each that joins is sent the state in turn.
 
 use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED};
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, has_log};
 use super::offline::{Offline, OfflineError};
 use super::plan::Part;
-use super::{DataDir, identity, lineage};
+use super::small_files::Place;
+use super::{DataDir, identity, lineage, own_files};
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{
-    self, Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file,
-};
+use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A file in the storage directory with the ID of the cluster whose archive the member was restored from.
-const ORIGIN: &str = "RESTORED_FROM";
+const ORIGIN: &str = super::small_files::RESTORED_FROM.name;
 /// An empty file in the storage directory, from a restore until the member's first start.
-const UNSTARTED: &str = "UNSTARTED";
+const UNSTARTED: &str = super::small_files::UNSTARTED.name;
 /// What the mark of an unfinished restore starts with if the server itself has begun it.
 const UNATTENDED: &[u8] = b"--restore-if-empty\n";
 
@@ -82,21 +81,19 @@ fn unattended_mark(log_dir: Option<&Path>) -> Vec<u8> {
     [UNATTENDED, log_dir.as_encoded_bytes()].concat()
 }
 
-/// Removes `member/` of a restore that has not finished.
-fn remove(member: &Path) -> Result<(), OfflineError> {
-    for name in ["snap", "wal", "FORMAT"] {
-        engine::destroy(&member.join(name))?;
-    }
-    // The mark goes last.
-    Ok(engine::destroy(member)?)
+/// Removes all that a restore has made. Others may have added files since it began.
+fn undo(member: &Path, dir: &DataDir) -> Result<(), OfflineError> {
+    own_files::clear(&dir.log, Place::Log)?;
+    Ok(own_files::delete(member, Place::Member)?)
 }
 
-/// Removes all that a restore has made. The directory of the log was empty before it.
-fn undo(member: &Path, dir: &DataDir) -> Result<(), OfflineError> {
-    for file in contents(&dir.log)? {
-        engine::destroy(&file)?;
+/// Removes the log of an interrupted restore. A log on which a member has started is another one: its volume was not
+/// mounted when the restore began.
+fn clear_unstarted_log(dir: &Path) -> Result<(), OfflineError> {
+    if has_log(dir)? && Log::open_read_only(dir)?.incarnation().number > 0 {
+        return Err(OfflineError::NotEmpty("wal-dir", dir.to_owned()));
     }
-    remove(member)
+    Ok(own_files::clear(dir, Place::Log)?)
 }
 
 impl Restoring {
@@ -137,12 +134,10 @@ impl Restoring {
         let mark = fs::read(member.join(UNFINISHED)).unwrap_or_default();
         let is_interrupted = mark.starts_with(UNATTENDED);
         if let Some(dir) = log_dir.filter(|_| mark == unattended_mark(log_dir)) {
-            for file in contents(dir)? {
-                engine::destroy(&file)?;
-            }
+            clear_unstarted_log(dir)?;
         }
         if (is_unused || is_interrupted) && !is_empty(&member) {
-            remove(&member)?;
+            own_files::delete(&member, Place::Member)?;
         }
         Ok(is_unused || is_interrupted)
     }
@@ -274,5 +269,47 @@ impl Restoring {
         // A full disk may be why: nobody wants what cannot be written.
         let _closed = self.engine().close();
         undo(&self.path, &self.dir)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_restore_deletes_only_what_it_has_made() {
+        for (is_abandoned, has_started) in [(true, false), (false, false), (false, true)] {
+            let base = tempfile::tempdir().unwrap();
+            let (data, wal) = (base.path().join("data"), base.path().join("wal"));
+            let options = EngineOptions::new(EngineKind::Redb);
+            let restoring = Restoring::begin_unattended(&data, Some(&wal), &options).unwrap();
+            let theirs = [wal.join("backup.db"), data.join("member/snap/backup.db")];
+            theirs.iter().for_each(|it| fs::write(it, "").unwrap());
+            let identity = Identity {
+                cluster: ClusterId(1),
+                member: MemberId(2),
+            };
+            let mut log = Log::open(LogConfig::new(&wal)).unwrap();
+            log.bootstrap(&Bootstrap {
+                identity,
+                members: Vec::new(),
+            })
+            .unwrap();
+            if has_started {
+                log.begin_incarnation(7).unwrap();
+            }
+            drop(log);
+            if is_abandoned {
+                restoring.abandon().unwrap();
+            } else {
+                drop(restoring);
+                let cleared = Restoring::clear_if_interrupted(&data, Some(&wal));
+                assert_eq!(cleared.is_err(), has_started);
+            }
+            assert_eq!(has_log(&wal).unwrap(), has_started);
+            assert_eq!(data.join("member/snap/db").exists(), has_started);
+            assert!(theirs.iter().all(|it| it.exists()));
+        }
     }
 }

@@ -122,7 +122,9 @@ pub enum Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Self::Unix(_, path) = self {
+        if let Self::Unix(_, path) = self
+            && std::fs::symlink_metadata(&path).is_ok_and(|it| it.file_type().is_socket())
+        {
             let _already_gone = std::fs::remove_file(path);
         }
     }
@@ -236,7 +238,8 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     // A socket file that a killed server left behind is in the way; one that somebody serves is not ours.
     if let Ok(metadata) = std::fs::symlink_metadata(path)
         && metadata.file_type().is_socket()
-        && std::os::unix::net::UnixStream::connect(path).is_err()
+        && std::os::unix::net::UnixStream::connect(path)
+            .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
     {
         std::fs::remove_file(path)?;
     }
@@ -612,5 +615,20 @@ mod tests {
         assert_eq!(socket.tcp_keepalive_time().unwrap(), TCP_KEEP_ALIVE);
         assert_eq!(socket.tcp_keepalive_interval().unwrap(), TCP_KEEP_ALIVE);
         assert!(peer.address.to_string().starts_with("127.0.0.1:"));
+    }
+
+    #[tokio::test]
+    async fn only_a_socket_that_nobody_serves_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
+        // A connection to it fails, but is not refused.
+        let other = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+        assert!(bind_unix(&path).is_err());
+        drop(other);
+        let listener = Listener::Unix(bind_unix(&path).unwrap(), path.clone());
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, "").unwrap();
+        drop(listener);
+        assert!(bind_unix(&path).is_err() && path.is_file());
     }
 }

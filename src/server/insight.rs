@@ -2,9 +2,9 @@
 
 use super::ServeError;
 use crate::api::insight::{CertificateFile, Setup};
-use crate::config::{AutoCompaction, Config, Listen, Security, Tls, Urls};
+use crate::config::{AutoCompaction, Config, Security, Urls};
 use crate::http::Origins;
-use crate::node::Node;
+use crate::node::{Node, Parts};
 use rusd_doctor::observed::Exposure;
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ pub(super) fn compared(config: &Config) -> Compared {
     values.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
-pub(super) fn setup(listen: &Listen, tls: &Tls, origins: &Origins, settings: Compared) -> Setup {
+pub(super) fn setup(parts: &Parts, origins: &Origins, settings: Compared) -> Setup {
+    let Parts { listen, tls, .. } = parts;
     let with_http = match listen.client_http_urls.is_empty() {
         true => &listen.client_urls,
         false => &listen.client_http_urls,
@@ -66,6 +67,8 @@ pub(super) fn setup(listen: &Listen, tls: &Tls, origins: &Origins, settings: Com
         certificates: [client, files("peer", &tls.peer, &[&listen.peer_urls])].concat(),
         command_line: crate::http::metrics::command_line(),
         settings,
+        data_dir: parts.data_dir.clone(),
+        wal_dir: parts.wal_dir.clone(),
         peer_listeners: listen.peer_urls.iter().cloned().collect(),
     }
 }

@@ -5,7 +5,7 @@ use super::{ServeError, restore};
 use crate::config::{AutoMembership, Config};
 use crate::disk::adoption::Locked;
 use crate::disk::membership::MembershipFiles;
-use crate::disk::{DataDir, DataDirError};
+use crate::disk::{DataDir, DataDirError, DiskError};
 use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts};
 use crate::tls::Connector;
 use std::io;
@@ -82,7 +82,7 @@ impl Launch {
         let opened = async { open(parts, Directory::lock(&places)?, held, connector).await }.await;
         match &opened {
             Ok(node) => membership.attach(node),
-            Err(error) if is_beyond_repair(error) => {
+            Err(error) if is_beyond_repair(error, &membership.files) => {
                 *held = None;
                 membership.take_over(&error.to_string());
                 std::future::pending::<()>().await;
@@ -93,8 +93,11 @@ impl Launch {
     }
 }
 
-fn is_beyond_repair(error: &ServeError) -> bool {
+fn is_beyond_repair(error: &ServeError, files: &MembershipFiles) -> bool {
     match error {
+        ServeError::Node(NodeError::Disk(DiskError::ForeignLog { .. })) => {
+            files.has_outdated_volume()
+        }
         ServeError::Node(NodeError::Disk(error)) => error.is_beyond_repair(),
         ServeError::Node(NodeError::Removed(_))
         | ServeError::DataDir(DataDirError::LogWithoutMember { .. }) => true,

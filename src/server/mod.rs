@@ -124,7 +124,7 @@ async fn serve(
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
-    let setup = insight::setup(&parts.listen, &parts.tls, &origins, compared);
+    let setup = insight::setup(&parts, &origins, compared);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
     let connector = tls.connector.with_local_address(parts.local_address);

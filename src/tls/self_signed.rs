@@ -16,7 +16,11 @@ const YEARS_MAX: u32 = 5000;
 
 /// Makes the files unless both are there.
 pub(super) fn provide(wanted: &SelfSigned, files: &KeyPair) -> Result<(), String> {
-    if !(files.cert_file.exists() && files.key_file.exists()) {
+    let exists = |path: &Path| {
+        let found = path.try_exists();
+        found.map_err(|error| format!("cannot make or read {}: {error}", path.display()))
+    };
+    if !(exists(&files.cert_file)? && exists(&files.key_file)?) {
         let path = files.cert_file.display();
         make(wanted, files).map_err(|error| format!("cannot make {path}: {error}"))?;
         info!(%path, "created cert file");
@@ -59,4 +63,27 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(draft, path)?;
     File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_cannot_be_examined_costs_no_certificate() {
+        let dir = tempfile::tempdir().unwrap();
+        let [cert_file, key_file] = ["cert.pem", "key.pem"].map(|it| dir.path().join(it));
+        fs::write(&cert_file, "kept").unwrap();
+        std::os::unix::fs::symlink(&key_file, &key_file).unwrap();
+        let (files, hosts) = (
+            KeyPair {
+                cert_file,
+                key_file,
+            },
+            Vec::new(),
+        );
+        assert!(provide(&SelfSigned { hosts, years: 1 }, &files).is_err());
+        assert_eq!(fs::read(&files.cert_file).unwrap(), b"kept");
+    }
 }

@@ -11,6 +11,7 @@ mod disk_faults;
 mod failing_disk;
 mod fairness;
 mod process;
+mod small_files;
 #[path = "../support/mod.rs"]
 mod support;
 mod untouched;

@@ -276,6 +276,12 @@ pub fn command() -> Command {
                 .about("Verifies a data directory and prints each problem with its remedy")
                 .args([data_dir(), wal_dir()]),
             revert(),
+            Command::new("discard")
+                .about("Deletes the data that --auto-membership has set aside")
+                .args([
+                    data_dir().help("The data directory; its member may be running"),
+                    wal_dir(),
+                ]),
             crate::usage::command(),
             Command::new("completion")
                 .about("Prints a shell completion script")

@@ -3,7 +3,7 @@
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::{Result, events};
-use rusd::disk::{Offline, OfflineError};
+use rusd::disk::{Offline, OfflineError, Replaced};
 use rusd_storage::engine::EngineKind;
 use std::path::Path;
 use std::time::Instant;
@@ -87,4 +87,27 @@ pub fn check(args: Args<'_>) -> Result {
         true => Ok(()),
         false => Err(format!("{} is damaged", path.display()).into()),
     }
+}
+
+pub fn discard(args: Args<'_>) -> Result {
+    let replaced = Replaced::of(data_dir(args), args.path("wal-dir"));
+    let (freed, left) = with_progress("deleting", None, |_| replaced.discard())?;
+    for dir in left {
+        eprintln!(
+            "{} stays, with the files that rusd has not made",
+            dir.display()
+        );
+    }
+    let said = match freed {
+        0 => format!(
+            "nothing to do: no data is set aside in {}",
+            data_dir(args).display()
+        ),
+        _ => format!("deleted {} of data that was set aside", size(freed)),
+    };
+    print(
+        args,
+        &[Field::bytes(["freed", "freed", "Freed"], freed)],
+        Some(said),
+    )
 }

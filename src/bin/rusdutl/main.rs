@@ -59,6 +59,7 @@ fn run(args: Args<'_>) -> Result {
         "migrate" => directory::migrate(args),
         "revert" => revert::run(args),
         "check" => directory::check(args),
+        "discard" => directory::discard(args),
         "completion" => {
             let (shell, mut script): (&clap_complete::Shell, _) = (args.get("SHELL")?, Vec::new());
             clap_complete::generate(*shell, &mut cli::command(), "rusdutl", &mut script);

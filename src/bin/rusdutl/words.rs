@@ -7,7 +7,7 @@ use clap::Command;
 use std::ffi::OsString;
 
 /// Commands that `etcdutl` lacks. They do not make a prefix of one of its commands ambiguous.
-const OWN_COMMANDS: [&str; 3] = ["check", "export", "man"];
+const OWN_COMMANDS: [&str; 4] = ["check", "discard", "export", "man"];
 
 /// Puts the full names of the commands first, and joins each flag with its value. `words` begins with the program.
 pub fn normalize(root: &Command, words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {

@@ -26,6 +26,7 @@ use crate::disk::inherited::Inheritance;
 use crate::process::has_record_lock;
 use plan::{Operation, Places};
 use rusd_backup::adoption::{Adoptee, Files};
+use rusd_doctor::tools;
 use rusd_proto::etcdserverpb::Member;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -136,6 +137,9 @@ impl EtcdDir {
     pub(crate) fn check(self, settings: Settings) -> Result<Checked, DataDirError> {
         let places = places(&self.layout);
         info!(path = %self.path().display(), wal_dir = %places.wal.display(), "adopting etcd's data directory");
+        for trace in tool_traces(self.path()) {
+            warn!(remedy = tools::REMEDY, "{trace}");
+        }
         let read = self.read(&places, &settings);
         let (adoptee, wal_checksum) = read.map_err(|reason| not_adopted(&self.layout, reason))?;
         let raft = adoptee.raft;
@@ -276,24 +280,24 @@ impl Checked {
     }
 }
 
+/// The traces of programs that expect etcd's files in a data directory.
+pub(crate) fn tool_traces(data_dir: &Path) -> Vec<String> {
+    let absolute = std::path::absolute(data_dir);
+    tools::traces(absolute.as_deref().unwrap_or(data_dir), Path::exists)
+}
+
 fn places(layout: &Layout) -> Places {
-    let wal = layout.wal_dir.clone();
     Places {
         member: layout.member.clone(),
         snap: layout.member.join("snap"),
-        wal: wal.unwrap_or_else(|| layout.place(Part::Log)),
+        wal: layout.dir(Part::Log),
     }
 }
 
 /// etcd's WAL files, oldest first. etcd ignores a file whose name is not two hexadecimal numbers.
 fn wal_names(places: &Places) -> Result<Vec<String>, DataDirError> {
     let mut names = switch::files(&places.wal)?;
-    let is_hex = |text: &str| u64::from_str_radix(text, 16).is_ok();
-    let is_wal = |name: &String| {
-        let numbers = name.strip_suffix(".wal").and_then(|it| it.split_once('-'));
-        numbers.is_some_and(|(number, index)| is_hex(number) && is_hex(index))
-    };
-    names.retain(is_wal);
+    names.retain(|name| super::naming::is_etcd_wal(name));
     Ok(names)
 }
 

@@ -17,6 +17,8 @@
 //!
 //! The plan depends only on what is on disk, so a start after a crash plans the remainder.
 
+use crate::disk::naming::is_etcds;
+use crate::disk::small_files::Place;
 use std::path::{Path, PathBuf};
 
 const KEPT_PREFIX: &str = "etcd-kept-";
@@ -102,12 +104,9 @@ pub(super) fn switch(places: &Places, unmoved: &Unmoved, format: Operation) -> V
     let mut plan = Vec::from(dirs.map(|dir| Sync(dir.clone())));
     plan.extend([Create(places.guard()), Sync(snap.clone())]);
 
-    let in_wal = |name: &&String| has_suffix(name, &[".wal", ".tmp", ".broken"]);
+    let in_wal = |name: &&String| is_etcds(Place::Log, name);
     plan.extend(keep(wal, &unmoved.kept, unmoved.wal.iter().filter(in_wal)));
-    let in_snap = |name: &&String| {
-        let is_temporary = name.starts_with("tmp") || name.starts_with("db.tmp");
-        *name == "db" || is_temporary || has_suffix(name, &[".snap", ".snap.db", ".broken"])
-    };
+    let in_snap = |name: &&String| is_etcds(Place::Snap, name);
     plan.extend(keep(
         snap,
         &unmoved.kept,
@@ -122,10 +121,6 @@ pub(super) fn switch(places: &Places, unmoved: &Unmoved, format: Operation) -> V
     plan.extend(dirs.map(|dir| Sync(dir.clone())));
     plan.push(format);
     plan
-}
-
-fn has_suffix(name: &str, suffixes: &[&str]) -> bool {
-    suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Moves files aside, under names that etcd does not look for.

@@ -5,9 +5,10 @@ use super::switch::write;
 use crate::disk::data_dir::DataDirError;
 use crate::disk::layout::names;
 use crate::disk::note;
+use crate::disk::small_files::{READY, READY_COPY};
 use std::fs;
 
-pub(super) const FILES: [&str; 2] = ["READY", "READY.copy"];
+pub(super) const FILES: [&str; 2] = [READY.name, READY_COPY.name];
 
 /// The content of the record.
 pub(super) struct Ready {

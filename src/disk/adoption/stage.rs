@@ -26,7 +26,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Instant;
 use tracing::{info, warn};
 
-const PARTIAL: &str = "PARTIAL";
+const PARTIAL: &str = crate::disk::small_files::PARTIAL.name;
 
 impl Checked {
     /// Fills both staging directories. A copy of the keys that an earlier process began is continued.

@@ -12,24 +12,22 @@ pub use error::RevertError;
 use super::data_dir::{in_use, io_error};
 use super::held_lock::HeldLock;
 use super::layout::{self, FORMAT_FILE, LOCK_FILE, Layout, REVERTING};
+use super::naming::{REVERTED, SCRATCH, STAGED, is_segment};
 use super::plan::{Part, Top};
 use super::sharing::{is_shared, share};
 use super::stopped::{DEPTH_MAX, copy_tree};
-use super::{DataDir, DataDirError, OfflineError, incarnation, quota};
+use super::{DataDir, DataDirError, OfflineError, incarnation, own_files, quota};
 use member::{Member, damaged};
-use plan::{DB, Dir, Found, REVERTED, STAGED, Step};
+use plan::{DB, Dir, Found, Step};
 use rusd_backup::wal::{SEGMENT_BYTES, WalWriter, snap_file};
 use rusd_backup::{Export, Progress, snapshot_of};
 use rusd_proto::release::Release;
 use rusd_raft::Identity;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, ErrorKind, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The directory in `member/snap/` that holds the copy.
-const SCRATCH: &str = "scratch.staged";
 
 /// A locked data directory. Dropping it before the commit point removes the staged files.
 pub struct Revert {
@@ -224,7 +222,8 @@ impl Revert {
         }
         share(&self.layout);
         self.perform(plan::steps(&found))?;
-        Ok([Dir::Snap, Dir::Log].map(|dir| self.dir(dir).join(format!("*{REVERTED}"))))
+        let kept = [(Dir::Snap, DB), (Dir::Log, "0000*")];
+        Ok(kept.map(|(dir, name)| self.dir(dir).join(format!("{name}{REVERTED}"))))
     }
 
     fn dir(&self, dir: Dir) -> PathBuf {
@@ -255,7 +254,13 @@ impl Revert {
                 }
                 Step::Remove(dir, name) => {
                     let path = self.dir(*dir).join(name);
-                    let done = remove(&path);
+                    own_files::delete_entry(&self.dir(*dir), dir.place(), name)?;
+                    let done = match path.exists() {
+                        true => Err(io::Error::other(
+                            "it has files that rusd has not made; move it away",
+                        )),
+                        false => Ok(()),
+                    };
                     ("remove", path, done)
                 }
                 Step::Sync(dir) => {
@@ -272,7 +277,7 @@ impl Revert {
     fn copy(&self) -> Result<DataDir, RevertError> {
         let (store, log) = (self.layout.place(Part::Store), self.dir(Dir::Log));
         let mut segments = layout::names(&log)?;
-        segments.retain(|name| plan::is_segment(name));
+        segments.retain(|name| is_segment(name));
         let mut needed = bytes_below(&store, DEPTH_MAX)?;
         for name in &segments {
             needed += bytes_below(&log.join(name), 0)?;
@@ -343,7 +348,7 @@ impl Drop for Revert {
             let _left = self.perform(found.removals(STAGED));
         }
         if self.has_created_lock {
-            let _left = remove(&self.layout.member.join(LOCK_FILE));
+            let _left = self.perform([Step::Remove(Dir::Member, LOCK_FILE.to_owned())]);
         }
     }
 }
@@ -359,16 +364,6 @@ fn is_to_revert(layout: &Layout) -> Result<bool, RevertError> {
         }
         Ok((found, _)) if found.has_data => Ok(true),
         Ok(_) => Err(OfflineError::NoData(layout.root.clone()).into()),
-    }
-}
-
-/// Removes a file, a link or a directory, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
     }
 }
 

@@ -14,11 +14,9 @@
 //! ```
 
 use crate::disk::layout::{FORMAT_FILE, LOCK_FILE};
+use crate::disk::naming::{self, REVERTED, STAGED, is_segment};
+use crate::disk::small_files::Place;
 
-/// The suffix of a file of etcd that is not in use yet.
-pub(super) const STAGED: &str = ".staged";
-/// The suffix of rusd's files once they are set aside.
-pub(super) const REVERTED: &str = ".reverted";
 /// rusd's storage directory, and etcd's backend.
 pub(super) const DB: &str = "db";
 
@@ -48,19 +46,27 @@ pub(super) enum Step {
     Sync(Dir),
 }
 
-/// Whether a file belongs to rusd's log.
-pub(super) fn is_segment(name: &str) -> bool {
-    let suffixes = [".raftlog", ".rewrite", ".raftlog.reserved"];
-    suffixes.iter().any(|suffix| name.ends_with(suffix))
+impl Dir {
+    pub(super) fn place(self) -> Place {
+        match self {
+            Self::Member => Place::Member,
+            Self::Snap => Place::Snap,
+            Self::Log => Place::Log,
+        }
+    }
 }
 
 impl Found {
+    /// Without the files that neither server has made.
     fn names(&self, dir: Dir) -> impl Iterator<Item = &String> {
-        match dir {
-            Dir::Member => self.member.iter(),
-            Dir::Snap => self.snap.iter(),
-            Dir::Log => self.log.iter(),
-        }
+        let all = match dir {
+            Dir::Member => &self.member,
+            Dir::Snap => &self.snap,
+            Dir::Log => &self.log,
+        };
+        let place = dir.place();
+        all.iter()
+            .filter(move |it| naming::own(place, it).is_some() || naming::is_etcds(place, it))
     }
 
     fn has(&self, dir: Dir, suffix: &str) -> bool {
@@ -78,7 +84,7 @@ impl Found {
         self.is_committed && !self.has(Dir::Snap, "db.staged")
     }
 
-    /// Removes all files with a suffix.
+    /// Removes rusd's files with a suffix.
     pub(super) fn removals(&self, suffix: &str) -> Vec<Step> {
         let of = |dir| {
             let names = self.names(dir).filter(|name| name.ends_with(suffix));
@@ -156,9 +162,9 @@ mod tests {
     const RUSD: [(Dir, &str, &str); 5] = [
         (Member, "FORMAT", "format"),
         (Snap, "db", "storage"),
-        (Log, "1.raftlog", "segment 1"),
-        (Log, "2.raftlog", "segment 2"),
-        (Log, "1.rewrite", "rewrite"),
+        (Log, "0000000000000001.raftlog", "segment 1"),
+        (Log, "0000000000000002.raftlog", "segment 2"),
+        (Log, "0000000000000001.rewrite", "rewrite"),
     ];
     const ETCD: [(Dir, &str, &str); 4] = [
         (Member, "INCARNATION", "incarnation"),
@@ -284,7 +290,7 @@ mod tests {
             (Member, "LOCK", "lock"),
             (Log, "LOCK", "lock"),
             (Snap, "db.reverted", "older"),
-            (Log, "1.raftlog.reverted", "older"),
+            (Log, "0000000000000001.raftlog.reverted", "older"),
         ];
         let mut first = Disk::default();
         for (dir, name, file) in RUSD.into_iter().chain(others) {

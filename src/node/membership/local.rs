@@ -95,7 +95,9 @@ impl Membership {
 
     /// The count comes first, so that a crash cannot skip a backoff.
     pub(super) fn set_aside(&self, notes: &Notes) -> Result<()> {
-        self.files.record(notes)?;
+        if self.files.notes() != *notes {
+            self.files.record(notes)?;
+        }
         self.files.set_aside(self.owner())
     }
 }

@@ -1,11 +1,12 @@
 //! Runs the actor of `--auto-membership`, and performs its effects. It starts before the node.
 //!
 //! `asking` polls other processes, `local` changes the data directory, and `cluster` reads and changes the running
-//! cluster.
+//! cluster. `volumes` notices a volume that is mounted late.
 
 mod asking;
 mod cluster;
 mod local;
+mod volumes;
 
 use super::{Node, NodeParts, millis};
 use crate::config::{AutoMembership, Config};
@@ -46,7 +47,7 @@ struct Stage {
 pub(crate) struct Membership {
     config: Config,
     settings: AutoMembership,
-    files: MembershipFiles,
+    pub(crate) files: MembershipFiles,
     connector: Connector,
     pub(crate) greeter: Greeter,
     actor: Port<PilotMessage>,
@@ -112,6 +113,7 @@ impl Membership {
         files: MembershipFiles,
         connector: Connector,
     ) -> io::Result<Arc<Self>> {
+        let arrivals = files.watch();
         let found = match files.find() {
             Found::Data(_) | Found::Removed(_) if config.cluster.force_new => {
                 Found::Data(Owner::default())
@@ -126,7 +128,8 @@ impl Membership {
             files.notes(),
             found,
             clock.now_ms(),
-        );
+        )
+        .lacking_a_volume(files.lacks_a_volume());
         let published = Arc::new(ArcSwap::from_pointee((core.report(), core.status())));
         let (cell, (effects, queued)) = (
             published.clone(),
@@ -149,6 +152,7 @@ impl Membership {
             _alive,
         });
         tokio::spawn(membership.clone().drive(clock, queued));
+        tokio::spawn(membership.clone().watch_volumes(arrivals));
         Ok(membership)
     }
 

@@ -140,6 +140,42 @@ func TestALogOnItsOwnVolume(t *testing.T) {
 	w.checkHistory(m...)
 }
 
+func TestAVolumeThatArrivesLateIsUsed(t *testing.T) {
+	w, m := newWorld(t, 3)
+	wal := filepath.Join(m[2].Dir, "wal")
+	w.start(m[:2]...)
+	w.startWith(m[2], "--wal-dir="+wal)
+	w.settle(m...)
+	w.history(m...)
+	startWithout := func(member *h.Member, dir string) (mount func()) {
+		w.stop(member)
+		h.Check(t, os.Rename(dir, dir+".late"))
+		h.Check(t, member.Relaunch())
+		return func() {
+			if _, err := os.Stat(dir); err == nil {
+				h.Check(t, os.Rename(dir, filepath.Join(t.TempDir(), "covered")))
+			}
+			h.Check(t, os.Rename(dir+".late", dir))
+		}
+	}
+	// Without a quorum, nobody is replaced however long the volumes take.
+	for _, dir := range []string{wal, m[2].DataDir()} {
+		mountOne, mountOnly := startWithout(m[2], dir), startWithout(m[1], m[1].DataDir())
+		w.waits(m[2], "not mounted yet")
+		w.waits(m[1])
+		mountOnly()
+		mountOne()
+		w.unchanged(m...)
+	}
+	// A volume that comes after the replacement covers the new log.
+	mount := startWithout(m[2], wal)
+	w.replaced(m[2], m...)
+	mount()
+	w.waits(m[2], "do not belong together")
+	w.replaced(m[2], m...)
+	w.checkHistory(m...)
+}
+
 func TestAVolumeReturnsAfterItsMemberWasReplaced(t *testing.T) {
 	w, m := threeMembers(t)
 	kill(m[0])

@@ -4,6 +4,8 @@ use super::{Observe, locked, scrape};
 use crate::api::Api;
 use crate::api::services::maintenance::Maintenance;
 use crate::config::EtcdUrl;
+use crate::disk::Replaced;
+use crate::disk::adoption::tool_traces;
 use futures_util::future::{join, join_all};
 use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
@@ -16,6 +18,8 @@ use std::time::Duration;
 
 /// A member is unhealthy if a linearizable read takes longer.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Together with that, it stays below the timeout of a peer that asks.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A member tries at most so many of its peer URLs.
 const URLS_MAX: usize = 8;
 
@@ -30,6 +34,25 @@ pub(crate) struct Setup {
     /// The values in effect, by the name of their flag.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) peer_listeners: Vec<EtcdUrl>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) wal_dir: Option<PathBuf>,
+}
+
+impl Setup {
+    /// The details that come from the directories. They are unknown if the disk stalls.
+    async fn examine_directories(&self) -> Details {
+        let (data_dir, wal_dir) = (self.data_dir.clone(), self.wal_dir.clone());
+        let examine = tokio::task::spawn_blocking(move || {
+            let replaced = Replaced::of(&data_dir, wal_dir.as_deref());
+            let shortage = replaced.crowds_the_member().ok().flatten();
+            let mut details = Details::default();
+            details.tool_traces = Some(tool_traces(&data_dir));
+            details.set_aside = shortage.map(|it| (it, replaced.remedy()));
+            details
+        });
+        let examined = tokio::time::timeout(DIRECTORY_TIMEOUT, examine).await;
+        examined.ok().and_then(Result::ok).unwrap_or_default()
+    }
 }
 
 /// A PEM file in use. It is read for each diagnosis, because it may be replaced while the member runs.
@@ -73,7 +96,7 @@ impl Api {
         let window = locked(&self.insight.samples).window.clone();
         let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
         let totals = self.policies.add_rejections(totals);
-        let mut details = Details::default();
+        let mut details = setup.examine_directories().await;
         details.recent = Some(window.recent(self.insight.created.elapsed(), &totals));
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
