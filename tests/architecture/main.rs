@@ -11,6 +11,7 @@
 //! size     lines of functions, files and shells; columns
 //! profiles the shipped build has none of the quick build's shortcuts
 //! habits   no stubs, no sleeping, no panics outside of an argued list
+//! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
 //! ```
 //!
 //! An exception is a row with its reason; a row that is needed no longer fails.
@@ -19,6 +20,7 @@
 mod borders;
 mod context;
 mod habits;
+mod irreversible;
 mod layers;
 mod modules;
 mod profiles;
