@@ -4,8 +4,8 @@ use crate::observed::Member;
 use std::path::{Path, PathBuf};
 
 /// What to do about any of them.
-pub const REMEDY: &str = "Remove that program from this member, or run etcd on it. See \"Tools that read etcd's files\" in \
-                          docs/migrate.md.";
+pub const REMEDY: &str = "Remove that program from this member, or run etcd on it. See \"Tools that read etcd's \
+                          files\" in docs/migrate.md.";
 
 struct Tool {
     /// A clause with its name and what it does.

@@ -36,19 +36,23 @@ fn words(tokens: TokenStream) -> String {
 }
 
 fn count(source: &Source) -> usize {
-    let (names, text) = (
-        crate::tree::names(source.product()),
-        words(source.product()),
-    );
-    let named = names
+    let product = source.product();
+    let (names, text) = (crate::tree::names(product.clone()), words(product));
+    let is_mentioned = |call: &&&str| call.split("::").all(|it| text.contains(it));
+    let uses = |call: &&str| {
+        let named = names.iter().filter(|name| name.contains(call));
+        named.count() - text.matches(&format!("fn {call} ")).count()
+    };
+    let phrases = PHRASES
         .iter()
-        .filter(|name| CALLS.iter().any(|it| name.contains(it)));
-    let defined: usize = CALLS
+        .filter(|it| text.contains(**it))
+        .map(|it| text.matches(it).count());
+    CALLS
         .iter()
-        .map(|it| text.matches(&format!("fn {it} ")).count())
-        .sum();
-    let phrases: usize = PHRASES.iter().map(|it| text.matches(it).count()).sum();
-    named.count() - defined + phrases
+        .filter(is_mentioned)
+        .map(uses)
+        .chain(phrases)
+        .sum()
 }
 
 fn is_product(source: &Source) -> bool {

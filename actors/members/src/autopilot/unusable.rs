@@ -7,8 +7,8 @@ use super::{Autopilot, Effect, Notes, Owner, Phase, RUNBOOK, Report, Step, Task}
 const DOUBLINGS_MAX: u32 = 10;
 /// A missing volume is awaited for this many times `--auto-membership-timeout`, before the member is replaced.
 const MOUNT_TIMEOUTS: u64 = 6;
-const MOUNT: &str = "If a volume is not mounted yet, the member starts by itself once it is. Otherwise check --data-dir \
-                     and --wal-dir";
+const MOUNT: &str = "If a volume is not mounted yet, the member starts by itself once it is. Otherwise check \
+                     --data-dir and --wal-dir";
 
 impl Autopilot {
     /// Says whether only one of `--data-dir` and `--wal-dir` has data. That may pass, so a replacement waits longer.
