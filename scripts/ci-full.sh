@@ -42,11 +42,15 @@ step_explore() {
 
 # Fails without the git history, because no release may go out without this step.
 step_upgrade() {
-    local last oldest
+    local last older oldest
     prepare_go_suites
     last="$(scripts/last-release.sh)"
+    older="$(scripts/last-release.sh 2ff4538)"
     oldest="$(scripts/last-release.sh d290ad7)"
-    test_upgrade_from "$last"
+    test_upgrade_from_last_release "$last"
+    # That release has no bounds on history and no automatic membership.
+    test_upgrade_from "$older"
+    RUSD_TEST_RELEASE_2FF4538=$older go -C tests/go test ./ctl ./membership -p 1 -count=1 -run BesideRelease2ff4538
     # That release has no backup, quotas, apply modes or adoption, and cannot open a data directory after an upgrade.
     test_rolling_upgrade_from "$oldest"
     RUSD_TEST_RELEASE_D290AD7=$oldest go -C tests/go test ./neighbours ./ctl ./adopt -p 1 -count=1 -timeout 30m \

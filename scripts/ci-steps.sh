@@ -69,11 +69,15 @@ test_rolling_upgrade_from() {
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
 }
 
-# Usage: test_upgrade_from BINARY, of the last release. It adds the backup, quotas and a downgrade.
+# Usage: test_upgrade_from BINARY, of release 2ff4538 or later. It adds the backup.
 test_upgrade_from() {
     test_rolling_upgrade_from "$1"
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_continues_the_timeline
-    go -C tests/go test ./ctl -vet=off -count=1 -run BesideTheLastRelease
+}
+
+# Usage: test_upgrade_from_last_release BINARY. It adds automatic membership and a downgrade.
+test_upgrade_from_last_release() {
+    test_upgrade_from "$1"
     go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease
 }
 

@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-2ff4538}
+commit=${1:-c6e45ee7}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 binary=$target/releases/rusd-$commit
 if [[ -x $binary ]]; then

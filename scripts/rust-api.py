@@ -22,8 +22,8 @@ Json = Any
 
 # The library crates that are meant for use. The crates under tests/ are not.
 CRATES = """rusd rusd_archive rusd_auth rusd_backup rusd_bbolt rusd_compactor rusd_consistency rusd_console rusd_doctor
-    rusd_gateway rusd_lease rusd_members rusd_messages rusd_mvcc rusd_proto rusd_raft rusd_snapshot rusd_state
-    rusd_storage rusd_uploader rusd_watch rusd_x509 store store_sharded""".split()
+    rusd_gateway rusd_lease rusd_members rusd_messages rusd_mvcc rusd_proto rusd_proxy rusd_raft rusd_snapshot
+    rusd_state rusd_storage rusd_uploader rusd_watch rusd_x509 store store_sharded""".split()
 FORMAT_VERSION = 57
 # rustdoc reports where an item of another crate is defined, which is often a private module. These patterns give its
 # public path. An item that matches none is treated as unnameable.

@@ -165,6 +165,17 @@ async fn large_directories_of_2ff4538_open_whole() {
     open_all_logging("2ff4538/large", &["store"], &["loaded the key index"]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_1_0_0_open_whole() {
+    open_all("c6e45ee7", &["redb", "sled", "store"]).await;
+    open_all_logging("c6e45ee7/large", &["store"], &["loaded the key index"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_1_0_0_is_restored_whole() {
+    restore_archive("c6e45ee7").await;
+}
+
 /// The first build with `IDENTITY`, and with checksummed copies of the small files.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_checksummed_files_open_whole() {
@@ -188,9 +199,14 @@ async fn directories_with_a_bound_on_history_keep_it() {
 /// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_automatic_membership_keep_their_history() {
-    open_all("membership-1", &["store"]).await;
+    keep_their_history("membership-1").await;
+    keep_their_history("c6e45ee7/membership").await;
+}
+
+async fn keep_their_history(release: &str) {
+    open_all(release, &["store"]).await;
     for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
-        let directory = extracted(&PathBuf::from_iter([RELEASES, "membership-1", name]));
+        let directory = extracted(&PathBuf::from_iter([RELEASES, release, name]));
         let data = directory.path().join("data");
         let history = || std::fs::read_to_string(data.join("member/snap/db/HISTORY")).unwrap();
         let (before, options) = (

@@ -1,4 +1,4 @@
-//! Every flag, variable, configuration key and route of the releases d290ad7 and 2ff4538 still exists.
+//! Every flag, variable, configuration key and route of each release since d290ad7 still exists.
 //!
 //! The names are in `releases/*/interface.txt`. Each check is also run on a name that never existed, which shows
 //! that it can fail.
@@ -11,9 +11,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-const RELEASES: [&str; 2] = [
+const RELEASES: [&str; 3] = [
     include_str!("releases/d290ad7/interface.txt"),
     include_str!("releases/2ff4538/interface.txt"),
+    include_str!("releases/c6e45ee7/interface.txt"),
 ];
 
 /// Asserts that every listed name of a kind exists, and that `absent` does not.

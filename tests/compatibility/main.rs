@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! data              data directories of each release and format
-//! rust_api          the public Rust items of the releases d290ad7 and 2ff4538
-//! interface         the flags, configuration keys and routes of the releases d290ad7 and 2ff4538
+//! rust_api          the public Rust items of each release since d290ad7
+//! interface         the flags, configuration keys and routes of each release since d290ad7
 //! embedding         the embeddable store, by the names at the root of `rusd::storage`
 //! storage_examples  the examples in the storage documentation of release 0f808c7
 //! modules           the top-level modules of release 0f808c7

@@ -92,11 +92,11 @@ func TestSupportOfAStoppedMemberIsRememberedAcrossARestart(t *testing.T) {
 	g.ctl(m, "quota set /a/ --max-history-bytes 1MB")
 }
 
-func TestHistoryBoundsBesideTheLastRelease(t *testing.T) {
+func TestHistoryBoundsBesideRelease2ff4538(t *testing.T) {
 	t.Parallel()
-	release := h.Options{Bin: os.Getenv("RUSD_TEST_LAST_RELEASE")}
+	release := h.Options{Bin: os.Getenv("RUSD_TEST_RELEASE_2FF4538")}
 	if release.Bin == "" {
-		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
+		t.Skip("RUSD_TEST_RELEASE_2FF4538 is not set")
 	}
 	const bounded = "quota set /a/ --max-history-bytes 1MB"
 	g := startGoverned(t, ofRusd())

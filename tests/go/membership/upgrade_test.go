@@ -73,13 +73,45 @@ func TestAdoptionAndRevert(t *testing.T) {
 	})
 }
 
+func TestUpgradeAndDowngradeBesideRelease2ff4538(t *testing.T) {
+	release := os.Getenv("RUSD_TEST_RELEASE_2FF4538")
+	if release == "" {
+		t.Skip("RUSD_TEST_RELEASE_2FF4538 is not set")
+	}
+	w, _ := newWorld(t, 3)
+	w.rollForthAndBack(release, func(*h.Member) {})
+}
+
+// Automatic membership stays on throughout. A leader of each version replaces a member of the other.
 func TestUpgradeAndDowngradeBesideTheLastRelease(t *testing.T) {
 	release := os.Getenv("RUSD_TEST_LAST_RELEASE")
 	if release == "" {
 		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
 	}
-	w, _ := newWorld(t, 3)
-	w.rollForthAndBack(release, func(*h.Member) {})
+	w, m := newWorld(t, 3)
+	start := func(member *h.Member, bin string) {
+		w.startProgram(member, bin, "--auto-membership", "--auto-membership-timeout="+silence.String())
+	}
+	for _, member := range m {
+		start(member, release)
+	}
+	w.settle(m...)
+	history := w.history(m...)
+	for _, bin := range []string{h.SubjectBin(), release} {
+		for _, member := range m {
+			w.stop(member)
+			start(member, bin)
+			if w.unchanged(m...); member == m[0] {
+				w.wipe(member)
+				start(member, bin)
+				w.replaced(member, m...)
+			}
+		}
+	}
+	if now := w.history(m...); now != history {
+		t.Errorf("the history %s became %s", history, now)
+	}
+	w.checkHistory(m...)
 }
 
 func TestAnEmptyMemberJoinsEtcdOnlyAfterMemberAdd(t *testing.T) {
