@@ -46,3 +46,21 @@ func TestPrintedCommandsDeleteOnlyTheKeptFiles(t *testing.T) {
 		})
 	}
 }
+
+func TestDoctorWarnsOfASidecarBeforeAndAfterTheAdoption(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, command := range [][]string{{h.EtcdBin()}, {rusd, adopt}} {
+		m := start(t, command[0], dir, command[1:]...)
+		warns := func() bool {
+			said := h.Need(exec.Command(h.RusdctlBin(), "doctor", "--endpoints", m.Addr).Output())(t)
+			return strings.Contains(string(said), "etcdbrctl")
+		}
+		trace := filepath.Join(filepath.Dir(m.DataDir()), "safe_guard")
+		equal(t, "a warning without a trace", warns(), false)
+		h.Check(t, os.WriteFile(trace, nil, 0o600))
+		equal(t, "a warning with a trace", warns(), true)
+		h.Check(t, os.Remove(trace))
+		m.stop(t)
+	}
+}

@@ -25,11 +25,12 @@ func TestAMemberJoinsOnlyIfItFitsBesideItsOldData(t *testing.T) {
 		engine := h.Need(filepath.Glob(dir + "/member/snap/db/engine-*/data.*"))(t)[0]
 		h.Check(t, os.WriteFile(engine, make([]byte, 70<<20), 0o600))
 
+		namesTheRemedy := func() error { return w.answers(m[1], "/readyz", 503, "rusdutl discard --data-dir") }
 		w.succeeds(w.rusdctl("resize", "2", "--wait=none"))
-		w.waits(m[1], "rusdutl discard --data-dir")
+		w.await(namesTheRemedy)
 		kill(m[1])
 		w.start(m[1])
-		w.waits(m[1], "rusdutl discard --data-dir")
+		w.await(namesTheRemedy)
 		w.unchanged(m[0])
 		w.succeeds(w.command(h.RusdutlBin(), "discard", "--data-dir", dir))
 		w.settle(m...)
