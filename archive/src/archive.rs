@@ -4,16 +4,19 @@ use crate::catalog::no_base;
 use crate::replay::{Checks, Observer, Replay};
 use crate::scratch::{Guard, Scratch};
 use crate::{
-    ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Objects, Point, Result,
-    Target, Window, base, segment,
+    ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Lines, Objects, Point,
+    Provenance, Result, Target, Tie, Window, base, segment,
 };
 use prost::Message;
 use rusd_backup::Progress;
+use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb::KeyValue;
 use rusd_state::StateMachine;
-use rusd_storage::engine::Engine;
-use rusd_storage::{At, Change, ChangeKind, KeyRange, ReadAt, ReadView, StorageResult};
+use rusd_storage::engine::{Engine, Memory, Tree, WriteBatch};
+use rusd_storage::{
+    At, Change, ChangeKind, KeyRange, MvccOptions, MvccStore, ReadAt, ReadView, StorageResult,
+};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -27,6 +30,7 @@ pub struct Archive<'a> {
     pub(crate) objects: &'a dyn Objects,
     keys: Identities,
     inventory: Inventory,
+    lines: Lines,
     pub(crate) scratch: Scratch<'a>,
     checks: Checks,
 }
@@ -76,10 +80,12 @@ impl<'a> Archive<'a> {
         let mut archive = Self {
             objects,
             keys,
-            inventory: Inventory::new(objects.list(None)?),
+            inventory: Inventory::default(),
+            lines: Lines::default(),
             scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
         };
+        archive.list_again()?;
         // A listing is not atomic: it may have a new note and lack its object.
         let newest = archive.catalog().windows().pop();
         if newest.is_some_and(|it| archive.inventory.check_noted(&it).is_err()) {
@@ -100,7 +106,65 @@ impl<'a> Archive<'a> {
 
     pub(crate) fn list_again(&mut self) -> Result<()> {
         self.inventory = Inventory::new(self.objects.list(None)?);
+        self.lines = Lines::read(self.objects, self.catalog(), &self.lines)?;
         Ok(())
+    }
+
+    /// Its lines of history.
+    pub fn lines(&self) -> &Lines {
+        &self.lines
+    }
+
+    /// What the members store whose data an operator has restored. The restore replaces all timelines as they are now.
+    pub fn provenance_of(&self, restored: &Restored) -> Provenance {
+        let mut provenance = Provenance::default();
+        for claim in self
+            .catalog()
+            .timelines
+            .keys()
+            .filter_map(|it| self.lines.claim(*it))
+        {
+            provenance.note(
+                Tie::Replaced,
+                &claim,
+                self.lines.end(self.catalog(), claim.timeline).index,
+            );
+        }
+        provenance.note(Tie::Inherited, &restored.claim, restored.point.index);
+        provenance
+    }
+
+    /// The members in the newest base snapshot of a timeline. It reads only the start of that object.
+    pub fn members_of_base(&self, timeline: u32) -> Result<Vec<Member>> {
+        let base = self
+            .catalog()
+            .timeline(timeline)
+            .bases
+            .last()
+            .ok_or_else(|| no_base(timeline, None))?;
+        let (engine, mut batch) = (Arc::new(Memory::new()), WriteBatch::new());
+        for record in base::read_members(self.objects, &self.keys, base)? {
+            batch.put(Tree::Member.key(&record.key), record.value);
+        }
+        engine.write(&batch).map_err(ArchiveError::local)?;
+        let store = MvccStore::open(engine, MvccOptions::default()).map_err(ArchiveError::local)?;
+        Ok(StateMachine::open(store)
+            .map_err(ArchiveError::local)?
+            .members()
+            .list()
+            .to_vec())
+    }
+
+    /// Fails if another line had a state of its own at that time. A takeover has ended it since.
+    fn check_sole_line(&self, chosen: u32, time_ms: u64) -> Result<()> {
+        let mut windows = self.catalog().windows();
+        windows.retain(|it| {
+            (it.start.time_ms..=it.end.time_ms).contains(&time_ms)
+                && !self.lines.follows(self.catalog(), chosen, it.timeline)
+        });
+        let mut timelines = Vec::from_iter(windows.iter().map(|it| it.timeline));
+        timelines.dedup();
+        self.lines.check_single(self.catalog(), &timelines)
     }
 
     /// Its objects.
@@ -123,6 +187,10 @@ impl<'a> Archive<'a> {
 
     /// As [`Catalog::select`], but the newest point does not pass over a lone claim that stands for newer data.
     pub(crate) fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
+        if only.is_none() {
+            self.lines
+                .check_single(self.catalog(), &self.lines.open(self.catalog()))?;
+        }
         if (target, only) == (Target::Newest, None) {
             let timelines = self.catalog().timelines.iter().rev();
             for (&number, _) in timelines.take_while(|(_, it)| !it.has_data()) {
@@ -135,7 +203,8 @@ impl<'a> Archive<'a> {
         let (window, base) = self.catalog().select(target, only)?;
         match (target, only) {
             (Target::Time(time_ms), None) => {
-                self.inventory.check_overlap(window.timeline, time_ms)?
+                self.inventory.check_overlap(window.timeline, time_ms)?;
+                self.check_sole_line(window.timeline, time_ms)?;
             }
             (Target::Newest, _) => self.inventory.check_noted(&window)?,
             _ => {}
@@ -209,8 +278,18 @@ impl<'a> Archive<'a> {
 
     /// The highest revision that the names of the objects and the claims show. A cluster has served at least that.
     pub fn revision_reached(&self) -> Result<i64> {
+        self.revision_reached_without(&[])
+    }
+
+    /// As [`revision_reached`](Self::revision_reached), but ignores these timelines.
+    pub fn revision_reached_without(&self, ignored: &[u32]) -> Result<i64> {
         let mut reached = 0;
-        for (&number, timeline) in &self.catalog().timelines {
+        for (&number, timeline) in self
+            .catalog()
+            .timelines
+            .iter()
+            .filter(|it| !ignored.contains(it.0))
+        {
             let logs = timeline.logs.iter().map(|it| it.tip.point);
             let points = logs.chain(timeline.bases.iter().map(|it| it.point));
             reached = points.map(|it| it.revision).fold(reached, i64::max);

@@ -198,6 +198,11 @@ impl Write for Summing<'_> {
 }
 
 impl Prepared {
+    /// Its last entry.
+    pub fn index(&self) -> u64 {
+        self.base.point.index
+    }
+
     pub(crate) fn name(&self) -> String {
         self.base.name()
     }
@@ -336,6 +341,15 @@ pub(crate) fn read_claim(
     let json = open(objects, keys, base, &|_| {}, |info, _| Ok(info.claim))?;
     let claim = (!json.is_empty()).then(|| Claim::decode(&base.name(), &json, base.timeline));
     claim.transpose()
+}
+
+/// The member tree in a base.
+pub(crate) fn read_members(
+    objects: &dyn Objects,
+    keys: &Identities,
+    base: &Base,
+) -> Result<Vec<Record>> {
+    open(objects, keys, base, &|_| {}, |info, _| Ok(info.members))
 }
 
 /// Downloads a base into an unnamed file below `scratch`, and verifies its checksums.

@@ -9,11 +9,17 @@
 //!     "is_restored": bool, the start is a restore of the archive's newest point; false if absent
 //!     "start": { "point":  { "index", "time_ms", "revision" },       the log continues from here
 //!                "anchor": { "index", "request" } },
+//!     "descent": [         release 1.0.0 neither writes nor reads it
+//!       { "links": [ { "timeline": number,             an earlier one
+//!                      "contains": index,              this timeline's data has its entries through this one
+//!                      "follows": [index, time] } ],   it has ended, unless it has a later object
+//!         "retention_ms": u64 },                       of the member; null: for ever
+//!       u32 ],             CRC-32C of that object, as compact JSON
 //!     "crc": u32 }         CRC-32C of the fields from timeline to start, as a compact JSON object; may be absent
 //! ```
 
 use crate::names::claim_name;
-use crate::{ArchiveError, Kind, Objects, Result, Tip};
+use crate::{ArchiveError, Descent, Kind, Objects, Result, Tip};
 use serde::{Deserialize, Serialize};
 
 /// The version of a timeline's format.
@@ -50,6 +56,12 @@ struct Checked {
     claim: Claim,
     /// Release 2ff4538 neither writes nor reads it.
     crc: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    descent: Option<(Descent, Option<u32>)>,
+}
+
+fn crc_of(value: &impl Serialize) -> Option<u32> {
+    serde_json::to_vec(value).ok().map(|it| crc32c::crc32c(&it))
 }
 
 #[derive(Deserialize)]
@@ -61,20 +73,50 @@ impl Claim {
         objects.create_once(&claim_name(self.timeline), self.encode()?.into())
     }
 
-    fn crc(&self) -> Option<u32> {
-        serde_json::to_vec(self).ok().map(|it| crc32c::crc32c(&it))
+    /// As [`write`](Self::write), with its links to the earlier timelines.
+    pub fn write_with_descent(&self, objects: &dyn Objects, descent: &Descent) -> Result<()> {
+        objects.create_once(
+            &claim_name(self.timeline),
+            self.encode_with(Some(descent))?.into(),
+        )
+    }
+
+    pub(crate) fn crc(&self) -> Option<u32> {
+        crc_of(self)
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>> {
-        let (claim, crc) = (*self, self.crc());
-        let (format, rest) = (FORMAT, Checked { claim, crc });
+        self.encode_with(None)
+    }
+
+    fn encode_with(&self, descent: Option<&Descent>) -> Result<Vec<u8>> {
+        let (claim, crc, descent) = (
+            *self,
+            self.crc(),
+            descent.map(|it| (it.clone(), crc_of(it))),
+        );
+        let (format, rest) = (
+            FORMAT,
+            Checked {
+                claim,
+                crc,
+                descent,
+            },
+        );
         serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)
     }
 
     /// Reads the claim of a timeline.
     pub fn read(objects: &dyn Objects, timeline: u32) -> Result<Self> {
+        Ok(Self::read_with_descent(objects, timeline)?.0)
+    }
+
+    pub(crate) fn read_with_descent(
+        objects: &dyn Objects,
+        timeline: u32,
+    ) -> Result<(Self, Option<Descent>)> {
         let name = claim_name(timeline);
-        Self::decode(&name, &objects.read(&name, None)?, timeline)
+        Self::decode_with_descent(&name, &objects.read(&name, None)?, timeline)
     }
 
     /// Reads the claim of a timeline, or takes `copy` if it is missing or damaged. A later format is refused.
@@ -98,6 +140,14 @@ impl Claim {
 
     /// Parses a claim that the object `name` holds.
     pub(crate) fn decode(name: &str, json: &[u8], timeline: u32) -> Result<Self> {
+        Ok(Self::decode_with_descent(name, json, timeline)?.0)
+    }
+
+    fn decode_with_descent(
+        name: &str,
+        json: &[u8],
+        timeline: u32,
+    ) -> Result<(Self, Option<Descent>)> {
         let remedy = "Move it out of the archive: each base snapshot has a copy of the claim";
         let damaged = |error| ArchiveError::damaged(name, error).and(remedy);
         let Versioned::<Nothing> { format, .. } = serde_json::from_slice(json).map_err(damaged)?;
@@ -108,8 +158,14 @@ impl Claim {
             );
             return Err(ArchiveError::new(Kind::Damaged, text));
         }
-        let Checked { claim, crc } = serde_json::from_slice(json).map_err(damaged)?;
-        if crc.is_some() && crc != claim.crc() {
+        let Checked {
+            claim,
+            crc,
+            descent,
+        } = serde_json::from_slice(json).map_err(damaged)?;
+        if crc.is_some() && crc != claim.crc()
+            || descent.as_ref().is_some_and(|it| it.1 != crc_of(&it.0))
+        {
             return Err(ArchiveError::damaged(name, "it does not match its checksum").and(remedy));
         }
         let Tip { point, anchor } = claim.start;
@@ -117,6 +173,6 @@ impl Claim {
         if claim.timeline != timeline || !is_possible {
             return Err(ArchiveError::damaged(name, "its numbers are wrong").and(remedy));
         }
-        Ok(claim)
+        Ok((claim, descent.map(|it| it.0)))
     }
 }

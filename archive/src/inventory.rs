@@ -3,7 +3,7 @@
 use crate::names::Named;
 use crate::notes::{Note, Remark, Sum};
 use crate::plan::{Plan, Policy};
-use crate::{ArchiveError, Kind, Result, Window, time};
+use crate::{ArchiveError, Kind, Result, Window, intent, time};
 use crate::{Base, Catalog, Listed, LogObject, Shape};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -21,6 +21,8 @@ pub struct Inventory {
     notes: Vec<Note>,
     /// The log objects that are dated later than they were stored, with the latest plausible time.
     ahead: BTreeMap<String, u64>,
+    /// The timeline and the index of each intent.
+    intents: Vec<(u32, u64)>,
 }
 
 impl From<Catalog> for Inventory {
@@ -52,8 +54,34 @@ impl Inventory {
         Self {
             notes,
             ahead: listing.iter().filter_map(ahead).collect(),
+            intents: listing
+                .iter()
+                .filter_map(|it| intent::parse(&it.name))
+                .collect(),
             catalog: Catalog::new(listing),
         }
+    }
+
+    /// The objects of some timelines.
+    #[must_use]
+    pub fn only(&self, is_wanted: impl Fn(u32) -> bool) -> Self {
+        let (mut part, mut known) = (self.clone(), BTreeMap::new());
+        let mut is_wanted = |number| *known.entry(number).or_insert_with(|| is_wanted(number));
+        part.catalog
+            .timelines
+            .retain(|number, _| is_wanted(*number));
+        part.notes.retain(|it| is_wanted(it.timeline));
+        part.intents.retain(|it| is_wanted(it.0));
+        part
+    }
+
+    /// The names of a timeline's intents for the entries through an index.
+    pub fn intents_through(&self, timeline: u32, index: u64) -> Vec<String> {
+        let passed = self
+            .intents
+            .iter()
+            .filter(|it| it.0 == timeline && it.1 < index);
+        passed.map(|it| intent::name(it.0, it.1)).collect()
     }
 
     /// The notes of a timeline, oldest first.
@@ -221,6 +249,9 @@ impl Inventory {
         }
         let obsolete = self.notes.iter().filter(|note| self.is_obsolete(note));
         plan.logs.extend(obsolete.map(Note::name));
+        let is_gone = |number| Some(number) < newest && !catalog.timelines.contains_key(&number);
+        let left = self.intents.iter().filter(|it| is_gone(it.0));
+        plan.logs.extend(left.map(|it| intent::name(it.0, it.1)));
         plan
     }
 

@@ -13,6 +13,8 @@
 //!   notes      what members tell each other                         verify   checksums and proofs
 //!   inventory  a catalog with its notes                             spool    uploads of base snapshots
 //!   dating     whether the state at a time is known                 scratch  temporary space
+//!   lines      how timelines descend from each other                intent   keeps a timeline to one log
+//!   provenance what a member stores about its timelines             removal  an operator removes a line
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -25,12 +27,16 @@ mod catalog;
 mod claim;
 mod dating;
 mod error;
+mod intent;
 mod inventory;
+mod lines;
 mod location;
 mod names;
 mod notes;
 mod objects;
 pub mod plan;
+mod provenance;
+mod removal;
 mod replay;
 mod scratch;
 mod sealing;
@@ -45,11 +51,15 @@ pub use archive::{Archive, KeyChange, Restored, Temporary, Verified};
 pub use catalog::{Catalog, Target, Timeline, Window};
 pub use claim::Claim;
 pub use error::{ArchiveError, Kind, Result};
+pub use intent::Intent;
 pub use inventory::Inventory;
+pub use lines::{Descent, Lines};
 pub use location::Location;
 pub use names::{Anchor, Base, LogObject, Point, Shape, Tip, log_name_prefix};
 pub use notes::{Note, Remark, Sum};
 pub use objects::{Fill, Listed, Objects};
+pub use provenance::{Provenance, Tie};
+pub use removal::Removal;
 pub use rusd_storage::KeyRange;
 pub use scratch::Guard;
 pub use sealing::{Identities, Recipients};

@@ -2,6 +2,8 @@
 //!
 //! A plan stays safe however old its listing is. An object is deleted only if the listing has another that replaces it,
 //! or if it is outside the retention period. The parts of a new pack are therefore deleted by a later plan.
+//!
+//! A plan treats all timelines of its listing as one line. The caller leaves out those that are not its own past.
 
 use crate::names::claim_name;
 use crate::{Base, Catalog, LogObject, Shape, Timeline};

@@ -21,7 +21,7 @@ pub fn command() -> Command {
     let now = Command::new("now")
         .about("Uploads a base snapshot, and waits until all acknowledged writes are restorable")
         .args([
-            switch("take-over", "Replace a backup of other data as the newest in the archive; it then expires"),
+            switch("take-over", "Make this cluster's data the archive's newest line; other lines stay restorable"),
             switch("end-encryption", "Continue an encrypted archive in plain text"),
             Arg::new("timeout").long("timeout").value_name("DURATION").default_value("1h")
                 .value_parser(crate::cli::duration).help("How long to wait"),

@@ -19,6 +19,14 @@ groups:
         annotations:
           summary: The continuous backup fails on a member.
           description: 'The backup fails on {{ $labels.instance }} ({{ $labels.reason }}). Its log has the error.'
+      - alert: rusdBackupForked
+        expr: max by (job) (rusd_backup_forks) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of the continuous backup has two lines of history.
+          description: 'A restore of "{{ $labels.job }}" needs --timeline. `rusdctl doctor` has the remedy.'
       - alert: rusdBackupUnproven
         expr: >-
           min by (job) (rusd_backup_unproven_seconds) > 300 + 2 * (max by (job) (rusd_backup_verify_interval_seconds) > 0)

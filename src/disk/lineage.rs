@@ -1,5 +1,9 @@
-//! The file that links a member's data to the archive of its backup. It holds a [`Lineage`] or a [`FormerLog`].
+//! The file that links a member's data to the archive of its backup.
+//!
+//! It has the line of a [`Lineage`], the lines of a [`Provenance`], and after a forced start a [`FormerLog`]. Release
+//! 1.0.0 wrote only the first or the last part.
 
+use rusd_archive::Provenance;
 use rusd_archive::segment::Entry;
 use rusd_messages::Index;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
@@ -12,19 +16,11 @@ use std::path::Path;
 const FILE: &str = super::small_files::BACKUP_LINEAGE.name;
 
 /// What the file holds.
-pub(crate) enum Stored {
-    Lineage(Lineage),
-    /// The member has stored no lineage. The log is empty unless the member was forced.
-    Undecided(FormerLog),
-}
-
-impl Stored {
-    pub fn lineage(&self) -> Option<Lineage> {
-        match self {
-            Self::Lineage(lineage) => Some(*lineage),
-            Self::Undecided(_) => None,
-        }
-    }
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub lineage: Option<Lineage>,
+    pub provenance: Provenance,
+    pub former: FormerLog,
 }
 
 pub(super) fn file(store: &Path) -> SmallFile<'_> {
@@ -33,15 +29,26 @@ pub(super) fn file(store: &Path) -> SmallFile<'_> {
 
 pub(crate) fn read(store: &Path) -> Stored {
     if !file(store).exists() {
-        return Stored::Undecided(FormerLog::default());
+        return Stored::default();
     }
     let copies = file(store).read().unwrap_or_default();
-    let text = copies.texts().next().unwrap_or_default();
-    FormerLog::parse(text).map_or_else(|| Stored::Lineage(Lineage::parse(text)), Stored::Undecided)
+    let text = copies.texts().next().unwrap_or("unknown");
+    let (text, anchors) = text.split_at(text.find("anchors\n").unwrap_or(text.len()));
+    Stored {
+        lineage: text.lines().next().map(Lineage::parse),
+        provenance: Provenance::parse(text),
+        former: FormerLog::parse(anchors).unwrap_or_default(),
+    }
 }
 
-pub(crate) fn write(store: &Path, lineage: Lineage) -> io::Result<()> {
-    file(store).write(&lineage.to_string())
+impl Stored {
+    pub fn write(&self, store: &Path) -> io::Result<()> {
+        let mut text = format!("{}{}", self.lineage.unwrap_or_default(), self.provenance);
+        if self.former != FormerLog::default() {
+            text += &self.former.to_string();
+        }
+        file(store).write(&text)
+    }
 }
 
 /// An entry of the log as the archive has it.
@@ -56,16 +63,17 @@ pub(crate) fn archived(entry: CommittedEntry) -> Entry {
 /// Lets the member start a timeline whose log differs from that of its former cluster. Call it before the log is
 /// truncated.
 pub(super) fn note_forced(store: &Path, log: &Log) {
-    let written = match read(store) {
-        Stored::Lineage(lineage) => write(store, lineage.forced()),
-        Stored::Undecided(earlier) => write_anchors(store, earlier, log),
-    };
+    let mut stored = read(store);
+    stored.lineage = stored.lineage.map(Lineage::forced);
+    stored.provenance.limit_to(log.last_index());
+    stored.provenance.force();
+    let written = add_anchors(&mut stored.former, log).and(stored.write(store));
     if let Err(error) = written {
         tracing::warn!(%error, "cannot record the forced recovery for the backup");
     }
 }
 
-fn write_anchors(store: &Path, mut former: FormerLog, log: &Log) -> io::Result<()> {
+fn add_anchors(former: &mut FormerLog, log: &Log) -> io::Result<()> {
     let recent = log
         .last_index()
         .saturating_sub(FormerLog::ANCHORS_MAX as u64);
@@ -80,5 +88,5 @@ fn write_anchors(store: &Path, mut former: FormerLog, log: &Log) -> io::Result<(
                 .filter_map(|(index, it)| archived(it).anchor(index)),
         );
     }
-    file(store).write(&former.to_string())
+    Ok(())
 }

@@ -183,6 +183,20 @@ impl Restoring {
         origin(store).write(&text).map_err(OfflineError::at(store))
     }
 
+    /// Records which timelines the data comes from. Without that, the cluster continues no archive.
+    pub fn note_provenance(
+        &self,
+        provenance: rusd_archive::Provenance,
+    ) -> Result<(), OfflineError> {
+        let (store, lineage) = (&self.dir.store, Some(rusd_uploader::Lineage::Restored));
+        let stored = lineage::Stored {
+            lineage,
+            provenance,
+            ..Default::default()
+        };
+        stored.write(store).map_err(OfflineError::at(store))
+    }
+
     /// Takes directories that are empty, or not there.
     pub fn begin(
         path: &Path,
@@ -246,8 +260,6 @@ impl Restoring {
     ) -> Result<(), OfflineError> {
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
-        let noted = lineage::write(&self.dir.store, rusd_uploader::Lineage::Restored);
-        noted.map_err(OfflineError::at(&self.dir.store))?;
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
         log.bootstrap(&Bootstrap { identity, members })?;
         log.reset(Truncated { index, term })?;

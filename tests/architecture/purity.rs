@@ -11,6 +11,7 @@ const CORES: &[&str] = &[
     "actors/backup/src/brief.rs",
     "actors/backup/src/job.rs",
     "actors/backup/src/lineage.rs",
+    "actors/backup/src/relation.rs",
     "archive/src/catalog.rs",
     "archive/src/dating.rs",
     "archive/src/inventory.rs",

@@ -1,9 +1,10 @@
 //! What goes to a worker with each [`Job`](crate::Job), and what comes back with each [`Outcome`](crate::Outcome).
 //! Those two types cannot grow, because programs match on them exhaustively.
 
-use crate::core::Belief;
-use crate::lineage::Lineage;
-use rusd_archive::{Claim, Inventory, Note, Piece, Remark};
+use crate::core::{Belief, Config, Options};
+use crate::relation::Relation;
+use rusd_archive::{Claim, Inventory, Lines, Note, Piece, Remark};
+use std::sync::Arc;
 
 /// Another clock, at a moment of the member's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +29,20 @@ impl Reading {
 #[derive(Clone, Debug, Default)]
 pub struct Brief {
     pub(crate) belief: Option<Belief>,
-    /// Of the newest timeline, as far as the core knows.
+    /// Of the head, as far as the core knows.
     pub(crate) claim: Option<Claim>,
-    /// For the member to store.
-    pub(crate) lineage: Option<Lineage>,
+    /// Whether the head is known to be the member's.
+    pub(crate) is_own: bool,
+    /// The last timeline that was, and its last entry then.
+    pub(crate) accepted: Option<(Claim, u64)>,
+    pub(crate) config: Option<Config>,
+    pub(crate) options: Options,
+    /// The claims that the last whole listing found.
+    pub(crate) lines: Arc<Lines>,
+    /// When the last survey that succeeded had started.
+    pub(crate) surveyed_ms: Option<u64>,
+    /// A claim replaces all other lines.
+    pub(crate) takes_over: bool,
     /// A survey also asks the leader for the commit index.
     pub(crate) asks_commit: bool,
     /// A survey first writes this note.
@@ -46,6 +57,17 @@ pub struct Brief {
     pub(crate) has_backup: bool,
 }
 
+impl Brief {
+    /// The index through which this process has seen a timeline to be its own.
+    pub(crate) fn proven(&self, claim: &Claim) -> Option<u64> {
+        let is_claimed_here = self
+            .config
+            .is_some_and(|it| (it.claim_id, it.member) == (claim.id, claim.member));
+        let accepted = self.accepted.filter(|it| it.0 == *claim).map(|it| it.1);
+        accepted.or(is_claimed_here.then_some(claim.start.point.index))
+    }
+}
+
 /// What a worker has learned besides the outcome.
 #[derive(Debug, Default)]
 pub struct Facts {
@@ -54,8 +76,7 @@ pub struct Facts {
     pub(crate) store_clock: Option<Reading>,
     /// Of a survey.
     pub(crate) news: Option<News>,
-    /// Whether the surveyed timeline has an entry of the log that the member had before it was forced.
-    pub(crate) is_of_former_log: bool,
+    pub(crate) relation: Option<Relation>,
     /// Of a survey that has listed everything.
     pub(crate) overview: Option<Overview>,
     /// The timeline and the index of a log object that has got a note.
@@ -68,11 +89,9 @@ pub struct Facts {
     pub(crate) is_read_back: bool,
 }
 
-/// What the end of a listing shows about the newest timeline.
+/// What the end of a listing shows about the head.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct News {
-    /// When its newest object was written, by the store's clock.
-    pub stored_ms: u64,
     pub keys: Option<Note>,
     /// The number of notes on damage.
     pub damages: usize,
@@ -87,7 +106,6 @@ pub(crate) struct News {
 impl News {
     pub fn of(inventory: &Inventory, timeline: u32) -> Self {
         let mut news = Self {
-            stored_ms: inventory.catalog.stored_ms,
             keys: inventory.keys(timeline),
             ..Self::default()
         };
@@ -108,12 +126,18 @@ impl News {
 }
 
 /// What only a whole listing shows.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Overview {
     pub objects: u64,
-    /// Whether any timeline has more than a claim.
-    pub has_data: bool,
+    pub last_timeline: u32,
+    pub lines: Arc<Lines>,
+    /// The number of lines beside the member's.
+    pub forks: usize,
+    /// Whether another cluster takes the member's timeline to have ended.
+    pub is_replaced: bool,
+    /// Whether the member has had an archive at any URL.
+    pub had_archive: bool,
     pub is_encrypted: bool,
-    /// The latest time of a base snapshot of the newest timeline.
+    /// The latest time of a base snapshot of the head.
     pub base_ms: u64,
 }

@@ -8,7 +8,7 @@ use rusd_archive::{ArchiveError, Base, Catalog, Claim, LogObject, Result, Tip};
 /// Work that may block. Each job gets exactly one [`Outcome`].
 #[derive(Clone, Debug)]
 pub enum Job {
-    /// Find the end of the newest timeline.
+    /// Find the end of the member's timeline.
     Survey {
         /// The timeline and the tip that the last survey found.
         since: Option<(u32, Tip)>,
@@ -81,7 +81,7 @@ pub enum Outcome {
     Maintained(Maintained),
 }
 
-/// The newest timeline. The default is that of an empty archive.
+/// The member's timeline, or the newest one if it has none. The default is that of an empty archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// Its number.
@@ -116,9 +116,9 @@ pub enum Verdict {
 pub enum Uploaded {
     /// This object was written.
     Object(LogObject),
-    /// No quorum confirmed that the cluster is idle.
+    /// No quorum confirmed that the cluster is idle, or the member has yet to apply the next segment.
     Unconfirmed,
-    /// The member's log no longer has the entries.
+    /// The member's log no longer has the entries, or the timeline has gone on without them.
     Gone,
 }
 

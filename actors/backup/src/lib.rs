@@ -20,6 +20,7 @@ mod core;
 mod job;
 mod lineage;
 mod metrics;
+mod relation;
 mod retention;
 mod start;
 mod worker;

@@ -1,6 +1,6 @@
-//! What a member knows about the origin of its data. It decides whether the member may start a timeline.
+//! The origin of a member's data, as release 1.0.0 recorded it. It proves no write: that takes a `Provenance`.
 //!
-//! A *history* is a run of timelines that differ only by gaps. Its ID is the upper half of the IDs of their claims.
+//! The ID of a *history* is the upper half of the ID of a claim.
 
 use rusd_archive::{Anchor, Claim};
 use std::collections::BTreeSet;
@@ -21,11 +21,12 @@ pub enum Lineage {
     Forced(u32),
 }
 
-pub(crate) fn history(claim: &Claim) -> u32 {
-    (claim.id >> 32) as u32
-}
-
 impl Lineage {
+    /// That of a member which continues this timeline.
+    pub(crate) fn of(claim: &Claim) -> Self {
+        Self::Own((claim.id >> 32) as u32)
+    }
+
     /// Reads the stored text.
     pub fn parse(text: &str) -> Self {
         let (word, id) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
@@ -45,18 +46,6 @@ impl Lineage {
             other => other,
         }
     }
-
-    /// Whether the member may start a timeline after one that it cannot continue. `differs` says that the two logs are
-    /// known to differ. `claim` is None if it is missing.
-    pub(crate) fn may_succeed(self, claim: Option<&Claim>, differs: bool) -> bool {
-        let is_of = |id| claim.is_none_or(|claim| history(claim) == id);
-        match self {
-            Self::Unknown => false,
-            Self::Restored => true,
-            Self::Own(id) => is_of(id) && !differs,
-            Self::Forced(id) => is_of(id),
-        }
-    }
 }
 
 impl fmt::Display for Lineage {
@@ -70,8 +59,8 @@ impl fmt::Display for Lineage {
     }
 }
 
-/// The last anchors of a log that `--force-new-cluster` has discarded. A member that has no [`Lineage`] yet stores them
-/// in its place. A timeline with one of these anchors is of the member's former cluster.
+/// The last anchors of a log that `--force-new-cluster` has discarded. The member stores them until it has a
+/// timeline again. A timeline with one of these anchors is of the member's former cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormerLog(BTreeSet<Anchor>);
 

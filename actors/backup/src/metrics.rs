@@ -39,12 +39,17 @@ struct Trust {
     check_time: Gauge,
     unproven: Gauge,
     proof_failed: IntGauge,
+    forks: IntGauge,
 }
 
 static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
     clock_wrong: gauge(
         "rusd_backup_clock_in_doubt",
         "1 while the wall clock has just stepped, or disagrees with the store or the other members.",
+    ),
+    forks: gauge(
+        "rusd_backup_forks",
+        "The number of lines of history in the archive beside this cluster's.",
     ),
     encrypted: gauge(
         "rusd_backup_encrypted",
@@ -99,7 +104,7 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     ),
     timeline: gauge(
         "rusd_backup_timeline",
-        "The number of the archive's newest timeline.",
+        "The number of this cluster's timeline, or of the newest one if it has none.",
     ),
     failing: gauges(
         "rusd_backup_failing",
@@ -140,6 +145,7 @@ impl Report {
         let (metrics, before) = (&*METRICS, std::mem::replace(&mut self.published, status));
         let (trust, (proof_ms, took_ms)) = (&*TRUST, health.proof.unwrap_or_default());
         trust.clock_wrong.set(health.is_clock_wrong.into());
+        trust.forks.set(health.forks as i64);
         trust.encrypted.set(health.is_encrypted.into());
         trust.proof_time.set(seconds(proof_ms));
         trust.proof_duration.set(seconds(took_ms));

@@ -66,6 +66,7 @@ pub fn start_with(
 ) -> io::Result<(Ports, Port<BackUp>)> {
     options.recipients = settings.recipients.fingerprint();
     options.has_identity = identity.is_some();
+    options.archive = rusd_archive::Provenance::archive_id(&settings.location);
     let sample = member.sample();
     member.hold(sample.log_begins_after);
     let ((quick, quick_jobs), (slow, slow_jobs)) = (flume::bounded(1), flume::bounded(1));

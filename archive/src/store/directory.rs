@@ -59,7 +59,7 @@ fn is_ours(name: &str) -> bool {
     parts.next().is_some_and(is_timeline)
         && parts
             .next()
-            .is_none_or(|it| ["timeline.json", "base", "log", "note"].contains(&it))
+            .is_none_or(|it| ["timeline.json", "base", "intent", "log", "note"].contains(&it))
         && parts.next().is_none_or(|it| it.contains('-'))
 }
 

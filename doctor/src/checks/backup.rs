@@ -23,8 +23,9 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
             "Check the credentials and their permissions.",
         ),
         "missing" => (
-            "the bucket or directory does not exist",
-            "Create it, or correct --backup-url.",
+            "the bucket or directory does not exist, or no longer has the archive",
+            "Mount or create it, or correct --backup-url. If the archive is lost for good, start a new one with \
+             `rusdctl backup now --take-over`.",
         ),
         "unavailable" => (
             "the store fails or does not respond",
@@ -35,9 +36,9 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
             "Run `rusdutl backup verify`.",
         ),
         "foreign" => (
-            "the archive has the backup of other data, so this cluster has no backup",
-            "If the cluster has lost its data, stop it and run `rusdutl backup restore`. Otherwise give it a \
-             --backup-url of its own, or replace that backup with `rusdctl backup now --take-over`.",
+            "it cannot show that it has the archive's newest write, so this cluster has no backup",
+            "If the cluster's data is right, give it a --backup-url of its own, or run `rusdctl backup now \
+             --take-over`, which deletes nothing. If it has lost its data, stop it and run `rusdutl backup restore`.",
         ),
         _ => (
             "the member cannot read its own data, or has no room for a base snapshot",
@@ -67,8 +68,35 @@ fn reasons(member: &Member, name: &str) -> Vec<String> {
         .collect()
 }
 
+/// Whether the member has a backup, and has not been refused by the archive.
+fn may_own(member: &Member) -> bool {
+    value(member, "rusd_backup_age_seconds").is_some()
+        && !reasons(member, "rusd_backup_failing")
+            .iter()
+            .any(|it| it == "foreign")
+}
+
+fn forks(cluster: &Cluster, found: &mut Findings) {
+    let forked = cluster
+        .members
+        .iter()
+        .filter(|it| is_set(it, "rusd_backup_forks"));
+    if let Some(own) = forked
+        .filter_map(|it| value(it, "rusd_backup_timeline"))
+        .reduce(f64::max)
+    {
+        let message = format!(
+            "The backup's archive has forked: it has another line of history beside this cluster's. A restore of this \
+             cluster needs --timeline {own}."
+        );
+        let remedy = "If a copy of this cluster runs, give it a --backup-url of its own. Then delete the other line \
+                      with `rusdutl backup remove`, or keep it and run `rusdctl backup now --take-over`.";
+        found.add(Level::Warning, message, remedy);
+    }
+}
+
 /// What is wrong on one member.
-fn examine(member: &Member, found: &mut Findings) {
+fn examine(member: &Member, cluster: &Cluster, found: &mut Findings) {
     let name = member.name();
     let is_plain =
         value(member, RECIPIENTS) == Some(0.0) && is_set(member, "rusd_backup_encrypted");
@@ -81,6 +109,10 @@ fn examine(member: &Member, found: &mut Findings) {
             "local" if super::backup_layout::shares_disk(member) => (
                 "the archive is on the data disk, which is short of space or fails",
                 "Move --backup-url to another disk or to a bucket, or free space.",
+            ),
+            "foreign" if cluster.members.iter().any(may_own) => (
+                "it cannot show that it has the archive's newest write, but another member may",
+                "Check that all members have the same --backup-url and mounts.",
             ),
             reason => explain(reason),
         };
@@ -123,7 +155,8 @@ pub fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
     if values("rusd_backup_age_seconds").next().is_none() {
         return;
     }
-    members().for_each(|member| examine(member, found));
+    members().for_each(|member| examine(member, cluster, found));
+    forks(cluster, found);
     if values(RECIPIENTS).reduce(f64::min) != values(RECIPIENTS).reduce(f64::max) {
         let message = "The members encrypt the backup to different recipients, so a restore may need several keys.";
         found.add(

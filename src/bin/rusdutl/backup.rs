@@ -1,4 +1,4 @@
-//! `rusdutl backup`: the commands that read the archive of a continuous backup. None of them writes to it.
+//! `rusdutl backup`: the commands for the archive of a continuous backup. Only `remove` writes to it.
 
 use crate::Result;
 use crate::cli::{self, Args, flag, switch};
@@ -7,7 +7,8 @@ use crate::snapshot::{NewCluster, SnapshotFile};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
 use rusd_archive::{
-    Access, Archive, Identities, KeyChange, Location, Point, Restored, Store, Target, Window, time,
+    Access, Archive, Identities, KeyChange, Location, Point, Provenance, Removal, Restored, Store,
+    Target, Window, time,
 };
 use rusd_console::decode::{Manifest, manifest};
 use rusd_proto::mvccpb::KeyValue;
@@ -99,6 +100,18 @@ pub fn command() -> Command {
                 "history",
                 "Prints the changes of keys, including compacted ones",
             )),
+            remove_command(),
+        ])
+}
+
+fn remove_command() -> Command {
+    let timeline = flag("timeline", "The timeline; `backup list` shows the numbers");
+    Command::new("remove")
+        .about("Deletes the writes of a timeline that no later timeline has, as after a fork or a takeover")
+        .args([
+            url(),
+            timeline.value_parser(value_parser!(u32)).required(true),
+            switch("yes", "Delete; without this flag, the command only shows what would go"),
         ])
 }
 
@@ -111,6 +124,7 @@ pub fn run(args: Args<'_>) -> Result {
         "restore" if args.path("output").is_some() => restore_file(args, &store),
         "restore" => restore_directory(args, &store, &location),
         "list" => list(args, &store),
+        "remove" => remove(args, &store),
         "verify" => verify(args, &store),
         "get" if args.get::<String>("write-out")? == "yaml" => get_manifests(args, &store),
         "get" => get(args, &store),
@@ -206,8 +220,10 @@ fn restore_directory(args: Args<'_>, store: &Store, location: &Location) -> Resu
             archive.restore((target, timeline), dir.engine(), progress)
         })?;
         report(&restored);
-        // The new cluster may take over from whichever cluster uses the archive now.
-        dir.note_origin(archive.newest_claim().unwrap_or(restored.claim).cluster)?;
+        let mut provenance = archive.provenance_of(&restored);
+        provenance.note_archive(Provenance::archive_id(location));
+        dir.note_origin(restored.claim.cluster)?;
+        dir.note_provenance(provenance)?;
         Ok(restored.machine)
     })
 }
@@ -233,7 +249,7 @@ fn list(args: Args<'_>, store: &Store) -> Result {
     let (mut lines, mut windows, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
     let mut previous: Option<Window> = None;
     for window in archive.catalog().windows() {
-        if let Some(previous) = previous {
+        if let Some(previous) = previous.filter(|it| it.end.time_ms <= window.start.time_ms) {
             let (from, to) = (
                 time::show(previous.end.time_ms),
                 time::show(window.start.time_ms),
@@ -256,10 +272,18 @@ fn list(args: Args<'_>, store: &Store) -> Result {
         "{objects} objects, {bases} of them base snapshots, {}",
         size(bytes)
     ));
+    let (open, kept) = (
+        archive.lines().open(archive.catalog()),
+        archive.lines().abandoned(archive.catalog()),
+    );
+    lines.extend(kept.iter().map(|it| {
+        format!("timeline {it} may have writes that no later timeline has: it stays until `rusdutl backup remove`")
+    }));
     let problem = archive.check_complete(None).err().map(|error| error.text);
     let text = match is_json(args)? {
         true => json!({
             "windows": windows, "gaps": gaps, "objects": objects, "bases": bases, "bytes": bytes, "problem": problem,
+            "lines": open, "kept": kept,
         })
         .to_string(),
         false => lines.join("\n"),
@@ -269,6 +293,44 @@ fn list(args: Args<'_>, store: &Store) -> Result {
         eprintln!("Warning: {problem}");
     }
     Ok(())
+}
+
+fn remove(args: Args<'_>, store: &Store) -> Result {
+    let removal = Removal::plan(store, *args.get::<u32>("timeline")?)?;
+    let (objects, bytes) = (
+        removal.objects.len(),
+        removal.objects.iter().map(|it| it.bytes).sum(),
+    );
+    let mut output = stdout();
+    if is_json(args)? {
+        let [goes, stays] =
+            [&removal.lost, &removal.kept].map(|it| Vec::from_iter(it.iter().map(window_json)));
+        let plan = json!({"objects": objects, "bytes": bytes, "goes": goes, "stays": stays, "lines": removal.open});
+        writeln!(output, "{plan}")?;
+    } else {
+        writeln!(output, "{}", removal.description)?;
+        for (word, windows) in [("goes: ", &removal.lost), ("stays:", &removal.kept)] {
+            windows
+                .iter()
+                .try_for_each(|it| writeln!(output, "{word} {}", window_text(it)))?;
+        }
+        let after = match removal.open[..] {
+            [] => "the archive has no backup".to_owned(),
+            [only] => format!("a restore takes timeline {only}"),
+            _ => "a restore needs --timeline".to_owned(),
+        };
+        writeln!(
+            output,
+            "{objects} objects go, {}. Afterwards, {after}.",
+            size(bytes)
+        )?;
+    }
+    if !args.is_set("yes") {
+        return Err("nothing was deleted: stop any cluster that uploads to this timeline, and repeat with --yes".into());
+    }
+    Ok(with_progress("deleting", Some(bytes), |progress| {
+        removal.perform(store, progress)
+    })?)
 }
 
 fn verify(args: Args<'_>, store: &Store) -> Result {

@@ -1,6 +1,7 @@
 //! Starts the backup actor, and shows it this member: the log, the published state, and pins.
 
 mod guards;
+mod line;
 pub(crate) mod obstacles;
 mod placement;
 pub(crate) mod restore;
@@ -15,7 +16,7 @@ use crate::disk::{self, DataDir, Disk};
 use placement::Placement;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{Anchor, ArchiveError, Guard, Result, base};
+use rusd_archive::{Anchor, ArchiveError, Guard, Provenance, Result, base};
 use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{Digest, DigestAt, PinState};
@@ -92,11 +93,11 @@ impl Prepared {
         let mut options = Options::default();
         options.verify_interval_ms = verify_interval.map(millis);
         let stored = disk::lineage::read(&store);
-        options.lineage = stored.lineage();
         let identity = identities.pop();
+        options.lineage = stored.lineage;
         let member = LiveMember {
             store,
-            lineage: Mutex::new(stored),
+            lineage: Mutex::new((stored, true)),
             connections: actors.connections.clone(),
             id: config.member,
             log,
@@ -110,6 +111,9 @@ impl Prepared {
             placement,
             more_identities: identities,
         };
+        if let Some(last) = member.log.last_index() {
+            member.amend(&|it| it.limit_to(last.0));
+        }
         let settings = Settings {
             config,
             location,
@@ -148,9 +152,9 @@ impl Running {
 
 struct LiveMember {
     id: u64,
-    /// The storage directory, and the lineage that it has.
+    /// The storage directory, its lineage, and whether the last write of that has succeeded.
     store: PathBuf,
-    lineage: Mutex<Stored>,
+    lineage: Mutex<(Stored, bool)>,
     connections: Arc<Connections>,
     log: LogReader,
     status: Arc<RaftStatus>,
@@ -172,6 +176,21 @@ fn ask<M: Send, T>(port: &Port<M>, request: impl FnOnce(Reply<T>) -> M) -> Optio
 }
 
 impl LiveMember {
+    /// Uploads go on if the disk is full. The member then has less to show after a restart.
+    fn store_lineage(&self, change: impl FnOnce(&mut Stored)) {
+        let (stored, is_durable) =
+            &mut *self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = (stored.lineage, stored.provenance.clone());
+        change(stored);
+        if *is_durable && (before.0, &before.1) == (stored.lineage, &stored.provenance) {
+            return;
+        }
+        let written = stored.write(&self.store);
+        if let (true, Err(error)) = (std::mem::replace(is_durable, written.is_ok()), written) {
+            warn!(%error, "cannot record which backup this member's data belongs to");
+        }
+    }
+
     fn digest(&self, index: Index) -> Digest {
         let digest = ask(&self.mvcc.digest_at, |reply| DigestAt { index, reply });
         digest.flatten().unwrap_or_default()
@@ -263,20 +282,21 @@ impl Member for LiveMember {
     }
 
     fn remember(&self, lineage: Lineage) {
-        let mut stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
-        if stored.lineage().unwrap_or_default() != lineage {
-            match disk::lineage::write(&self.store, lineage) {
-                Ok(()) => *stored = Stored::Lineage(lineage),
-                Err(error) => {
-                    warn!(%error, "cannot record which backup this member's data belongs to")
-                }
-            }
-        }
+        self.store_lineage(|it| (it.lineage, it.former) = (Some(lineage), Default::default()));
+    }
+
+    fn provenance(&self) -> Provenance {
+        let stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
+        stored.0.provenance.clone()
+    }
+
+    fn amend(&self, change: &dyn Fn(&mut Provenance)) {
+        self.store_lineage(|it| change(&mut it.provenance));
     }
 
     fn had_anchor(&self, anchor: Anchor) -> bool {
         let stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
-        matches!(&*stored, Stored::Undecided(log) if log.contains(anchor))
+        stored.0.former.contains(anchor)
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {

@@ -1,10 +1,12 @@
 //! `--restore-if-empty`: of a single member, and of all members of a cluster with `--auto-membership`.
 
+use super::line;
 use super::obstacles::sole_member;
 use crate::config::{Config, StorageEngine};
 use crate::disk::Restoring;
 use rusd_archive::{
-    Access, Archive, Claim, Identities, Objects, Point, Restored, Store, Target, Tip, time,
+    Access, Archive, Claim, Descent, Identities, Objects, Point, Provenance, Restored, Store,
+    Target, Tie, Tip, time,
 };
 use rusd_backup::refound;
 use rusd_members::autopilot::{Listing, Owner, RestorePoint};
@@ -12,7 +14,6 @@ use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_storage::engine::{EngineKind, EngineOptions};
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use tracing::{info, warn};
 
@@ -23,7 +24,7 @@ const NOT_SOLE: &str = "it needs a new single-member cluster: list only this mem
                         --auto-membership, or restore each member with `rusdutl backup restore`";
 const NO_TIMELINE: &str = "the archive has notes, but no timeline";
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+pub(super) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The cluster that a restore creates.
 struct Plan {
@@ -48,8 +49,8 @@ fn with_archive<T>(
     let backup = config.backup().ok_or("--backup-url is not set")?;
     let keys = Identities::read_all(&backup.identities)?;
     let store = Store::open(&backup.location, Access::Restore)?.with_notice(|text| warn!("{text}"));
-    let scratch = config.member.data_dir.join("member");
-    work(&store, &mut Archive::open(&store, keys, &scratch)?)
+    let scratch = &config.member.data_dir;
+    work(&store, &mut Archive::open(&store, keys, scratch)?)
 }
 
 /// Restores a single member that has no data. Returns the ID of the claim of its new timeline.
@@ -62,7 +63,7 @@ pub(crate) fn alone(config: &Config) -> Result<Option<u64>> {
     let plan = Plan {
         cluster: derived_ids::cluster_id(&[own]),
         own,
-        members: vec![member.clone()],
+        members: vec![member],
         claim_id,
         agreed: None,
     };
@@ -74,9 +75,7 @@ pub(crate) fn alone(config: &Config) -> Result<Option<u64>> {
             );
             return Ok(None);
         }
-        restore(config, store, archive, plan, &|it| {
-            check_membership(&member, it.machine.members().list())
-        })?;
+        restore(config, store, archive, plan, &|_| Ok(()))?;
         Ok(Some(claim_id))
     })
 }
@@ -87,18 +86,29 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
         if archive.is_empty()? {
             return Ok(Listing::Empty);
         }
+        let no_point = "it has no restorable point: run `rusdutl backup verify`";
+        let mut timeline = archive.catalog().windows().pop().ok_or(no_point)?.timeline;
+        if config.backup().is_some_and(|it| it.restore_if_empty) {
+            std::fs::create_dir_all(&config.member.data_dir)?;
+            timeline = line::choose(config, archive)?;
+        }
         let catalog = archive.catalog();
-        let window = catalog
-            .windows()
-            .pop()
-            .ok_or("it has no restorable point: run `rusdutl backup verify`")?;
+        let window = catalog.timeline(timeline).windows().pop().ok_or(no_point)?;
+        // Another line may go on, and the members must agree on the point.
+        let mut others = archive.lines().open(catalog);
+        others.retain(|it| *it != timeline);
         let point = RestorePoint {
             timeline: window.timeline,
             index: window.end.index,
             last_timeline: *catalog.timelines.last_key_value().ok_or(NO_TIMELINE)?.0,
-            revision_reached: archive.revision_reached()?,
+            revision_reached: archive.revision_reached_without(&others)?,
         };
-        Ok(Listing::Backup(point, catalog.stored_ms))
+        let changed_ms = if others.is_empty() {
+            catalog.stored_ms
+        } else {
+            window.end.time_ms
+        };
+        Ok(Listing::Backup(point, changed_ms))
     })
 }
 
@@ -149,7 +159,13 @@ fn earlier_clock_ms(store: &Store) -> u64 {
 }
 
 /// Each member writes the same claim, and the first one wins.
-fn write_claim(store: &Store, plan: &Plan, timeline: u32, start: Point) -> Result<()> {
+fn write_claim(
+    store: &Store,
+    plan: &Plan,
+    timeline: u32,
+    start: Point,
+    descent: &Descent,
+) -> Result<Claim> {
     let claim = Claim {
         timeline,
         id: plan.claim_id,
@@ -161,11 +177,53 @@ fn write_claim(store: &Store, plan: &Plan, timeline: u32, start: Point) -> Resul
             ..Tip::default()
         },
     };
-    let is_ours = || Claim::read(store, claim.timeline).is_ok_and(|it| it.id == claim.id);
-    claim
-        .write(store)
-        .or_else(|error| is_ours().then_some(()).ok_or(error))?;
-    Ok(())
+    let ours = || {
+        Claim::read(store, timeline)
+            .ok()
+            .filter(|it| it.id == claim.id)
+    };
+    let written = claim.write_with_descent(store, descent);
+    Ok(written
+        .map(|()| claim)
+        .or_else(|error| ours().ok_or(error))?)
+}
+
+/// The timeline to restore. None for the newest, if no other line exists.
+fn source(
+    config: &Config,
+    archive: &mut Archive<'_>,
+    plan: &Plan,
+    newest: u32,
+) -> Result<Option<u32>> {
+    let has_forked = archive.lines().open(archive.catalog()).len() > 1;
+    match plan.agreed {
+        // A faster member may have started the next timeline already.
+        Some(agreed) => {
+            Ok((has_forked || agreed.last_timeline != newest).then_some(agreed.timeline))
+        }
+        None => has_forked
+            .then(|| line::choose(config, archive))
+            .transpose(),
+    }
+}
+
+/// The new timeline follows only the one that was restored. Any other line stays open.
+fn descent(config: &Config, archive: &Archive<'_>, source: u32, through: u64) -> Descent {
+    let retention = config.backup().and_then(|it| it.retention);
+    let mut descent = Descent::new(retention.map(crate::node::millis));
+    descent.inherit(archive.lines(), archive.catalog(), source, through);
+    descent
+}
+
+/// The restored data has a part of one timeline, and starts another.
+fn provenance(config: &Config, (source, through): (&Claim, u64), own: &Claim) -> Provenance {
+    let mut provenance = Provenance::default();
+    provenance.note(Tie::Inherited, source, through);
+    provenance.note(Tie::Own, own, own.start.point.index);
+    if let Some(backup) = config.backup() {
+        provenance.note_archive(Provenance::archive_id(&backup.location));
+    }
+    provenance
 }
 
 fn restore(
@@ -194,12 +252,9 @@ fn restore(
             .tip()
             .map_or(0, |tip| tip.point.time_ms)
             .min(archive.catalog().stored_ms);
-        // A faster member may have started the next timeline already.
-        let only = plan
-            .agreed
-            .filter(|it| it.last_timeline != newest)
-            .map(|it| it.timeline);
+        let only = source(config, archive, &plan, newest)?;
         let restored = archive.restore((Target::Newest, only), dir.engine(), &|_| {})?;
+        line::check_members(config, restored.machine.members().list())?;
         check(&restored)?;
         let Restored {
             machine,
@@ -224,7 +279,9 @@ fn restore(
             revision: standing.revision.0,
         };
         let timeline = last + 1;
-        write_claim(store, &plan, timeline, start)?;
+        let descent = descent(config, archive, claim.timeline, point.index);
+        let own = write_claim(store, &plan, timeline, start, &descent)?;
+        dir.note_provenance(provenance(config, (&claim, point.index), &own))?;
         warn!(restored = %point, revision = start.revision, timeline, "restored from the archive");
         Ok(standing.applied)
     };
@@ -236,19 +293,4 @@ fn restore(
             Err(error)
         }
     }
-}
-
-/// Other members of the archived cluster could still be running, with newer data.
-fn check_membership(own: &Member, archived: &[Member]) -> Result<()> {
-    let urls = |member: &Member| member.peer_ur_ls.iter().cloned().collect::<BTreeSet<_>>();
-    if matches!(archived, [only] if only.name == own.name && urls(only) == urls(own)) {
-        return Ok(());
-    }
-    let show = |member: &Member| format!("{:?} at {:?}", member.name, member.peer_ur_ls);
-    let archived: Vec<String> = archived.iter().map(show).collect();
-    let (archived, own) = (archived.join(", "), show(own));
-    Err(format!(
-        "the archive's last members are {archived}, not {own} alone: restore with `rusdutl backup restore`"
-    )
-    .into())
 }

@@ -2,7 +2,7 @@
 //!
 //! An uploader announces its recipients in a note before it uploads anything for them.
 
-use super::{Activity, Core, Role};
+use super::{Activity, Core, State};
 use rusd_archive::{ArchiveError, Kind, Note, Remark, Timeline};
 
 /// A former uploader with other recipients stops within this many paces. The new base snapshot waits for that.
@@ -37,7 +37,7 @@ impl Core {
     pub(super) fn announcement(&self) -> Option<Note> {
         let (own, noted) = (self.options.recipients, self.news.keys);
         let is_noted = own == fingerprint(noted) && (own != 0 || !self.overview.is_encrypted);
-        let is_needed = self.role == Role::Uploading && !is_noted && !self.lacks_recipients();
+        let is_needed = self.state == State::Uploading && !is_noted && !self.lacks_recipients();
         let head = self.head.filter(|_| is_needed)?;
         let latest_ms = (self.overview.base_ms).max(noted.map_or(0, |it| it.time_ms));
         Some(Note {

@@ -20,13 +20,15 @@ pub struct Health {
     pub unproven_ms: u64,
     /// Whether a proof of this member has failed since then.
     pub has_proof_failed: bool,
+    /// The number of lines in the archive beside this cluster's.
+    pub forks: usize,
 }
 
 impl Core {
     /// See [`Health`].
     pub fn health(&self) -> Health {
         let (time_ms, (newest_ms, changed_ms)) = (self.time_ms(), self.newest);
-        let head = (self.head).filter(|it| self.own_timeline == Some(it.timeline));
+        let head = self.own_head();
         let start_ms = head
             .and_then(|it| it.claim)
             .map(|it| it.start.point.time_ms);
@@ -36,6 +38,7 @@ impl Core {
             age_ms: newest_ms.map_or(self.now_ms - self.started_ms.unwrap_or(0), |newest_ms| {
                 (self.now_ms - changed_ms).max(time_ms.saturating_sub(newest_ms))
             }),
+            forks: self.overview.forks,
             is_clock_wrong: self.clock.is_wrong(),
             is_encrypted: self.overview.is_encrypted,
             proof: head.and(self.news.proof),

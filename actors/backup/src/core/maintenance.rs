@@ -1,10 +1,10 @@
 //! Base snapshots, reading back, merging and retention. Only an uploader does them.
 
-use super::{Activity, Core, Role, SURVEY_INTERVALS};
+use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::brief::Facts;
-use crate::job::{Job, Maintained};
+use crate::job::{Head, Job, Maintained};
 use rusd_archive::plan::MERGE_INTERVALS;
-use rusd_archive::{Catalog, Inventory, Piece, Result};
+use rusd_archive::{Catalog, Intent, Inventory, Piece, Result};
 use rusd_messages::MemoryLimit;
 use tracing::info;
 
@@ -36,9 +36,25 @@ pub(super) struct Maintenance {
     /// The index through which this round has read back, and that at which it ends.
     round: (u64, u64),
     credit_bytes: u64,
+    /// The head of an earlier run, and the time of that run.
+    passed: (Head, u64),
 }
 
 impl Maintenance {
+    /// The intents that the log had passed long enough ago.
+    fn spent_intents(&mut self, inventory: &Inventory, head: Head, now_ms: u64) -> Vec<String> {
+        let (earlier, since_ms) = self.passed;
+        let is_same = earlier.claim == head.claim && earlier.tip <= head.tip;
+        if is_same && now_ms < since_ms + Intent::KEPT_MS {
+            return Vec::new();
+        }
+        self.passed = (head, now_ms);
+        inventory.intents_through(
+            head.timeline,
+            if is_same { earlier.tip.point.index } else { 0 },
+        )
+    }
+
     /// Chooses the next objects of the newest point's chain, which are in log order.
     fn choose(&mut self, mut pieces: Vec<Piece>) {
         self.credit_bytes = (self.credit_bytes + CREDIT_BYTES).min(CREDIT_BYTES_MAX);
@@ -64,7 +80,7 @@ impl Maintenance {
 
 impl Core {
     fn may_maintain(&self) -> bool {
-        self.role == Role::Uploading && !self.is_stopping && self.announcement().is_none()
+        self.state == State::Uploading && !self.is_stopping && self.announcement().is_none()
     }
 
     /// A new cluster may claim a timeline before its first request. Until the timeline has an anchor, no member could
@@ -97,6 +113,23 @@ impl Core {
         }
     }
 
+    /// The timelines that this member may change, and the time after which none of their points may expire.
+    fn own_past(&self, listed: &Inventory, head: &Head) -> (Inventory, u64) {
+        let (catalog, lines, own) = (&listed.catalog, &self.overview.lines, head.timeline);
+        // A copy of the cluster may have continued the head since the last survey.
+        let bases = catalog.timeline(own).bases.iter().map(|it| it.point);
+        let unproven = bases.filter(|it| it.index > head.tip.point.index);
+        let unproven = unproven.map(|it| it.time_ms.saturating_sub(1));
+        // If this is the copy, the original needs time to start its line.
+        let running_ms = self.now_ms - self.started_ms.unwrap_or(0);
+        let needed_ms = match running_ms < super::silence_ms(self.config.policy.interval_ms) {
+            true => Some(0),
+            false => lines.needed_from_ms(catalog, own, self.time_ms()),
+        };
+        let past = listed.only(|it| it == own || lines.is_past_of(catalog, own, it));
+        (past, unproven.chain(needed_ms).min().unwrap_or(u64::MAX))
+    }
+
     pub(super) fn take_catalog(&mut self, catalog: Result<Catalog>, facts: Facts) {
         let has_notes = facts.inventory.is_some();
         let mut inventory = match catalog {
@@ -107,13 +140,14 @@ impl Core {
         let store_ms =
             (self.clock.store).map(|it| self.now_ms.saturating_add_signed(it.offset_ms()));
         inventory.catalog.stored_ms = inventory.catalog.stored_ms.max(store_ms.unwrap_or(0));
-        let newest = inventory.catalog.timelines.keys().next_back().copied();
-        let head = (self.head).filter(|head| self.may_maintain() && Some(head.timeline) == newest);
+        let is_listed = |it: &Head| inventory.catalog.timelines.contains_key(&it.timeline);
+        let head = (self.head).filter(|head| self.may_maintain() && is_listed(head));
         let Some((head, claim)) = head.and_then(|head| Some((head, head.claim?))) else {
             self.maintenance.is_running = false;
             return;
         };
         let policy = facts.policy.unwrap_or(self.config.policy);
+        let (inventory, kept_ms) = self.own_past(&inventory, &head);
         let (time_ms, trusted) = (self.time_ms(), inventory.trusted());
         let timeline = trusted.timeline(claim.timeline);
         let base = timeline.bases.last();
@@ -139,15 +173,18 @@ impl Core {
             false => Piece::of_newest(&inventory, claim.timeline),
         });
         self.maintenance.begun_ms = self.now_ms;
+        let expiry_ms = self.clock.expiry_ms(self.now_ms, retention_ms);
+        let expiry_ms = expiry_ms.min(kept_ms.saturating_add(retention_ms));
+        let pack_bytes = self.maintenance.memory.share(PACK_DIVISOR) as u64;
+        let mut plan = inventory.plan(&policy, time_ms, expiry_ms, pack_bytes);
+        let spent = self
+            .maintenance
+            .spent_intents(&inventory, head, self.now_ms);
+        plan.logs.extend(spent);
         self.run(Job::Maintain {
             claim,
             base_from_ms: is_due.then(|| times.fold(head.tip.point.time_ms, u64::max)),
-            plan: inventory.plan(
-                &policy,
-                time_ms,
-                self.clock.expiry_ms(self.now_ms, retention_ms),
-                self.maintenance.memory.share(PACK_DIVISOR) as u64,
-            ),
+            plan,
         });
         self.maintenance.damaged = (claim.timeline, 0);
     }

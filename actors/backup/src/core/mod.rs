@@ -2,7 +2,7 @@
 //!
 //! # Who uploads
 //!
-//! Members coordinate through the archive alone, so the others may be etcd. Every member surveys the newest timeline
+//! Members coordinate through the archive alone, so the others may be etcd. Every member surveys its timeline
 //! and compares its tip with the local log. The leader continues it at once. Another member continues it when the tip
 //! has stalled, each after a different delay, and stops when it sees that another member uploads.
 //!
@@ -11,10 +11,9 @@
 //!
 //! # Timelines
 //!
-//! A member continues a timeline only if its log contains the timeline's anchor. Otherwise it claims the next number,
-//! once the tip has stalled for long enough that no other member will continue it. That needs a [`Lineage`] which
-//! links its data to the archive, or an operator's command. A timeline that may be of another running cluster must
-//! also have missed two heartbeats.
+//! A member continues a timeline only if it can show that it has its newest write, by its log or by its provenance. If
+//! its log cannot continue the timeline, it claims the next number. So does a member that shares only a past with the
+//! timeline, and the archive then has two lines. Any other member needs an operator's command.
 
 mod clock;
 mod encryption;
@@ -35,18 +34,19 @@ pub use sampling::Surroundings;
 
 use crate::brief::{Brief, Facts, News, Overview};
 use crate::job::{Head, Job, Outcome, Uploaded};
-use crate::lineage::{Lineage, history};
+use crate::lineage::Lineage;
 use clock::Clock;
 use failures::{Activity, Failures};
 use lag::Lag;
 use maintenance::Maintenance;
 use marks::Marks;
+use ownership::State;
 use proofs::Proofs;
 use reach::Reach;
 use request::Request;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::Mark;
-use rusd_archive::{Kind, Result, Shape, Tip};
+use rusd_archive::{Claim, Kind, Result, Shape, Tip};
 
 /// An active member surveys the archive once in this many upload intervals.
 const SURVEY_INTERVALS: u64 = 5;
@@ -88,6 +88,8 @@ pub struct Options {
     pub verify_interval_ms: Option<u64>,
     /// What the member has stored. None if it has stored nothing.
     pub lineage: Option<Lineage>,
+    /// Identifies the URL of the archive.
+    pub archive: u32,
 }
 
 /// An observation of the member.
@@ -119,7 +121,7 @@ pub enum Effect {
 pub struct Status {
     /// Whether this member uploads.
     pub is_uploading: bool,
-    /// The newest timeline.
+    /// The member's timeline, or the newest one if it has none.
     pub timeline: u32,
     /// The time of this cluster's newest restorable point.
     pub newest_ms: Option<u64>,
@@ -133,18 +135,13 @@ pub struct Status {
     pub claims: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    Following,
-    Uploading,
-}
-
 /// See the module.
 pub struct Core {
     config: Config,
     options: Options,
-    lineage: Lineage,
-    role: Role,
+    state: State,
+    /// When the state began, or a survey or a claim last failed. The others may have been unable to act until then.
+    waiting_ms: u64,
     now_ms: u64,
     sample: Sample,
     /// The monotonic clock's time at the first sample.
@@ -173,26 +170,22 @@ pub struct Core {
     head: Option<Head>,
     /// The timeline and the tip that the last survey found.
     surveyed: Option<(u32, Tip)>,
-    /// The newest timeline that is known to be of this member's log.
-    own_timeline: Option<u32>,
-    /// The newest timeline that is known to be of another log.
-    other_timeline: Option<u32>,
-    /// When the last survey started, and the applied index then.
-    survey_started: (u64, u64),
+    /// The last timeline that was known to be of this member's log, and its last entry then.
+    accepted: Option<(Claim, u64)>,
+    /// When the last survey started.
+    survey_started_ms: u64,
     /// When to survey earlier than usual.
     survey_due_ms: Option<u64>,
     /// When the tip was last seen to change.
     changed_ms: u64,
     /// Since when, after that, the member has been at another index than the tip.
     behind_ms: Option<u64>,
-    /// When a survey or a claim last failed. The others may have been unable to upload until then.
-    outage_ms: u64,
     upload_due_ms: u64,
     /// The index that the running upload should reach.
     upload_goal: u64,
     /// An idle object follows the last segment, so that a reader notices if that segment is lost.
     needs_idle: bool,
-    /// The leader has seen another uploader, which stops only when it sees an object of the leader.
+    /// Another uploader, or another cluster, has to learn that this member uploads.
     needs_heartbeat: bool,
     /// Whether a job that is not slow is running.
     is_busy: bool,
@@ -215,15 +208,11 @@ impl Core {
 
     /// As [`new`](Self::new), with all settings.
     pub fn with_options(config: Config, options: Options, log_begins_after: u64) -> Self {
-        // Release 2ff4538 stored no lineage.
-        let lineage = options
-            .lineage
-            .or(config.restored_from.map(|_| Lineage::Restored));
         Self {
             config,
             options,
-            lineage: lineage.unwrap_or_default(),
-            role: Role::Following,
+            state: State::Unsurveyed,
+            waiting_ms: 0,
             now_ms: 0,
             sample: Sample::default(),
             started_ms: None,
@@ -243,13 +232,11 @@ impl Core {
             reach: Reach::default(),
             head: None,
             surveyed: None,
-            own_timeline: None,
-            other_timeline: None,
-            survey_started: (0, 0),
+            accepted: None,
+            survey_started_ms: 0,
             survey_due_ms: Some(0),
             changed_ms: 0,
             behind_ms: None,
-            outage_ms: 0,
             upload_due_ms: 0,
             upload_goal: 0,
             needs_idle: false,
@@ -270,7 +257,13 @@ impl Core {
         Brief {
             belief: Some(self.clock.belief),
             claim: self.head.and_then(|head| head.claim),
-            lineage: Some(self.lineage),
+            is_own: self.own_head().is_some(),
+            accepted: self.accepted,
+            config: Some(self.config),
+            options: self.options,
+            lines: self.overview.lines.clone(),
+            surveyed_ms: self.surveyed_ms,
+            takes_over: self.takes_over(),
             asks_commit: self.marks.needs_end() && self.sample.leader.is_some(),
             announces: self.announcement(),
             notes_after: self.notes_after(),
@@ -304,7 +297,7 @@ impl Core {
             self.take_noted(position);
         }
         match outcome {
-            Outcome::Surveyed(head) => self.take_survey(head, &facts),
+            Outcome::Surveyed(head) => self.take_survey(head, facts),
             Outcome::Compared(verdict) => self.take_verdict(verdict),
             Outcome::Claimed(claim) => self.take_claim(claim),
             Outcome::Uploaded(uploaded) => self.take_upload(uploaded),
@@ -322,7 +315,7 @@ impl Core {
 
     /// Whether the uploads that [`stop`](Self::stop) waits for have ended.
     pub fn has_stopped(&self) -> bool {
-        self.is_stopping && !(self.is_busy && self.role == Role::Uploading)
+        self.is_stopping && !(self.is_busy && self.state == State::Uploading)
     }
 
     /// The effects since the last call.
@@ -333,7 +326,7 @@ impl Core {
     /// The values of the metrics.
     pub fn status(&self) -> Status {
         Status {
-            is_uploading: self.role == Role::Uploading,
+            is_uploading: self.state == State::Uploading,
             timeline: self.head.map_or(0, |head| head.timeline),
             failure: self.failures.current(),
             ..self.status
@@ -342,6 +335,11 @@ impl Core {
 
     fn applied(&self) -> u64 {
         self.marks.applied()
+    }
+
+    /// The entries after this index may become the anchor of a new timeline.
+    fn recent(&self) -> u64 {
+        self.applied().saturating_sub(ANCHOR_ENTRIES)
     }
 
     fn intervals_ms(&self, count: u64) -> u64 {
@@ -386,13 +384,12 @@ impl Core {
         if !self.is_busy {
             if self.is_survey_due() && !self.is_stopping {
                 self.survey();
-            } else if self.role == Role::Uploading && self.announcement().is_none() {
+            } else if self.state == State::Uploading && self.announcement().is_none() {
                 self.upload();
             }
         }
         self.maintain();
-        let recent = self.applied().saturating_sub(ANCHOR_ENTRIES);
-        let hold = self.hold.unwrap_or(recent);
+        let hold = self.hold.unwrap_or(self.recent());
         if self.hold_given.replace(hold) != Some(hold) {
             self.effects.push(Effect::Hold(hold));
         }
@@ -405,19 +402,28 @@ impl Core {
                 && self.surveyed == Some((head.timeline, head.tip))
                 && self.now_ms <= self.changed_ms + self.heartbeat_ms() + self.intervals_ms(1)
         });
-        let pause_ms = match is_quiet {
-            true => self.heartbeat_ms().max(self.intervals_ms(SURVEY_INTERVALS)),
-            false => self.intervals_ms(SURVEY_INTERVALS),
+        let period_ms = self.intervals_ms(SURVEY_INTERVALS);
+        let pause_ms = match self.state {
+            _ if self.request().is_some() && self.failures.has(Activity::Survey) => {
+                self.paces_ms(2)
+            }
+            State::Unsurveyed | State::Comparing | State::WaitingToClaim => {
+                self.paces_ms(SURVEY_INTERVALS)
+            }
+            State::Foreign => period_ms.min(self.heartbeat_ms()),
+            State::Uploading if self.marks.needs_end() => self.paces_ms(2),
+            State::Following | State::Uploading if is_quiet => period_ms.max(self.heartbeat_ms()),
+            State::Following | State::Uploading => period_ms,
         };
-        let due_ms = self.survey_started.0 + pause_ms;
+        let due_ms = self.survey_started_ms + pause_ms;
         self.now_ms >= self.survey_due_ms.map_or(due_ms, |it| it.min(due_ms))
     }
 
     fn survey(&mut self) {
         self.survey_due_ms.take_if(|due_ms| *due_ms <= self.now_ms);
-        self.survey_started = (self.now_ms, self.applied());
-        let is_full =
-            self.now_ms >= self.full_due_ms || !self.head.is_some_and(|head| head.is_restorable);
+        self.survey_started_ms = self.now_ms;
+        let is_full = self.now_ms >= self.full_due_ms
+            || !self.own_head().is_some_and(|head| head.is_restorable);
         if is_full {
             let pages = 1 + self.overview.objects / PAGE_OBJECTS;
             self.full_due_ms = self.now_ms + self.intervals_ms(FULL_SURVEY_INTERVALS * pages);
@@ -457,7 +463,7 @@ impl Core {
         self.upload_due_ms = self.now_ms + self.intervals_ms(1);
     }
 
-    /// Between two uploads that are far apart, tells a restored copy that this cluster still runs.
+    /// Between two uploads that are far apart, tells an unattended restore that this cluster still runs.
     fn show_life(&mut self, timeline: u32, mut tip: Tip) {
         let due_ms = self.alive_due_ms.max(self.changed_ms + self.heartbeat_ms());
         let is_needed = self.intervals_ms(1) > self.heartbeat_ms() && self.sample.leader.is_some();
@@ -487,53 +493,42 @@ impl Core {
                     if head.is_restorable && !self.failures.has(Activity::Keeping) {
                         head.newest_ms = head.newest_ms.max(Some(object.tip.point.time_ms));
                     }
-                    self.set_head(head, self.applied());
+                    self.set_head(head);
                     self.accept_head();
                 }
             }
             Some(Uploaded::Gone) => {
-                self.follow();
+                self.enter(State::Comparing);
+                self.upload_due_ms = self.now_ms + self.paces_ms(1);
                 self.survey_in(0);
             }
-            None if self.is_stopping => self.role = Role::Following,
+            _ if self.is_stopping => self.follow(),
             Some(Uploaded::Unconfirmed) | None => {}
         }
     }
 
-    /// Adopts a head that was current when the member had applied through `applied`.
-    fn set_head(&mut self, head: Head, applied: u64) {
+    fn set_head(&mut self, head: Head) {
         let end = |head: &Head| (head.timeline, head.tip);
         if self.head.as_ref().map(end) != Some(end(&head)) {
             (self.changed_ms, self.behind_ms) = (self.now_ms, None);
         }
         self.head = Some(head);
-        // A timeline that is claimed later starts at about `applied`, or beyond.
-        let recent = applied.saturating_sub(ANCHOR_ENTRIES);
-        let needed = match (head.claim, head.tip.anchor.index) {
-            (None, _) => recent,
-            (_, 0) => head.tip.point.index,
-            (_, anchor) => anchor - 1,
-        };
-        self.hold = Some(needed.min(recent).max(self.sample.log_begins_after));
+    }
+
+    /// Has the log retain what it takes to compare and to continue a tip.
+    fn hold_for(&mut self, tip: Tip) {
+        let needed = tip.anchor.index.checked_sub(1).unwrap_or(tip.point.index);
+        self.hold = Some(needed.min(self.recent()).max(self.sample.log_begins_after));
     }
 
     /// The head is known to be of this member's log.
     fn accept_head(&mut self) {
         let Some(head) = self.head else { return };
-        self.own_timeline = Some(head.timeline);
+        self.accepted = head.claim.map(|it| (it, head.tip.point.index));
         self.status.newest_ms = head.newest_ms;
         self.failures.clear(Activity::Ownership);
         self.marks.forget_through(head.tip.point.index);
-        if let Some(claim) = head.claim {
-            self.set_lineage(Lineage::Own(history(&claim)));
-        }
-    }
-
-    fn set_lineage(&mut self, lineage: Lineage) {
-        // The next survey has the member store it.
-        if std::mem::replace(&mut self.lineage, lineage) != lineage {
-            self.survey_in(0);
-        }
+        self.hold_for(head.tip);
     }
 }
 

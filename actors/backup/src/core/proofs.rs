@@ -34,12 +34,12 @@ impl Core {
 
     /// The time of the attempt that is due, if no member has begun it.
     fn attempt_due_ms(&self) -> Option<u64> {
-        let (interval_ms, head) = (self.options.verify_interval_ms?.max(ATTEMPTS), self.head?);
-        let is_own = self.own_timeline == Some(head.timeline);
+        let (interval_ms, head) = (
+            self.options.verify_interval_ms?.max(ATTEMPTS),
+            self.own_head()?,
+        );
         let is_fit = !self.marks.is_behind() && !self.is_stopping && !self.proofs.is_running;
-        let claim = head
-            .claim
-            .filter(|_| is_own && head.is_restorable && is_fit)?;
+        let claim = head.claim.filter(|_| head.is_restorable && is_fit)?;
         let first_ms = claim.start.point.time_ms + interval_ms.min(FIRST_MS_MAX);
         let time_ms = self.time_ms();
         let passed_ms = time_ms.checked_sub(first_ms)?;
@@ -86,7 +86,7 @@ impl Core {
                 replays: self.can_replay(),
                 interval_ms: self.config.policy.interval_ms,
             });
-        } else if self.now_ms >= turn_ms && self.survey_started.0 < turn_ms {
+        } else if self.now_ms >= turn_ms && self.survey_started_ms < turn_ms {
             self.survey_in(0);
         }
     }

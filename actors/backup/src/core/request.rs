@@ -1,7 +1,7 @@
 //! `rusdctl backup now`. The member that is asked becomes an uploader, uploads a base snapshot, reads it back, and
 //! lists the archive once more.
 
-use super::Core;
+use super::{Core, State};
 use rusd_archive::{Base, Kind};
 use rusd_messages::backup::{Order, Standing};
 
@@ -45,7 +45,10 @@ impl Core {
                 timeline: base.timeline,
                 revision: base.point.revision,
             },
-            (_, Some(error)) if matches!(error.kind, Kind::Foreign | Kind::Settings) => {
+            (_, Some(error))
+                if matches!(error.kind, Kind::Foreign | Kind::Settings)
+                    || error.kind == Kind::Missing && self.state == State::Foreign =>
+            {
                 Standing::Refused(error.text.clone())
             }
             (_, error) => Standing::Running {
@@ -102,10 +105,10 @@ impl Core {
 
     /// A survey has listed the whole archive.
     pub(super) fn confirm_request(&mut self) {
-        let (Some(request), Some(head)) = (&mut self.request, self.head) else {
+        let (Some(head), Some(request)) = (self.own_head(), &mut self.request) else {
             return;
         };
-        let listed = request.base.filter(|(_, at)| *at <= self.survey_started.0);
+        let listed = request.base.filter(|(_, at)| *at <= self.survey_started_ms);
         if let Some((base, _)) = listed.filter(|_| !request.is_done) {
             request.is_done = head.timeline == base.timeline && head.is_restorable;
             request.base = request.base.filter(|_| request.is_done);

@@ -1,17 +1,19 @@
-//! Performs jobs on the member and the store. It decides nothing about timing or ownership.
+//! Performs jobs on the member and the store. It decides nothing about timing.
 
+mod append;
+mod evidence;
 mod proof;
 mod survey;
 mod upkeep;
 
 use crate::brief::{Brief, Facts};
-use crate::core::{ANCHOR_ENTRIES, Sample, Surroundings};
+use crate::core::{Sample, Surroundings};
 use crate::job::{Job, Outcome, Uploaded, Verdict};
 use crate::lineage::Lineage;
-use rusd_archive::segment::{self, Entry, Mark, Segment, last_anchor};
+use rusd_archive::segment::{self, Entry, Segment, last_anchor};
 use rusd_archive::{
-    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, LogObject, Note, Objects, Recipients,
-    Remark, Result, Tip, base,
+    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, LogObject, Note, Objects, Provenance,
+    Recipients, Remark, Result, Tip, base,
 };
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,6 +56,14 @@ pub trait Member {
 
     /// Stores its lineage with its data, if that has changed.
     fn remember(&self, _lineage: Lineage) {}
+
+    /// What it has stored about its timelines.
+    fn provenance(&self) -> Provenance {
+        Provenance::default()
+    }
+
+    /// Changes that, and stores it with its data.
+    fn amend(&self, _change: &dyn Fn(&mut Provenance)) {}
 
     /// Whether it has stored a [`FormerLog`](crate::FormerLog) with this anchor, and no lineage since then.
     fn had_anchor(&self, _anchor: Anchor) -> bool {
@@ -126,10 +136,10 @@ impl Worker<'_> {
                 applied,
                 asks_leader,
             } => Outcome::Compared(self.compare(tip, applied, asks_leader)),
-            Job::Claim(claim) => Outcome::Claimed(self.claim(claim)),
-            Job::Upload { claim, from, marks } => {
-                Outcome::Uploaded(self.if_in_place(brief, || self.upload(&claim, from, &marks)))
-            }
+            Job::Claim(claim) => Outcome::Claimed(self.claim(claim, brief)),
+            Job::Upload { claim, from, marks } => Outcome::Uploaded(
+                self.if_in_place(brief, || self.upload(&claim, from, &marks, brief)),
+            ),
             Job::Idle {
                 timeline,
                 tip,
@@ -239,37 +249,6 @@ impl Worker<'_> {
             Ok(Some(_)) => Verdict::Differs,
             Ok(None) | Err(_) => Verdict::Gone,
         }
-    }
-
-    fn claim(&self, mut claim: Claim) -> Result<Option<Claim>> {
-        // A member that is cut off must not supersede the timeline of the majority.
-        if self.member.commit_index().is_none() {
-            return Ok(None);
-        }
-        let index = claim.start.point.index;
-        let after = index.saturating_sub(ANCHOR_ENTRIES);
-        let after = after.max(self.member.sample().log_begins_after);
-        claim.start.anchor = self.anchor_in(after, index)?.flatten().unwrap_or_default();
-        match claim.write(self.objects) {
-            Err(error) if error.kind == Kind::Exists => Ok(None),
-            written => written.map(|()| Some(claim)),
-        }
-    }
-
-    fn upload(&self, claim: &Claim, from: Tip, marks: &[Mark]) -> Result<Uploaded> {
-        let after = from.point.index;
-        let through = marks.last().map_or(after, |mark| mark.index);
-        let through = through.min(after + SEGMENT_ENTRIES_MAX);
-        let Some(entries) = self
-            .member
-            .entries(after, through, self.segment_bytes_max())?
-        else {
-            return Ok(Uploaded::Gone);
-        };
-        let mut segment = Segment::new(claim, from, entries, marks);
-        self.member.describe(&mut segment);
-        let written = segment.write(self.objects, self.recipients, from, self.id);
-        written.map(Uploaded::Object)
     }
 
     /// With a time, it records that nothing has changed until then.

@@ -1,7 +1,7 @@
 //! Proves that the newest point is restorable: by a restore that is compared with the member, or else by checksums.
 
 use super::Worker;
-use crate::job::{Proof, Proved};
+use crate::job::{Proof, Proved, Verdict};
 use rusd_archive::{
     Archive, ArchiveError, Guard, Identities, Inventory, Kind, Note, Piece, Remark, Result,
 };
@@ -73,7 +73,15 @@ impl Worker<'_> {
         if matches!(error.kind, Kind::Damaged | Kind::Settings) {
             self.check_sums(proof.timeline)?;
         }
-        if error.kind == Kind::Damaged {
+        // A copy of this cluster may have continued the timeline since the last survey.
+        let tip = archive
+            .catalog()
+            .timeline(proof.timeline)
+            .tip()
+            .unwrap_or_default();
+        if error.kind == Kind::Damaged
+            && self.compare_end(tip.point.index, tip.anchor) != Verdict::Differs
+        {
             // Each object is as it was uploaded, so the fault lies in what they hold.
             let bases = &archive.catalog().timeline(proof.timeline).bases;
             let same = bases.iter().rfind(|it| it.point.index == index);

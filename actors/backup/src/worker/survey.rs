@@ -1,9 +1,23 @@
-//! Finds the end of the newest timeline, and whether it is restorable.
+//! Finds this member's timeline, its end, and whether that is restorable.
 
 use super::Worker;
+use super::evidence::tip_of;
 use crate::brief::{Brief, Facts, News, Overview, Reading};
 use crate::job::Head;
-use rusd_archive::{Claim, Inventory, Kind, LogObject, Result, Shape, Tip, log_name_prefix};
+use crate::lineage::Lineage;
+use crate::relation::{Bond, Candidate, Relation, Search};
+use rusd_archive::{
+    Catalog, Claim, Inventory, Lines, LogObject, Result, Shape, Tie, Tip, log_name_prefix,
+};
+use std::sync::Arc;
+
+/// The timeline that a survey reports, in a listing without the later ones.
+struct Found {
+    inventory: Inventory,
+    number: u32,
+    claim: Option<Claim>,
+    relation: Relation,
+}
 
 impl Worker<'_> {
     pub(super) fn survey(
@@ -12,9 +26,6 @@ impl Worker<'_> {
         brief: &Brief,
         facts: &mut Facts,
     ) -> Result<Head> {
-        if let Some(lineage) = brief.lineage {
-            self.member.remember(lineage);
-        }
         if brief.asks_commit {
             let asked_ms = self.member.now_ms();
             facts.commit = self.member.commit_index().map(|index| (asked_ms, index));
@@ -27,22 +38,20 @@ impl Worker<'_> {
         let tail = since.filter(|_| !is_full).map(|it| self.tail(it, brief));
         let tail = tail.transpose()?.flatten();
         let is_tail = tail.is_some();
-        let inventory = tail.map_or_else(|| self.whole(facts), Ok)?;
+        let Found {
+            inventory,
+            number,
+            claim,
+            relation,
+        } = tail.map_or_else(|| self.whole(brief, facts), Ok)?;
         let store_ms = self.objects.clock();
         facts.store_clock = store_ms.map(|it| Reading::new(self.member.now_ms(), it));
-        let Some((&number, timeline)) = inventory.catalog.timelines.last_key_value() else {
-            return Ok(Head::default());
-        };
-        facts.news = Some(News::of(&inventory, number));
-        let claim = match Claim::read(self.objects, number) {
-            Err(error) if error.kind == Kind::Missing => None,
-            claim => Some(claim?),
-        };
-        let tips = timeline.logs.iter().map(|it| it.tip);
-        let mut tips = tips.chain(claim.map(|it| it.start));
-        facts.is_of_former_log = tips.any(|it| self.member.had_anchor(it.anchor));
-        let tip = timeline.tip().max(claim.map(|it| it.start));
-        let (tip, trusted) = (tip.unwrap_or_default(), inventory.trusted());
+        (facts.news, facts.relation) = (Some(News::of(&inventory, number)), Some(relation));
+        let timeline = inventory.catalog.timeline(number);
+        let (tip, trusted) = (tip_of(timeline, claim), inventory.trusted());
+        if let Some(claim) = claim.filter(|_| relation == Relation::Own) {
+            self.record(&claim, tip.point.index, brief);
+        }
         let mut uploads = timeline.logs.iter().filter(|it| it.shape != Shape::Pack);
         let window_end_ms = || trusted.windows().last().map(|window| window.end.time_ms);
         Ok(Head {
@@ -56,37 +65,146 @@ impl Worker<'_> {
     }
 
     /// The objects from a tip on. None unless they continue it without a hole, and nothing else has happened.
-    fn tail(&self, (number, tip): (u32, Tip), brief: &Brief) -> Result<Option<Inventory>> {
+    fn tail(&self, (number, tip): (u32, Tip), brief: &Brief) -> Result<Option<Found>> {
+        let Some(claim) = brief.claim.filter(|it| it.timeline == number) else {
+            return Ok(None);
+        };
         let index = tip.point.index;
         let listed = Inventory::new(self.objects.list(Some(&log_name_prefix(number, index)))?);
         let (trusted, news) = (listed.trusted(), News::of(&listed, number));
-        let end = listed.catalog.timeline(number).tip();
+        let timeline = listed.catalog.timeline(number);
         let reached = (trusted.timeline(number).chain(index).last()).map_or(index, LogObject::last);
         let continues = trusted.timelines.len() == 1
-            && end.is_some_and(|end| end >= tip && end.point.index == reached)
-            && (news.keys, news.damages) == (brief.news.keys, brief.news.damages);
-        Ok(continues.then_some(listed))
+            && timeline
+                .tip()
+                .is_some_and(|end| end >= tip && end.point.index == reached)
+            && (news.keys, news.damages) == (brief.news.keys, brief.news.damages)
+            && self.has_claim(&claim)?
+            && self.bond((number, timeline), Some(claim), brief, false)?.0 == Bond::Same;
+        Ok(continues.then_some(Found {
+            inventory: listed,
+            number,
+            claim: Some(claim),
+            relation: Relation::Own,
+        }))
     }
 
-    fn whole(&self, facts: &mut Facts) -> Result<Inventory> {
+    fn whole(&self, brief: &Brief, facts: &mut Facts) -> Result<Found> {
         let list = || {
             self.objects
                 .list(None)
                 .map(|it| (it.len(), Inventory::new(it)))
         };
-        let newest = |it: &Inventory| it.catalog.timelines.values().next_back().cloned();
+        let last = |it: &Inventory| it.catalog.timelines.keys().next_back().map_or(0, |it| *it);
         let (mut objects, mut inventory) = list()?;
+        let expected = brief.claim.map_or(last(&inventory), |it| it.timeline);
+        let timeline = inventory.catalog.timeline(expected);
         // A listing is not atomic: it may have a new object and lack the one before.
-        if newest(&inventory).is_some_and(|it| !it.bases.is_empty() && !it.is_restorable()) {
+        if !timeline.bases.is_empty() && !timeline.is_restorable() {
             (objects, inventory) = list()?;
         }
-        let bases = newest(&inventory).unwrap_or_default().bases;
+        let (catalog, last_timeline, mut known) = (
+            &inventory.catalog,
+            last(&inventory),
+            Lines::clone(&brief.lines),
+        );
+        known.forget(expected);
+        let lines = Arc::new(Lines::read(self.objects, catalog, &known)?);
+        let open = lines.open(catalog);
+        let found = self.search(catalog, (&lines, &open), brief)?;
+        let (number, relation) =
+            found.unwrap_or_else(|| (last_timeline, self.without_bond(catalog, &lines, brief)));
+        lines.check_claim(number)?;
+        let (timeline, is_own) = (catalog.timeline(number), relation == Relation::Own);
+        let forks = if is_own {
+            lines.forks(catalog, number)
+        } else {
+            0
+        };
+        let own = inventory.only(|it| it == number || lines.is_past_of(catalog, number, it));
         facts.overview = Some(Overview {
             objects: objects as u64,
-            has_data: inventory.catalog.timelines.values().any(|it| it.has_data()),
-            is_encrypted: inventory.is_encrypted(),
-            base_ms: bases.iter().map(|it| it.point.time_ms).max().unwrap_or(0),
+            last_timeline,
+            forks,
+            is_replaced: is_own && timeline.has_data() && !open.contains(&number),
+            had_archive: !self.member.provenance().archives().is_empty(),
+            is_encrypted: inventory.only(|it| it <= number).is_encrypted(),
+            base_ms: timeline
+                .bases
+                .iter()
+                .map(|it| it.point.time_ms)
+                .max()
+                .unwrap_or(0),
+            lines: lines.clone(),
         });
-        Ok(inventory)
+        Ok(Found {
+            inventory: own,
+            number,
+            claim: lines.claim(number),
+            relation,
+        })
+    }
+
+    fn search(
+        &self,
+        catalog: &Catalog,
+        (lines, open): (&Lines, &[u32]),
+        brief: &Brief,
+    ) -> Result<Option<(u32, Relation)>> {
+        let (mut search, has_peers) = (Search::default(), self.member.sample().members > 1);
+        for (&number, timeline) in catalog.timelines.iter().rev() {
+            let (claim, has_data, is_open) = (
+                lines.claim(number),
+                timeline.has_data(),
+                open.contains(&number),
+            );
+            // In the steady state, the next upload finds an intent of another cluster.
+            let is_steady = brief.is_own && brief.claim == claim && is_open;
+            let (bond, through) = self.bond((number, timeline), claim, brief, !is_steady)?;
+            let candidate = Candidate {
+                number,
+                has_data,
+                is_open,
+                is_recorded: through > 0,
+                has_peers,
+            };
+            if let Some(found) = search.visit(&candidate, bond) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(search.end())
+    }
+
+    /// The relation to an archive of which the member's data has no part.
+    fn without_bond(&self, catalog: &Catalog, lines: &Lines, brief: &Brief) -> Relation {
+        let (provenance, lineage) = (self.member.provenance(), brief.options.lineage);
+        let mut claims = catalog.timelines.keys().filter_map(|it| lines.claim(*it));
+        // A restore or a forced start may begin a line of its own.
+        let is_origin = |it: Claim| match lineage {
+            Some(Lineage::Restored) | None => {
+                brief
+                    .config
+                    .is_some_and(|own| own.restored_from == Some(it.cluster))
+                    || provenance.through(Tie::Replaced, &it).is_some()
+            }
+            Some(lineage) => lineage == Lineage::of(&it).forced(),
+        };
+        if claims.clone().any(is_origin) {
+            return Relation::Successor;
+        }
+        let is_other = |it: Claim| brief.config.is_some_and(|own| own.cluster != it.cluster);
+        if catalog.timelines.values().any(|it| it.has_data()) || claims.any(is_other) {
+            return Relation::Foreign;
+        }
+        let was_here = match provenance.archives() {
+            // Release 1.0.0 did not record the URL.
+            [] => matches!(lineage, Some(Lineage::Own(_) | Lineage::Forced(_))),
+            archives => archives.contains(&brief.options.archive),
+        };
+        match catalog.timelines.is_empty() {
+            _ if was_here => Relation::Vanished,
+            true => Relation::Successor,
+            false => Relation::Gap,
+        }
     }
 }

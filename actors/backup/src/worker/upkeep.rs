@@ -22,12 +22,15 @@ impl Worker<'_> {
 
     /// The state is pinned only while it is written to the local disk. Without room there, it stays pinned during the
     /// upload, which then ends as soon as a compaction would wait for it.
-    fn base(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Written> {
+    ///
+    /// None if the timeline cannot get the entries before the base snapshot.
+    fn base(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Option<Written>> {
         let check = || self.check_running();
         if let Some((dir, guard)) = self.member.scratch() {
             let prepared = guard().and_then(|()| self.prepare(claim, from_ms, brief));
-            match prepared.and_then(|it| it.spool(&dir, guard, &check)) {
-                Ok(spooled) => return spooled.upload(self.objects, &check),
+            match prepared.and_then(|it| Ok((it.index(), it.spool(&dir, guard, &check)?))) {
+                Ok((index, _)) if !self.reserve_through(claim, index, brief)? => return Ok(None),
+                Ok((_, spooled)) => return spooled.upload(self.objects, &check).map(Some),
                 Err(error) => {
                     check()?;
                     info!(%error, "uploading a base snapshot without a local copy");
@@ -35,7 +38,11 @@ impl Worker<'_> {
             }
         }
         let prepared = self.prepare(claim, from_ms, brief)?;
-        prepared.upload(self.objects, &self.member.pin_guard(), &check)
+        let guard = self.member.pin_guard();
+        let is_reserved = self.reserve_through(claim, prepared.index(), brief)?;
+        is_reserved
+            .then(|| prepared.upload(self.objects, &guard, &check))
+            .transpose()
     }
 
     /// Reads an object back, and tells the other members if it is damaged.
@@ -66,6 +73,9 @@ impl Worker<'_> {
         // A member that is cut off would stamp an old state with the present time.
         if let Some(from_ms) = base_from_ms.filter(|_| self.member.commit_index().is_some()) {
             let uploaded = self.base(claim, from_ms, brief).and_then(|written| {
+                let Some(written) = written else {
+                    return Ok(());
+                };
                 written.note().write(self.objects)?;
                 let read = self.read_back(&Piece::Base(written.base, written.sum));
                 let is_bad = |it: &ArchiveError| matches!(it.kind, Kind::Damaged | Kind::Missing);

@@ -4,8 +4,8 @@ use crate::store::{EPOCH_MS, Store};
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
 use rusd_archive::{
-    Anchor, Archive, ArchiveError, Guard, Identities, KeyRange, Recipients, Restored, Result,
-    Target, base,
+    Anchor, Archive, ArchiveError, Guard, Identities, KeyRange, Provenance, Recipients, Restored,
+    Result, Target, base,
 };
 use rusd_model::{Model, request};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -17,7 +17,7 @@ use rusd_uploader::{
     Brief, Config, Core, Effect, Facts, FormerLog, Job, Lineage, Member, Options, Outcome, Reading,
     Sample, Surroundings, Worker,
 };
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub const ETCD: u64 = 9;
 const READ_ENTRIES_MAX: u64 = 7;
 
 /// A committed entry, and the model's state after it.
+#[derive(Clone)]
 pub struct Committed {
     pub entry: Entry,
     pub time_ms: u64,
@@ -52,7 +53,8 @@ pub struct Node {
     /// Since when its Raft thread hangs, by its monotonic clock.
     pub hangs_since_ms: Option<u64>,
     pub lineage: Cell<Option<Lineage>>,
-    former: FormerLog,
+    pub provenance: RefCell<Provenance>,
+    former: RefCell<FormerLog>,
     /// Replaces the cluster's.
     pub recipients: Option<Recipients>,
     pub begins_after: u64,
@@ -66,6 +68,8 @@ pub struct Node {
 pub struct Cluster<'a> {
     pub store: &'a Store,
     pub config: Config,
+    /// Identifies the URL of the store.
+    pub archive: u32,
     pub recipients: Recipients,
     /// The file of the members' private key.
     pub identity: Option<PathBuf>,
@@ -170,7 +174,8 @@ impl<'a> Cluster<'a> {
             pace: u64::MAX,
             hangs_since_ms: None,
             lineage: Cell::new(None),
-            former: FormerLog::default(),
+            provenance: RefCell::default(),
+            former: RefCell::default(),
             recipients: None,
             begins_after: 0,
             hold: 0,
@@ -182,6 +187,7 @@ impl<'a> Cluster<'a> {
             store,
             config,
             recipients: Recipients::default(),
+            archive: 0,
             identity: None,
             verify_interval_ms: None,
             has_room: true,
@@ -214,6 +220,7 @@ impl<'a> Cluster<'a> {
             .as_ref()
             .unwrap_or(&self.recipients)
             .fingerprint();
+        options.archive = self.archive;
         options.has_identity = self.identity.is_some();
         options.verify_interval_ms = self.verify_interval_ms;
         node.core = Core::with_options(config, options, node.begins_after);
@@ -229,25 +236,70 @@ impl<'a> Cluster<'a> {
         (0..self.nodes.len()).for_each(|at| self.restart(at));
     }
 
-    /// Makes it a cluster that an operator has restored.
-    pub fn restored(mut self) -> Self {
-        self.nodes
-            .iter()
-            .for_each(|node| node.lineage.set(Some(Lineage::Restored)));
+    /// Gives it the provenance of a cluster that an operator has restored to the newest point.
+    pub fn restored(self) -> Self {
+        self.restored_to(Target::Newest)
+    }
+
+    pub fn restored_to(mut self, target: Target) -> Self {
+        let restored = restore(self.store, Identities::default(), target, None).unwrap();
+        let archive = Archive::open(self.store, Identities::default(), "".as_ref()).unwrap();
+        for node in &self.nodes {
+            node.lineage.set(Some(Lineage::Restored));
+            node.provenance.replace(archive.provenance_of(&restored));
+        }
         self.restart_all();
         self
     }
 
-    /// Forces the first member, which has stored no lineage and has only the entries that it has applied.
+    /// A cluster that starts from copies of this one's volumes.
+    pub fn copy(&self) -> Self {
+        let mut copy = Self::new(self.store, self.nodes.len() as u64, self.config);
+        (copy.log, copy.model) = (self.log.clone(), self.model.clone());
+        (copy.held_max, copy.tamper) = (self.held_max, self.tamper);
+        for (new, old) in copy.nodes.iter_mut().zip(&self.nodes) {
+            for committed in &self.log[..old.applied() as usize] {
+                apply(&mut new.machine, &committed.entry);
+            }
+            (new.lineage, new.former, new.begins_after) =
+                (old.lineage.clone(), old.former.clone(), old.begins_after);
+            new.provenance
+                .replace(Provenance::parse(&old.provenance.borrow().to_string()));
+        }
+        copy.restart_all();
+        copy
+    }
+
+    /// Adds a member, which has got the state as a snapshot.
+    pub fn join(&mut self) {
+        let mut node = Self::new(self.store, 1, self.config).nodes.remove(0);
+        self.log
+            .iter()
+            .for_each(|it| apply(&mut node.machine, &it.entry));
+        (node.id, node.begins_after) = (self.nodes.len() as u64 + 1, node.applied());
+        self.nodes.push(node);
+        self.restart(self.nodes.len() - 1);
+    }
+
+    /// As `force`, for a member that has never seen the archive.
     pub fn force_without_lineage(&mut self) {
+        self.nodes[0].lineage.take();
+        self.nodes[0].provenance.take();
+        self.force();
+    }
+
+    /// Forces the first member, which has only the entries that it has applied.
+    pub fn force(&mut self) {
         self.nodes.truncate(1);
         let node = &mut self.nodes[0];
         self.log.truncate(node.applied() as usize);
         let entries = (1..).zip(&self.log).skip(node.begins_after as usize);
         node.former
+            .get_mut()
             .extend(entries.filter_map(|(index, it)| it.entry.anchor(index)));
         (node.begins_after, node.is_cut_off) = (node.applied(), false);
-        node.lineage.set(None);
+        node.lineage.set(node.lineage.get().map(Lineage::forced));
+        node.provenance.get_mut().force();
         self.restart(0);
         self.elect(1);
     }
@@ -530,11 +582,19 @@ impl Member for View<'_> {
 
     fn remember(&self, lineage: Lineage) {
         self.1.lineage.set(Some(lineage));
+        self.1.former.take();
+    }
+
+    fn provenance(&self) -> Provenance {
+        self.1.provenance.borrow().clone()
+    }
+
+    fn amend(&self, change: &dyn Fn(&mut Provenance)) {
+        change(&mut self.1.provenance.borrow_mut());
     }
 
     fn had_anchor(&self, anchor: Anchor) -> bool {
-        let is_undecided = self.1.lineage.get().unwrap_or_default() == Lineage::Unknown;
-        is_undecided && self.1.former.contains(anchor)
+        self.1.former.borrow().contains(anchor)
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {

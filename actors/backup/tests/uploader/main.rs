@@ -7,6 +7,7 @@
 //! scenarios   one situation at a time
 //! clocks      steps and skews of the clocks, and members that catch up
 //! trust       who may write to an archive, its encryption, its age, its proofs, and `backup now`
+//! forks       two clusters on one archive, in seeded runs and one situation at a time
 //! damage      missing, altered and foreign objects
 //! shell       the actor and its threads, with a mocked member
 //! ```
@@ -15,6 +16,7 @@
 mod clocks;
 mod cluster;
 mod damage;
+mod forks;
 mod scenarios;
 mod shell;
 mod simulation;

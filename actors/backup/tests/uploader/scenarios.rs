@@ -1,7 +1,9 @@
 //! One situation at a time, without random faults.
 
 use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, restore};
+use crate::forks::TAKE_OVER;
 use crate::store::{EPOCH_MS, Store};
+use crate::trust::order;
 use rusd_archive::{Claim, Identities, Kind, Target, time};
 use rusd_uploader::{Config, Core, Effect, Head, Job, Outcome, Sample};
 
@@ -17,14 +19,6 @@ pub fn timelines(store: &Store) -> Vec<u32> {
 
 pub fn failure(cluster: &Cluster<'_>) -> Option<Kind> {
     cluster.nodes[0].core.status().failure
-}
-
-/// Runs two clusters on one archive.
-fn run_both(busy: &mut Cluster<'_>, other: &mut Cluster<'_>, ms: u64, writes: u64) {
-    for _ in 0..ms / INTERVAL_MS {
-        busy.run(INTERVAL_MS, writes);
-        other.step();
-    }
 }
 
 #[test]
@@ -195,44 +189,6 @@ fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
 }
 
 #[test]
-fn a_restored_cluster_with_the_same_ids_waits_for_a_running_one_and_then_fences_it() {
-    let store = Store::new(0);
-    let mut first = started(&store, 1);
-    let mut second = Cluster::new(&store, 1, config()).restored();
-    run_both(&mut first, &mut second, 3_000, 1);
-    assert_eq!(
-        (failure(&second), timelines(&store)),
-        (Some(Kind::Foreign), vec![1])
-    );
-    run_both(&mut first, &mut second, 30_000, 0);
-    assert_eq!(
-        timelines(&store),
-        [1],
-        "an idle cluster has lost the archive"
-    );
-    second.run(14_000, 0);
-    assert_eq!((failure(&second), timelines(&store)), (None, vec![1, 2]));
-    run_both(&mut first, &mut second, 10_000, 1);
-    assert_eq!(
-        (failure(&first), first.uploaders()),
-        (Some(Kind::Foreign), Vec::new())
-    );
-    assert_eq!(timelines(&store).last(), Some(&2));
-    second.check_newest();
-}
-
-#[test]
-fn a_copy_without_a_log_does_not_take_the_archive_of_an_idle_cluster() {
-    let store = Store::new(0);
-    let mut first = started(&store, 1);
-    let mut copy = Cluster::new(&store, 1, config()).restored();
-    (0..50).for_each(|_| copy.write());
-    copy.held_max = 0;
-    run_both(&mut first, &mut copy, 30_000, 0);
-    assert_eq!((first.uploaders(), timelines(&store)), (vec![1], vec![1]));
-}
-
-#[test]
 fn an_old_timeline_is_kept_for_the_retention_period_after_its_successor_starts() {
     let store = Store::new(0);
     let lost = started(&store, 1);
@@ -312,6 +268,8 @@ fn an_archive_that_was_emptied_or_has_lost_an_object_becomes_restorable_again() 
     let store = Store::new(0);
     let mut cluster = started(&store, 1);
     store.objects.borrow_mut().clear();
+    cluster.run(2_000, 1);
+    order(&mut cluster, 0, TAKE_OVER);
     cluster.run(2_000, 1);
     cluster.check_newest();
     let lost = store.catalog().timelines.last_key_value().unwrap().1.logs[8].name();

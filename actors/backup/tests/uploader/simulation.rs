@@ -10,10 +10,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const SKEW_MS_MAX: u64 = 1_000;
 const FAULTY_SECONDS: u64 = 40;
 
-fn disturb(cluster: &mut Cluster<'_>, loses_entries: bool) {
+pub fn disturb(cluster: &mut Cluster<'_>, loses_entries: bool) {
     let store = cluster.store;
-    let at = store.below(3) as usize;
+    let size = cluster.nodes.len() as u64;
+    let at = store.below(size) as usize;
     match store.below(12) {
+        0..3 | 4 if size == 1 => {}
         0..3 => cluster.elect([1, 2, 3, ETCD][store.below(4) as usize]),
         3 => cluster.restart(at),
         4 if cluster.nodes.iter().all(|node| !node.is_cut_off) => {
@@ -32,12 +34,12 @@ fn disturb(cluster: &mut Cluster<'_>, loses_entries: bool) {
     }
 }
 
-fn heal(cluster: &mut Cluster<'_>) {
+pub fn heal(cluster: &mut Cluster<'_>) {
     cluster
         .nodes
         .iter_mut()
         .for_each(|node| node.is_cut_off = false);
-    cluster.elect(1 + cluster.store.below(3));
+    cluster.elect(1 + cluster.store.below(cluster.nodes.len() as u64));
 }
 
 /// No entry is missing inside a timeline, and no point has been lost within the retention period.
@@ -158,7 +160,11 @@ fn run(seed: u64, prepare: impl FnOnce(&mut Cluster<'_>)) -> u32 {
         oldest_ms + 3 * RETENTION_MS > store.now_ms.get(),
         "nothing expires"
     );
-    assert!(store.objects.borrow().len() < 50, "nothing is merged");
+    let intents = store.names("/intent/").len();
+    assert!(
+        store.objects.borrow().len() - intents < 50,
+        "nothing is merged"
+    );
     let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
     assert!(
         archive

@@ -1,6 +1,7 @@
 //! Who may write to an archive, its encryption, its reported age, its proofs, and `rusdctl backup now`.
 
 use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
+use crate::forks::forks;
 use crate::scenarios::{failure, started, timelines};
 use crate::store::Store;
 use age::secrecy::ExposeSecret;
@@ -10,7 +11,7 @@ use rusd_uploader::{Config, FormerLog, Lineage};
 use std::path::{Path, PathBuf};
 
 /// Gives a member an order, and runs the cluster until it has ended.
-fn order(cluster: &mut Cluster<'_>, at: usize, mut order: Order) -> Standing {
+pub fn order(cluster: &mut Cluster<'_>, at: usize, mut order: Order) -> Standing {
     for _ in 0..100 {
         match cluster.nodes[at].core.order(order) {
             Standing::Running { ticket, .. } => order.ticket = ticket,
@@ -92,7 +93,7 @@ fn a_cluster_that_has_bootstrapped_takes_an_archive_only_on_an_order() {
 }
 
 #[test]
-fn an_old_copy_of_a_disk_takes_the_archive_only_if_it_was_forced() {
+fn an_old_copy_of_a_disk_without_provenance_gets_a_line_only_if_it_was_forced() {
     for is_forced in [false, true] {
         let store = Store::new(0);
         let own = started(&store, 1).nodes[0].lineage.get().unwrap();
@@ -108,9 +109,14 @@ fn an_old_copy_of_a_disk_takes_the_archive_only_if_it_was_forced() {
         copy.held_max = held_max;
         copy.restart(0);
         copy.run(RETENTION_MS, 1);
-        assert_eq!(timelines(&store).last(), Some(&(1 + u32::from(is_forced))));
+        let last = timelines(&store).pop();
+        assert_eq!(last > Some(1), is_forced);
         if is_forced {
-            copy.check_newest();
+            let own = restore(&store, Identities::default(), Target::Newest, last).unwrap();
+            assert_eq!(
+                (copy.check(&own).revision, forks(&copy)),
+                (copy.model.revision, 1)
+            );
         }
     }
 }
@@ -128,7 +134,7 @@ fn a_member_that_is_forced_before_it_has_a_lineage_takes_only_its_own_archive() 
         cluster.elect(2);
         cluster.run(1_000, 1);
         cluster.force_without_lineage();
-        cluster.run(RETENTION_MS + 3_000, 0);
+        cluster.run(RETENTION_MS, 0);
         let expected = match is_own {
             true => (vec![1, 2], None),
             false => (vec![1], Some(Kind::Foreign)),
@@ -167,7 +173,7 @@ fn the_text_of_a_former_log_is_stable_and_bounded() {
 }
 
 #[test]
-fn with_a_long_interval_a_restored_cluster_waits_for_a_live_one_and_then_two_minutes() {
+fn with_a_long_interval_a_restored_cluster_learns_that_the_original_runs() {
     let (store, config) = (Store::new(0), with_interval(3_600_000));
     let mut first = Cluster::new(&store, 1, config);
     first.run(2_000, 1);
@@ -176,9 +182,8 @@ fn with_a_long_interval_a_restored_cluster_waits_for_a_live_one_and_then_two_min
         first.run(INTERVAL_MS, u64::from(step == 1_500));
         second.step();
     }
-    assert_eq!(timelines(&store), [1]);
-    second.run(132_000, 0);
-    second.check_newest();
+    order(&mut second, 0, Order::default());
+    assert_eq!((timelines(&store), forks(&second)), (vec![1, 2], 1));
 }
 
 #[test]
@@ -415,8 +420,8 @@ fn the_requests_of_ten_minutes_are_as_documented() {
     for (size, writes, puts, others) in [
         (1, 0, 10, 80),
         (3, 0, 10, 120),
-        (1, 1, 620, 950),
-        (3, 1, 620, 1_430),
+        (1, 1, 1_220, 950),
+        (3, 1, 1_220, 1_430),
     ] {
         let store = Store::new(0);
         let mut cluster = Cluster::new(&store, size, with_interval(1_000));

@@ -75,7 +75,7 @@ impl Autopilot {
         match last.ok_or("listing the archive of --backup-url")? {
             (Listing::Empty, ..) => Ok(Source::Nothing),
             (Listing::Unreadable(error), ..) => {
-                Err(format!("no member has data, and the archive of --backup-url is unreadable: {error}"))
+                Err(format!("no member has data, and the archive of --backup-url is unusable: {error}"))
             }
             _ if !rules.restores => Err("no member has data, but the archive of --backup-url has a backup. To restore \
                  its newest point, restart all members with --restore-if-empty. For another point, stop them and run \
