@@ -18,7 +18,8 @@ listens on PORT + 2 and PORT + 3.
 
 With `backup` as the engine it writes backup.tar.gz instead: the archive of a continuous backup, with `expected.txt` and
 the private key `key.txt`, and the member's `BACKUP_LINEAGE`. The archive has packs, notes, and a plain and an encrypted
-part. That needs age-keygen.
+part. That needs age-keygen. With SECOND=forced, the encrypted part is a second timeline after --force-new-cluster. With
+SECOND=forked, it is a second line, because a copy of the member has continued the first.
 
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
 """
@@ -26,6 +27,7 @@ It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It list
 import base64
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -214,6 +216,13 @@ def make_backup(binary: str, archive: Path) -> None:
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")
             write_auth(member)
+        if os.environ.get("SECOND") == "forced":
+            flags.append("--force-new-cluster")
+        elif os.environ.get("SECOND") == "forked":
+            shutil.copytree(member.data, directory / "copy")
+            with member.running(*flags, f"--data-dir={directory / 'copy'}"):
+                member.wait_for("this member now uploads the backup")
+                member.ctl("put", "of the copy", "v")
         with member.running(*flags, f"--backup-recipient={recipient.strip()}", "--backup-retention=1m"):
             write_keys(member, "b")
             member.wait_for("uploaded a base snapshot")

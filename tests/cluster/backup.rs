@@ -367,6 +367,45 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unattended_restore_takes_only_the_line_with_its_own_members() {
+    for is_automatic in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        fs::create_dir(path("archive")).unwrap();
+        let url = url(&path("archive"));
+        let flag = format!("--backup-url={url}");
+        let mut flags = vec![&flag[..], "--backup-interval=20ms", "--restore-if-empty"];
+        if is_automatic {
+            flags.extend(["--auto-membership", "--auto-membership-timeout=2s"]);
+        }
+        let flags = Vec::from_iter(flags.into_iter().map(str::to_owned));
+        let [own, other] = [(); 2].map(|()| format!("http://127.0.0.1:{}", lasting_port()));
+        let launch =
+            |peer: &str, data| launch_at(peer, "m1", &path(data), &[format!("m1={peer}")], &flags);
+        let mut production = launch(&own, "first");
+        production.wait_for_log(READY);
+        archived(&url, 1, put(&production, "k", "shared").await);
+        launch(&other, "stranger").wait_for_log("the archive's last members are");
+
+        tool(&[
+            "restore",
+            &url,
+            &format!("--data-dir={}", path("test").display()),
+        ])
+        .unwrap();
+        archived(&url, 1, put(&production, "k", "production").await);
+        production.kill();
+        let test = Server::start(&path("test"), &Options::args(&[QUICK[0], &flag]));
+        archived(&url, 2, put(&test, "k", "test").await);
+
+        let mut production = launch(&own, "second");
+        production.wait_for_log(READY);
+        let response = production.client().await.get("k", None).await.unwrap();
+        assert_eq!(response.kvs()[0].value(), b"production");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forced_cluster_starts_a_new_timeline_and_so_does_a_restored_one() {
     let directory = tempfile::tempdir().unwrap();
     let url = url(&directory.path().join("archive"));

@@ -239,7 +239,7 @@ async fn directories_with_an_apply_mode_open_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_archive_of_format_1_is_restored_whole() {
-    restore_archive("archive-1").await;
+    restore_archive("archive-1", &[]).await;
 }
 
 /// The first build with notes, undated marks and `BACKUP_LINEAGE`.
@@ -247,7 +247,7 @@ async fn a_backup_archive_of_format_1_is_restored_whole() {
 async fn a_backup_archive_with_notes_is_restored_whole() {
     use rusd_archive::{Access, Inventory, Objects, Store};
     use rusd_uploader::Lineage;
-    let directory = restore_archive("archive-notes-1").await;
+    let directory = restore_archive("archive-notes-1", &[]).await;
     let url = format!("file://{}/archive", directory.path().display());
     let list = || Store::open(&url.parse().unwrap(), Access::Restore)?.list(None);
     let listing = tokio::task::block_in_place(list).unwrap();
@@ -262,8 +262,35 @@ async fn a_backup_archive_with_notes_is_restored_whole() {
     assert!(matches!(lineage, Lineage::Own(_)), "{lineage}");
 }
 
+/// It has two timelines, whose claims have no descent.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_release_1_0_0_is_restored_whole() {
+    restore_archive("archive-forced-1", &[]).await;
+}
+
+/// The first build with intents, descents and a provenance.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forked_backup_archive_is_restored_whole() {
+    use rusd_archive::{Access, Catalog, Intent, Lines, Objects, Provenance, Store, Tie};
+    let directory = restore_archive("archive-lines-1", &["--timeline=2"]).await;
+    let url = format!("file://{}/archive", directory.path().display());
+    let file = directory.path().join("data/member/snap/db/BACKUP_LINEAGE");
+    let provenance = Provenance::parse(&std::fs::read_to_string(file).unwrap());
+    tokio::task::block_in_place(|| {
+        let store = Store::open(&url.parse().unwrap(), Access::Restore).unwrap();
+        let catalog = Catalog::new(store.list(None).unwrap());
+        let lines = Lines::read(&store, &catalog, &Lines::default()).unwrap();
+        assert_eq!(lines.open(&catalog), [1, 2]);
+        let shared = provenance
+            .through(Tie::Own, &lines.claim(1).unwrap())
+            .unwrap();
+        let of_copy = Intent::pending(&store, 1, shared).unwrap();
+        assert!(matches!(of_copy[0], Intent::Append { .. }));
+    });
+}
+
 /// Verification replays from the oldest base snapshot, so it also checks that old entries still have the same results.
-async fn restore_archive(release: &str) -> tempfile::TempDir {
+async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let run = |program: &str, args: &[&str]| {
         let status = Command::new(program)
@@ -279,8 +306,11 @@ async fn restore_archive(release: &str) -> tempfile::TempDir {
     let url = format!("file://{}/archive", directory.path().display());
     let tool = Path::new(crate::support::binary()).with_file_name("rusdutl");
     let (tool, key) = (tool.to_str().unwrap(), "--backup-identity=key.txt");
-    run(tool, &["backup", "verify", &url, key]);
-    run(tool, &["backup", "restore", &url, key, "--data-dir=new"]);
+    run(tool, &[&["backup", "verify", &url, key], flags].concat());
+    run(
+        tool,
+        &[&["backup", "restore", &url, key, "--data-dir=new"], flags].concat(),
+    );
     let server = Server::start(&directory.path().join("new"), &Options::default());
     let (found, _) = contents(&mut login(&server, "root").await).await;
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();

@@ -539,6 +539,21 @@ fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
 }
 
 #[test]
+fn a_restore_is_advised_only_if_no_member_may_own_the_archive() {
+    let mut cluster = healthy(3);
+    (1..=3).for_each(|id| add_metric(&mut cluster, id, "rusd_backup_age_seconds 1"));
+    for id in 1..=3 {
+        add_metric(
+            &mut cluster,
+            id,
+            r#"rusd_backup_failing{reason="foreign"} 1"#,
+        );
+        let found = format!("{:?}", diagnose(&cluster).findings);
+        assert_eq!(found.contains("rusdutl backup restore"), id == 3, "{found}");
+    }
+}
+
+#[test]
 fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
     let findings = |cluster: &Cluster| -> Vec<_> {
         let found = diagnose(cluster).findings.into_iter();

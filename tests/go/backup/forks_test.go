@@ -1,0 +1,57 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+func TestBothSidesReportAForkUntilOneLineIsRemoved(t *testing.T) {
+	t.Parallel()
+	dir, copied, url := t.TempDir(), t.TempDir(), "file://"+t.TempDir()
+	flags := []string{quickBackup, "--backup-url=" + url}
+	production := rusd.start(t, dir, flags...).secure(t)
+	h.Need(production.Client.Put(production.Ctx, "k", "shared"))(t)
+	production.backUp(t, 0, "timeline 1")
+	h.Check(t, production.Terminate(h.Patience))
+	run(t, "cp", "-a", dir+"/data", copied)
+
+	staging := rusd.start(t, copied, flags...)
+	h.Need(staging.Client.Put(staging.Ctx, "k", "staging"))(t)
+	staging.backUp(t, 0, "timeline 1")
+	production = rusd.start(t, dir, flags...)
+	h.Need(production.Client.Put(production.Ctx, "k", "production"))(t)
+	production.backUp(t, 0, "timeline 2")
+	staging.awaitFinding(t, "needs --timeline 1")
+	production.awaitFinding(t, "needs --timeline 2")
+	staging.Kill()
+
+	refused(t, "the archive has forked", "backup", "get", url, "k")
+	refused(t, "nothing was deleted", "backup", "remove", url, "--timeline=1")
+	equal(t, "staging's key", archived(t, url, "k", "--timeline=1"), "k\nstaging\n")
+	out := run(t, rusd.tool, "backup", "remove", url, "--timeline=1", "--yes")
+	equal(t, out, strings.Contains(out, "goes:  timeline 1") && strings.Contains(out, "a restore takes timeline 2"), true)
+	equal(t, "the shared key", archived(t, url, "k", "--timeline=1"), "k\nshared\n")
+	equal(t, "the newest key", archived(t, url, "k"), "k\nproduction\n")
+	run(t, rusd.tool, "backup", "verify", url)
+	production.awaitFinding(t, "The newest restorable point is")
+}
+
+func TestALostArchiveIsReplacedOnlyByCommandOrAtAnotherURL(t *testing.T) {
+	t.Parallel()
+	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "archive")
+	m := rusd.start(t, dir, quickBackup, "--backup-url=file://"+archive).secure(t)
+	m.backUp(t, 0, "timeline 1")
+	m.Kill()
+	h.Check(t, os.RemoveAll(archive))
+
+	m = rusd.start(t, dir, quickBackup, "--backup-url=file://"+archive)
+	m.awaitFinding(t, "no longer has the archive")
+	m.backUp(t, 2, "mount its file system")
+	m.backUp(t, 0, "timeline 1", "--take-over")
+	m.Kill()
+	rusd.start(t, dir, quickBackup, "--backup-url=file://"+t.TempDir()).backUp(t, 0, "timeline 1")
+}
