@@ -105,7 +105,11 @@ impl Core {
         if self.state == State::Unsurveyed && head.timeline > 0 {
             self.clock.resume(self.now_ms, head.tip.point.time_ms);
         }
-        self.check_kept(&head);
+        let last_timeline = facts
+            .overview
+            .as_ref()
+            .map_or(head.timeline, |it| it.last_timeline);
+        self.check_kept(&head, last_timeline);
         if self.head.is_none_or(|it| it.claim != head.claim) {
             self.enter(State::Comparing);
             self.reach = Default::default();
@@ -166,9 +170,12 @@ impl Core {
     }
 
     /// Notes a failure if the surveyed head ends before an object that the store has acknowledged or listed.
-    fn check_kept(&mut self, head: &Head) {
+    fn check_kept(&mut self, head: &Head, last_timeline: u32) {
+        let is_lost = |it: &Head| {
+            it.timeline > last_timeline || it.timeline == head.timeline && it.tip > head.tip
+        };
         let kept = match self.own_head() {
-            Some(known) if (head.timeline, head.tip) < (known.timeline, known.tip) => {
+            Some(known) if is_lost(&known) => {
                 let text = format!(
                     "the store has lost objects that it had acknowledged: timeline {} had reached {}. Check the store, \
                      its mount, and any proxy or lifecycle rule",

@@ -161,6 +161,26 @@ impl Worker<'_> {
             // In the steady state, the next upload finds an intent of another cluster.
             let is_steady = brief.is_own && brief.claim == claim && is_open;
             let (bond, through) = self.bond((number, timeline), claim, brief, !is_steady)?;
+            // The line of an idle original is a prefix of its copy's log. The copy stays on its own, longer line.
+            let end = |it| lines.end(catalog, it).index;
+            for &longer in open
+                .iter()
+                .filter(|it| bond == Bond::Same && **it < number && end(**it) > end(number))
+            {
+                match self
+                    .bond(
+                        (longer, catalog.timeline(longer)),
+                        lines.claim(longer),
+                        brief,
+                        true,
+                    )?
+                    .0
+                {
+                    Bond::Same => return Ok(Some((longer, Relation::Own))),
+                    Bond::Behind if !is_steady => return Ok(Some((longer, Relation::Behind))),
+                    _ => {}
+                }
+            }
             let candidate = Candidate {
                 number,
                 has_data,

@@ -288,11 +288,25 @@ fn a_copy_with_a_shorter_retention_leaves_the_shared_past_to_the_original() {
     run_both(&mut production, &mut staging, 22_000, [0, 0]);
     production.check(&early().unwrap());
     run_both(&mut production, &mut staging, 30_000, [0, 0]);
-    assert!(
-        early().is_err_and(|it| it.kind == Kind::Target),
-        "{:#?}",
-        store.names("")
-    );
+    assert_eq!(early().err().unwrap().kind, Kind::Target);
+}
+
+#[test]
+fn a_copy_does_not_move_to_the_line_of_an_idle_original() {
+    for size in [1, 3] {
+        let store = Store::new(0);
+        let mut production = started(&store, size);
+        production.run(1_500, 0);
+        let mut staging = production.copy();
+        for leader in 1..=3 {
+            staging.restart_all();
+            staging.elect(leader.min(size));
+            run_both(&mut production, &mut staging, 300, [0, 1]);
+            run_both(&mut production, &mut staging, 8_000, [0, 0]);
+        }
+        check_forked(&production, &staging);
+        assert_eq!(timelines(&store), [1, 2]);
+    }
 }
 
 #[test]
