@@ -173,7 +173,7 @@ async fn directories_of_1_0_0_open_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_archive_of_1_0_0_is_restored_whole() {
-    restore_archive("c6e45ee7").await;
+    restore_archive("c6e45ee7", &[]).await;
 }
 
 /// The first build with `IDENTITY`, and with checksummed copies of the small files.
@@ -264,7 +264,7 @@ async fn a_backup_archive_with_notes_is_restored_whole() {
 
 /// It has two timelines, whose claims have no descent.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_archive_of_release_1_0_0_is_restored_whole() {
+async fn the_archive_of_a_cluster_that_release_1_0_0_has_forced_is_restored_whole() {
     restore_archive("archive-forced-1", &[]).await;
 }
 
