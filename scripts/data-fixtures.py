@@ -18,7 +18,7 @@ listens on PORT + 2 and PORT + 3.
 
 With `backup` as the engine it writes backup.tar.gz instead: the archive of a continuous backup, with `expected.txt` and
 the private key `key.txt`, and the member's `BACKUP_LINEAGE`. The archive has packs, notes, and a plain and an encrypted
-part. That needs age-keygen. With SECOND=forced, the encrypted part is a second timeline after --force-new-cluster. With
+part. That needs age-keygen. With SECOND=restored, the encrypted part is a second timeline after a restore. With
 SECOND=forked, it is a second line, because a copy of the member has continued the first.
 
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
@@ -216,8 +216,10 @@ def make_backup(binary: str, archive: Path) -> None:
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")
             write_auth(member)
-        if os.environ.get("SECOND") == "forced":
-            flags.append("--force-new-cluster")
+        if os.environ.get("SECOND") == "restored":
+            shutil.rmtree(member.data)
+            identity = [it for it in member.command if it.startswith(("--name", "--data-dir", "--initial"))]
+            subprocess.run([f"{binary}utl", "backup", "restore", f"file://{directory}/archive", *identity], check=True)
         elif os.environ.get("SECOND") == "forked":
             shutil.copytree(member.data, directory / "copy")
             with member.running(*flags, f"--data-dir={directory / 'copy'}"):

@@ -287,7 +287,7 @@ fn leave_interrupted_restore(data_dir: &Path, wal_dir: &Path) {
     fs::create_dir(wal_dir).unwrap();
     let mark = format!("--restore-if-empty\n{}", wal_dir.display());
     fs::write(data_dir.join("member/RESTORING"), mark).unwrap();
-    fs::write(wal_dir.join("log"), "").unwrap();
+    fs::write(wal_dir.join("0000000000000001.raftlog"), "").unwrap();
 }
 
 /// Writes a private key. Returns its flag, and the public key.

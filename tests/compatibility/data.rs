@@ -264,8 +264,8 @@ async fn a_backup_archive_with_notes_is_restored_whole() {
 
 /// It has two timelines, whose claims have no descent.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archive_of_a_cluster_that_release_1_0_0_has_forced_is_restored_whole() {
-    restore_archive("archive-forced-1", &[]).await;
+async fn the_archive_of_a_cluster_that_release_1_0_0_has_restored_is_whole() {
+    restore_archive("archive-restored-1", &[]).await;
 }
 
 /// The first build with intents, descents and a provenance.
