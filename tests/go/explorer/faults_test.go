@@ -28,6 +28,7 @@ var faults = []action{
 	{"replaced-volume", 3, "", isManaged, (*world).returnVolume},
 	{"lose-quorum", 3, "", isManaged, (*world).loseQuorum},
 	{"lose-disk", 1, "", with("members"), (*world).loseDisk},
+	{"clone", 2, "running stopped old", func(c config) bool { return c.has("backup") && !c.has("etcd") }, (*world).cloneVolumes},
 	{"lose-all", 2, "restore restart", func(c config) bool { return c.has("backup") && !c.has("etcd") }, (*world).loseAll},
 }
 

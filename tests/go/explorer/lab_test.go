@@ -23,7 +23,7 @@ import (
 type lab struct {
 	name    string
 	network namespace.Network
-	// hosts are the paths of three network namespaces.
+	// hosts are the paths of the network namespaces: three for the members, and one for their clones.
 	hosts   []string
 	preload string
 	// certificate is root's, and valid for every host.
@@ -33,6 +33,8 @@ type lab struct {
 	help string
 }
 
+const stagingHost = 4
+
 func newLab(t *testing.T, name string) *lab {
 	l := &lab{name: name, network: namespace.NewNetwork(t)}
 	// Certificates must outlast the steps of the clock.
@@ -40,9 +42,13 @@ func newLab(t *testing.T, name string) *lab {
 		c.NotBefore, c.NotAfter = time.Now().AddDate(-5, 0, 0), time.Now().AddDate(5, 0, 0)
 	}
 	var addresses []net.IP
-	for host := 1; host <= 3; host++ {
+	for host := 1; host <= stagingHost; host++ {
 		l.hosts = append(l.hosts, l.network.AddHost(host))
 		addresses = append(addresses, net.IPv4(10, 0, 0, byte(host)), net.IPv4(10, 0, 1, byte(host)))
+	}
+	namespace.IP(t, "link set peers-m%d nomaster", stagingHost)
+	for host := 1; host < stagingHost; host++ {
+		namespace.IP(t, "-n m%d address add 10.0.1.%d/32 dev lo", stagingHost, host)
 	}
 	l.certificate = h.SelfSigned(t, "ca", h.AsAuthority, lasting).Issue(t, "root", lasting, func(c *h.Certificate) {
 		c.IPAddresses = append(c.IPAddresses, addresses...)

@@ -23,6 +23,9 @@ import (
 // fixedSeeds run unless scripts/faults.sh names a seed or a plan.
 var fixedSeeds = []uint64{62621, 78570, 335166, 291875, 747854}
 
+// clonePlan runs with the fixed seeds.
+const clonePlan = "backup=s3 clone/running:1:1 clone/old:1:2 clone/stopped:1:3 restore/time:1:4"
+
 // racy are the settings and steps whose outcome depends on timing. The fixed seeds have none of them.
 var racy = regexp.MustCompile(`\b(operator=|(quota|memory|disk)-mib=|housekeeping=|damage|lose-|replace|prefix-quota|setting/|` +
 	`partition/link|disk/(full|nearly-full|hung|failing)|store/(slow|loses-objects|web-page))`)
@@ -78,6 +81,8 @@ func TestExplore(t *testing.T) {
 	seeds := fixedSeeds
 	if chosenSeed != "" {
 		seeds = []uint64{h.Need(strconv.ParseUint(chosenSeed, 10, 64))(t)}
+	} else {
+		explore(t, "clones", h.Need(parsePlan(clonePlan))(t))
 	}
 	for _, seed := range seeds {
 		explore(t, fmt.Sprint("seed-", seed), drawPlan(seed))

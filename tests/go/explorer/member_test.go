@@ -63,7 +63,7 @@ func (w *world) newMember(cluster *h.Cluster) *member {
 	}
 	m.volume = namespace.Mount(w.t, filepath.Join(w.dir, m.Name), m.size)
 	m.dataDir = filepath.Join(m.volume.Dir, filepath.Base(w.path("data")))
-	h.Check(w.t, errors.Join(os.WriteFile(m.control("clock"), make([]byte, 8), 0o600), os.WriteFile(m.control("stall"), nil, 0o600)))
+	h.Check(w.t, m.createControls())
 	if w.config.has("memory-mib") {
 		gauge := newGroup()
 		gauge.every(10*time.Millisecond, m.measureMemory)
@@ -74,6 +74,10 @@ func (w *world) newMember(cluster *h.Cluster) *member {
 
 // control is a file that steers a preloaded library.
 func (m *member) control(name string) string { return filepath.Join(m.Dir, name) }
+
+func (m *member) createControls() error {
+	return errors.Join(os.WriteFile(m.control("clock"), make([]byte, 8), 0o600), os.WriteFile(m.control("stall"), nil, 0o600))
+}
 
 func (m *member) setClock(offset time.Duration) {
 	file := h.Must(os.OpenFile(m.control("clock"), os.O_WRONLY, 0))

@@ -87,8 +87,13 @@ func (w *world) applyRemedy(m *member, message string) bool {
 	return false
 }
 
-// recover acts as a supervisor and an operator, until every member takes writes and has the model's data.
 func (w *world) recover() {
+	w.recoverMembers()
+	w.recoverBackup()
+}
+
+// recoverMembers acts as a supervisor and an operator, until every member takes writes and has the model's data.
+func (w *world) recoverMembers() {
 	w.cure()
 	starts := map[*member]int{}
 	w.remedied = false
@@ -130,7 +135,6 @@ func (w *world) recover() {
 		m.mayExit = m.isDamaged
 		m.isDamaged = false
 	}
-	w.recoverBackup()
 }
 
 // revive starts a member that does not run. After its second exit, it follows the member's advice.
