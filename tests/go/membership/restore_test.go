@@ -116,13 +116,15 @@ func TestAnArchiveThatIsStillWrittenIsNotRestored(t *testing.T) {
 	archive := t.TempDir()
 	w, m := newWorld(t, 4, backupFlags(archive, "--restore-if-empty")...)
 	writer, empty := m[3], m[:3]
-	w.startWith(writer, h.InitialCluster(writer))
-	w.settle(writer)
+	// The writer is the former first member, which its peer URL no longer reaches.
+	former := []string{"--name=" + empty[0].Name, "--initial-advertise-peer-urls=" + empty[0].PeerURL, h.InitialCluster(empty[0])}
+	w.startProgram(writer, h.SubjectBin(), append(former, w.Flags...)...)
+	w.advance()
 	w.archived(writer, archive)
 	w.listed = empty
 	w.Flags = append(w.Flags, "--backup-interval="+(2*backupInterval).String())
 	w.start(empty...)
-	w.waits(empty[0], "archive")
+	w.waits(empty[0], "may still be written")
 	time.Sleep(125 * 2 * backupInterval)
 	w.keepWaiting(empty...)
 	w.checkHistory(writer)
