@@ -125,6 +125,16 @@ impl LogError {
         }
     }
 
+    /// Adds the action and the place to an I/O error.
+    pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        let path = path.to_owned();
+        move |source| Self::Io {
+            action,
+            path,
+            source,
+        }
+    }
+
     /// Why a segment is not verified.
     pub(crate) fn unverified(path: &Path, error: VerifyError) -> Self {
         let path = path.to_owned();

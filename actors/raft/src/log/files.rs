@@ -1,4 +1,8 @@
-//! The files of the log, as raft-engine is given them: a failed sync ends the process here.
+//! The files of the log, as raft-engine is given them.
+//!
+//! raft-engine's own recovery is unsafe. It truncates a segment at a failed read, overlooks one whose `stat` fails, and
+//! gives an empty one the header of an older format. So it is shown each segment as it will be after its
+//! [repair](super::repair), it cannot truncate one, and it cannot write before it has opened all of them.
 //!
 //! raft-engine panics when a sync fails, without naming the file. Nothing can go on after that: the kernel reports once
 //! that it could not write a page, and may drop the page, so only a restart finds out what is on disk. Here the process
@@ -9,13 +13,17 @@
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
 
 use super::LogError;
-use super::segment::SEGMENT_HEADER_BYTES;
+use super::segment::{self, SEGMENT_HEADER_BYTES};
+use super::verify::Segment;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use rusd_messages::fatal;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::{Error, ErrorKind, Result, Seek, SeekFrom, Write};
+use std::io::{Cursor, Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 type EngineHandle = <DefaultFileSystem as FileSystem>::Handle;
 type EngineReader = <DefaultFileSystem as FileSystem>::Reader;
@@ -25,11 +33,16 @@ type EngineWriter = <DefaultFileSystem as FileSystem>::Writer;
 const NEEDS_FULL_SYNC: bool = cfg!(target_vendor = "apple");
 
 /// See the module.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogFiles {
-    Writable,
-    /// Files are opened for reading only. The repairs that raft-engine makes when it opens are dropped.
-    ReadOnly,
+pub(crate) struct LogFiles {
+    is_read_only: bool,
+    /// By file name.
+    verified: BTreeMap<OsString, Known>,
+}
+
+/// A verified segment.
+struct Known {
+    valid_bytes: usize,
+    is_opened: AtomicBool,
 }
 
 /// An open file of the log.
@@ -39,22 +52,67 @@ pub(crate) struct LogFile {
     /// The same file, if it needs a full sync: raft-engine keeps its descriptor private.
     full_sync: Option<File>,
     is_read_only: bool,
+    /// Where its last valid record ended when it was opened. None for a new file.
+    valid_bytes: Option<usize>,
+}
+
+/// Reads a file of the log.
+pub(crate) struct LogFileReader {
+    reader: EngineReader,
+    /// The file had no header when it was opened.
+    supplies_header: bool,
 }
 
 /// The end of a file of the log.
 pub(crate) struct LogFileWriter {
     writer: EngineWriter,
-    /// The file is read-only and lacks its header, which raft-engine writes when it opens.
-    drops_header: bool,
+}
+
+impl LogFiles {
+    pub(super) fn writable(segments: &[Segment]) -> Self {
+        let known = |it: &Segment| {
+            let (valid_bytes, is_opened) = (it.found.valid_bytes, AtomicBool::new(false));
+            Some((
+                it.path.file_name()?.to_owned(),
+                Known {
+                    valid_bytes,
+                    is_opened,
+                },
+            ))
+        };
+        Self {
+            is_read_only: false,
+            verified: segments.iter().filter_map(known).collect(),
+        }
+    }
+
+    pub(super) fn read_only(segments: &[Segment]) -> Self {
+        Self {
+            is_read_only: true,
+            ..Self::writable(segments)
+        }
+    }
+
+    fn check_all_opened(&self) -> Result<()> {
+        let mut verified = self.verified.iter();
+        match verified.find(|(_, it)| !it.is_opened.load(Ordering::Relaxed)) {
+            Some((name, _)) => Err(Error::other(format!(
+                "cannot examine the segment {}",
+                name.display()
+            ))),
+            None => Ok(()),
+        }
+    }
 }
 
 impl LogFile {
-    fn new(path: &Path, file: Result<EngineHandle>, is_read_only: bool) -> Result<Self> {
+    fn new(path: &Path, file: Result<EngineHandle>) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             file: Arc::new(numbered(file)?),
             full_sync: NEEDS_FULL_SYNC.then(|| File::open(path)).transpose()?,
-            is_read_only,
+            is_read_only: false,
+            valid_bytes: None,
         })
     }
 
@@ -69,27 +127,38 @@ impl LogFile {
 
 impl FileSystem for LogFiles {
     type Handle = LogFile;
-    type Reader = EngineReader;
+    type Reader = LogFileReader;
     type Writer = LogFileWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
-        LogFile::new(path.as_ref(), DefaultFileSystem.create(&path), false)
+        self.check_all_opened()?;
+        LogFile::new(path.as_ref(), DefaultFileSystem.create(&path))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
-        let is_read_only = *self == Self::ReadOnly;
+        let (path, is_read_only) = (path.as_ref(), self.is_read_only);
+        let Some(known) = path.file_name().and_then(|it| self.verified.get(it)) else {
+            let path = path.display();
+            return Err(Error::other(format!(
+                "{path} is named like a segment, but is not one: move it away"
+            )));
+        };
+        known.is_opened.store(true, Ordering::Relaxed);
         let permission = match is_read_only {
             true => Permission::ReadOnly,
             false => permission,
         };
-        let file = DefaultFileSystem.open(&path, permission);
-        LogFile::new(path.as_ref(), file, is_read_only)
+        Ok(LogFile {
+            is_read_only,
+            valid_bytes: Some(known.valid_bytes),
+            ..LogFile::new(path, DefaultFileSystem.open(path, permission))?
+        })
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
-        match self {
-            Self::Writable => DefaultFileSystem.delete(path),
-            Self::ReadOnly => Err(ErrorKind::ReadOnlyFilesystem.into()),
+        match self.is_read_only {
+            false => DefaultFileSystem.delete(path),
+            true => Err(ErrorKind::ReadOnlyFilesystem.into()),
         }
     }
 
@@ -97,28 +166,35 @@ impl FileSystem for LogFiles {
         DefaultFileSystem.rename(from, to)
     }
 
-    fn new_reader(&self, handle: Arc<LogFile>) -> Result<EngineReader> {
-        DefaultFileSystem.new_reader(handle.file.clone())
+    fn new_reader(&self, handle: Arc<LogFile>) -> Result<LogFileReader> {
+        Ok(LogFileReader {
+            reader: DefaultFileSystem.new_reader(handle.file.clone())?,
+            supplies_header: handle.valid_bytes == Some(0),
+        })
     }
 
     fn new_writer(&self, handle: Arc<LogFile>) -> Result<LogFileWriter> {
-        Ok(LogFileWriter {
-            drops_header: handle.is_read_only && handle.file_size()? < SEGMENT_HEADER_BYTES,
-            writer: DefaultFileSystem.new_writer(handle.file.clone())?,
-        })
+        self.check_all_opened()?;
+        let writer = DefaultFileSystem.new_writer(handle.file.clone())?;
+        Ok(LogFileWriter { writer })
     }
 }
 
 impl Handle for LogFile {
+    /// Only raft-engine's recovery calls it.
     fn truncate(&self, offset: usize) -> Result<()> {
-        match self.is_read_only {
-            true => Ok(()),
-            false => numbered(self.file.truncate(offset)),
-        }
+        let path = self.path.display();
+        Err(Error::other(format!(
+            "refusing to truncate the verified segment {path} at byte {offset}"
+        )))
     }
 
+    /// raft-engine asks only before its first write to the file.
     fn file_size(&self) -> Result<usize> {
-        numbered(self.file.file_size())
+        match self.valid_bytes {
+            Some(bytes) => Ok(bytes.max(SEGMENT_HEADER_BYTES)),
+            None => numbered(self.file.file_size()),
+        }
     }
 
     fn sync(&self) -> Result<()> {
@@ -133,12 +209,29 @@ impl Handle for LogFile {
     }
 }
 
+impl Read for LogFileReader {
+    fn read(&mut self, buffer: &mut [u8]) -> Result<usize> {
+        let at = self.reader.stream_position()?;
+        if !self.supplies_header || at >= SEGMENT_HEADER_BYTES as u64 {
+            return numbered(self.reader.read(buffer));
+        }
+        let mut header = Cursor::new(segment::header());
+        header.set_position(at);
+        let bytes = header.read(buffer)?;
+        self.reader.seek(SeekFrom::Start(header.position()))?;
+        Ok(bytes)
+    }
+}
+
+impl Seek for LogFileReader {
+    fn seek(&mut self, to: SeekFrom) -> Result<u64> {
+        self.reader.seek(to)
+    }
+}
+
 impl Write for LogFileWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        match std::mem::take(&mut self.drops_header) {
-            true => Ok(bytes.len()),
-            false => numbered(self.writer.write(bytes)),
-        }
+        numbered(self.writer.write(bytes))
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -184,7 +277,7 @@ mod tests {
     #[test]
     fn a_full_sync_goes_through_the_second_descriptor() {
         let directory = tempfile::tempdir().unwrap();
-        let mut file = LogFiles::Writable
+        let mut file = LogFiles::writable(&[])
             .create(directory.path().join("log"))
             .unwrap();
         assert_eq!(file.full_sync.is_some(), cfg!(target_vendor = "apple"));

@@ -7,10 +7,11 @@
 //!
 //! 1. Take the lock, so that nobody writes meanwhile.
 //! 2. Verify every byte of every segment ([`segment`]): a torn tail of the newest one is an unacknowledged
-//!    batch and is cut off; anything else is damage and refused, naming the file and the remedy.
+//!    batch; anything else is damage and refused, naming the file and the remedy.
 //! 3. Let raft-engine read it, and check that what it found fits together: no gap between the truncation
 //!    point and the first entry, nothing committed beyond the last one, a known format version. If the newest segment
 //!    of the rewrite queue is torn, each entry is read as well: what was torn off has to be in the log still.
+//! 4. Truncate a torn tail, if a second read has confirmed it. A failure before this step changes no segment.
 //!
 //! Damage may make the *last* record look like a torn one: a sector of it was zeroed, or the file cut short. If it held
 //! acknowledged entries, the engine's applied index or the logged commit index may be beyond the end of the log, and
@@ -24,6 +25,7 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod error;
+mod fetch;
 mod files;
 pub mod force;
 mod import;
@@ -31,6 +33,7 @@ mod inherited;
 mod purge;
 mod read_only;
 pub mod reader;
+mod repair;
 mod revived;
 pub mod segment;
 mod shed;
@@ -61,7 +64,7 @@ use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use verify::verify_segments;
+use verify::{Segment, verify_segments};
 
 /// Bytes of entries read at a time to see whether they can be.
 const CHECK_BYTES: u64 = 4 << 20;
@@ -153,7 +156,7 @@ impl Log {
         let dir = config.dir.clone();
         make_dir(&dir)?;
         let lock = try_lock(&dir, File::create(dir.join("LOCK")))?;
-        let torn_rewrite = verify_segments(&dir, "truncating")?;
+        let segments = verify_segments(&dir)?;
         // Closing would not release the lock while a child process, forked by another thread, has not yet called exec.
         lock.unlock().map_err(|source| LogError::Io {
             action: "release the lock file",
@@ -161,22 +164,26 @@ impl Log {
             source,
         })?;
         drop(lock);
-        let engine = open_engine(&config, &dir, files::LogFiles::Writable)?;
+        let engine = open_engine(&config, &dir, files::LogFiles::writable(&segments))?;
         sync_dir(&dir)?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
-        let log = Self::load_from(engine, config, torn_rewrite)?;
+        let log = Self::load_from(engine, config, &segments)?;
+        for segment in segments.iter().filter(|it| it.needs_repair()) {
+            segment.repair(&dir)?;
+        }
         log.remove_revived()?;
         Ok(log)
     }
 
-    /// `torn_rewrite` is the newest file of the rewrite queue, if its tail is torn.
     fn load_from(
         engine: Engine,
         config: LogConfig,
-        torn_rewrite: Option<PathBuf>,
+        segments: &[Segment],
     ) -> Result<Self, LogError> {
+        let mut unfinished = segments.iter().filter(|it| it.needs_repair());
+        unfinished.try_for_each(Segment::confirm)?;
         let mut log = Self {
             engine: Arc::new(engine),
             config,
@@ -190,8 +197,8 @@ impl Log {
             is_before: false,
         };
         let version = log.load()?;
-        if let Some(path) = torn_rewrite {
-            log.check_entries(&path)?;
+        if let Some(torn) = segments.iter().find(|it| it.is_torn_rewrite()) {
+            log.check_entries(&torn.path)?;
         }
         log.is_before = version == Some(state::FORMAT_VERSION_BEFORE);
         Ok(log)
@@ -513,7 +520,10 @@ impl Log {
         while from <= self.last_index {
             let read = entries
                 .entries(from, self.last_index + 1, Some(CHECK_BYTES))
-                .map_err(|error| LogError::damaged(path, error))?;
+                .map_err(|error| match error {
+                    LogError::Io { .. } => error,
+                    error => LogError::damaged(path, error),
+                })?;
             let Some(last) = read.last().filter(|last| last.index >= from) else {
                 return Err(LogError::damaged(path, format!("entry {from} is missing")));
             };
@@ -531,12 +541,9 @@ struct EngineEntries {
 
 impl StableEntries for EngineEntries {
     fn entries(&self, low: u64, high: u64, max_bytes: Option<u64>) -> Result<Vec<Entry>, LogError> {
-        let mut entries = Vec::new();
         let max = max_bytes.map(|max| usize::try_from(max).unwrap_or(usize::MAX));
-        self.engine
-            .fetch_entries_to::<RaftEntry>(REGION, low, high, max, &mut entries)
-            .map_err(|error| LogError::engine("read entries of", &self.dir, error))?;
-        Ok(entries)
+        fetch::fetch::<RaftEntry>(&self.engine, low..high, max)
+            .map_err(|error| LogError::engine("read entries of", &self.dir, error))
     }
 
     fn term(&self, index: u64) -> Result<Option<u64>, LogError> {
@@ -570,7 +577,8 @@ fn open_engine(
         .ok_or_else(|| io(std::io::Error::other("it is not valid UTF-8")))?;
     let engine_config = Config {
         dir: dir.to_owned(),
-        recovery_mode: RecoveryMode::TolerateTailCorruption,
+        // It is shown only verified records, so it has nothing to tolerate.
+        recovery_mode: RecoveryMode::AbsoluteConsistency,
         // Entries are written once, read back rarely and gone soon: compressing them costs more than it gives.
         batch_compression_threshold: ReadableSize(0),
         target_file_size: ReadableSize(config.segment_bytes),

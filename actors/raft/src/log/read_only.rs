@@ -1,23 +1,21 @@
 //! Opens a log without a change to any of its files.
 //!
 //! raft-engine creates a lock file and its first segments in the directory that it opens. It is therefore given a
-//! temporary directory of links to the segments. [`LogFiles`] keeps it from truncating them.
+//! temporary directory of links to the segments.
 
 use super::files::LogFiles;
-use super::verify::{segments, verify_segments};
+use super::verify::{Segment, verify_segments};
 use super::{Log, LogConfig, LogError, open_engine, try_lock};
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use tempfile::TempDir;
 
-fn link_segments(dir: &Path) -> Option<TempDir> {
+fn link_segments(segments: &[Segment]) -> Option<TempDir> {
     let links = tempfile::Builder::new().prefix("rusd-").tempdir().ok()?;
-    for suffix in [".raftlog", ".rewrite"] {
-        for (_, path) in segments(dir, suffix).ok()? {
-            let link = links.path().join(path.file_name()?);
-            std::os::unix::fs::symlink(std::path::absolute(&path).ok()?, link).ok()?;
-        }
+    for Segment { path, .. } in segments {
+        let link = links.path().join(path.file_name()?);
+        std::os::unix::fs::symlink(std::path::absolute(path).ok()?, link).ok()?;
     }
     Some(links)
 }
@@ -37,12 +35,21 @@ impl Log {
                     source,
                 })?,
         }
-        let torn_rewrite = verify_segments(dir, "ignoring")?;
+        let segments = verify_segments(dir)?;
         // Without a temporary directory, raft-engine may create empty files beside the segments.
-        let links = link_segments(dir);
+        let links = link_segments(&segments);
         let config = LogConfig::new(dir);
         let place = links.as_ref().map_or(dir, TempDir::path);
-        let engine = open_engine(&config, place, LogFiles::ReadOnly)?;
-        Self::load_from(engine, config, torn_rewrite)
+        let engine = open_engine(&config, place, LogFiles::read_only(&segments))?;
+        let log = Self::load_from(engine, config, &segments)?;
+        for torn in segments.iter().filter(|it| it.found.torn_bytes > 0) {
+            tracing::warn!(
+                path = %torn.path.display(),
+                offset = torn.found.valid_bytes,
+                bytes = torn.found.torn_bytes,
+                "ignoring a torn write at the end of the Raft log"
+            );
+        }
+        Ok(log)
     }
 }

@@ -1,9 +1,8 @@
 //! Verifying segments before raft-engine reads them.
 //!
 //! At open raft-engine checks the index part of every record, but the entries themselves only in the last one,
-//! and it cuts the newest segment off at the first thing it does not understand, whatever follows. So damage in
-//! the middle would either lose acknowledged entries in silence or surface as a crash much later. This module reads
-//! every byte first and tells a torn tail from damage.
+//! and it cannot tell a torn write from damage. So damage in the middle would either lose acknowledged entries in
+//! silence or surface as a crash much later. This module reads every byte first and tells a torn tail from damage.
 //!
 //! ```text
 //! segment  = magic | version u64 | alignment u64 | record*          (integers big endian unless noted)
@@ -322,6 +321,11 @@ pub fn verify_after(
         }
     }
     Ok(verified)
+}
+
+/// The bytes that every segment begins with.
+pub(super) fn header() -> Vec<u8> {
+    [MAGIC, &VERSION.to_be_bytes(), &0_u64.to_be_bytes()].concat()
 }
 
 fn verify_header(segment: &mut impl Read, end: usize) -> io::Result<Result<(), Damage>> {

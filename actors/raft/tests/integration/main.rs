@@ -7,5 +7,6 @@ mod disk;
 mod gate;
 mod log;
 mod model;
+mod repair;
 mod revived;
 mod scripts;
