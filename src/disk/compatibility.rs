@@ -77,7 +77,7 @@ pub fn open(base: &Path, options: &EngineOptions, log: &LogSpan<'_>) -> Result<O
     let log = recovery::LogSpan {
         begins_after: log.begins_after,
         ends_at: log.ends_at,
-        term: log.term,
+        term: &|index| Ok((log.term)(index)),
     };
     let recovery::Opened { engines, machine } = recovery::open(base, options, &log)?;
     if machine.applied().0.0 >= log.begins_after {

@@ -30,6 +30,7 @@ pub(super) fn run(
     identity: Identity,
     peer_urls: Vec<String>,
 ) -> Result<(), DiskError> {
+    super::recovery::verify_last_copy(&engines, log)?;
     let own = identity.member;
     let history = super::membership::history_file(store);
     history

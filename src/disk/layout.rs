@@ -98,7 +98,7 @@ impl Layout {
 
     /// What is there and the next step; or why the directory is refused.
     pub(super) fn inspect(&self) -> Result<(Found, Option<Step>), DataDirError> {
-        if super::adoption::is_committed(self) {
+        if super::adoption::is_committed(self)? {
             return Err(DataDirError::Adopting {
                 path: self.root.clone(),
                 remedy: "start rusd on it, with the same --wal-dir, to finish it".to_owned(),
@@ -134,7 +134,7 @@ impl Layout {
         let wal_dir_has_log = wal_dir.map_or(Ok(false), self::has_log)?;
         // rusd creates its lock before it creates either directory.
         let has_etcd_dirs = (has("wal") || has("snap")) && !has(LOCK_FILE);
-        let is_ours = has_format || has_log || db.is_dir();
+        let is_ours = has_format || has_log || is_dir(&db)?;
         let (log, store) = self.find_old(top, wal_dir_has_log)?;
         Ok(Found {
             top,
@@ -142,11 +142,11 @@ impl Layout {
             store,
             has_format,
             has_snap: has("snap"),
-            has_store_dir: db.is_dir(),
+            has_store_dir: is_dir(&db)?,
             has_data: has_log || !names(&db)?.is_empty(),
             has_unused_log: has_log && wal_dir.is_some(),
             has_foreign_files: member.iter().any(|name| !MEMBER_NAMES.contains(&&**name)),
-            has_etcd_data: db.is_file() || has_etcd_log(&wal)? || has_etcd_dirs && !is_ours,
+            has_etcd_data: is_file(&db)? || has_etcd_log(&wal)? || has_etcd_dirs && !is_ours,
             wal_dir_has_log,
             wal_dir_has_etcd_log: wal_dir.map_or(Ok(false), has_etcd_log)?,
             is_restoring: has(UNFINISHED) || self.root.join(UNFINISHED).exists(),
@@ -229,6 +229,23 @@ fn listed(paths: impl IntoIterator<Item = PathBuf>) -> String {
 
 fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// The type of what is at `path`, or None if nothing is. Unlike with [`Path::exists`], a failure is not absence.
+pub(super) fn file_type(path: &Path) -> Result<Option<fs::FileType>, DataDirError> {
+    match fs::metadata(path) {
+        Ok(found) => Ok(Some(found.file_type())),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(source) => Err(io_error("examine", path, source)),
+    }
+}
+
+pub(super) fn is_dir(path: &Path) -> Result<bool, DataDirError> {
+    Ok(file_type(path)?.is_some_and(|it| it.is_dir()))
+}
+
+pub(super) fn is_file(path: &Path) -> Result<bool, DataDirError> {
+    Ok(file_type(path)?.is_some_and(|it| it.is_file()))
 }
 
 /// Whether two paths lead to one directory.

@@ -47,7 +47,8 @@ pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, Di
 
 /// Opens the log without a change to any file. None if the member has never had one.
 pub(super) fn open_read_only(data_dir: &DataDir) -> Result<Option<Log>, DiskError> {
-    let exists = data_dir.log.is_dir();
+    // If the directory cannot be examined, opening it says why.
+    let exists = !matches!(layout::is_dir(&data_dir.log), Ok(false));
     match exists
         .then(|| Log::open_read_only(&data_dir.log))
         .transpose()?
@@ -65,7 +66,7 @@ pub(super) fn is_unused(data_dir: &DataDir) -> bool {
 /// The log is set up before the storage. So if there is any storage, an empty log is one that was lost, and a damaged
 /// storage must not be rebuilt from it.
 fn check_is_new(data_dir: &DataDir) -> Result<(), DiskError> {
-    let has_engine = !matches!(EngineDir::holds_anything(&data_dir.store), Ok(false));
+    let has_engine = EngineDir::holds_anything(&data_dir.store)?;
     match has_engine || identity::file(&data_dir.store).exists() {
         true => Err(DiskError::LostLog {
             store: data_dir.store.clone(),

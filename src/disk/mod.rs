@@ -293,8 +293,10 @@ fn judge<T: Candidate>(
 /// The entry that the checkpoint has applied; 0 without one. An index beyond the log refuses the start. If no checksum
 /// vouches for such an index, the content of the checkpoint must.
 fn checkpoint_index(store: &Path, log: &Log) -> Result<u64, RecoveryError> {
-    let Ok(Some(checkpoint)) = EngineDir::checkpoint_of(store) else {
-        return Ok(0);
+    let checkpoint = match EngineDir::checkpoint_of(store) {
+        Ok(Some(checkpoint)) => checkpoint,
+        Err(error) if !error.is_rebuild() => return Err(error.into()),
+        _ => return Ok(0),
     };
     let is_doubtful = checkpoint.index > log.last_index() && !checkpoint.is_checked();
     let is_wrong = is_doubtful && recovery::verify(store, &checkpoint)?.is_err();
@@ -373,12 +375,18 @@ fn begin(
 }
 
 /// Removes the checkpoint if none are to be kept, if the log does not continue from it, or if the disk is full.
+/// It verifies the storage first, also for the truncation of the log that follows on a full disk.
 fn discard_checkpoint(
     interval: Option<Duration>,
     engines: &EngineDir,
     log: &Log,
     is_full: bool,
-) -> Result<(), EngineError> {
+) -> Result<(), RecoveryError> {
+    let continues = |index| (log.truncated().index..=log.last_index()).contains(&index);
+    let checkpoint = engines.checkpoint();
+    if is_full || checkpoint.is_some_and(|it| interval.is_none() || !continues(it.index)) {
+        recovery::verify_last_copy(engines, log)?;
+    }
     if interval.is_none() {
         if let Some(removed) = engines.remove_checkpoint()? {
             info!(
@@ -387,7 +395,7 @@ fn discard_checkpoint(
             );
         }
     } else if let Some(checkpoint) = engines.checkpoint()
-        && !(log.truncated().index..=log.last_index()).contains(&checkpoint.index)
+        && !continues(checkpoint.index)
     {
         warn!(
             checkpoint = checkpoint.name(),

@@ -14,14 +14,14 @@
 //! What takes the place of the damaged engine is looked through as a whole before the damaged one is moved aside, so
 //! that a start which cannot succeed changes nothing, however often it is repeated. Nothing is deleted.
 
-use rusd_raft::{Log, WAY_OUT};
+use rusd_raft::{Log, LogError, WAY_OUT};
 use rusd_snapshot::recovery::{Applied, CheckpointFit, LogRange, checkpoint_fit};
 use rusd_state::{Members, StateError, StateMachine};
 use rusd_storage::engine::{
-    Checkpoint, Engine, EngineDir, EngineError, EngineOptions, Inspected, Replacement, caught,
-    forget, forget_damage,
+    Checkpoint, Engine, EngineDir, EngineError, EngineOptions, IndexFiles, Inspected, Replacement,
+    caught, forget, forget_damage,
 };
-use rusd_storage::mvcc::stored_position;
+use rusd_storage::mvcc::{stored_position, verify_files};
 use rusd_storage::{LogPosition, MvccOptions, MvccStore, StorageResult};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub(super) struct LogSpan<'a> {
     /// The last entry that it has.
     pub(super) ends_at: u64,
     /// The term of an entry, if it is there or the last that is not.
-    pub(super) term: &'a dyn Fn(u64) -> Option<u64>,
+    pub(super) term: &'a dyn Fn(u64) -> Result<Option<u64>, LogError>,
 }
 
 impl LogSpan<'_> {
@@ -70,7 +70,7 @@ impl LogSpan<'_> {
         with(&LogSpan {
             begins_after: log.truncated().index,
             ends_at: log.last_index(),
-            term: &|index| log.term(index).ok().flatten(),
+            term: &|index| log.term(index),
         })
     }
 }
@@ -209,6 +209,24 @@ pub(super) fn choose<T: Candidate>(
     lost(reasons.join("; "), false)
 }
 
+/// Call it before a start deletes the checkpoint or truncates the log. If those could rebuild the storage, and this
+/// start has not read all of the storage, it does so now.
+pub(super) fn verify_last_copy(engines: &EngineDir, log: &Log) -> Result<(), RecoveryError> {
+    let engine = engines.engine();
+    let is_repairable = engines.checkpoint().is_some() || log.truncated().index == 0;
+    if !is_repairable || !engine.index_files().is_some_and(IndexFiles::was_loaded) {
+        return Ok(());
+    }
+    verify_files(engines, false).map_err(|error| {
+        let remedy = match error.is_damage() {
+            true => "Start again, with free space for a second copy of the data: that repairs the storage",
+            false => "Check the disk, and start again",
+        };
+        let reason = format!("{error}. The checkpoint and the Raft log are kept. {remedy}");
+        EngineError::fatal("storage", engines.base(), reason).into()
+    })
+}
+
 /// What there is besides the live engine.
 pub(super) enum Found {
     /// A checkpoint that the log goes on from.
@@ -235,7 +253,8 @@ pub(super) fn checkpoint(base: &Path, log: &LogSpan<'_>) -> Result<Found, Engine
     let applied = Applied {
         index,
         term,
-        term_in_log: (log.term)(index),
+        term_in_log: (log.term)(index)
+            .map_err(|error| EngineError::fatal("checkpoint", base, error))?,
     };
     Ok(match checkpoint_fit(range, applied) {
         CheckpointFit::Usable => Found::Usable(checkpoint),
@@ -452,7 +471,7 @@ mod tests {
         let log = LogSpan {
             begins_after,
             ends_at,
-            term: &|_| Some(term),
+            term: &|_| Ok(Some(term)),
         };
         match open(base, &options(), &log) {
             Ok(Opened { engines, machine }) => {

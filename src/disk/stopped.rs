@@ -42,7 +42,7 @@ impl Stopped {
     /// Takes a data directory, which may also be given as its `member` or its `member/snap/db`, or a copy of that
     /// storage directory under any name. None if `path` is not rusd's: a file, for example, or a directory of etcd.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Option<Self>, OfflineError> {
-        if path.exists() && !path.is_dir() {
+        if layout::file_type(path)?.is_some_and(|it| !it.is_dir()) {
             return Ok(None);
         }
         let layout = layout_of(path, log_dir).map_err(OfflineError::at(path))?;
@@ -183,7 +183,7 @@ fn layout_of(path: &Path, log_dir: Option<&Path>) -> io::Result<Layout> {
 
 /// Keeps a server from taking a lock file. A copy of a directory may lack the file.
 fn lock_shared(path: &Path, root: &Path) -> Result<Option<HeldLock>, OfflineError> {
-    if !path.is_file() {
+    if !layout::is_file(path)? {
         return Ok(None);
     }
     let file = File::open(path).map_err(OfflineError::at(path))?;
@@ -222,9 +222,10 @@ pub(super) fn copy_tree(from: &Path, to: &Path, depth: usize) -> Result<(), Offl
     fs::create_dir(to).map_err(OfflineError::at(to))?;
     for name in names_to_copy(from)? {
         let (from, to) = (from.join(&name), to.join(&name));
-        if from.is_dir() && depth > 0 {
+        let kind = layout::file_type(&from)?;
+        if kind.is_some_and(|it| it.is_dir()) && depth > 0 {
             copy_tree(&from, &to, depth - 1)?;
-        } else if from.is_file() {
+        } else if kind.is_some_and(|it| it.is_file()) {
             let mut source = File::open(&from).map_err(OfflineError::at(&from))?;
             File::create(&to)
                 .and_then(|mut copy| io::copy(&mut source, &mut copy))

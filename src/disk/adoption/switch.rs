@@ -4,7 +4,7 @@ use super::plan::{self, Operation, Places, Unmoved};
 use super::ready::Ready;
 use super::{lock_backend, places, wal_names};
 use crate::disk::data_dir::{DataDirError, io_error, lock};
-use crate::disk::layout::{FORMAT, FORMAT_FILE, Layout, names};
+use crate::disk::layout::{FORMAT, FORMAT_FILE, Layout, file_type, is_dir, is_file, names};
 use crate::disk::migration::sync;
 use rusd_proto::shell;
 use rusd_storage::engine::replace_file;
@@ -15,23 +15,23 @@ use std::path::Path;
 use tracing::info;
 
 /// Whether an adoption has passed its commit point and is unfinished.
-pub(in crate::disk) fn is_committed(layout: &Layout) -> bool {
+pub(in crate::disk) fn is_committed(layout: &Layout) -> Result<bool, DataDirError> {
     let places = places(layout);
-    places.staging().is_dir() && (places.guard().is_dir() || !places.db().is_file())
+    Ok(is_dir(&places.staging())? && (is_dir(&places.guard())? || !is_file(&places.db())?))
 }
 
 /// Finishes such an adoption.
 pub(in crate::disk) fn resume(layout: &Layout) -> Result<(), DataDirError> {
-    if !is_committed(layout) {
+    if !is_committed(layout)? {
         return Ok(());
     }
     let places = places(layout);
     let _lock = lock(&layout.member, &layout.root)?;
     // Another process may have finished it meanwhile.
-    if !is_committed(layout) {
+    if !is_committed(layout)? {
         return Ok(());
     }
-    let has_backend = places.db().is_file();
+    let has_backend = is_file(&places.db())?;
     let _backend = has_backend.then(|| lock_backend(layout)).transpose()?;
     info!(path = %layout.root.display(), "finishing the interrupted adoption of etcd's data directory");
     finish(layout)
@@ -75,7 +75,7 @@ pub(super) fn finish(layout: &Layout) -> Result<(), DataDirError> {
 /// The operations that are left.
 pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError> {
     let places = places(layout);
-    if places.member.join(FORMAT_FILE).exists() {
+    if file_type(&places.member.join(FORMAT_FILE))?.is_some() {
         return Ok(plan::clean(&places));
     }
     let unfinished = |remedy| DataDirError::Adopting {
@@ -83,8 +83,9 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
         remedy,
     };
     let (staging, staged_log) = (places.staging(), places.staged_log());
-    let has_staged_store = places.staged_store().is_dir();
-    let ready = Ready::read(&places).filter(|_| has_staged_store || places.db().is_dir());
+    let has_staged_store = is_dir(&places.staged_store())?;
+    let has_store = has_staged_store || is_dir(&places.db())?;
+    let ready = Ready::read(&places).filter(|_| has_store);
     let Some(ready) = ready else {
         return Err(unfinished(format!(
             "{} is incomplete, and etcd's backend is gone or blocked. Put the missing files back; or, to start \
@@ -93,7 +94,7 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
             places.member.display()
         )));
     };
-    if !staged_log.is_dir() {
+    if !is_dir(&staged_log)? {
         let missing = staged_log.display();
         return Err(unfinished(format!(
             "{missing} is missing. Give the --wal-dir with which the adoption began"
@@ -128,15 +129,19 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
 
 /// The names in a directory that are not directories, sorted.
 pub(super) fn files(dir: &Path) -> Result<Vec<String>, DataDirError> {
-    let mut names = names(dir)?;
-    names.retain(|name| !dir.join(name).is_dir());
-    names.sort();
-    Ok(names)
+    let mut files = Vec::new();
+    for name in names(dir)? {
+        if !is_dir(&dir.join(&name))? {
+            files.push(name);
+        }
+    }
+    files.sort();
+    Ok(files)
 }
 
 pub(super) fn perform(operation: &Operation) -> Result<(), DataDirError> {
     match operation {
-        Operation::Create(dir) if dir.is_dir() => Ok(()),
+        Operation::Create(dir) if is_dir(dir)? => Ok(()),
         Operation::Create(dir) => {
             // A killed etcd may have left its test file where the guard goes.
             let _absent = fs::remove_file(dir);

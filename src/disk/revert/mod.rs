@@ -79,7 +79,7 @@ impl Revert {
             return Ok(None);
         }
         let path = layout.member.join(LOCK_FILE);
-        let has_created_lock = !path.exists();
+        let has_created_lock = layout::file_type(&path)?.is_none();
         let mut options = OpenOptions::new();
         let lock = options.read(true).append(true).create(true).open(&path);
         let lock = lock.map_err(|source| io_error("open", &path, source))?;
@@ -98,7 +98,7 @@ impl Revert {
             given.map_err(|source| io_error("create", &path, source))?;
         }
         // etcd would not keep a promise not to vote that the member made before it crashed.
-        if revert.layout.member.join(super::promise::NAME).exists() {
+        if layout::file_type(&revert.layout.member.join(super::promise::NAME))?.is_some() {
             std::thread::sleep(Duration::from_millis(rusd_raft::limits::PROMISE_MS_MAX + 1));
         }
         // Another run may have finished in the meantime.
@@ -125,6 +125,8 @@ impl Revert {
         if device(&store) != device(&self.dir(Dir::Snap).join(".")) {
             return Err(RevertError::MountPoint(store));
         }
+        // It fails after the commit point, from which on the staged files must stay.
+        self.layout.inspect()?;
         self.perform(self.find()?.removals(STAGED))?;
         let copy = self.copy()?;
         let member = Member::recover(&copy).map_err(|error| match error {

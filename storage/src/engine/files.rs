@@ -28,6 +28,26 @@ impl Unsynced {
     }
 }
 
+/// The metadata of a path, or None if nothing is there. Unlike with [`Path::exists`], a failure is not absence.
+pub fn examine(path: &Path) -> io::Result<Option<fs::Metadata>> {
+    match fs::metadata(path) {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            Ok(None)
+        }
+        found => found.map(Some),
+    }
+}
+
+/// False only if the path is known to be absent.
+pub fn may_exist(path: &Path) -> bool {
+    !matches!(examine(path), Ok(None))
+}
+
 /// Syncs a directory: the names in it survive power loss.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     crash::point()?;
@@ -104,7 +124,7 @@ pub fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
         if entry.file_type()?.is_dir() {
             fs::create_dir(&to)?;
             copy_below(&from, &to)?;
-        } else if from.is_file() {
+        } else if examine(&from)?.is_some_and(|it| it.is_file()) {
             io::copy(&mut File::open(from)?, &mut File::create(to)?)?;
         }
     }

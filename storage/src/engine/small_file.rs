@@ -91,9 +91,9 @@ impl<'a> SmallFile<'a> {
         format!("{text}crc32c {crc:08x}\n")
     }
 
-    /// Whether either copy exists.
+    /// Whether either copy exists. One that cannot be examined counts as existing.
     pub fn exists(self) -> bool {
-        self.path().exists() || self.with(".crc").exists()
+        files::may_exist(&self.path()) || files::may_exist(&self.with(".crc"))
     }
 
     /// Reads both copies. It fails only if `NAME` cannot be read and there is no valid copy.

@@ -45,6 +45,7 @@ mod scrub;
 mod shared;
 mod snapshot;
 mod txn;
+mod verify;
 mod view;
 
 use std::collections::VecDeque;
@@ -71,6 +72,7 @@ pub use read::{Estimate, ReadAt};
 pub use scrub::Scrub;
 pub use snapshot::{Cursor, Snapshot, SnapshotPage, Standing};
 pub use txn::{Change, ChangeKind, TxnEnd, WriteTxn};
+pub use verify::verify_files;
 pub use view::{PinnedView, ReadView, Views};
 
 use crate::engine::{Engine, WriteBatch};

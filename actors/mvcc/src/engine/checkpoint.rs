@@ -29,6 +29,7 @@
 //! full for a checkpoint must not be filled by the log that is kept for the old one: if the last attempt has failed,
 //! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and
 //! the log is truncated as if none were kept. The same happens at once when the disk is short of space ([`DiskSpace`]).
+//! In both cases the engine's files are verified first.
 //!
 //! # What it costs
 //!
@@ -55,6 +56,9 @@ pub const CALM_MS: u64 = 60 * 1000;
 pub const CALM_SHARE: u64 = 10;
 /// How long to wait after one that failed, if the interval is not shorter.
 pub const RETRY_PAUSE_MS: u64 = 10 * 60 * 1000;
+
+/// How long a checkpoint stays after the storage could not be verified.
+const UNVERIFIED_PAUSE_MS: u64 = 60 * 1000;
 
 /// What a member starts with.
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +122,10 @@ pub struct Schedule {
     is_copy_damaged: bool,
     /// The pause after a failure has been skipped once since the last success.
     has_retried: bool,
+    /// `kept_beyond`, `kept_bytes` and `is_damaged` of the one that was last given up.
+    former: (Option<Index>, u64, bool),
+    /// It is not given up before this time.
+    kept_until_ms: Option<u64>,
 }
 
 impl Schedule {
@@ -152,6 +160,8 @@ impl Schedule {
             is_damaged: false,
             is_copy_damaged: false,
             has_retried: false,
+            former: (None, 0, false),
+            kept_until_ms: None,
         }
     }
 
@@ -228,9 +238,13 @@ impl Schedule {
         if !self.is_kept() || kept_beyond < self.reset_after {
             return Due::Needless;
         }
-        if self.space.is_short || self.not_before_ms.is_some() && self.has_overgrown(entries, sizes)
-        {
+        let costs_too_much = self.space.is_short
+            || self.not_before_ms.is_some() && self.has_overgrown(entries, sizes);
+        if costs_too_much && self.kept_until_ms.is_none_or(|at_ms| now_ms >= at_ms) {
             return Due::GiveUp;
+        }
+        if self.space.is_short {
+            return Due::Nothing;
         }
         let grown = self.has_grown(entries, sizes, 1)
             || now_ms >= self.calm_at_ms && self.has_grown(entries, sizes, 4);
@@ -258,7 +272,7 @@ impl Schedule {
     /// When time alone makes one due.
     pub fn due_at_ms(&self, applied: Index, sizes: &Sizes) -> Option<u64> {
         if !self.is_kept() || self.space.is_short {
-            return None;
+            return self.kept_until_ms;
         }
         let by_age = match self.kept_beyond {
             Some(_) if self.is_damaged => None,
@@ -297,9 +311,17 @@ impl Schedule {
 
     /// The one there was is gone.
     pub fn given_up(&mut self) {
+        self.former = (self.kept_beyond, self.kept_bytes, self.is_damaged);
+        self.kept_until_ms = None;
         self.kept_beyond = None;
         self.kept_bytes = 0;
         self.is_damaged = false;
+    }
+
+    /// Takes back the last [`Self::given_up`] for a while.
+    pub(super) fn keep(&mut self, now_ms: u64) {
+        (self.kept_beyond, self.kept_bytes, self.is_damaged) = self.former;
+        self.kept_until_ms = Some(now_ms.saturating_add(UNVERIFIED_PAUSE_MS));
     }
 }
 
@@ -497,6 +519,24 @@ mod tests {
         assert!(schedule.is_missing());
         schedule.set_space(space(false));
         assert_eq!(due(&schedule), Due::Make);
+    }
+
+    #[test]
+    fn one_that_is_kept_for_unverified_storage_retains_its_log_until_the_next_attempt() {
+        let mut schedule = Schedule::new(policy(false), Some((Index(9), AN_HOUR)), START);
+        schedule.set_space(DiskSpace {
+            is_short: true,
+            ..schedule.space
+        });
+        schedule.given_up();
+        schedule.keep(START);
+        let (again, small) = (START + UNVERIFIED_PAUSE_MS, sizes(0, 0));
+        assert_eq!(schedule.kept_beyond(), Some(Index(9)));
+        assert_eq!(schedule.due(again - 1, Index(20), &small), Due::Nothing);
+        assert_eq!(schedule.due_at_ms(Index(20), &small), Some(again));
+        assert_eq!(schedule.due(again, Index(20), &small), Due::GiveUp);
+        schedule.given_up();
+        assert_eq!(schedule.due_at_ms(Index(20), &small), None);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use rusd_storage::engine::{
     CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
     check_checkpoint_room, check_room,
 };
+use rusd_storage::mvcc::verify_files;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -328,8 +329,30 @@ impl Writer {
         }
     }
 
-    /// A bounded disk wins over a second copy of the data.
+    /// Whether the engine's files are sound. Damage ends the process, and the next start repairs it.
+    fn verify_engine(&self) -> bool {
+        // On a disk that is completely full, only the removal of the checkpoint makes room for a persist.
+        let persists = check_room(self.engines.base(), 0).is_ok();
+        if persists && let Err(error) = self.engine.persist() {
+            fatal("persisting the engine", &error);
+        }
+        match verify_files(&self.engines, persists) {
+            Ok(()) => true,
+            Err(error) if error.is_damage() => fatal("verifying the storage", &error),
+            Err(error) => {
+                tracing::error!(%error, "cannot verify the storage, so its checkpoint stays; check the disk");
+                false
+            }
+        }
+    }
+
+    /// A bounded disk wins over a second copy of the data, if the first copy is sound.
     pub(super) fn remove_checkpoint(&mut self, applied: Index, is_needless: bool) {
+        if !is_needless && !self.verify_engine() {
+            return self
+                .core
+                .checkpoint_kept(self.epoch.elapsed().as_millis() as u64);
+        }
         if is_needless {
             tracing::info!(
                 "removing the checkpoint: it is not needed in a multi-member cluster or after a Raft log reset"

@@ -279,6 +279,11 @@ impl Core {
         self.checkpoints.damaged();
     }
 
+    /// [`Action::RemoveCheckpoint`] was not done, because the storage could not be verified.
+    pub(super) fn checkpoint_kept(&mut self, now_ms: u64) {
+        self.checkpoints.keep(now_ms);
+    }
+
     /// When checkpoints are due, and whether one is missing.
     pub fn checkpoints(&self) -> &Schedule {
         &self.checkpoints

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::name::{Name, Role, list};
-use super::{CheckpointFile, EngineDir, Proven, checkpoint_file, io_error, parts};
+use super::{CheckpointFile, EngineDir, Proven, checkpoint_file, examine, io_error, parts};
 use crate::engine::files::Stamp;
 use crate::engine::{
     Engine, EngineError, Inspected, Memory, Op, SmallFile, Tree, WriteBatch, files,
@@ -110,27 +110,32 @@ pub(super) fn read(base: &Path) -> Result<Option<Checkpoint>, EngineError> {
     let path = file.path();
     let copies = file.read();
     let copies = copies.map_err(|error| io_error(&path, "read", &error))?;
+    let unusable = |reason: String| EngineError::rebuild("checkpoint", &path, reason);
     let find = |text: &str, is_checked| {
         let checkpoint = Checkpoint::parse(text, SystemTime::UNIX_EPOCH, is_checked);
-        let checkpoint =
-            checkpoint.ok_or_else(|| format!("it does not name a checkpoint: {text:?}"))?;
-        match base.join(checkpoint.name()).metadata() {
-            Ok(found) if found.is_dir() => Err(format!(
+        let checkpoint = checkpoint
+            .ok_or_else(|| unusable(format!("it does not name a checkpoint: {text:?}")))?;
+        match examine(&base.join(checkpoint.name()))? {
+            Some(found) if found.is_dir() => Err(unusable(format!(
                 "{} has an older format, which only the release that wrote it can restore",
                 checkpoint.name
-            )),
-            Ok(found) => Ok(Checkpoint {
+            ))),
+            Some(found) => Ok(Checkpoint {
                 made: found.modified().unwrap_or(checkpoint.made),
                 ..checkpoint
             }),
-            Err(error) => Err(format!("{} cannot be read: {error}", checkpoint.name)),
+            None => Err(unusable(format!(
+                "{} cannot be read: it is missing",
+                checkpoint.name
+            ))),
         }
     };
-    if let Some(Ok(checkpoint)) = copies.checked.map(|text| find(&text, true)) {
-        return Ok(Some(checkpoint));
+    match copies.checked.map(|text| find(&text, true)) {
+        None | Some(Err(EngineError::Rebuild { .. })) => {
+            copies.plain.map(|text| find(&text, false)).transpose()
+        }
+        found => found.transpose(),
     }
-    let found = copies.plain.map(|text| find(&text, false)).transpose();
-    found.map_err(|reason| EngineError::rebuild("checkpoint", &path, reason))
 }
 
 fn text(name: &Name, index: u64, term: u64) -> String {

@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::Path;
 
-use super::io_error;
 use super::name::{Name, Role, list};
+use super::{examine, io_error, is_dir};
 use crate::engine::{EngineError, SmallFile, files};
 
 pub(super) const CURRENT: &str = "CURRENT";
@@ -25,9 +25,15 @@ pub(super) fn begin(dir: &Path) -> Result<(), EngineError> {
 }
 
 /// Whether the engine in `dir` has provably never been live.
-pub(super) fn is_unfinished(dir: &Path) -> bool {
-    let is_empty = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
-    is_empty || dir.join(UNFINISHED).exists()
+pub(super) fn is_unfinished(dir: &Path) -> Result<bool, EngineError> {
+    if !is_dir(dir)? {
+        return Ok(false);
+    }
+    let first = fs::read_dir(dir).and_then(|mut entries| entries.next().transpose());
+    let is_empty = first
+        .map_err(|error| io_error(dir, "list", &error))?
+        .is_none();
+    Ok(is_empty || examine(&dir.join(UNFINISHED))?.is_some())
 }
 
 /// Makes an engine the live one. It must be durable.
@@ -60,11 +66,13 @@ pub(super) fn read(base: &Path) -> Result<Option<Name>, EngineError> {
     let file = SmallFile::new(base, CURRENT);
     let copies = file.read();
     let copies = copies.map_err(|error| io_error(&file.path(), "read", &error))?;
-    let mut finished: Vec<Name> = list(base)?.into_iter().map(|it| it.name).collect();
-    finished.retain(|name| {
+    let mut finished = Vec::new();
+    for name in list(base)?.into_iter().map(|it| it.name) {
         let dir = base.join(name.to_string());
-        name.role == Role::Engine && dir.is_dir() && !is_unfinished(&dir)
-    });
+        if name.role == Role::Engine && is_dir(&dir)? && !is_unfinished(&dir)? {
+            finished.push(name);
+        }
+    }
     let is_finished = |name: &Name| finished.contains(name);
     if let Some(name) = copies.texts().filter_map(parse).find(is_finished) {
         return Ok(Some(name));

@@ -39,7 +39,7 @@ use parking_lot::Mutex;
 
 use self::current::CURRENT;
 use self::name::{Listed, Name, Role, list, number_after};
-use super::files::Stamp;
+use super::files::{self, Stamp};
 use super::{Engine, EngineError, EngineKind, EngineOptions, Inspected, SmallFile, check_room};
 
 pub use self::checkpoint::Checkpoint;
@@ -120,6 +120,14 @@ fn remove(dir: &Path, engine: &dyn Engine) -> Result<(), EngineError> {
 
 fn io_error(path: &Path, action: &str, error: &io::Error) -> EngineError {
     EngineError::io("engine directory", path, action, error)
+}
+
+fn examine(path: &Path) -> Result<Option<fs::Metadata>, EngineError> {
+    files::examine(path).map_err(|error| io_error(path, "examine", &error))
+}
+
+fn is_dir(path: &Path) -> Result<bool, EngineError> {
+    Ok(examine(path)?.is_some_and(|it| it.is_dir()))
 }
 
 /// Creates an empty engine that is marked as unfinished.
@@ -204,7 +212,7 @@ impl EngineDir {
     /// Opens the live engine of `base` without a change to any file. None if there has never been one. It fails as
     /// [`open`](Self::open) does, or with [`EngineError::Full`] if the temporary directory cannot take a copy of sled.
     pub fn inspect(base: &Path, options: &EngineOptions) -> Result<Option<Inspected>, EngineError> {
-        let live = base.is_dir().then(|| current::read(base)).transpose()?;
+        let live = is_dir(base)?.then(|| current::read(base)).transpose()?;
         let Some(name) = live.flatten() else {
             return Ok(None);
         };
@@ -255,7 +263,7 @@ impl EngineDir {
     /// The engine that the data of `base` is of, as far as names tell; `None` if
     /// there is none, or none that is on disk.
     pub fn kind_of(base: &Path) -> Result<Option<EngineKind>, EngineError> {
-        if !base.is_dir() {
+        if !is_dir(base)? {
             return Ok(None);
         }
         let live = match current::read(base) {
@@ -277,7 +285,7 @@ impl EngineDir {
     /// Whether there is, or was, anything in `base`: an engine, a checkpoint, or
     /// a file that names one. What was moved aside does not count.
     pub fn holds_anything(base: &Path) -> Result<bool, EngineError> {
-        if !base.is_dir() {
+        if !is_dir(base)? {
             return Ok(false);
         }
         let named = SmallFile::new(base, CURRENT).exists() || checkpoint::is_named(base);
@@ -293,6 +301,21 @@ impl EngineDir {
     /// The directory of the live engine.
     pub fn engine_dir(&self) -> PathBuf {
         self.base.join(self.live.lock().name.to_string())
+    }
+
+    /// Drops the live engine's files from the kernel's page cache, so that reads ask the disk.
+    pub(crate) fn forget_cached(&self) -> Result<(), EngineError> {
+        let dir = self.engine_dir();
+        let forget = || -> io::Result<()> {
+            for entry in fs::read_dir(&dir)? {
+                let entry = entry?;
+                if entry.file_type()?.is_file() {
+                    files::forget_cached(&fs::File::open(entry.path())?)?;
+                }
+            }
+            Ok(())
+        };
+        forget().map_err(|error| io_error(&dir, "read", &error))
     }
 
     /// What engines are opened with.

@@ -45,7 +45,7 @@ impl Replacement {
         let highest = highest_number(base)?;
         for found in list(base)? {
             let dir = base.join(&found.text);
-            if found.name.role == Role::Engine && current::is_unfinished(&dir) {
+            if found.name.role == Role::Engine && current::is_unfinished(&dir)? {
                 engine::destroy(&dir)?;
             }
         }

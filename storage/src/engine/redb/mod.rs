@@ -163,7 +163,9 @@ impl Redb {
         open: fn(&Path) -> Result<Backend<B>, DatabaseError>,
     ) -> Result<Self, EngineError> {
         let path = dir.join(FILE);
-        if exists && !path.metadata().is_ok_and(|file| file.len() > 0) {
+        let found = super::files::examine(&path)
+            .map_err(|failed| EngineError::io(NAME, dir, "open", &failed))?;
+        if exists && found.is_none_or(|file| file.len() == 0) {
             let reason = format!("its file {FILE:?} is missing or empty");
             return Err(EngineError::rebuild(NAME, dir, reason));
         }

@@ -218,7 +218,9 @@ impl Sled {
     /// Opens the database in `dir`; `exists` says that there has to be one.
     pub fn open(dir: &Path, options: &EngineOptions, exists: bool) -> Result<Self, EngineError> {
         for name in ["conf", "db"] {
-            if exists && !dir.join(name).is_file() {
+            let found = files::examine(&dir.join(name));
+            let found = found.map_err(|failed| EngineError::io(NAME, dir, "open", &failed))?;
+            if exists && !found.is_some_and(|it| it.is_file()) {
                 let reason = format!("its file {name:?} is missing");
                 return Err(EngineError::rebuild(NAME, dir, reason));
             }

@@ -69,7 +69,7 @@ impl EngineDir {
         if named.is_some() || !checkpoint::is_named(&self.base) {
             remove_unlisted(&self.base, named.as_deref());
         }
-        let listed = named.filter(|named| list::path(&dir, named).exists());
+        let listed = named.filter(|named| files::may_exist(&list::path(&dir, named)));
         let parts = listed.map_or(Ok(Vec::new()), |named| list::read(&dir, &named));
         let mut parts = parts.unwrap_or_else(|error| {
             let path = dir.display();
