@@ -65,6 +65,11 @@ step_go() {
     go -C tests/go test ./... -p 1 -count=1 -timeout 60m
 }
 
+step_sweep() {
+    prepare_go_suites
+    RUSD_SWEEP_TRIALS=${RUSD_SWEEP_TRIALS:-all} go -C tests/go test ./sweep -count=1 -timeout 12h
+}
+
 step_store_soak() { scripts/store-soak.sh 120; }
 
 step_soak() {
@@ -112,5 +117,5 @@ step_kubernetes() {
 
 run_steps "
     tools! go-tools! build! release! dist request-cost test faults explore upgrade simulation go store-soak soak packaging
-    arm64 install helm analysis macos musl kubernetes-build! kubernetes
+    sweep arm64 install helm analysis macos musl kubernetes-build! kubernetes
 " "$@"

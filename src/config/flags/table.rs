@@ -253,7 +253,7 @@ pub(super) const TABLE: &[Flag] = sections! {
              applies if it is lower, or if this is empty.";
         "engine-cache-bytes", Uint(64), "0", Works,
             "Size of the storage engine's cache. 0: a share of the memory limit (see --memory-limit): 1/256 for \
-             store and redb, and 1/4 for sled. That is at least 32 MiB, and at most 1 GiB. sled uses more if the \
+             store and redb, and 1/4 for sled. That is at least 4 MiB, and at most 1 GiB. sled uses more if the \
              working set is larger.";
         "engine-persist-bytes", Uint(64), "67108864", Works,
             "Flush the storage engine after this many bytes are written, so that the Raft log can be truncated.";

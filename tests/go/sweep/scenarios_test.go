@@ -1,0 +1,333 @@
+package sweep
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	h "rusd/tests/harness"
+)
+
+type scenario struct {
+	name string
+	// prepare makes the directories that each trial begins with.
+	prepare func(*lab)
+	// run has the fault, and reports whether the program has succeeded.
+	run func(*lab) bool
+	// check runs afterwards, without a fault.
+	check func(l *lab, succeeded bool)
+	// shows is in the output of a run without a fault, if that does what the name says.
+	shows string
+	// isDamaged says that prepare leaves damage.
+	isDamaged bool
+	// always matches "ENGINE FAULT" for the trials that belong to every sample, because they once found a bug.
+	always string
+}
+
+const adopt, force = "--adopt-etcd-data", "--force-new-cluster"
+
+var scenarios = []scenario{
+	{name: "bootstrap", prepare: func(*lab) {}, run: starts(), check: recovers(),
+		always: `store kill write .*raftlog #1$`},
+	{name: "start", prepare: torn, run: starts(), check: recovers(), shows: "truncating a torn write",
+		always: `store EIO (pread|stat) .*2.raftlog`},
+	{name: "defragment", prepare: killed, run: defragments, check: recovers(), shows: "finished defragmentation"},
+	{name: "checkpoint", prepare: checkpointed, run: checkpoints, check: canRepair, shows: "finished a checkpoint"},
+	{name: "purge", prepare: onSmallDisk, run: purges, check: recovers()},
+	{name: "short-disk", prepare: onShortDisk, run: givesWay, check: recovers(), shows: "giving up the checkpoint"},
+	{name: "repair", prepare: damaged, run: starts(), check: recovers(), shows: "restored the checkpoint", isDamaged: true},
+	{name: "snapshot", prepare: newLearner, run: catchesUp, check: repeats(catchesUp), shows: "receiving a snapshot"},
+	{name: "set-aside", prepare: beyondRepair, run: rejoins, check: keptItsData, isDamaged: true},
+	{name: "force", prepare: survivor, run: starts(force), check: recovers(force), shows: "forcing restart member"},
+	{name: "adopt", prepare: ofEtcd, run: starts(adopt), check: recovers(adopt), shows: "adopted etcd's data"},
+	{name: "resume-adoption", prepare: interrupted(ofEtcd, starts(adopt)), run: starts(adopt), check: recovers(adopt),
+		shows: "finishing the interrupted adoption"},
+	{name: "revert", prepare: killed, run: reverts, check: etcdServes},
+	{name: "resume-revert", prepare: interrupted(killed, reverts), run: reverts, check: etcdServes},
+	{name: "restore", prepare: exported, run: restores, check: isRestored},
+	{name: "export", prepare: killed, run: exports, check: isExported,
+		always: `store EIO stat data/.*2.raftlog`},
+	{name: "check", prepare: torn, run: checks, check: isUnchanged},
+	{name: "migrate", prepare: killed, run: migrates, check: recovers("--storage-engine=auto")},
+}
+
+func starts(flags ...string) func(*lab) bool {
+	return func(l *lab) bool { return l.start(flags...) }
+}
+
+// recovers starts twice, because a wrong repair may show only at the start after it.
+func recovers(flags ...string) func(*lab, bool) {
+	return func(l *lab, _ bool) {
+		l.require(l.start(flags...) && l.write(l.subject(), 1, 0), "it does not start again")
+		l.subject().Kill()
+		l.require(l.start(flags...), "it starts only once more")
+	}
+}
+
+func repeats(run func(*lab) bool) func(*lab, bool) {
+	return func(l *lab, _ bool) { l.require(run(l), "the second attempt fails") }
+}
+
+func checkpoints(l *lab) bool { return l.checkpoint(l.subject()) }
+
+// checkpoint stops the member after a checkpoint, which truncates its log.
+func (l *lab) checkpoint(m *member) bool {
+	l.launch(m, "--checkpoint-interval=100ms")
+	defer l.stop(m)
+	return l.serves(m) && l.write(m, 3, 0) && l.await(m, func(ctx context.Context) error {
+		status, err := pb.NewMaintenanceClient(m.conn).Status(ctx, &pb.StatusRequest{})
+		named, _ := os.ReadFile(filepath.Join(m.DataDir(), "member/snap/db/CHECKPOINT"))
+		if err == nil && !strings.Contains(string(named), fmt.Sprintf(" index %d ", status.RaftIndex)) {
+			return fmt.Errorf("the checkpoint is %q at index %d", named, status.RaftIndex)
+		}
+		return err
+	}) && l.write(m, 3, 0)
+}
+
+func checkpointed(l *lab) { l.require(checkpoints(l), "no checkpoint") }
+
+// killed has a checkpoint, and two segments with writes that are only in the log.
+func killed(l *lab) {
+	checkpointed(l)
+	m := l.subject()
+	l.require(l.start("--engine-persist-interval=1h") && l.write(m, 1, 1<<20) && l.write(m, 3, 20_000), "no writes")
+	m.Kill()
+}
+
+func torn(l *lab) {
+	killed(l)
+	path := slices.Max(l.glob("member/wal/*.raftlog"))
+	content := h.Need(os.ReadFile(path))(l)
+	// A later sector of a record has reached the disk, and its first one has not.
+	copy(content[len(bytes.TrimRight(content, "\x00"))+1024:], "torn")
+	h.Check(l, os.WriteFile(path, content, 0o600))
+}
+
+func (l *lab) overwrite(pattern string) {
+	paths := l.glob(pattern)
+	l.require(len(paths) > 0, "no file matches %s", pattern)
+	for _, path := range paths {
+		h.Check(l, os.WriteFile(path, bytes.Repeat([]byte("garbage "), 2048), 0o600))
+	}
+}
+
+// The main file of each engine.
+const engineFile = "member/snap/db/engine-*/d[ab]*"
+
+func damaged(l *lab) {
+	checkpointed(l)
+	l.overwrite(engineFile)
+}
+
+func canRepair(l *lab, _ bool) {
+	l.overwrite(engineFile)
+	l.require(l.start(), "the checkpoint and the log do not repair the storage")
+}
+
+func defragments(l *lab) bool {
+	m := l.subject()
+	defer l.stop(m)
+	return l.start() && l.await(m, func(ctx context.Context) error {
+		_, err := pb.NewMaintenanceClient(m.conn).Defragment(ctx, &pb.DefragmentRequest{})
+		return err
+	}) && l.write(m, 2, 0)
+}
+
+// On a disk of this size, a log of three segments is purged, and less than 16 MiB is short of space.
+const smallDiskBytes = 64 << 20
+
+func onSmallDisk(l *lab) {
+	l.volume.Resize(smallDiskBytes)
+	checkpointed(l)
+}
+
+func purges(l *lab) bool {
+	m, oldest := l.subject(), l.glob("member/wal/*.raftlog")[0]
+	defer l.stop(m)
+	if !l.start("--checkpoint-interval=100ms") || !l.write(m, 3, 1<<20) {
+		return false
+	}
+	// A member that cannot measure its disk keeps a longer log.
+	return l.fault.name == "statfs" || l.await(m, func(context.Context) error {
+		if _, err := os.Stat(oldest); err == nil && l.write(m, 1, 0) {
+			return errors.New("the oldest segment is not purged")
+		}
+		return nil
+	})
+}
+
+func onShortDisk(l *lab) {
+	onSmallDisk(l)
+	h.Check(l, os.WriteFile(filepath.Join(l.volume.Dir, "other"), make([]byte, smallDiskBytes-15<<20-l.volume.Used()), 0o600))
+}
+
+func givesWay(l *lab) bool {
+	defer l.stop(l.subject())
+	return l.start() && l.awaitLog("giving up the checkpoint", "its checkpoint stays")
+}
+
+// listMembers gives all members one --initial-cluster.
+func (l *lab) listMembers(flags ...string) {
+	var list []string
+	for i, m := range l.members {
+		list = append(list, fmt.Sprintf("m%d=%s", i, m.PeerURL))
+	}
+	for _, m := range l.members {
+		m.flags = slices.Concat(m.flags, flags, []string{"--initial-cluster=" + strings.Join(list, ",")})
+	}
+}
+
+func (l *lab) launchPeers() {
+	for _, m := range l.members[1:] {
+		if !m.Alive() {
+			l.launch(m)
+		}
+	}
+}
+
+// newLearner is added to a leader whose log is truncated.
+func newLearner(l *lab) {
+	leader := l.addMember()
+	l.require(l.checkpoint(leader), "no checkpoint")
+	l.launch(leader)
+	l.require(l.serves(leader) && l.write(leader, 3, 0), "no leader")
+	add := &pb.MemberAddRequest{PeerURLs: []string{l.subject().PeerURL}, IsLearner: true}
+	h.Need(pb.NewClusterClient(leader.conn).MemberAdd(l.Context(), add))(l)
+	l.listMembers("--initial-cluster-state=existing")
+}
+
+func catchesUp(l *lab) bool {
+	l.launchPeers()
+	l.require(l.serves(l.members[1]) && l.write(l.members[1], 1, 0), "the leader has exited")
+	l.launch(l.subject())
+	// A learner answers only serializable reads.
+	return l.await(l.subject(), func(ctx context.Context) error {
+		missing, err := l.missing(ctx, l.subject(), true)
+		if missing > 0 {
+			return errors.Join(err, fmt.Errorf("%d writes are missing", missing))
+		}
+		return nil
+	})
+}
+
+func (l *lab) bootstrap(size int, flags ...string) {
+	for len(l.members) < size {
+		l.addMember()
+	}
+	l.listMembers(flags...)
+	for _, m := range l.members {
+		l.launch(m)
+	}
+	for _, m := range l.members {
+		l.require(l.serves(m), "no cluster")
+	}
+	l.require(l.write(l.subject(), 5, 0), "no writes")
+}
+
+func survivor(l *lab) { l.bootstrap(2) }
+
+func beyondRepair(l *lab) {
+	l.bootstrap(3, "--auto-membership", "--auto-membership-timeout=500ms")
+	l.end()
+	l.overwrite("member/wal/*.raftlog")
+}
+
+func rejoins(l *lab) bool {
+	l.launchPeers()
+	return l.start()
+}
+
+func keptItsData(l *lab, _ bool) {
+	l.require(rejoins(l), "the second attempt fails")
+	kept := slices.Collect(maps.Values(l.checksums(filepath.Join(l.subject().DataDir(), "membership/replaced"))))
+	for path, checksum := range l.checksums(l.saved()) {
+		isEngine := h.Must(filepath.Match(engineFile, path))
+		l.require(!isEngine && filepath.Ext(path) != ".raftlog" || slices.Contains(kept, checksum), "%s was not kept", path)
+	}
+}
+
+func (l *lab) startEtcd() bool {
+	l.launchProgram(l.subject(), h.EtcdBin(), nil)
+	return l.serves(l.subject())
+}
+
+func ofEtcd(l *lab) {
+	l.require(l.startEtcd() && l.write(l.subject(), 5, 0), "etcd does not start")
+	l.stop(l.subject())
+}
+
+// interrupted kills a conversion after its commit point.
+func interrupted(prepare func(*lab), run func(*lab) bool) func(*lab) {
+	return func(l *lab) {
+		prepare(l)
+		in := l.withFault(fault{call{"rename", "data/member/snap/db", writes, 1}, kill}, func() { run(l) })
+		l.require(in.injected, "the conversion was not interrupted")
+	}
+}
+
+func reverts(l *lab) bool { return l.rusdutl("revert", "--data-dir", l.subject().DataDir()) }
+
+func etcdServes(l *lab, succeeded bool) {
+	l.require(succeeded || reverts(l), "the second attempt fails")
+	l.require(l.startEtcd(), "etcd does not start")
+}
+
+func (l *lab) snapshotFile() string { return filepath.Join(l.subject().Dir, "snapshot.db") }
+
+func exports(l *lab) bool {
+	return l.rusdutl("snapshot", "export", l.subject().DataDir(), l.snapshotFile())
+}
+
+func exported(l *lab) {
+	checkpointed(l)
+	l.require(exports(l), "no export")
+	h.Check(l, os.RemoveAll(l.subject().DataDir()))
+}
+
+// A file under the final name must be complete, whatever the exit code was.
+func isExported(l *lab, succeeded bool) {
+	isUnchanged(l, succeeded)
+	_, err := os.Stat(l.snapshotFile())
+	l.require(succeeded || err == nil || exports(l), "the second attempt fails")
+	h.Check(l, os.RemoveAll(l.subject().DataDir()))
+	l.require(restores(l) && l.start(), "the snapshot is unusable")
+}
+
+func restores(l *lab) bool {
+	m := l.subject()
+	return l.rusdutl("snapshot", "restore", l.snapshotFile(), "--data-dir", m.DataDir(), "--storage-engine", l.engine,
+		"--name=m0", "--initial-cluster=m0="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
+}
+
+// What a failed restore leaves is refused or complete, unless it has not begun to create the storage.
+func isRestored(l *lab, succeeded bool) {
+	if !succeeded {
+		if len(l.glob("member/snap/db/*")) > 0 && l.start() {
+			return
+		}
+		if l.fault.errno == kill {
+			h.Check(l, os.RemoveAll(l.subject().DataDir()))
+		}
+		l.require(restores(l), "the second attempt fails")
+	}
+	l.require(l.start(), "the restored member does not start")
+}
+
+func checks(l *lab) bool { return l.rusdutl("check", "--data-dir", l.subject().DataDir()) }
+
+func isUnchanged(l *lab, _ bool) {
+	l.require(maps.Equal(l.checksums(l.saved()), l.checksums(l.subject().DataDir())), "the data directory has changed")
+}
+
+func migrates(l *lab) bool {
+	to := map[string]string{"store": "redb", "redb": "sled", "sled": "store"}[l.engine]
+	return l.rusdutl("migrate", "--data-dir", l.subject().DataDir(), "--storage-engine", to)
+}
