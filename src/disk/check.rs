@@ -5,7 +5,9 @@ use super::recovery::{self, Found, LogSpan, RecoveryError};
 use super::{DataDir, DiskError, identity, judge, others, restore};
 use rusd_raft::{Log, LogError, WAY_OUT};
 use rusd_state::StateMachine;
-use rusd_storage::engine::{Checkpoint, EngineDir, EngineError, EngineOptions, Inspected};
+use rusd_storage::engine::{
+    Checkpoint, EngineDir, EngineError, EngineOptions, Inspected, SmallFile,
+};
 use std::path::Path;
 
 /// Reads all records of the live engine. What is wrong with it is the inner error.
@@ -48,6 +50,11 @@ pub(super) fn run(
         Err(DiskError::Log(error @ (LogError::Io { .. } | LogError::InUse { .. }))) => {
             return Err(error.into());
         }
+        Err(DiskError::Engine(error) | DiskError::Recovery(RecoveryError::Engine(error)))
+            if !error.is_rebuild() =>
+        {
+            return Err(error.into());
+        }
         // Without it the rest is of no use.
         Err(error) => return Ok(vec![("log", Err(error.to_string()))]),
     };
@@ -78,7 +85,7 @@ pub(super) fn run(
         format!("{damage}. If the storage is sound, start the member: it writes a new checkpoint")
     };
     findings.extend(checkpoint.map(|finding| ("checkpoint", finding.map_err(renew))));
-    findings.extend(damaged_files(dir).map(|damage| ("files", Err(damage))));
+    findings.extend(damaged_files(dir)?.map(|damage| ("files", Err(damage))));
     Ok(findings)
 }
 
@@ -138,7 +145,7 @@ fn restore_on_trial(store: &Path, checkpoint: &Checkpoint) -> Result<Finding, Of
 }
 
 /// The small files that do not match their checksummed copies, if there are any.
-fn damaged_files(dir: &DataDir) -> Option<String> {
+fn damaged_files(dir: &DataDir) -> Result<Option<String>, OfflineError> {
     let store = &dir.store;
     let own = [
         identity::file(store),
@@ -149,9 +156,17 @@ fn damaged_files(dir: &DataDir) -> Option<String> {
     let own = own.into_iter().filter(|file| file.is_damaged());
     let paths = own.map(|file| file.path()).chain(dir.damaged_format());
     let paths = paths.chain(EngineDir::damaged_files(store));
-    let paths: Vec<String> = paths.map(|path| path.display().to_string()).collect();
-    let paths = paths.join(", ");
-    (!paths.is_empty()).then(|| {
+    let mut damaged = Vec::new();
+    // Those include the files that could not be read.
+    for path in paths {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let file = SmallFile::new(path.parent().unwrap_or(store), &name);
+        if file.try_is_damaged().map_err(OfflineError::at(&path))? {
+            damaged.push(path.display().to_string());
+        }
+    }
+    let paths = damaged.join(", ");
+    Ok((!paths.is_empty()).then(|| {
         format!("the copy with the suffix .crc does not match {paths}. Start the member: it repairs that")
-    })
+    }))
 }

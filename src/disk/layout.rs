@@ -116,7 +116,7 @@ impl Layout {
             let path = self.root.clone();
             return Err(DataDirError::IsMember { path });
         }
-        if matches!(format_of(&self.member, &[REVERTING]), Ok(Some(_))) {
+        if is_reverting(&self.member)? {
             let path = self.root.clone();
             return Err(DataDirError::Reverting { path });
         }
@@ -303,6 +303,14 @@ fn format_of(dir: &Path, known: &[&'static str]) -> Result<Option<&'static str>,
         found: found.trim().chars().take(80).collect(),
         expected: known.first().unwrap_or(&FORMAT).trim().to_owned(),
     })
+}
+
+/// Whether a revert of this `member` directory has passed its commit point.
+pub(super) fn is_reverting(dir: &Path) -> Result<bool, DataDirError> {
+    match format_of(dir, &[REVERTING]) {
+        Err(DataDirError::Format { .. }) => Ok(false),
+        found => Ok(found?.is_some()),
+    }
 }
 
 /// Whether `dir` is the `member` directory of format 2, under any name.

@@ -67,7 +67,7 @@ pub(super) fn is_unused(data_dir: &DataDir) -> bool {
 /// storage must not be rebuilt from it.
 fn check_is_new(data_dir: &DataDir) -> Result<(), DiskError> {
     let has_engine = EngineDir::holds_anything(&data_dir.store)?;
-    match has_engine || identity::file(&data_dir.store).exists() {
+    match has_engine || identity::file(&data_dir.store).try_exists()? {
         true => Err(DiskError::LostLog {
             store: data_dir.store.clone(),
             log: data_dir.log.clone(),

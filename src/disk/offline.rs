@@ -110,11 +110,16 @@ impl Offline {
             return Err(OfflineError::Damaged("there is none".to_owned()));
         }
         // Damage is refused before anything is opened for writing. Without room for a copy of sled, that is skipped.
-        match rehearsal::live(&self.dir.store, &self.options) {
-            Err(RecoveryError::Engine(EngineError::Full { .. })) => {}
-            live => drop(live?.map_err(OfflineError::Damaged)?),
-        }
-        recovery::open_live(&self.dir.store, &self.options)?.map_err(OfflineError::Damaged)
+        let applied = match rehearsal::live(&self.dir.store, &self.options) {
+            Err(RecoveryError::Engine(EngineError::Full { .. })) => 0,
+            live => {
+                recovery::Candidate::outline(&live?.map_err(OfflineError::Damaged)?)?
+                    .applied
+                    .index
+            }
+        };
+        recovery::open_live_at(&self.dir.store, &self.options, applied)?
+            .map_err(OfflineError::Damaged)
     }
 
     /// What its storage holds. After a crash the log may have more. No file changes, and the state must not be used

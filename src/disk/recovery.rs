@@ -19,7 +19,7 @@ use rusd_snapshot::recovery::{Applied, CheckpointFit, LogRange, checkpoint_fit};
 use rusd_state::{Members, StateError, StateMachine};
 use rusd_storage::engine::{
     Checkpoint, Engine, EngineDir, EngineError, EngineOptions, IndexFiles, Inspected, Replacement,
-    caught, forget, forget_damage,
+    Spare, caught, forget, forget_damage,
 };
 use rusd_storage::mvcc::{stored_position, verify_files};
 use rusd_storage::{LogPosition, MvccOptions, MvccStore, StorageResult};
@@ -133,7 +133,7 @@ pub(super) fn open(
     options: &EngineOptions,
     log: &LogSpan<'_>,
 ) -> Result<Opened, RecoveryError> {
-    let live = open_live_by(base, options, MvccStore::open_indexed)?;
+    let live = open_guarded(base, options, MvccStore::open_indexed, log.begins_after)?;
     choose(base, log, live, |from, damage| {
         warn!(
             path = %base.display(),
@@ -279,7 +279,46 @@ pub(super) fn open_live(
     base: &Path,
     options: &EngineOptions,
 ) -> Result<Result<Opened, String>, RecoveryError> {
-    open_live_by(base, options, MvccStore::open)
+    open_live_at(base, options, 0)
+}
+
+/// The same, for an engine that is known to have applied the entry `applied_min`.
+pub(super) fn open_live_at(
+    base: &Path,
+    options: &EngineOptions,
+    applied_min: u64,
+) -> Result<Result<Opened, String>, RecoveryError> {
+    open_guarded(base, options, MvccStore::open, applied_min)
+}
+
+/// If the live engine is unusable and its [`Spare`] is not, the opening has done the harm. The spare then replaces it.
+fn open_guarded(
+    base: &Path,
+    options: &EngineOptions,
+    open_store: OpenStore,
+    applied_min: u64,
+) -> Result<Result<Opened, String>, RecoveryError> {
+    let spare = Spare::take(base, options)?;
+    let live = open_live_by(base, options, open_store);
+    let is_usable = |machine: &StateMachine| machine.applied().0.0 >= applied_min;
+    let Some(spare) = spare.filter(|_| !matches!(&live, Ok(Ok(it)) if is_usable(&it.machine)))
+    else {
+        return live;
+    };
+    let engine = match spare.open(options) {
+        Err(error) if error.is_rebuild() || live.is_err() => return live,
+        engine => engine?,
+    };
+    if !read(&engine)?.is_ok_and(|machine| is_usable(&machine)) {
+        forget(engine);
+        return live;
+    }
+    engine.close()?;
+    spare.switch()?;
+    live?.into_iter().for_each(Candidate::close);
+    let reason =
+        "a read failed while it was opened. No data is lost; check the disk, and start again";
+    Err(EngineError::fatal(options.kind.name(), base, reason).into())
 }
 
 fn open_live_by(

@@ -219,6 +219,11 @@ impl Restoring {
             // A server with --auto-tls has made its certificates already.
             if contents(dir)?
                 .iter()
+                // A failed attempt may have left that.
+                .filter(|it| {
+                    **it != path.join("member")
+                        || !fs::read_dir(it).is_ok_and(|mut it| it.next().is_none())
+                })
                 .any(|it| mark.is_empty() || !it.ends_with("fixtures"))
             {
                 return Err(OfflineError::NotEmpty(flag, dir.to_owned()));

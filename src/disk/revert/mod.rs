@@ -239,7 +239,7 @@ impl Revert {
 
     fn find(&self) -> Result<Found, RevertError> {
         Ok(Found {
-            is_committed: self.is_committed(),
+            is_committed: layout::is_reverting(&self.layout.member)?,
             member: layout::names(&self.dir(Dir::Member))?,
             snap: layout::names(&self.dir(Dir::Snap))?,
             log: layout::names(&self.dir(Dir::Log))?,

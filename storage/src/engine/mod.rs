@@ -70,7 +70,7 @@ use damage::Marking;
 pub use damage::forget as forget_damage;
 pub use dir::{
     Checkpoint, CheckpointFile, EngineDir, Import, Parts, Proven, Replacement, Retired, Rewrite,
-    SealedParts,
+    SealedParts, Spare,
 };
 pub use error::EngineError;
 pub use files::replace as replace_file;

@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use super::files;
+use super::{EngineError, files};
 
 /// No such file is longer.
 const BYTES_MAX: u64 = 1 << 20;
@@ -93,16 +93,27 @@ impl<'a> SmallFile<'a> {
 
     /// Whether either copy exists. One that cannot be examined counts as existing.
     pub fn exists(self) -> bool {
-        files::may_exist(&self.path()) || files::may_exist(&self.with(".crc"))
+        self.try_exists().unwrap_or(true)
+    }
+
+    /// Whether either copy exists.
+    pub fn try_exists(self) -> Result<bool, EngineError> {
+        let exists = |path: PathBuf| match files::examine(&path) {
+            Ok(found) => Ok(found.is_some()),
+            Err(error) => Err(EngineError::io("storage", &path, "examine", &error)),
+        };
+        Ok(exists(self.path())? || exists(self.with(".crc"))?)
+    }
+
+    fn unsealed(self, sealed: &str) -> Option<String> {
+        let text = sealed.get(..sealed.len().checked_sub(TRAILER_BYTES)?)?;
+        (self.sealed(text) == sealed).then(|| text.to_owned())
     }
 
     /// Reads both copies. It fails only if `NAME` cannot be read and there is no valid copy.
     pub fn read(self) -> io::Result<Copies> {
         let sealed = read_text(&self.with(".crc")).ok().flatten();
-        let checked = sealed.and_then(|sealed| {
-            let text = sealed.get(..sealed.len().checked_sub(TRAILER_BYTES)?)?;
-            (self.sealed(text) == sealed).then(|| text.to_owned())
-        });
+        let checked = sealed.and_then(|sealed| self.unsealed(&sealed));
         let plain = match read_text(&self.path()) {
             Err(_) if checked.is_some() => None,
             plain => plain?,
@@ -113,13 +124,17 @@ impl<'a> SmallFile<'a> {
     /// Whether the copies contradict each other, or the checksum is wrong. A file of an earlier release has no copy,
     /// and is not damaged. Neither is one whose replacement was interrupted.
     pub fn is_damaged(self) -> bool {
-        match self.read() {
-            Ok(Copies { checked: None, .. }) => self.with(".crc").exists(),
-            Ok(Copies { checked, plain }) => {
-                checked != plain && read_text(&self.with(".tmp")).ok().flatten() != checked
-            }
-            Err(_) => true,
-        }
+        self.try_is_damaged().unwrap_or(true)
+    }
+
+    /// As [`is_damaged`](Self::is_damaged), but a copy that cannot be read is an error.
+    pub fn try_is_damaged(self) -> io::Result<bool> {
+        let plain = read_text(&self.path())?;
+        let Some(sealed) = read_text(&self.with(".crc"))? else {
+            return Ok(false);
+        };
+        let checked = self.unsealed(&sealed);
+        Ok(checked.is_none() || checked != plain && read_text(&self.with(".tmp"))? != checked)
     }
 
     /// Replaces both copies durably. After a crash each has the old text or the new one.

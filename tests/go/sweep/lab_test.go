@@ -104,15 +104,10 @@ func (l lab) trial(t *testing.T, s scenario, f fault) *injector {
 	in := l.withFault(f, func() { succeeded = s.run(&l) })
 	l.require(in.injected || succeeded, "it failed without a fault")
 	l.require(f != fault{} || l.logged(s.shows), "the output lacks %q", s.shows)
-	l.require(s.isDamaged || !l.logged("is damaged") && len(l.glob("member/snap/db/damaged-*")) == 0 || l.sledMisreads(),
+	l.require(s.isDamaged || !l.logged("is damaged") && len(l.glob("member/snap/db/damaged-*")) == 0,
 		"the fault was taken for damage")
 	s.check(&l, succeeded)
 	return in
-}
-
-// sled takes a failed read for the end of its own log. rusd then rebuilds the storage.
-func (l *lab) sledMisreads() bool {
-	return l.fault.name == "pread" && strings.HasSuffix(l.fault.path, "-sled/db")
 }
 
 // withFault arms a fault for the one process that run starts as the first member or as rusdutl.

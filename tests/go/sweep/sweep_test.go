@@ -23,13 +23,19 @@ import (
 	"rusd/tests/namespace"
 )
 
+var engines = []string{"store", "redb", "sled"}
+
 func TestStore(t *testing.T) { sweepEngine(t, "store") }
 func TestRedb(t *testing.T)  { sweepEngine(t, "redb") }
 func TestSled(t *testing.T)  { sweepEngine(t, "sled") }
 
 func sweepEngine(t *testing.T, engine string) {
 	namespace.Run(t, 0, func(t *testing.T) {
-		for _, s := range scenarios {
+		for i, s := range scenarios {
+			// A short run shares the scenarios among the engines.
+			if testing.Short() && engine != engines[i%len(engines)] && !strings.HasPrefix(s.always, engine) {
+				continue
+			}
 			if selects("RUSD_SWEEP_SCENARIOS", s.name) {
 				t.Run(s.name, func(t *testing.T) { sweep(t, engine, s) })
 			}

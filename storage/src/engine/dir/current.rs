@@ -87,7 +87,7 @@ pub(super) fn read(base: &Path) -> Result<Option<Name>, EngineError> {
     };
     match &finished[..] {
         [only] if is_live(only) => return Ok(Some(only.clone())),
-        [] if !file.exists() && !super::checkpoint::is_named(base) => return Ok(None),
+        [] if !super::names_anything(base)? => return Ok(None),
         _ => {}
     }
     let mut reason = match (checked.or(plain), copies.plain) {

@@ -27,6 +27,7 @@ mod import;
 mod name;
 mod parts;
 mod replacement;
+mod spare;
 #[cfg(test)]
 mod tests;
 
@@ -47,6 +48,7 @@ pub use self::checkpoint_file::{CheckpointFile, Proven};
 pub use self::import::Import;
 pub use self::parts::{Parts, SealedParts};
 pub use self::replacement::Replacement;
+pub use self::spare::Spare;
 
 struct Live {
     name: Name,
@@ -128,6 +130,12 @@ fn examine(path: &Path) -> Result<Option<fs::Metadata>, EngineError> {
 
 fn is_dir(path: &Path) -> Result<bool, EngineError> {
     Ok(examine(path)?.is_some_and(|it| it.is_dir()))
+}
+
+/// Whether `base` has a file that names an engine or a checkpoint.
+fn names_anything(base: &Path) -> Result<bool, EngineError> {
+    Ok(SmallFile::new(base, CURRENT).try_exists()?
+        || SmallFile::new(base, checkpoint::CHECKPOINT).try_exists()?)
 }
 
 /// Creates an empty engine that is marked as unfinished.
@@ -288,7 +296,7 @@ impl EngineDir {
         if !is_dir(base)? {
             return Ok(false);
         }
-        let named = SmallFile::new(base, CURRENT).exists() || checkpoint::is_named(base);
+        let named = names_anything(base)?;
         let is_live = |found: &Listed| found.name.role != Role::Damaged;
         Ok(named || list(base)?.iter().any(is_live))
     }
