@@ -213,6 +213,7 @@ const ROOMS: &[Room] = &[
             "protobuf",
             "raft",
             "raft-engine",
+            "rustix",
             "slog",
             "tempfile",
             "thiserror",

@@ -25,7 +25,7 @@ impl Spare {
         }
         match Self::copy_live(base) {
             Err(error @ EngineError::Full { .. }) => {
-                tracing::warn!(%error, "opening sled without a spare copy; a read error during this start can damage it");
+                tracing::warn!(%error, "opening sled without a spare copy; a read error now can damage it");
                 Ok(None)
             }
             // Opening the engine reports it.
