@@ -157,7 +157,7 @@ impl Raft {
                 }
             }
             Effect::LostData(lost) => {
-                let error = running.writer.lost_data(lost.to_string());
+                let error = running.writer.lost_data(running.core.loss_note(lost));
                 fatal(rusd_messages::Fatal::TAKING_PART, &error)
             }
             Effect::Send(messages) => sending::send(messages, &connected.links, &mut running.core),

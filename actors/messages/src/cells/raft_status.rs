@@ -6,7 +6,7 @@ use crate::leadership::LeaderMove;
 use crate::{Index, MemberId, Term};
 use rusd_proto::EtcdError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// What the Raft thread publishes; each number by itself, so two of them may be of different moments.
 #[derive(Debug, Default)]
@@ -29,6 +29,12 @@ pub struct RaftStatus {
     is_stopping: AtomicBool,
     /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
     leader_move: Mutex<Option<LeaderMove>>,
+    /// The node writes it. Raft and the transport read it.
+    joined: OnceLock<Index>,
+    /// A leader whose log contradicts a committed entry, or 0. Raft writes it, and the transport takes it.
+    conflict: AtomicU64,
+    /// The transport writes it, and Raft reads it.
+    fork: OnceLock<String>,
     /// When a leader was elected last.
     pub elected: Moment,
     /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick.
@@ -166,6 +172,41 @@ impl RaftStatus {
             .leader_move
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = moved;
+    }
+
+    /// An applied index by which this start of the member was committed. The process then has all earlier entries.
+    pub fn joined(&self) -> Option<Index> {
+        self.joined.get().copied()
+    }
+
+    /// Publishes it, once.
+    pub fn set_joined(&self, index: Index) {
+        self.joined.get_or_init(|| index);
+    }
+
+    /// Publishes that the log of `leader` contradicts an entry that this member has committed.
+    pub fn set_conflict(&self, leader: MemberId) {
+        self.conflict.store(leader.0, Ordering::Relaxed);
+    }
+
+    /// Whether that was published of `peer` since the last call.
+    pub fn take_conflict(&self, peer: MemberId) -> bool {
+        let relaxed = Ordering::Relaxed;
+        peer.0 != 0
+            && self
+                .conflict
+                .compare_exchange(peer.0, 0, relaxed, relaxed)
+                .is_ok()
+    }
+
+    /// Why this member may have writes that its cluster lacks. Raft records it when it is told to stop for good.
+    pub fn fork(&self) -> Option<&str> {
+        self.fork.get().map(String::as_str)
+    }
+
+    /// Publishes it, once.
+    pub fn set_fork(&self, evidence: String) {
+        self.fork.get_or_init(|| evidence);
     }
 
     /// Whether this member has no vote yet.

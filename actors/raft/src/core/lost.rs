@@ -3,6 +3,7 @@
 //! refused too, and ends.
 
 use super::{Core, Effect};
+use crate::log::state::FORK_NOTE;
 use rusd_messages::Index;
 use thiserror::Error;
 
@@ -31,11 +32,19 @@ impl Core {
     pub fn lost_data(&mut self, lost: LostData) {
         if self.lost.is_none() {
             self.lost = Some(lost);
-            self.collecting.lost = Some(lost.to_string());
+            self.collecting.lost = Some(self.loss_note(lost));
             self.collecting.must_sync = true;
             self.after_persist.clear();
             self.status.set_reads_are_local(false);
             self.status.lease_expiry.set(None);
+        }
+    }
+
+    /// What the log records. A fork has its own note, because its data must not be replaced.
+    pub(crate) fn loss_note(&self, lost: LostData) -> String {
+        match self.status.fork() {
+            Some(evidence) => format!("{FORK_NOTE}{evidence}"),
+            None => lost.to_string(),
         }
     }
 

@@ -322,8 +322,13 @@ impl Core {
                 None => return,
             }
         }
+        if self.gate.contradicts_commit(&message) {
+            self.status.set_conflict(MemberId(message.from));
+            return self.refuse(Refusal::Index);
+        }
         let committed = Index(message.commit);
-        if let Err(Refusal::Commit) = self.gate.step(message) {
+        // A process that has joined has all that its member acknowledged. The leader has then counted a copy.
+        if self.gate.step(message) == Err(Refusal::Commit) && self.status.joined().is_none() {
             let last = self.gate.last();
             self.lost_data(LostData::Entries { committed, last });
         }

@@ -25,6 +25,7 @@ mod admission;
 mod elections;
 mod flow;
 mod follower_reads;
+mod fork;
 mod membership;
 mod promise;
 mod reads;

@@ -1,6 +1,7 @@
 //! Why a log cannot be opened or written, in words that say what to do.
 
 use super::segment::{Damage, VerifyError};
+use super::state::FORK_NOTE;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -46,12 +47,7 @@ pub enum LogError {
         reason: String,
     },
     /// It has forgotten what its member promised to others.
-    #[error(
-        "this member has lost data, and may neither vote nor serve: {reason}. Was its data directory emptied, or \
-         replaced by an older copy? Remove the member from the cluster (etcdctl member remove), delete the directory \
-         with the log in {}, and add it again",
-        path.display()
-    )]
+    #[error("{}", lost_data(path, reason))]
     LostData {
         /// The directory of the log.
         path: PathBuf,
@@ -99,7 +95,28 @@ pub enum LogError {
     },
 }
 
+fn lost_data(path: &Path, reason: &str) -> String {
+    let path = path.display();
+    match reason.starts_with(FORK_NOTE) {
+        true => format!(
+            "{reason}. It may have acknowledged writes that the cluster lacks, so it keeps its data (log in {path}), \
+             and neither votes nor serves. Stop it, and export the data with `rusdutl snapshot export DATA_DIR FILE`. \
+             Then choose a side: see \"Copies and stale volumes\" in docs/cluster.md"
+        ),
+        false => format!(
+            "this member has lost data, and may neither vote nor serve: {reason}. Was its data directory emptied, or \
+             replaced by an older copy? If the current one exists, put it back. Otherwise remove the member from the \
+             cluster (etcdctl member remove), delete the directory with the log in {path}, and add it again"
+        ),
+    }
+}
+
 impl LogError {
+    /// Whether the log is intact, and may have committed entries that its cluster lacks.
+    pub fn is_fork(&self) -> bool {
+        matches!(self, Self::LostData { reason, .. } if reason.starts_with(FORK_NOTE))
+    }
+
     /// What a failure of raft-engine means; `action` goes before "the log in".
     pub(crate) fn engine(action: &'static str, dir: &Path, error: raft_engine::Error) -> Self {
         let path = dir.to_owned();

@@ -7,7 +7,7 @@
 //! | `conf` | index u64 the configuration belongs to, then `eraftpb.ConfState` |
 //! | `truncated` | index u64, term u64 of the last entry that is gone |
 //! | `incarnation` | number u64, mark u64 of the newest start |
-//! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of lost data |
+//! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of a loss or a fork |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
 //! | `#` | secret of the log u64, serial number of the record u64 |
@@ -48,6 +48,8 @@ pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
 
 /// Under `lost` while `--force-new-cluster` is at work.
 pub(crate) const FORCING_NOTE: &str = "forcing";
+/// Under `lost`, before the evidence of a fork.
+pub(crate) const FORK_NOTE: &str = "the history has forked: ";
 const REMOVAL_NOTE: &str = "removed by ";
 
 /// Whose log this is. Set once, at bootstrap.

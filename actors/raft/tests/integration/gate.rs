@@ -594,8 +594,9 @@ fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
         (message.term, message.log_term) = (term + 1, term + 1);
         message.entries[0].term = term + 1;
         let answers = node.step(message);
-        assert_eq!(answers.len(), 1);
-        assert_eq!(!answers[0].reject, is_accepted);
+        // Another term in the place of a committed term 2 is a fork, and gets no answer.
+        assert_eq!(answers.len(), usize::from(term == 1));
+        assert_eq!(answers.iter().any(|it| !it.reject), is_accepted);
         assert_eq!(node.disk.lock().last(), 4 + u64::from(is_accepted));
     }
 }

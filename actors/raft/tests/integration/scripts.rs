@@ -657,6 +657,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     pre_vote
     a_conf_change_pauses_applying
     a_leader_is_removed
+    a_leader_of_another_fork
     a_member_that_has_lost_entries
     a_leader_whose_disk_hangs
     a_leaders_own_proposals
