@@ -76,6 +76,8 @@ pub struct Participation {
     /// None until the state machine has reported the stored state.
     published: Option<Arc<Published>>,
     phase: Phase,
+    /// Whether the cluster has committed this start. That proves that the process has its data, whatever a copy does.
+    is_agreed_on: bool,
     now_ms: u64,
     /// When each former peer is polled next; None while a poll is in flight.
     polls: BTreeMap<MemberId, Option<u64>>,
@@ -91,6 +93,7 @@ impl Participation {
         Self {
             config,
             published: None,
+            is_agreed_on: false,
             phase: Phase::Asking {
                 unanswered,
                 until_ms: now_ms.saturating_add(REPLAY_TIMEOUT_MS),
@@ -120,6 +123,7 @@ impl Participation {
     pub fn changed(&mut self, published: Arc<Published>) {
         let own = self.config.member;
         let known = published.incarnations.get(&own);
+        self.is_agreed_on |= known == Some(&self.config.incarnation);
         if published.removed.contains(&own) {
             self.leave(None);
         } else if known.is_some_and(|known| self.config.incarnation.has_lost(*known)) {
@@ -143,7 +147,7 @@ impl Participation {
         }
         match verdict {
             Verdict::Removed if self.is_known(peer) => self.leave(Some(peer)),
-            Verdict::LostData if self.is_known(peer) && !self.is_agreed_on() => self.lose_data(),
+            Verdict::LostData if self.is_known(peer) => self.lose_data(),
             _ => {}
         }
     }
@@ -244,13 +248,6 @@ impl Participation {
         }
     }
 
-    /// Whether the cluster has committed this very start of this member, which proves that it has its data.
-    fn is_agreed_on(&self) -> bool {
-        let published = self.published.as_ref();
-        let known = published.and_then(|published| published.incarnations.get(&self.config.member));
-        known == Some(&self.config.incarnation)
-    }
-
     fn leave(&mut self, by: Option<MemberId>) {
         if matches!(self.phase, Phase::Leaving { .. } | Phase::Gone) {
             return;
@@ -268,7 +265,7 @@ impl Participation {
     }
 
     fn lose_data(&mut self) {
-        if matches!(self.phase, Phase::Asking { .. } | Phase::Admitted) {
+        if !self.is_agreed_on && matches!(self.phase, Phase::Asking { .. } | Phase::Admitted) {
             self.phase = Phase::Gone;
             self.effects.push(Effect::Rule(Ruling::LostData));
         }

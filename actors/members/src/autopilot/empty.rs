@@ -1,7 +1,7 @@
 //! A member without data: it joins if any process has data, and otherwise tries to bootstrap.
 
 use super::{
-    Answer, Autopilot, Member, Owner, RUNBOOK, Report, Source, State, Step, Task, View, draw, names,
+    Answer, Autopilot, Member, Owner, Report, Source, State, Step, Task, View, draw, names,
 };
 
 impl Autopilot {
@@ -152,7 +152,8 @@ impl Autopilot {
         with_data.dedup();
         let with_data = Some(with_data.join(", ")).filter(|it| !it.is_empty())?;
         Some(format!(
-            "there is data on {with_data}, but no leader answers. Start the other members. {RUNBOOK}"
+            "there is data on {with_data}, but no leader answers. {}",
+            self.absences()
         ))
     }
 

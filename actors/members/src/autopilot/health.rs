@@ -68,7 +68,12 @@ impl Health {
             if view.connected.contains(&member.id) || polled.is_some() {
                 seen.reached_ms = now_ms;
             }
-            if view.reaches(member.id) || peers.reports().any(|it| is_own(&it)) {
+            // While a process holds the member's URLs, any other one with its data is a copy.
+            let holder = peers
+                .at(&member.urls)
+                .filter(|it| it.own.urls == member.urls);
+            let is_copy = |it: &Report| holder.is_some_and(|holder| holder.process != it.process);
+            if view.reaches(member.id) || peers.reports().any(|it| is_own(&it) && !is_copy(it)) {
                 seen.heard_ms = now_ms;
             }
             let theirs = if member.id == view.member {

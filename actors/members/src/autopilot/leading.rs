@@ -197,6 +197,7 @@ impl Autopilot {
                 .is_some_and(|it| it.process == report.process);
             let has_moved = member.urls != *urls
                 && report.owner.history == self.owner_in(view).history
+                && report.cluster_token == self.config.cluster_token
                 && !member.is_learner
                 && self.peers.is_reachable(report)
                 && self.occupant(view, urls, member.id).is_none()

@@ -11,6 +11,7 @@
 //! | `empty`, `bootstrap`, `archive` | how a member without data joins or bootstraps |
 //! | `unusable` | when data is set aside, and when data of another history stops the member |
 //! | `running`, `health` | whom a running member polls, and who is silent or healthy |
+//! | `causes` | what a process without a leader tells the operator |
 //! | `leading`, `admission` | the leader's next change |
 //! | `resize` | the intent after `rusdctl resize` |
 //!
@@ -20,6 +21,7 @@
 mod admission;
 mod archive;
 mod bootstrap;
+mod causes;
 mod empty;
 mod health;
 mod leading;
@@ -46,8 +48,6 @@ use std::collections::{BTreeSet, VecDeque};
 const FRESH_ELECTIONS: u64 = 3;
 /// The decisions that the status shows.
 const DECISIONS_MAX: usize = 16;
-const RUNBOOK: &str =
-    "If a majority has lost its data, follow \"Recovering from quorum loss\" in docs/runbooks.md";
 
 /// The settings of a process.
 #[derive(Clone, Debug, Default)]

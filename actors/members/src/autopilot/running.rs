@@ -2,7 +2,8 @@
 
 use super::unusable::other_history;
 use super::{
-    Answer, Autopilot, Effect, Member, Notes, Owner, RUNBOOK, Step, Target, Task, View, names,
+    Answer, Autopilot, Effect, Listed, Member, Notes, Owner, Report, Step, Target, Task, View,
+    names,
 };
 use std::collections::BTreeSet;
 
@@ -27,7 +28,8 @@ impl Autopilot {
             .get(view.member)
             .is_none_or(|it| it.urls != self.config.own.urls);
         let needs_leader = view.unsupported.is_empty() && (has_moved || view.intent.is_none());
-        let asks_everybody = !self.has_surveyed || view.leader == 0 || needs_leader;
+        let asks_everybody =
+            !self.has_surveyed || !self.serves && view.leads() || view.leader == 0 || needs_leader;
         let mut targets = if asks_everybody {
             self.everybody()
         } else {
@@ -81,6 +83,24 @@ impl Autopilot {
         self.lead(view).or(chore.map(|task| (task, None)))
     }
 
+    /// The running processes that answer at their own URLs, and that list this process or are listed by it. A stale DNS
+    /// record can bring the report of any cluster, and names alone do not tell clusters apart.
+    pub(super) fn neighbours(&self) -> impl Iterator<Item = (&Report, &View)> {
+        let lists = |list: &[Listed], view: Option<&View>, other: &Listed| {
+            let members = view
+                .into_iter()
+                .flat_map(|it| &it.members)
+                .map(|it| &it.urls);
+            let mut urls = list.iter().map(|it| &it.urls).chain(members).flatten();
+            urls.any(|it| other.urls.contains(it))
+        };
+        self.peers.running().filter(move |(report, theirs)| {
+            self.peers.is_reachable(report)
+                && (lists(&report.list, Some(theirs), &self.config.own)
+                    || lists(&self.config.list, self.view(), &report.own))
+        })
+    }
+
     fn reason_to_end(&self, view: &View, owner: Owner) -> Option<Effect> {
         if owner.history == 0 {
             return None;
@@ -95,36 +115,53 @@ impl Autopilot {
             return Some(Effect::Leave);
         }
         let is_orphan = is_cut_off && !same.any(|it| it.1.leads());
-        let (rival, _) = self.peers.leaders().find(|(report, theirs)| {
+        let urls = &self.config.own.urls;
+        let is_misplaced =
+            view.leader == 0 && view.get(view.member).is_some_and(|it| it.urls != *urls);
+        let (rival, _) = self.neighbours().find(|(report, theirs)| {
             let is_same_id = theirs.cluster == view.cluster;
             let is_larger =
                 view.voters().count() == 1 && theirs.voters().count() > 1 && view.leads();
             let is_forced_out = is_same_id && view.removed.contains(&theirs.member);
-            ![0, owner.history].contains(&report.owner.history)
+            theirs.leads()
+                && ![0, owner.history].contains(&report.owner.history)
                 && !is_forced_out
                 && (is_same_id || theirs.intended().contains(&self.config.own.name))
-                && (is_orphan || is_larger)
+                && (is_orphan
+                    || is_larger
+                    || is_misplaced && self.occupant(theirs, urls, 0).is_some())
         })?;
         Some(Effect::Stop(other_history(owner.history, rival)))
     }
 
     fn not_serving(&self, view: &View) -> Option<String> {
-        let absent = names(view.voters().filter(|it| !view.reaches(it.id)));
-        if view.get(view.member).is_none_or(|it| it.is_learner) {
-            Some("catching up as a learner".to_owned())
-        } else if view.leader == 0
-            && (absent.is_empty() || self.health.leader_age_ms() < self.config.timeout_ms)
-        {
-            Some("electing a leader".to_owned())
-        } else if view.leader == 0 {
-            Some(format!(
-                "there is no leader, and no connection to {absent}. {RUNBOOK}"
-            ))
-        } else if !self.has_surveyed && view.voters().count() == 1 {
-            Some("asking the listed members whether this data is of their cluster".to_owned())
-        } else {
-            None
+        let Some(own) = view.get(view.member).filter(|it| !it.is_learner) else {
+            return Some("catching up as a learner".to_owned());
+        };
+        if view.leader == 0 {
+            let cause = self.why_leaderless(view, own);
+            return Some(cause.unwrap_or_else(|| "electing a leader".to_owned()));
         }
+        if view.voters().count() > 1 {
+            return None;
+        }
+        if !self.has_surveyed {
+            return Some(
+                "asking the listed members whether this data is of their cluster".to_owned(),
+            );
+        }
+        // The transport stops this member once such a voter has dialled it.
+        let (voter, _) = self.neighbours().find(|(report, theirs)| {
+            (report.owner.history, theirs.cluster) == (self.owner_in(view).history, view.cluster)
+                && theirs.member != view.member
+                && !view.removed.contains(&theirs.member)
+                && theirs.voters().any(|it| it.id == theirs.member)
+                && report.owner.history != 0
+        })?;
+        Some(format!(
+            "this data has one voter, but {} is a voter of the same cluster: the volume is an older copy",
+            voter.own.name
+        ))
     }
 
     /// Why the cluster makes no automatic change.

@@ -1,7 +1,7 @@
 //! A member whose data cannot be served. The data moves only when its own history has removed the member, and wants
 //! the name back.
 
-use super::{Autopilot, Effect, Notes, Owner, Phase, RUNBOOK, Report, Step, Task};
+use super::{Autopilot, Effect, Notes, Owner, Phase, Report, Step, Task, View};
 
 /// The backoff doubles up to this power of two, in units of `--auto-membership-timeout`.
 const DOUBLINGS_MAX: u32 = 10;
@@ -43,8 +43,8 @@ impl Autopilot {
         match self.lacks_a_volume {
             true => MOUNT.to_owned(),
             false => format!(
-                "Start the other members. {RUNBOOK}. If it is the only member, \
-                 stop it and run `rusdutl check`"
+                "{}. If it is the only member, stop it and run `rusdutl check`",
+                self.absences()
             ),
         }
     }
@@ -57,6 +57,24 @@ impl Autopilot {
             false => format!(
                 "This is replacement number {number}, so it waits {seconds} s: check the disk"
             ),
+        }
+    }
+
+    /// Another member's data is never set aside, and neither is a copy.
+    fn check_is_own(&self, view: &View, cause: &str) -> Result<(), String> {
+        let own = &self.config.own;
+        if let Some(owner) = view.get(self.owner.member).filter(|it| it.name != own.name) {
+            return Err(format!(
+                "this is the data of {}: attach this member's own volume",
+                owner.label()
+            ));
+        }
+        match self.peers.at(&own.urls) {
+            Some(other) if other.process != self.config.process => Err(format!(
+                "{cause}; another process answers at {}, so this one may be a copy",
+                own.urls.join(",")
+            )),
+            _ => Ok(()),
         }
     }
 
@@ -77,7 +95,9 @@ impl Autopilot {
             .leaders()
             .find(|it| it.0.owner.history == history)
         else {
-            let other = self.peers.leaders().find(|it| it.0.owner.history != 0);
+            let other = self
+                .neighbours()
+                .find(|it| it.1.leads() && it.0.owner.history != 0);
             let error = other.map(|it| other_history(history, it.0));
             if let Some(error) =
                 error.filter(|_| self.now_ms >= self.started_ms + self.config.timeout_ms)
@@ -89,15 +109,7 @@ impl Autopilot {
                 self.without_leader()
             ));
         };
-        if let Some(owner) = view
-            .get(member)
-            .filter(|it| it.name != self.config.own.name)
-        {
-            return Err(format!(
-                "this is the data of {}: move the data directory away",
-                owner.label()
-            ));
-        }
+        self.check_is_own(view, &cause)?;
         if self.now_ms < due_ms {
             return Err(format!("{cause}. {}", self.not_due()));
         }
@@ -123,9 +135,10 @@ impl Autopilot {
 
 pub(super) fn other_history(own: u64, leader: &Report) -> String {
     format!(
-        "the data directory belongs to another history ({own:016x}) than the cluster that {} leads ({:016x}). One of \
-         them comes from a separate bootstrap, a restore or --force-new-cluster, so this data may have writes that the \
-         cluster lacks. It is kept. To join that cluster, move the data directory away and start again",
+        "the data directory belongs to another history ({own:016x}) than the cluster that {} leads ({:016x}). It is \
+         another cluster's volume, or comes from a separate bootstrap, a restore or --force-new-cluster. It is kept, \
+         because it may have writes that the cluster lacks. Attach this member's own volume. To join that cluster \
+         without it, move the data directory away and start again",
         leader.own.name, leader.owner.history
     )
 }

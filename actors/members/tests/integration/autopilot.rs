@@ -3,7 +3,8 @@
 //! - `new [list=N] [data] [removed] [replacements=N] [archive=keep|restore]` starts it. Data is of history 7.
 //! - `peer N silent|etcd|empty|unusable|running` sets what uN answers. Its options are `name=`, `list=`, `history=`,
 //!   `open=NAME`, `off=REASON`, and `agrees` to record whatever m1 has recorded. An empty peer's ticket is 10 + N, in
-//!   hex.
+//!   hex. With `sees=VOTERS` it leads a cluster of its own, which `elsewhere=yes` puts at other URLs. `token=` is its
+//!   cluster token.
 //! - `cluster VOTERS leader=N [learners=] [removed=] [old=] [unmanaged]` sets the replicated state. Lists are `1/2`.
 //! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`.
 //! - `wait SECONDS` lets time pass. Tasks succeed at once.
@@ -36,6 +37,7 @@ fn listed(n: u64) -> Listed {
 fn list(args: &Args) -> Vec<Listed> {
     (1..=args.text("list").map_or(3, |it| it.parse().unwrap()))
         .map(listed)
+        .filter(|_| args.text("elsewhere").is_none())
         .collect()
 }
 
@@ -88,6 +90,24 @@ fn cluster(args: &Args) -> View {
         intent: (args.word(1) != "unmanaged").then_some(intent),
         ..View::default()
     }
+}
+
+fn view_of(member: u64, args: &Args, shared: &View) -> View {
+    let mut view = View {
+        member,
+        ..shared.clone()
+    };
+    if let Some(voters) = args.text("sees") {
+        let offset = args.text("elsewhere").map_or(0, |_| 20);
+        let voter = |id| Member {
+            id,
+            name: listed(id).name,
+            urls: listed(id + offset).urls,
+            ..Member::default()
+        };
+        (view.leader, view.members) = (member, ids(Some(voters)).into_iter().map(voter).collect());
+    }
+    view
 }
 
 impl Runner {
@@ -165,19 +185,13 @@ impl Runner {
                 source: Some(Source::Nothing),
             },
             "unusable" => State::Unusable { is_due: true },
-            _ => State::Running(
-                View {
-                    member,
-                    ..self.cluster.clone()
-                }
-                .into(),
-            ),
+            _ => State::Running(view_of(member, &args, &self.cluster).into()),
         };
         Answer::Report(Box::new(Report {
             process: n,
             own: Listed { name, ..listed(n) },
             list: list(&args),
-            cluster_token: String::new(),
+            cluster_token: args.text("token").unwrap_or_default().to_owned(),
             state,
             owner: Owner {
                 history: args.text("history").map_or(7, |it| it.parse().unwrap()),
@@ -339,4 +353,4 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-rusd_kit::run_dir!("tests/autopilot", Runner::default(), [archive bootstrap replacement resize unusable_data]);
+rusd_kit::run_dir!("tests/autopilot", Runner::default(), [archive bootstrap copies replacement resize unusable_data]);
