@@ -32,6 +32,8 @@ pub struct Details {
     pub tool_traces: Option<Vec<String>>,
     /// How data that is set aside leaves it short of space, and the remedy. None also if it does not.
     pub set_aside: Option<(String, String)>,
+    /// What it knows to be wrong with other members, by name.
+    pub peer_faults: Vec<(String, PeerFault)>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
     /// None also without `--auto-membership`.
@@ -39,6 +41,18 @@ pub struct Details {
     /// Why its client URL has failed, if another member was then asked to examine it and has responded.
     #[serde(skip)]
     pub relayed_after: Option<String>,
+}
+
+/// What a member knows to be wrong with a peer.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PeerFault {
+    /// The two have committed different entries.
+    Forked,
+    /// A process with a copy of the peer's data calls.
+    Copied,
+    /// The connection fails with this error.
+    Failed(String),
 }
 
 /// The use of one bound of a prefix quota.

@@ -10,6 +10,7 @@ const LEARNER_LAG_MAX: u64 = 5000;
 /// The remedy for a failed connection or request, by a part of its error.
 #[rustfmt::skip]
 const REMEDIES: &[(&str, &str)] = &[
+    ("history has forked", "Keep the member's data until you have exported it."),
     ("waits for its cluster", "See docs/membership.md."),
     ("authentication failed", "Correct --user and --password."),
     ("user name is empty", "Set --user to a user with the root role."),
@@ -162,7 +163,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A linearizable read has confirmed the quorum. It is unknown how many voters can fail. {counts}"),
             "Run again when every voter can be reached.",
         ),
-        None => found.add(Level::Blocker, counts, format!("{} {}", repair(), super::QUORUM_RUNBOOK)),
+        None => found.add(Level::Blocker, counts, format!("{} {}", repair(), super::NO_QUORUM)),
         Some(0) => {
             let remedy = if healthy + unknown < voters {
                 repair()

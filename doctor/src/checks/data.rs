@@ -62,6 +62,7 @@ pub fn alarms(cluster: &Observed<'_>, found: &mut Findings) {
 }
 
 pub fn agreement(cluster: &Observed<'_>, found: &mut Findings) {
+    super::peers::forks(cluster, found);
     let Some(hashes) = &cluster.hashes else {
         let remedy = match cluster.observer {
             Observer::Command => "Run without --skip-hash.",

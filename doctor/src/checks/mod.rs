@@ -9,6 +9,7 @@ mod exposure;
 mod files;
 mod membership;
 mod peer_urls;
+mod peers;
 mod requests;
 mod resources;
 mod settings;
@@ -87,8 +88,8 @@ impl Findings {
     }
 }
 
-const QUORUM_RUNBOOK: &str =
-    "If a majority is lost for good, follow \"Recovering from quorum loss\" in docs/runbooks.md.";
+/// That section rules out the harmless causes before it names a forced recovery.
+const NO_QUORUM: &str = "\"No quorum\" in docs/cluster.md lists the causes and their remedies.";
 
 type Check = fn(&Observed<'_>, &mut Findings);
 
@@ -158,7 +159,7 @@ pub fn diagnose_with(cluster: &Cluster, details: &DetailsById) -> Report {
                 skipped.join(", ")
             ),
             remedy: Some(format!(
-                "Set --endpoints to the client URL of a running voter. {QUORUM_RUNBOOK}"
+                "Set --endpoints to the client URL of a running voter. {NO_QUORUM}"
             )),
         });
     }

@@ -102,6 +102,7 @@ pub fn disk(cluster: &Observed<'_>, found: &mut Findings) {
 }
 
 pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
+    super::peers::links(cluster, found);
     if cluster.members.len() == 1 {
         return found.ok("A single member has no peers.");
     }

@@ -1,4 +1,4 @@
-use crate::facts::{Details, DetailsById, QuotaUse};
+use crate::facts::{Details, DetailsById, PeerFault, QuotaUse};
 use crate::metrics::Metrics;
 use crate::observed::{Chain, Cluster, Expiry, Exposure, Hash, Hashes, Member, Probe};
 use crate::recent::Counts;
@@ -180,6 +180,42 @@ fn fill(cluster: &mut Cluster, bytes: i64, records: u64) {
     let status = &mut probe(cluster, 2).status;
     (status.db_size, status.db_size_quota) = (bytes, 8 << 20);
     add_metric(cluster, 2, &format!("rusd_mvcc_records {records}"));
+}
+
+#[test]
+fn a_fork_that_one_member_reports_blocks_and_a_copy_warns() {
+    let cluster = healthy(3);
+    for (fault, level, text) in [
+        (
+            PeerFault::Forked,
+            Blocker,
+            "m1 has committed other entries than m2",
+        ),
+        (
+            PeerFault::Copied,
+            Warning,
+            "a copy of the data of m1 calls m2",
+        ),
+        (
+            PeerFault::Failed("expired".into()),
+            Warning,
+            "m2 cannot connect to m1: expired",
+        ),
+    ] {
+        let mut details = details(&cluster);
+        details
+            .get_mut(&2)
+            .unwrap()
+            .peer_faults
+            .push(("m1".into(), fault));
+        let findings = super::diagnose_with(&cluster, &details).findings;
+        assert!(
+            findings
+                .iter()
+                .any(|it| it.level == level && it.message.contains(text)),
+            "{text}"
+        );
+    }
 }
 
 #[test]
