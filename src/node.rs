@@ -59,6 +59,9 @@ pub(crate) use tuner::Tuner;
 /// How long an actor may take to let go of its files.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A member that loses its quorum for this many reads names no index of its start to its peers.
+const JOINED_READS_MAX: usize = 100;
+
 /// Why a member cannot start.
 #[derive(Debug, Error)]
 pub enum NodeError {
@@ -167,11 +170,11 @@ impl Node {
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
         let log_files = LogFiles::new(data_dir, log.segment_bytes);
-        let (mut disk, listed) =
+        let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
-        let (start, has_grown) = ((identity, disk.incarnation), disk.has_grown);
+        let (start, has_grown) = ((identity, disk.incarnation, previous), disk.has_grown);
         let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
@@ -218,6 +221,7 @@ impl Node {
             Some(joined) => joined.await.map_err(|Dropped| NodeError::Stopped)?,
             None => return Ok(()),
         }
+        tokio::spawn(note_joined(self.context()));
         self.peers.agreement.check().await?;
         if self.compares_at_start {
             peer::check_data(&self.peers.peers, self.api.context()).await?;
@@ -281,7 +285,7 @@ impl Node {
 }
 
 /// Opens log and storage, with the help of other members where one of them is not there. Also returns the member list
-/// that a joining member has fetched.
+/// that a joining member has fetched, and the member's previous start unless this one forces a new cluster.
 async fn open_disk(
     config: RaftLog,
     bootstrap: BootstrapParts,
@@ -289,7 +293,7 @@ async fn open_disk(
     data_dir: &DataDir,
     connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
-) -> Result<(Disk, Vec<MemberJson>), NodeError> {
+) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
     let mut log = disk::open_log(config.clone(), data_dir)?;
     if settings.cluster.force_new {
         warn!(
@@ -311,13 +315,27 @@ async fn open_disk(
             (bootstrap.identity, listed)
         }
     };
+    let previous = (!settings.cluster.force_new).then(|| log.incarnation());
     let damaged = match Disk::open(settings.clone(), data_dir, log, identity) {
         Err(DiskError::Damaged(damaged)) => damaged,
-        opened => return Ok((opened?, listed)),
+        opened => return Ok((opened?, listed, previous)),
     };
     peer::snapshot::rescue(&introduce(identity), &damaged).await?;
     let log = disk::open_log(config, data_dir)?;
-    Ok((Disk::open(settings, data_dir, log, identity)?, listed))
+    Ok((
+        Disk::open(settings, data_dir, log, identity)?,
+        listed,
+        previous,
+    ))
+}
+
+/// The read makes sure that the applied index covers this start, also if that came in a snapshot.
+async fn note_joined(context: Arc<Context>) {
+    for _ in 0..JOINED_READS_MAX {
+        if context.linearize().await.is_ok() {
+            return context.raft.set_joined(*context.applied.borrow());
+        }
+    }
 }
 
 fn millis(duration: Duration) -> u64 {

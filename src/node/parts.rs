@@ -74,6 +74,8 @@ pub(super) struct PeerParts {
     pub(super) compares_at_start: bool,
     /// The history ID of its data. 0 is unknown.
     pub(super) history: u64,
+    /// `--initial-cluster-token`.
+    pub(super) token: String,
 }
 
 /// What each actor is told.
@@ -280,6 +282,7 @@ fn peer_parts(
         },
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
         history: 0,
+        token: cluster.token.clone(),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::api::Api;
 use crate::disk::DataDir;
 use crate::peer::mixed::Agreement;
 use crate::peer::snapshot::{self, Pins, Receiver};
-use crate::peer::{self, PeerServer, Peers, Shared};
+use crate::peer::{self, PeerServer, Peers, Shared, Vetting};
 use crate::tls::Connector;
 use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
@@ -71,7 +71,7 @@ impl Peering {
     pub fn start(
         (parts, listed): (PeerParts, Vec<MemberJson>),
         requests: &RequestParts,
-        (identity, incarnation): (Identity, Incarnation),
+        (identity, incarnation, previous): (Identity, Incarnation, Option<Incarnation>),
         connector: &Connector,
         (graph, ends): (&Graph, PeerEnds),
         clock: Clock,
@@ -90,6 +90,7 @@ impl Peering {
             visitor: _,
             compares_at_start,
             history,
+            token,
         } = parts;
         graph.connections.set_history(history);
         let shared = Shared {
@@ -104,7 +105,8 @@ impl Peering {
             answer_timeout: requests.limits.request_timeout,
         };
         let removed = shared.removed.clone();
-        let peers = supervised_peers(shared, listed, graph, ends);
+        let vetting = Vetting::new(graph.status.clone(), &token, previous);
+        let peers = supervised_peers(shared, vetting, listed, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -152,6 +154,7 @@ impl Peering {
 /// Peers that report to the members actor, and poll former peers and send notices for it.
 fn supervised_peers(
     shared: Shared,
+    vetting: Vetting,
     listed: Vec<MemberJson>,
     graph: &Graph,
     ends: PeerEnds,
@@ -171,6 +174,7 @@ fn supervised_peers(
     let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
         .listing(listed)
+        .vetted_by(vetting)
         .reporting_to(verdicts)
         .forced(was_forced)
         .gated_by(modes)

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use http::{Method, Response, StatusCode};
 use rusd_doctor::Result;
-use rusd_doctor::facts::{Details, DetailsById, Facts};
+use rusd_doctor::facts::{Details, DetailsById, Facts, PeerFault};
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Observer, Probe};
 use rusd_doctor::recent::{Counts, SCRAPE_GAP};
@@ -67,6 +67,10 @@ impl Observe for Peers {
 
     fn member<'a>(&'a self, api: &'a Api, member: &'a pb::Member) -> BoxFuture<'a, Result<Facts>> {
         Box::pin(async move { Round { peers: self, api }.observe(member).await })
+    }
+
+    fn peer_faults(&self) -> Vec<(String, PeerFault)> {
+        self.faults()
     }
 
     fn reach_self<'a>(&'a self, api: &'a Api, url: &'a EtcdUrl) -> BoxFuture<'a, Result<()>> {

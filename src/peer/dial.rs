@@ -22,6 +22,8 @@ use tokio::runtime::Handle;
 
 /// Where a member is asked to compare itself.
 pub const AGREEMENT_PATH: &str = "/rusd/agreement";
+/// Where a member shows that it runs.
+pub(super) const PROBE_PATH: &str = "/raft/probing";
 /// How long it may take to hash all keys.
 pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The largest answer that is taken into memory, and how long it may take.

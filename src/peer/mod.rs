@@ -12,6 +12,7 @@
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers`, `shared` | the members to dial, and what their connections share |
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
+//! | `vetting`, `position` | copies of a member, and forks of the history |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |
@@ -44,6 +45,7 @@ mod modes;
 mod neighbours;
 mod peers;
 mod policy_gate;
+mod position;
 mod questions;
 mod remote;
 mod responses;
@@ -56,6 +58,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod vetting;
 mod visit;
 
 pub use comparison::{Differs, check as check_data};
@@ -77,3 +80,4 @@ pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
 pub use survey::Survey;
 pub(crate) use trust::poll_former_peers;
+pub(crate) use vetting::Vetting;

@@ -6,9 +6,11 @@ use super::remote::Remote;
 use super::shared::Shared;
 use super::stream::Kind;
 use super::trust::Verdicts;
+use super::vetting::Vetting;
 use super::{events, metrics};
 use crate::config::EtcdUrl;
 use crate::disk::note_others;
+use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
@@ -33,6 +35,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 pub struct Peers {
     shared: Shared,
     verdicts: Verdicts,
+    vetting: Arc<Vetting>,
     was_forced: bool,
     modes: Arc<ModeGate>,
     notices: Option<Port<Notice>>,
@@ -58,6 +61,7 @@ impl Peers {
         Self {
             shared,
             verdicts: Verdicts::default(),
+            vetting: Arc::default(),
             was_forced: false,
             modes: Arc::default(),
             notices: None,
@@ -105,6 +109,25 @@ impl Peers {
         self
     }
 
+    /// Compares each peer's history with this member's.
+    pub(crate) fn vetted_by(mut self, vetting: Vetting) -> Self {
+        self.vetting = Arc::new(vetting);
+        self
+    }
+
+    pub(crate) fn vetting(&self) -> &Vetting {
+        &self.vetting
+    }
+
+    /// What is wrong with the other members, by name.
+    pub(crate) fn faults(&self) -> Vec<(String, PeerFault)> {
+        let published = self.shared.published.load();
+        let started = published.members.iter().filter(|it| !it.name.is_empty());
+        started
+            .filter_map(|it| Some((it.name.clone(), self.remote(MemberId(it.id))?.fault()?)))
+            .collect()
+    }
+
     pub(super) fn notices(&self) -> Option<&Port<Notice>> {
         self.notices.as_ref()
     }
@@ -141,6 +164,7 @@ impl Peers {
     fn update(&self, peers: &mut BTreeMap<MemberId, Peer>, published: &Published) {
         let own = self.shared.identity.member;
         metrics::knows_itself(own);
+        self.vetting.follow(published);
         let has_left = |id: &MemberId, peer: &mut Peer| match peer.is_member {
             true => published.members.iter().all(|member| member.id != id.0),
             false => published.removed.contains(id),
@@ -242,6 +266,7 @@ impl Peers {
             urls,
             self.shared.clone(),
             self.verdicts.clone(),
+            self.vetting.add(id, self.shared.clone(), queue.clone()),
             self.modes.clone(),
             self.reading.clone().unwrap_or_else(Handle::current),
         ));

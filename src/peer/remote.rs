@@ -3,18 +3,20 @@
 
 use super::dial::{self, DialError, Driver};
 use super::frame::{Frame, FrameError};
-use super::handshake::{self, LOST_DATA};
+use super::handshake::{self, LOST_DATA, Refusal};
 use super::modes::ModeGate;
 use super::policy_gate::PolicyGate;
 use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
+use super::vetting::{FORKED, Vetted};
 use super::{events, metrics};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::BodyExt;
 use prost::Message as _;
+use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, LinkReader, PeerQueue};
 use rusd_messages::participation::Verdict;
@@ -54,6 +56,9 @@ pub struct Remote {
     id: MemberId,
     shared: Shared,
     verdicts: Verdicts,
+    vetted: Arc<Vetted>,
+    /// Why the last dial failed, if a stopped peer does not explain it.
+    failure: Mutex<Option<String>>,
     modes: Arc<ModeGate>,
     /// Where established streams are read.
     reading: Handle,
@@ -149,6 +154,22 @@ enum StreamEnd {
     Stopping,
 }
 
+impl StreamEnd {
+    /// Whether it names a cause that an operator can correct: DNS, a certificate, or a refusal.
+    fn has_cause(&self) -> bool {
+        match self {
+            Self::Dial(DialError::Connect(error))
+                if error.kind() == std::io::ErrorKind::InvalidData =>
+            {
+                true
+            }
+            Self::Dial(error) => error.is_unresolved(),
+            Self::Refused { status, .. } => *status == StatusCode::PRECONDITION_FAILED,
+            _ => false,
+        }
+    }
+}
+
 /// What has been logged about a stream, so that a failure that repeats ten times a second is logged once.
 #[derive(Default)]
 struct Logged {
@@ -165,6 +186,7 @@ impl Remote {
         urls: Vec<EtcdUrl>,
         shared: Shared,
         verdicts: Verdicts,
+        vetted: Arc<Vetted>,
         modes: Arc<ModeGate>,
         reading: Handle,
     ) -> Self {
@@ -172,6 +194,8 @@ impl Remote {
             id,
             shared,
             verdicts,
+            vetted,
+            failure: Mutex::default(),
             modes,
             reading,
             urls: Mutex::new(urls),
@@ -193,6 +217,29 @@ impl Remote {
     /// It is at these URLs now. Connections that hold stay.
     pub fn is_at(&self, urls: Vec<EtcdUrl>) {
         *self.urls.lock().unwrap_or_else(PoisonError::into_inner) = urls;
+    }
+
+    /// Whether the word of a caller counts as this member's.
+    pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        let urls = self
+            .urls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        self.vetted.admit(urls, headers).await
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<String>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn fault(&self) -> Option<PeerFault> {
+        let failure = self.failure().clone();
+        match failure.filter(|_| *self.streams() == 0) {
+            _ if self.vetted.check_fork().is_err() => Some(PeerFault::Forked),
+            Some(error) => Some(PeerFault::Failed(error)),
+            None => self.vetted.has_copy().then_some(PeerFault::Copied),
+        }
     }
 
     /// Whether it is connected, and understands what only members of rusd do.
@@ -261,6 +308,7 @@ impl Remote {
                 Err(end) => end,
             };
             self.log_end(kind, &end, &mut logged);
+            *self.failure() = end.has_cause().then(|| end.to_string());
             // Both streams fail at the same URL, and must not skip the next one between them.
             let _moved_already = self.url.compare_exchange(
                 at,
@@ -315,6 +363,7 @@ impl Remote {
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let (response, mut driver) = self.dial_stream(kind).await?;
         let status = response.status();
+        self.vetted.observe(response.headers());
         if status != StatusCode::OK {
             if self
                 .shared
@@ -328,6 +377,9 @@ impl Remote {
             if (status, body.as_str()) == (LOST_DATA.status, LOST_DATA.body) {
                 return Err(StreamEnd::KnowsMore);
             }
+            if (status, body.as_str()) == (FORKED.status, FORKED.body) {
+                self.vetted.note_fork();
+            }
             return Err(StreamEnd::Refused {
                 status,
                 body,
@@ -339,6 +391,8 @@ impl Remote {
             let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
             return Err(StreamEnd::Unwelcome { version, reason });
         }
+        let fork = self.vetted.check_fork();
+        fork.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
         if self.shared.has_lost_data(self.id, response.headers()) {
             return Err(StreamEnd::LostData);
         }
@@ -377,7 +431,7 @@ impl Remote {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
         let request = dial::compose(
-            self.shared.request_headers(self.id),
+            self.vetted.request_headers(),
             &url,
             Method::GET,
             &path,
@@ -407,7 +461,11 @@ impl Remote {
                 .await
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
-            let admitted = self.modes.policies.admits(support);
+            let admitted = self
+                .modes
+                .policies
+                .admits(support)
+                .and(self.vetted.check_fork());
             admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);
@@ -453,7 +511,7 @@ impl Remote {
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let asked = Instant::now();
-            let answer = self.ask(Method::GET, "/raft/probing", Bytes::new()).await;
+            let answer = self.ask(Method::GET, dial::PROBE_PATH, Bytes::new()).await;
             if let (Err(error), true) = (&answer, was_healthy) {
                 events::unhealthy(self.id, error);
             }
@@ -559,7 +617,7 @@ impl Remote {
         token: Option<http::HeaderValue>,
     ) -> Result<(StatusCode, Bytes), DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
-        let headers = self.shared.request_headers(self.id);
+        let headers = self.vetted.request_headers();
         let mut request = dial::compose(headers, &url, method, path, body)?;
         request
             .headers_mut()
@@ -568,6 +626,9 @@ impl Remote {
         let answer = tokio::time::timeout(timeout, connection.send_request(request)).await;
         let response = answer.map_err(|_| DialError::Timeout(timeout))??;
         let status = response.status();
+        if path == dial::PROBE_PATH {
+            self.vetted.compare(response.headers());
+        }
         let body = dial::body(response, dial::response_bytes_max(path));
         let body = tokio::time::timeout(timeout, body).await;
         let body = body.map_err(|_| DialError::Timeout(timeout))??;
@@ -589,7 +650,7 @@ impl Remote {
         body: Bytes,
     ) -> Result<http::Response<hyper::body::Incoming>, DialError> {
         let url = self.url().ok_or(DialError::NoAddress)?;
-        let headers = self.shared.request_headers(self.id);
+        let headers = self.vetted.request_headers();
         let request = dial::compose(headers, &url, method, path, body)?;
         let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
         let mut connection = dial::connect(connector, &url, timeout).await?;

@@ -75,6 +75,8 @@ impl PeerServer {
         let answer = self.route(request).await;
         let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
+        let position = self.peers.vetting().position(self.peers.shared());
+        position.write(response.headers_mut());
         response
     }
 
@@ -139,13 +141,13 @@ impl PeerServer {
                     .await
             }
             _ if caught_up.is_some() => {
-                let from = self.rusd_sender(request.headers())?;
+                let from = self.vetted_sender(request.headers()).await?;
                 self.receiver
                     .catch_up(from, caught_up.unwrap_or_default())
                     .await
             }
             leadership::PATH => {
-                let from = self.rusd_sender(request.headers())?;
+                let from = self.vetted_sender(request.headers()).await?;
                 leadership::receive(&self.peers, from, read(request).await?)
             }
             "/leases" => answers::renew(self.api.context(), read(request).await?).await,
@@ -178,7 +180,14 @@ impl PeerServer {
         let kind = Kind::named(kind).ok_or(handshake::BAD_PATH)?;
         let from = handshake::parse_id(from).ok_or(handshake::BAD_FROM)?;
         let has_forced_out = handshake::has_forced_out(headers);
-        if self.was_removed(from) || self.is_of_old_cluster(from).await {
+        if self.was_removed(from) || self.is_of_old_cluster(from, headers).await {
+            if self
+                .peers
+                .vetting()
+                .is_misdirected(self.peers.shared(), headers)
+            {
+                return Err(handshake::NOT_ME);
+            }
             if has_forced_out && self.identity.is_addressee(headers) {
                 self.peers.forced_out_by(from);
             }
@@ -190,16 +199,16 @@ impl PeerServer {
         self.peers.shared().check_history(headers)?;
         self.identity.takes(headers)?;
         self.peers.modes().admits(headers)?;
-        if self.peers.shared().has_lost_data(from, headers) {
-            return Err(handshake::LOST_DATA);
-        }
-        if self.peers.remote(from).is_none() {
+        let Some(remote) = self.peers.remote(from) else {
             self.peers.meet(from, &handshake::peer_urls(headers));
             return Err(handshake::STRANGER);
-        }
+        };
+        // A caller that means this member's successor can still prove that this member's data is stale.
+        let admitted = remote.admit(headers).await;
         if !self.identity.is_addressee(headers) {
             return Err(handshake::NOT_ME);
         }
+        admitted?;
         // It takes the place of the one before.
         let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
         events::writer_established(&self.identity, from, kind);
@@ -240,6 +249,20 @@ impl PeerServer {
         Ok(from)
     }
 
+    /// The same for a request that changes something.
+    async fn vetted_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
+        let from = self.rusd_sender(headers)?;
+        self.admit(from, headers).await.map(|()| from)
+    }
+
+    /// Raft itself refuses a sender that has no remote.
+    async fn admit(&self, from: MemberId, headers: &HeaderMap) -> Result<(), Refusal> {
+        match self.peers.remote(from) {
+            Some(remote) => remote.admit(headers).await,
+            None => Ok(()),
+        }
+    }
+
     /// The member that sends something for Raft. For whom it is, the message itself says: etcd has no header for that.
     fn raft_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
         self.identity.accepts(headers)?;
@@ -265,15 +288,14 @@ impl PeerServer {
     async fn message(&self, request: Request<impl RequestBody>) -> Answer {
         let (head, body) = request.into_parts();
         let from = self.raft_sender(&head.headers)?;
-        if self.is_of_old_cluster(from).await {
+        if self.is_of_old_cluster(from, &head.headers).await {
             return Err(UNPROCESSED);
-        }
-        if self.peers.shared().has_lost_data(from, &head.headers) {
-            return Err(handshake::LOST_DATA);
         }
         if self.peers.shared().hears_streams_of(from) {
             return Err(HEARD);
         }
+        self.peers.meet(from, &handshake::peer_urls(&head.headers));
+        self.admit(from, &head.headers).await?;
         // All that it may come to, before any of it is taken in. A sender that is turned away tries again.
         let bytes = body.size_hint().upper();
         let bytes = bytes.map_or(MESSAGE_BYTES_MAX, |bytes| {
@@ -289,7 +311,6 @@ impl PeerServer {
             // One that commits too much proves that this member has lost data. Only what it has dialled itself does.
             message.commit = 0;
         }
-        self.peers.meet(from, &handshake::peer_urls(&head.headers));
         if self.peers.remote(from).is_some() {
             metrics::received(from, bytes);
         }
@@ -307,13 +328,16 @@ impl PeerServer {
     /// Whether this member was forced, and the sender joined the old cluster without this member learning of it. Every
     /// member of the new cluster is listed after a linearizable read. Without a leader the sender is given the benefit
     /// of the doubt, because it may be the new leader.
-    async fn is_of_old_cluster(&self, sender: MemberId) -> bool {
-        let context = self.api.context();
+    async fn is_of_old_cluster(&self, sender: MemberId, headers: &HeaderMap) -> bool {
+        let (context, peers) = (self.api.context(), &self.peers);
         let is_unknown = || {
             let members = &context.published.load().members;
             members.iter().all(|member| member.id != sender.0)
         };
-        if !self.peers.was_forced() || !is_unknown() {
+        if !peers.was_forced()
+            || !is_unknown()
+            || peers.vetting().is_from_after_force(peers.shared(), headers)
+        {
             return false;
         }
         let read = tokio::time::timeout(OLD_CLUSTER_TIMEOUT, context.linearize()).await;

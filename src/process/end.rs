@@ -35,7 +35,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
     if let Some(Fatal { doing, error }) = info.payload().downcast_ref() {
         only_the_first_passes();
         if *doing == Fatal::TAKING_PART && super::may_restart() {
-            tracing::warn!("this member has lost data, and is to be replaced");
+            tracing::warn!(error, "this member cannot continue with its data");
             super::restart_if_allowed();
         }
         tracing::error!(fatal = true, doing, error, "{LAST_WORDS}");

@@ -82,6 +82,11 @@ impl Launch {
         let opened = async { open(parts, Directory::lock(&places)?, held, connector).await }.await;
         match &opened {
             Ok(node) => membership.attach(node),
+            Err(ServeError::Node(NodeError::Disk(DiskError::Log(error)))) if error.is_fork() => {
+                *held = None;
+                membership.hold(error.to_string());
+                std::future::pending::<()>().await;
+            }
             Err(error) if is_beyond_repair(error, &membership.files) => {
                 *held = None;
                 membership.take_over(&error.to_string());

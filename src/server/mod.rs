@@ -184,6 +184,7 @@ async fn serve(
 async fn ready(node: &mut Node, membership: Option<&Membership>) -> Result<(), ServeError> {
     node.joined().await?;
     OptionFuture::from(membership.map(Membership::serves)).await;
+    node.peers().peers.vetting().begin_serving();
     Ok(())
 }
 

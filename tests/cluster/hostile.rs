@@ -241,10 +241,13 @@ async fn pp_17_pp_78_pp_98_a_hostile_member_changes_nothing() {
 }
 
 /// Sends a request and returns the whole answer.
-fn ask(port: u16, request: &str, headers: &[(&str, String)], body: &[u8]) -> String {
+pub fn ask(port: u16, request: &str, headers: &[(&str, String)], body: &[u8]) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut head = format!("{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n");
+    let mut head = format!("{request} HTTP/1.1\r\nconnection: close\r\n");
+    if headers.iter().all(|it| it.0 != "host") {
+        head.push_str("host: x\r\n");
+    }
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
     }

@@ -14,7 +14,7 @@ const WAY_OUT: &str = "add it again";
 const LEADS: &str = r#""role":"Leader""#;
 
 /// A copy of a data directory, as it is now.
-fn copy(data_dir: &Path) -> PathBuf {
+pub fn copy(data_dir: &Path) -> PathBuf {
     let copy = data_dir.with_extension("older");
     let status = Command::new("cp")
         .arg("-a")
@@ -25,7 +25,7 @@ fn copy(data_dir: &Path) -> PathBuf {
 }
 
 /// Puts a copy in the place of a data directory.
-fn put_back(copy: &Path, data_dir: &Path) {
+pub fn put_back(copy: &Path, data_dir: &Path) {
     fs::remove_dir_all(data_dir).unwrap();
     fs::rename(copy, data_dir).unwrap();
 }

@@ -25,6 +25,7 @@
 
 mod backup;
 mod behaviour;
+mod copies;
 mod corruption;
 mod discovery;
 mod disk;

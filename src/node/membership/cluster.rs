@@ -4,6 +4,7 @@ use super::{Membership, sorted};
 use crate::api::{Context, Steering};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rusd_doctor::facts::PeerFault;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Member, Refusal, View};
 use rusd_messages::cells::capabilities::Capability;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 pub(super) struct Cluster {
     pub(super) context: Arc<Context>,
     pub(super) intent: IntentView,
+    pub(super) peers: Arc<crate::peer::Peers>,
 }
 
 pub(super) fn member_of(member: &pb::Member) -> Member {
@@ -87,6 +89,20 @@ impl Cluster {
                 .collect(),
             intent,
         })
+    }
+
+    /// Names a peer that has committed other entries than this member.
+    pub(super) fn fork(&self) -> Option<String> {
+        let (name, _) = self
+            .peers
+            .faults()
+            .into_iter()
+            .find(|it| it.1 == PeerFault::Forked)?;
+        Some(format!(
+            "the history has forked: {name} has committed other entries than this member, which keeps its data. Stop \
+             it, and export the data with `rusdutl snapshot export DATA_DIR FILE`. See \"Copies and stale volumes\" in \
+             docs/cluster.md"
+        ))
     }
 
     pub(super) async fn intend(&self, intent: MembershipIntent) -> Result<(), EtcdError> {

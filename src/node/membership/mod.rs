@@ -58,6 +58,8 @@ pub(crate) struct Membership {
     joined: OnceLock<Vec<MemberJson>>,
     /// The backup's claim that this member has made by its restore.
     claim_id: OnceLock<u64>,
+    /// Why the data stays closed until an operator acts.
+    held: OnceLock<String>,
     /// Dropping it ends the actor's thread.
     _alive: flume::Sender<()>,
 }
@@ -149,6 +151,7 @@ impl Membership {
             cluster: OnceLock::new(),
             joined: OnceLock::new(),
             claim_id: OnceLock::new(),
+            held: OnceLock::new(),
             _alive,
         });
         tokio::spawn(membership.clone().drive(clock, queued));
@@ -258,6 +261,7 @@ impl Membership {
         self.cluster.get_or_init(|| cluster::Cluster {
             context: node.context(),
             intent: node.intent.clone(),
+            peers: node.peers.peers.clone(),
         });
         node.api.steer_by(self.clone());
     }
@@ -277,12 +281,19 @@ impl Membership {
 
     /// Why the member does not serve yet.
     pub(crate) fn waiting(&self) -> String {
-        self.published
-            .load()
-            .0
-            .waiting
-            .clone()
+        let fork = self
+            .held
+            .get()
+            .cloned()
+            .or_else(|| self.cluster.get()?.fork());
+        fork.or_else(|| self.published.load().0.waiting.clone())
             .unwrap_or_else(|| "starting".to_owned())
+    }
+
+    /// The data may have writes that the cluster lacks. The core stays in the state `Opening`, which is never replaced.
+    pub(crate) fn hold(&self, error: String) {
+        tracing::error!(error, "this member waits for an operator");
+        self.held.get_or_init(|| error);
     }
 
     /// The data is beyond repair. The core decides when the process [ends](Self::ends).

@@ -100,6 +100,7 @@ impl Api {
         details.recent = Some(window.recent(self.insight.created.elapsed(), &totals));
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
+        details.peer_faults = peers.peer_faults();
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);
         let exposure = Some(setup.exposure).filter(|_| !self.context.auth_enabled());

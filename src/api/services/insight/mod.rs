@@ -41,6 +41,9 @@ pub(crate) trait Observe: Send + Sync {
         member: &'a Member,
     ) -> BoxFuture<'a, Result<Facts, String>>;
 
+    /// What this member knows to be wrong with the others, by name.
+    fn peer_faults(&self) -> Vec<(String, rusd_doctor::facts::PeerFault)>;
+
     /// Fails if a peer URL is seen not to lead to this member.
     fn reach_self<'a>(
         &'a self,

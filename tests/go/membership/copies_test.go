@@ -1,0 +1,70 @@
+package membership
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+// snapshot copies the volume of a member that does not run.
+func (w *world) snapshot(m *h.Member) string {
+	volume := filepath.Join(w.t.TempDir(), "volume")
+	h.Check(w.t, os.CopyFS(volume, os.DirFS(m.DataDir())))
+	return volume
+}
+
+func TestAVolumeFromBeforeTheClusterGrewIsReplacedWithoutServing(t *testing.T) {
+	w, m := newWorld(t, 3)
+	w.listed = m[:1]
+	w.start(m[0])
+	w.settle(m[0])
+	w.stop(m[0])
+	alone := w.snapshot(m[0])
+	w.listed = m
+	w.start(m...)
+	w.resize(m...)
+	w.attach(m[0], alone)
+	w.start(m[0])
+	w.replaced(m[0], m...)
+	w.checkHistory(m...)
+}
+
+func TestAnOutvotedMemberIsNamedAndNotReplaced(t *testing.T) {
+	w, m := threeMembers(t)
+	kill(m[1:]...)
+	older := []string{w.snapshot(m[1]), w.snapshot(m[2])}
+	w.start(m[1:]...)
+	w.unchanged(m...)
+	w.checkHistory(m...)
+	kill(m...)
+	w.attach(m[1], older[0])
+	w.attach(m[2], older[1])
+	w.start(m[1:]...)
+	for _, stale := range m[1:] {
+		w.await(func() error { return w.answers(stale, "/readyz", 200) })
+	}
+	w.start(m[0])
+	w.waits(m[0], "a quorum of the others", "rusdutl snapshot export")
+	w.keepWaiting(m[0])
+	w.doctorFinds("blocker", "The history has forked")
+	w.lists(m[1], ids(m...)...)
+}
+
+func TestSwappedVolumesAreNamedAndKept(t *testing.T) {
+	w, m := threeMembers(t)
+	swap := func() {
+		kill(m[:2]...)
+		first, second := w.detach(m[0]), w.detach(m[1])
+		w.attach(m[0], second)
+		w.attach(m[1], first)
+		w.start(m[:2]...)
+	}
+	swap()
+	w.waits(m[0], "swapped")
+	w.keepWaiting(m[:2]...)
+	swap()
+	w.unchanged(m...)
+	w.checkHistory(m...)
+}
