@@ -78,7 +78,13 @@ pub(super) fn run(
         ends_at - begins_after,
         log.term(ends_at)?.unwrap_or_default(),
     );
-    let of_log = format!("{entries} entries, through {ends_at} of term {term}");
+    // The log of a fork is intact, and may be the one to force.
+    let fork = log
+        .check_promises()
+        .err()
+        .map(|it| format!("; {it}"))
+        .unwrap_or_default();
+    let of_log = format!("{entries} entries, through {ends_at} of term {term}{fork}");
     let storage = storage.map_err(|damage| format!("{damage}. {remedy}"));
     let mut findings = vec![("log", Ok(of_log)), ("storage", storage)];
     let renew = |damage| {
@@ -99,7 +105,8 @@ fn open_log(
         return Ok(None);
     };
     identity::check(dir, &log)?;
-    log.check_promises()?;
+    log.check_promises()
+        .or_else(|it| if it.is_fork() { Ok(()) } else { Err(it) })?;
     if let Some(storage) = storage {
         judge(dir, &log, Ok(storage), options.clone(), true)?;
     }

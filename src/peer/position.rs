@@ -55,11 +55,9 @@ impl Position {
         }
     }
 
-    /// Whether the sender's cluster has committed the addressee's start `previous`, or a later one.
-    pub(super) fn covers(&self, previous: Incarnation) -> bool {
-        self.knows.is_some_and(|(number, mark)| {
-            number > previous.number || previous == Incarnation { number, mark }
-        })
+    /// Whether `start` is the addressee's newest start in the sender's history.
+    pub(super) fn knows(&self, start: Incarnation) -> bool {
+        self.knows == Some((start.number, start.mark))
     }
 }
 

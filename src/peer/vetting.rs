@@ -26,6 +26,8 @@ use tracing::error;
 
 /// How long an outvoted member refuses its peers before it stops, so that each of them learns of the fork.
 const OUTVOTED_MS: u64 = 1_000;
+/// The default of `--initial-advertise-peer-urls`.
+const DEFAULT_URL: &str = "http://localhost:2380";
 
 pub(super) const FORKED: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
@@ -81,15 +83,15 @@ fn host(headers: &HeaderMap) -> Option<&str> {
     headers.get(http::header::HOST)?.to_str().ok()
 }
 
-/// Whether a request was sent to a URL that this member advertises, or that the cluster has recorded for it.
+/// Whether a request was sent to a URL that this process advertises. A copy inherits the recorded URLs, so those count
+/// only for a process that runs without `--initial-advertise-peer-urls`.
 fn is_sent_to_own_url(shared: &Shared, headers: &HeaderMap) -> bool {
-    let recorded = handshake::peer_urls(&shared.request_headers(shared.identity.member));
-    let urls = recorded
-        .iter()
-        .map(String::as_str)
-        .chain(shared.identity.peer_urls.split(','));
-    urls.filter_map(|it| it.parse::<EtcdUrl>().ok())
-        .any(|it| host(headers) == Some(it.authority().as_str()))
+    let urls = match shared.identity.peer_urls.as_str() {
+        DEFAULT_URL => handshake::peer_urls(&shared.request_headers(shared.identity.member)),
+        advertised => advertised.split(',').map(str::to_owned).collect(),
+    };
+    let mut urls = urls.iter().filter_map(|it| it.parse::<EtcdUrl>().ok());
+    urls.any(|it| host(headers) == Some(it.authority().as_str()))
 }
 
 impl Vetting {
@@ -167,7 +169,7 @@ impl Vetting {
         Position::of(headers)
             .zip(self.previous)
             .is_some_and(|(theirs, previous)| {
-                theirs.knows == Some((previous.number, previous.mark))
+                theirs.knows(previous)
                     || theirs.history.is_some() && theirs.history == shared.connections.history()
             })
     }
@@ -188,10 +190,10 @@ impl Vetting {
 
     /// Whether clients may have written to this sole voter since its data was copied from the sender's cluster.
     fn may_have_own_writes(&self, theirs: Option<&Position>) -> bool {
-        let has_run_before = !theirs
+        let may_have_run_before = !theirs
             .zip(self.previous)
-            .is_some_and(|(it, previous)| it.covers(previous));
-        has_run_before
+            .is_some_and(|(it, previous)| it.knows(previous));
+        may_have_run_before
             || self.serves.load(Ordering::SeqCst)
                 && self.raft.joined() != Some(self.raft.committed())
     }

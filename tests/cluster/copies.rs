@@ -186,3 +186,36 @@ async fn a_forced_member_reports_no_removal_under_the_name_of_another() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_copy_with_its_own_url_and_token_stops_nobody_under_the_originals_name() {
+    let (directory, ports) = (tempfile::tempdir().unwrap(), [free_port(), free_port()]);
+    let urls = ports.map(|it| format!("http://localhost:{it}"));
+    let all = [format!("m0={}", urls[0]), format!("m1={}", urls[1])];
+    let launch = |at: usize, flags: &[String]| {
+        let name = format!("m{at}");
+        launch_at(&urls[at], &name, &directory.path().join(&name), &all, flags)
+    };
+    let (mut first, mut second) = (launch(0, &[]), launch(1, &[]));
+    first.wait_for_log(READY);
+    second.wait_for_log(READY);
+    first.kill();
+    let mut forced = launch(
+        0,
+        &[
+            FORCE.to_owned(),
+            "--initial-cluster-token=staging".to_owned(),
+            format!(
+                "--initial-advertise-peer-urls=http://127.0.0.1:{}",
+                ports[0]
+            ),
+        ],
+    );
+    second.wait_for_log("to field mismatch");
+    assert!(!second.has_ended());
+
+    // Under its own URL, it is a real forced recovery.
+    forced.kill();
+    let _forced = launch(0, &["--initial-cluster-token=staging".to_owned()]);
+    assert!(second.wait().success());
+}

@@ -45,14 +45,14 @@ impl Vetted {
         urls: Vec<EtcdUrl>,
         headers: &HeaderMap,
     ) -> Result<(), Refusal> {
-        let Some(theirs) = Position::of(headers) else {
-            // etcd and older releases are believed, unless another process of the member is connected.
-            let seen = locked(&self.seen);
-            let is_another = seen.announces && seen.process != Some(process_of(headers));
-            return match is_another && self.shared.connections.get(self.id).is_some() {
-                true => Err(COPY),
-                false => Ok(()),
-            };
+        let announces = locked(&self.seen).announces;
+        let theirs = match Position::of(headers) {
+            Some(theirs) => theirs,
+            // A downgrade, or a copy that runs an older release.
+            None if announces && handshake::incarnation(headers).is_some() => Position::default(),
+            // etcd, which cannot be confirmed. It is believed once it has answered a dial.
+            None if announces => return Err(UNCONFIRMED),
+            None => return Ok(()),
         };
         if !self.is_confirmed(process_of(headers)) {
             self.call_back(urls, headers, &theirs).await?;
