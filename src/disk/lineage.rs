@@ -10,7 +10,8 @@ use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_raft::Log;
 use rusd_storage::engine::SmallFile;
 use rusd_uploader::{FormerLog, Lineage};
-use std::io;
+use std::fs::OpenOptions;
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 const FILE: &str = super::small_files::BACKUP_LINEAGE.name;
@@ -47,8 +48,30 @@ impl Stored {
         if self.former != FormerLog::default() {
             text += &self.former.to_string();
         }
-        file(store).write(&text)
+        file(store)
+            .write(&text)
+            .or_else(|error| match error.kind() {
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                    overwrite(store, &text).or(Err(error))
+                }
+                _ => Err(error),
+            })
     }
+}
+
+/// Writes both copies of the [`SmallFile`] into the blocks that they have. A member with a full disk drops its log, so
+/// this file is its only proof. The checked copy goes first: if a crash tears either one, a reader takes the other.
+fn overwrite(store: &Path, text: &str) -> io::Result<()> {
+    let crc = crc32c::crc32c(format!("{FILE}{text}").as_bytes());
+    let checked = format!("{text}crc32c {crc:08x}\n");
+    for (suffix, content) in [(".crc", checked.as_str()), ("", text)] {
+        let path = store.join(format!("{FILE}{suffix}"));
+        let mut copy = OpenOptions::new().write(true).open(path)?;
+        copy.write_all(content.as_bytes())?;
+        copy.set_len(content.len() as u64)?;
+        copy.sync_all()?;
+    }
+    Ok(())
 }
 
 /// An entry of the log as the archive has it.
@@ -89,4 +112,24 @@ fn add_anchors(former: &mut FormerLog, log: &Log) -> io::Result<()> {
         );
     }
     Ok(())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_provenance_is_stored_without_space_for_a_new_file() -> io::Result<()> {
+        let (dir, mut stored) = (tempfile::tempdir()?, Stored::default());
+        let store = dir.path();
+        stored.write(store)?;
+        std::os::unix::fs::symlink("/dev/full", store.join(format!("{FILE}.crc.tmp")))?;
+        for text in ["own 1 ff\nown 2 100\n", "own 2 101\n"] {
+            stored.provenance = Provenance::parse(text);
+            stored.write(store)?;
+            assert_eq!(read(store).provenance, stored.provenance);
+            assert!(!file(store).is_damaged());
+        }
+        Ok(())
+    }
 }

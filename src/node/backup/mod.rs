@@ -176,7 +176,7 @@ fn ask<M: Send, T>(port: &Port<M>, request: impl FnOnce(Reply<T>) -> M) -> Optio
 }
 
 impl LiveMember {
-    /// Uploads go on if the disk is full. The member then has less to show after a restart.
+    /// Uploads go on if the write fails. The member then has less to show after a restart.
     fn store_lineage(&self, change: impl FnOnce(&mut Stored)) {
         let (stored, is_durable) =
             &mut *self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
