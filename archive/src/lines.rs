@@ -120,6 +120,15 @@ impl Lines {
         Some(self.0.get(&timeline)?.found.as_ref().ok()?.0)
     }
 
+    fn descent(&self, timeline: u32) -> Option<&Descent> {
+        self.0.get(&timeline)?.found.as_ref().ok()?.1.as_ref()
+    }
+
+    /// The retention with which a timeline was claimed, if that is known. `u64::MAX`: for ever.
+    pub fn retention_ms(&self, timeline: u32) -> Option<u64> {
+        Some(self.descent(timeline)?.retention_ms.unwrap_or(u64::MAX))
+    }
+
     /// Fails if the claim of a timeline is damaged.
     pub fn check_claim(&self, timeline: u32) -> Result<()> {
         match self.0.get(&timeline).map(|it| &it.found) {
@@ -142,11 +151,7 @@ impl Lines {
     /// A claim that is lost, or is of release 1.0.0 or earlier, has no links. It follows the timelines that had no
     /// write after its start, and those that it calls its own history. It is not known to contain any.
     fn link(&self, catalog: &Catalog, later: u32, earlier: u32) -> Link {
-        if let Some(Read {
-            found: Ok((_, Some(descent))),
-            ..
-        }) = self.0.get(&later)
-        {
+        if let Some(descent) = self.descent(later) {
             return descent.link(earlier);
         }
         let (claim, objects) = (self.claim(later), catalog.timeline(later));

@@ -134,7 +134,7 @@ impl Policy {
 }
 
 /// The time since which a timeline is restorable, by the later of the two clocks.
-fn start_ms(timeline: &Timeline) -> u64 {
+pub(crate) fn start_ms(timeline: &Timeline) -> u64 {
     let first_ms = timeline.bases.first().map(|base| base.point.time_ms);
     first_ms.max(timeline.claimed_ms).unwrap_or(0)
 }

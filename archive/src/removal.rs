@@ -46,6 +46,16 @@ fn position(listed: &Listed) -> Option<(u32, u64)> {
     }
 }
 
+/// Whether `later` has a shorter retention than `earlier`, and has been restorable for that long.
+fn has_outlived(catalog: &Catalog, lines: &Lines, later: u32, earlier: u32) -> bool {
+    let timeline = catalog.timeline(later);
+    let age_ms = catalog
+        .stored_ms
+        .saturating_sub(crate::plan::start_ms(timeline));
+    let is_over = |ms| ms <= age_ms && Some(ms) < lines.retention_ms(earlier);
+    timeline.is_restorable() && lines.retention_ms(later).is_some_and(is_over)
+}
+
 /// The last restorable entry of a timeline that a later one has too. Fails if the timeline must stay as it is.
 fn shared_past(catalog: &Catalog, lines: &Lines, timeline: u32) -> Result<Option<u64>> {
     let refused = |reason: &str| {
@@ -69,8 +79,12 @@ fn shared_past(catalog: &Catalog, lines: &Lines, timeline: u32) -> Result<Option
             .clone()
             .any(|it| lines.is_past_of(catalog, *it.0, timeline))
     {
+        let mut heirs = later.filter(|it| lines.contained(catalog, *it.0, timeline) > 0);
+        if heirs.all(|it| has_outlived(catalog, lines, *it.0, timeline)) {
+            return Ok(None);
+        }
         return refused(
-            "has only the past of a later timeline: the members delete it after --backup-retention",
+            "has only the past of a later timeline: it stays for that one's --backup-retention",
         );
     }
     let contained = later

@@ -83,6 +83,8 @@ pub struct Facts {
     pub(crate) noted: Option<(u32, u64)>,
     /// Of `List`.
     pub(crate) inventory: Option<Inventory>,
+    /// Of `List`: the IDs of the members, if they are known.
+    pub(crate) members: Vec<u64>,
     /// Of `List`: the member's policy, with the longest retention in the cluster.
     pub(crate) policy: Option<rusd_archive::plan::Policy>,
     /// Whether the base snapshot of `Maintain` was read back whole.

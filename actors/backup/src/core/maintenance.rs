@@ -3,8 +3,8 @@
 use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::brief::Facts;
 use crate::job::{Head, Job, Maintained};
-use rusd_archive::plan::MERGE_INTERVALS;
-use rusd_archive::{Catalog, Intent, Inventory, Piece, Result};
+use rusd_archive::plan::{MERGE_INTERVALS, Policy};
+use rusd_archive::{Catalog, Claim, Intent, Inventory, Piece, Result};
 use rusd_messages::MemoryLimit;
 use tracing::info;
 
@@ -24,6 +24,8 @@ const PACK_DIVISOR: u64 = 32;
 pub(super) struct Maintenance {
     pub due_ms: u64,
     pub memory: MemoryLimit,
+    /// The head, if it was claimed with a longer retention than the cluster has now. A new timeline must follow it.
+    pub outdated: Option<Claim>,
     is_running: bool,
     /// When the running `Maintain` began.
     begun_ms: u64,
@@ -113,8 +115,45 @@ impl Core {
         }
     }
 
+    /// The retention with which a timeline was claimed, if that is longer than the cluster's.
+    fn longer_retention_ms(&self, timeline: u32, policy: &Policy) -> Option<u64> {
+        let claimed_ms = self.overview.lines.retention_ms(timeline);
+        claimed_ms.filter(|it| *it > policy.retention_ms.unwrap_or(u64::MAX))
+    }
+
+    /// This cluster may be a copy, so a shorter retention applies only to a new timeline. The retention of a removed
+    /// member does not count.
+    fn check_retention(&mut self, claim: Claim, policy: &Policy, members: &[u64]) {
+        let counts = members.is_empty() || members.contains(&claim.member);
+        let is_longer = self.longer_retention_ms(claim.timeline, policy).is_some();
+        let outdated = (counts && is_longer).then_some(claim);
+        if outdated.is_some() && outdated != self.maintenance.outdated {
+            info!(
+                timeline = claim.timeline,
+                "the shorter --backup-retention applies from the next timeline; this one keeps its own, unless \
+                 `rusdutl backup remove` deletes it"
+            );
+            self.survey_in(0);
+        }
+        self.maintenance.outdated = outdated;
+    }
+
+    /// Whether an ended timeline stays for a longer retention of its own, which counts from the next claim.
+    fn is_retained(&self, catalog: &Catalog, timeline: u32, policy: &Policy) -> bool {
+        let Some(retention_ms) = self.longer_retention_ms(timeline, policy) else {
+            return false;
+        };
+        let mut later = catalog.timelines.range(timeline + 1..);
+        let ended_ms = later.find_map(|it| it.1.claimed_ms).unwrap_or(u64::MAX);
+        let ended_ms = ended_ms.max(self.overview.lines.end(catalog, timeline).time_ms);
+        let age_ms = |now_ms: u64| now_ms.saturating_sub(ended_ms);
+        catalog.timeline(timeline).has_data()
+            && (age_ms(catalog.stored_ms) <= retention_ms
+                || age_ms(self.clock.expiry_ms(self.now_ms, retention_ms)) <= retention_ms)
+    }
+
     /// The timelines that this member may change, and the time after which none of their points may expire.
-    fn own_past(&self, listed: &Inventory, head: &Head) -> (Inventory, u64) {
+    fn own_past(&self, listed: &Inventory, head: &Head, policy: &Policy) -> (Inventory, u64) {
         let (catalog, lines, own) = (&listed.catalog, &self.overview.lines, head.timeline);
         // A copy of the cluster may have continued the head since the last survey.
         let bases = catalog.timeline(own).bases.iter().map(|it| it.point);
@@ -122,11 +161,14 @@ impl Core {
         let unproven = unproven.map(|it| it.time_ms.saturating_sub(1));
         // If this is the copy, the original needs time to start its line.
         let running_ms = self.now_ms - self.started_ms.unwrap_or(0);
-        let needed_ms = match running_ms < super::silence_ms(self.config.policy.interval_ms) {
+        let is_new = running_ms < super::silence_ms(self.config.policy.interval_ms);
+        let needed_ms = match is_new || self.maintenance.outdated.is_some() {
             true => Some(0),
             false => lines.needed_from_ms(catalog, own, self.time_ms()),
         };
-        let past = listed.only(|it| it == own || lines.is_past_of(catalog, own, it));
+        let is_past =
+            |it| lines.is_past_of(catalog, own, it) && !self.is_retained(catalog, it, policy);
+        let past = listed.only(|it| it == own || is_past(it));
         (past, unproven.chain(needed_ms).min().unwrap_or(u64::MAX))
     }
 
@@ -147,7 +189,8 @@ impl Core {
             return;
         };
         let policy = facts.policy.unwrap_or(self.config.policy);
-        let (inventory, kept_ms) = self.own_past(&inventory, &head);
+        self.check_retention(claim, &policy, &facts.members);
+        let (inventory, kept_ms) = self.own_past(&inventory, &head, &policy);
         let (time_ms, trusted) = (self.time_ms(), inventory.trusted());
         let timeline = trusted.timeline(claim.timeline);
         let base = timeline.bases.last();

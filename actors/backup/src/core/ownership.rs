@@ -314,7 +314,9 @@ impl Core {
         };
         let (timeline, start) = (claim.timeline, claim.start.point);
         let previous = self.head.filter(|head| head.timeline > 0);
+        let is_shortened = self.maintenance.outdated.take().is_some();
         match previous.map(|head| head.tip.point) {
+            Some(_) if is_shortened => info!(timeline, %start, "started a backup timeline"),
             None if self.overview.had_archive => {
                 warn!(timeline, %start, "started a new backup archive: it lacks the points of the former one");
             }
@@ -349,12 +351,15 @@ impl Core {
         let Some(head) = self.head.filter(|_| !self.lacks_recipients()) else {
             return self.enter(State::Following);
         };
+        let is_outdated = head.claim.is_some() && head.claim == self.maintenance.outdated;
         if self.state != State::Uploading {
             self.enter(State::Uploading);
             let (timeline, after_index) = (head.timeline, head.tip.point.index);
             info!(timeline, after_index, "this member now uploads the backup");
             (self.maintenance.due_ms, self.rival_ms) = (self.now_ms, self.now_ms);
-        } else if self.is_dated_ahead(&head) && self.applied() >= head.tip.point.index {
+        } else if (is_outdated || self.is_dated_ahead(&head))
+            && self.applied() >= head.tip.point.index
+        {
             return self.claim(&head);
         }
         if self.announcement().is_some() {

@@ -149,6 +149,7 @@ impl Worker<'_> {
                 Outcome::Uploaded(self.if_in_place(brief, || self.idle(timeline, tip, time_ms)))
             }
             Job::List => Outcome::Listed(self.objects.list(None).map(|listing| {
+                facts.members = self.member.member_ids();
                 let inventory = facts.inventory.insert(Inventory::new(listing));
                 inventory.catalog.clone()
             })),

@@ -506,3 +506,34 @@ fn a_timeline_of_release_1_0_0_follows_the_earlier_ones_and_deletes_none() {
     cluster.check_newest();
     check_own(&lost);
 }
+
+#[test]
+fn a_timeline_keeps_its_retention_when_a_copy_or_a_clone_has_a_shorter_one() {
+    for (size, is_clone, is_removed) in [(1, false, false), (3, false, true), (1, true, false)] {
+        let (store, mut long) = (Store::new(0), config());
+        long.policy.retention_ms = Some(3 * RETENTION_MS);
+        let mut production = Cluster::new(&store, size, long);
+        production.run(2_000, 1);
+        let mut staging = match is_clone {
+            true => Cluster::new(&store, size, long).restored(),
+            false => production.copy(),
+        };
+        staging.config.policy.retention_ms = Some(2_000);
+        staging.restart_all();
+        staging.run(1_000, 1);
+        assert!(Removal::plan(&store, 1).is_err());
+        staging.run(2 * RETENTION_MS, 1);
+        let early = restore(&store, Identities::default(), Target::Revision(4), Some(1));
+        production.check(&early.unwrap());
+        let own = store.catalog().timeline(2).windows()[0];
+        assert!(own.end.time_ms - own.start.time_ms < RETENTION_MS);
+        if is_removed {
+            let removal = Removal::plan(&store, 1).unwrap();
+            removal.perform(&store, &|_| {}).unwrap();
+        } else {
+            staging.run(3 * RETENTION_MS, 0);
+        }
+        staging.check_newest();
+        assert_eq!((timelines(&store), failure(&staging)), (vec![2], None));
+    }
+}
