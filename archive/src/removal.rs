@@ -2,9 +2,10 @@
 
 use crate::names::{Named, claim_name};
 use crate::{
-    ArchiveError, Catalog, Intent, Kind, Lines, Listed, Note, Objects, Remark, Result, Window,
-    intent,
+    ArchiveError, Catalog, Claim, Identities, Intent, Inventory, Kind, Lines, Listed, LogObject,
+    Note, Objects, Remark, Result, Shape, Timeline, Window, intent, segment,
 };
+use bytes::Bytes;
 
 /// The objects of one request to delete.
 const BATCH_OBJECTS: usize = 1_000;
@@ -26,9 +27,13 @@ pub struct Removal {
     timeline: u32,
     /// The last entry that stays, if any does.
     shared: Option<u64>,
+    /// The last entry of its log.
+    tip: u64,
+    /// The shared part of a pack that goes.
+    prefix: Option<(LogObject, Bytes)>,
 }
 
-/// The timeline of an object that rusd writes, and the last entry that it has or tells of.
+/// The timeline of an object other than an intent, and the last entry that it has or tells of.
 fn position(listed: &Listed) -> Option<(u32, u64)> {
     if let Some(note) = Note::parse(&listed.name) {
         return Some(match note.remark {
@@ -42,7 +47,7 @@ fn position(listed: &Listed) -> Option<(u32, u64)> {
         Some(Named::Claim(number)) => Some((number, 0)),
         Some(Named::Base(base)) => Some((base.timeline, base.point.index)),
         Some(Named::Log(object)) => Some((object.timeline, object.last())),
-        None => intent::parse(&listed.name).map(|(number, _)| (number, u64::MAX)),
+        None => None,
     }
 }
 
@@ -56,7 +61,7 @@ fn has_outlived(catalog: &Catalog, lines: &Lines, later: u32, earlier: u32) -> b
     timeline.is_restorable() && lines.retention_ms(later).is_some_and(is_over)
 }
 
-/// The last restorable entry of a timeline that a later one has too. Fails if the timeline must stay as it is.
+/// The last entry of a timeline that a later one has too. Fails if the timeline must stay as it is.
 fn shared_past(catalog: &Catalog, lines: &Lines, timeline: u32) -> Result<Option<u64>> {
     let refused = |reason: &str| {
         Err(ArchiveError::new(
@@ -87,23 +92,73 @@ fn shared_past(catalog: &Catalog, lines: &Lines, timeline: u32) -> Result<Option
             "has only the past of a later timeline: it stays for that one's --backup-retention",
         );
     }
-    let contained = later
+    Ok(later
         .map(|it| lines.contained(catalog, *it.0, timeline))
-        .max()
-        .unwrap_or(0);
-    let mut common = catalog.timeline(timeline).clone();
-    common.bases.retain(|it| it.point.index <= contained);
+        .max())
+}
+
+/// The shared part of a pack that also has entries after `contained`, unless other objects have that part.
+fn shared_prefix(
+    store: &dyn Objects,
+    keys: &Identities,
+    (claim, timeline): (Claim, &Timeline),
+    contained: u64,
+) -> Result<Option<(LogObject, Bytes)>> {
+    let mut common = timeline.clone();
     common.logs.retain(|it| it.last() <= contained);
-    Ok(common.windows().last().map(|it| it.end.index))
+    let is_needed = |pack: &&LogObject| {
+        pack.shape == Shape::Pack
+            && (pack.after + 1..pack.last()).contains(&contained)
+            && timeline.bases.iter().any(|it| it.point.index < contained)
+            && common.chain(pack.after).last().map(LogObject::last) != Some(contained)
+    };
+    let Some(pack) = timeline.logs.iter().find(is_needed) else {
+        return Ok(None);
+    };
+    match segment::prefix(store, keys, (claim, *pack), contained) {
+        // Its points are lost already, and the plan shows that they go.
+        Err(error) if error.kind == Kind::Damaged => Ok(None),
+        prefix => prefix
+            .map_err(|it| it.and("It has writes that a later timeline shares, which must stay")),
+    }
+}
+
+/// The last restorable entry that needs no object beyond `contained`.
+fn restorable_through(mut timeline: Timeline, contained: u64) -> Option<u64> {
+    timeline.bases.retain(|it| it.point.index <= contained);
+    timeline.logs.retain(|it| it.last() <= contained);
+    timeline.windows().last().map(|it| it.end.index)
+}
+
+/// The log goes late, so that an interrupted removal does not look complete.
+fn deletion_order(listed: &Listed) -> (usize, String) {
+    let kinds = ["/intent/", "/note/", "/base/", "/log/"];
+    let kind = kinds.iter().position(|it| listed.name.contains(it));
+    (kind.unwrap_or(kinds.len()), listed.name.clone())
 }
 
 impl Removal {
-    /// Lists the archive, and changes nothing.
-    pub fn plan(store: &dyn Objects, timeline: u32) -> Result<Self> {
-        let listing = store.list(None)?;
+    /// Reads the archive, and changes nothing. It needs a key only to split an encrypted pack.
+    pub fn plan(store: &dyn Objects, keys: &Identities, timeline: u32) -> Result<Self> {
+        let mut listing = store.list(None)?;
         let before = Catalog::new(listing.clone());
         let lines = Lines::read(store, &before, &Lines::default())?;
-        let shared = shared_past(&before, &lines, timeline)?;
+        let contained = shared_past(&before, &lines, timeline)?.unwrap_or(0);
+        let (claim, own) = (lines.claim(timeline), before.timeline(timeline));
+        let prefix = claim.map_or(Ok(None), |it| {
+            shared_prefix(store, keys, (it, own), contained)
+        })?;
+        listing.extend(prefix.iter().map(|(it, _)| Listed {
+            name: it.name(),
+            bytes: it.bytes,
+            stored_ms: before.stored_ms,
+        }));
+        let shared = restorable_through(
+            Catalog::new(listing.clone()).timeline(timeline).clone(),
+            contained,
+        );
+        let tip = own.tip().max(claim.map(|it| it.start));
+        let tip = tip.map_or(0, |it| it.point.index);
         // A copy that has made no write has gone on only by its heartbeats.
         let is_late = |it: &Listed| {
             let point = match Named::parse(&it.name, it.bytes) {
@@ -114,18 +169,13 @@ impl Removal {
             let mut numbers = before.timelines.keys();
             !numbers.any(|later| lines.follows_point(&before, *later, timeline, point))
         };
-        let goes = |it: &Listed| {
-            position(it).is_some_and(|at| at.0 == timeline && (Some(at.1) > shared || is_late(it)))
+        let goes = |it: &Listed| match intent::parse(&it.name) {
+            Some(at) => at.0 == timeline && (at.1 < tip || Some(at.1) <= shared),
+            None => position(it)
+                .is_some_and(|at| at.0 == timeline && (Some(at.1) > shared || is_late(it))),
         };
         let (mut objects, rest): (Vec<_>, Vec<_>) = listing.into_iter().partition(goes);
-        // The log goes last, so that an interrupted removal does not look complete.
-        objects.sort_by_cached_key(|it| {
-            (
-                it.name == claim_name(timeline),
-                it.name.contains("/log/"),
-                it.name.clone(),
-            )
-        });
+        objects.sort_by_cached_key(deletion_order);
         let after = Catalog::new(rest);
         let (kept, mut lost) = (after.windows(), before.timeline(timeline).windows());
         lost.retain(|it| !kept.contains(it));
@@ -143,16 +193,56 @@ impl Removal {
             open: lines.open(&after),
             timeline,
             shared,
+            tip,
+            prefix,
         })
     }
 
-    /// Deletes the planned objects and no others. `progress` is told the bytes deleted.
+    /// Seals the timeline, and deletes the planned data and no other. `progress` is told the bytes deleted. After an
+    /// interruption, a new plan has the rest.
     pub fn perform(&self, store: &dyn Objects, progress: &dyn Fn(u64)) -> Result<()> {
-        for batch in self.objects.chunks(BATCH_OBJECTS) {
-            store.delete(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
-            progress(batch.iter().map(|it| it.bytes).sum());
+        let number = self.timeline;
+        let delete = |objects: &[Listed]| -> Result<()> {
+            for batch in objects.chunks(BATCH_OBJECTS) {
+                store.delete(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
+                progress(batch.iter().map(|it| it.bytes).sum());
+            }
+            Ok(())
+        };
+        // A store that is full takes no seal, and no upload either. A timeline that goes whole needs none later.
+        let sealed = Intent::seal(store, number, self.tip);
+        if self.shared.is_some() {
+            sealed?;
         }
-        let (catalog, number) = (Catalog::new(store.list(None)?), self.timeline);
+        let listed = Inventory::new(store.list(None)?);
+        let tip = listed.catalog.timeline(number).tip();
+        if tip.is_some_and(|it| it.point.index > self.tip) {
+            let text = format!(
+                "nothing was deleted, because timeline {number} has got new writes: stop the cluster that uploads to \
+                 it, and check `rusdutl backup list`"
+            );
+            return Err(ArchiveError::new(Kind::Unavailable, text));
+        }
+        if let Some((object, bytes)) = &self.prefix {
+            store.create_once(&object.name(), bytes.clone())?;
+        }
+        let count = self
+            .objects
+            .partition_point(|it| intent::parse(&it.name).is_some());
+        let (intents, rest) = self.objects.split_at(count);
+        let (data, claim) = rest.split_at(rest.partition_point(|it| it.name != claim_name(number)));
+        delete(intents)?;
+        // Members have recorded how far they share this timeline, so it must not get other entries at those indexes.
+        if let Some(index) = self.shared {
+            Intent::seal(store, number, index)?;
+        }
+        delete(data)?;
+        // The number of a timeline that goes whole can be claimed again, so its seal goes too.
+        if self.shared.is_none() {
+            store.delete(&listed.intents_through(number, u64::MAX))?;
+        }
+        delete(claim)?;
+        let catalog = Catalog::new(store.list(None)?);
         let end = Lines::default().end(&catalog, number).index;
         if catalog.timelines.contains_key(&number) && Some(end) > self.shared {
             let text = format!(
@@ -161,8 +251,6 @@ impl Removal {
             );
             return Err(ArchiveError::new(Kind::Unavailable, text));
         }
-        // Members have recorded how far they share this timeline, so it must not get other entries at those indexes.
-        self.shared
-            .map_or(Ok(()), |index| Intent::seal(store, number, index).map(drop))
+        Ok(())
     }
 }

@@ -245,6 +245,11 @@ impl Segment {
             encoder.finish()?.finish()
         };
         let sealed = seal().map_err(ArchiveError::local)?;
+        let object = idle(self.timeline, self.tip(from), writer);
+        store(objects, object, self.after, Shape::Segment, sealed)
+    }
+
+    fn tip(&self, from: Tip) -> Tip {
         let revisions = self.marks.iter().map(|mark| mark.revision);
         let point = Point {
             index: self.last(),
@@ -255,9 +260,7 @@ impl Segment {
             revision: revisions.fold(from.point.revision, i64::max),
         };
         let anchor = self.anchor_at(point.index);
-        let tip = Tip { point, anchor };
-        let object = idle(self.timeline, tip, writer);
-        store(objects, object, self.after, Shape::Segment, sealed)
+        Tip { point, anchor }
     }
 }
 
@@ -338,11 +341,41 @@ pub fn merge(objects: &dyn Objects, parts: &[LogObject]) -> Result<()> {
     let mut pack = Vec::new();
     for part in parts {
         for sealed in fetch(objects, part)? {
-            pack.put_u32(u32::try_from(sealed.len()).map_err(ArchiveError::local)?);
-            pack.extend_from_slice(&sealed);
+            add_to_pack(&mut pack, &sealed)?;
         }
     }
     store(objects, *last, first.after, Shape::Pack, pack).map(drop)
+}
+
+fn add_to_pack(pack: &mut Vec<u8>, sealed: &[u8]) -> Result<()> {
+    pack.put_u32(u32::try_from(sealed.len()).map_err(ArchiveError::local)?);
+    pack.extend_from_slice(sealed);
+    Ok(())
+}
+
+/// A pack of the first segments of another, as far as they end by the entry `through`. They stay encrypted.
+pub(crate) fn prefix(
+    objects: &dyn Objects,
+    keys: &Identities,
+    (claim, whole): (Claim, LogObject),
+    through: u64,
+) -> Result<Option<(LogObject, Bytes)>> {
+    let (mut pack, mut tip) = (Vec::new(), claim.start);
+    for (segment, sealed) in read(objects, keys, claim, whole)?.zip(fetch(objects, &whole)?) {
+        let segment = segment?;
+        if segment.last() > through {
+            break;
+        }
+        add_to_pack(&mut pack, &sealed)?;
+        tip = segment.tip(tip);
+    }
+    let object = LogObject {
+        tip,
+        crc: crc32c::crc32c(&pack),
+        bytes: pack.len() as u64,
+        ..whole
+    };
+    Ok((!pack.is_empty()).then(|| (object, pack.into())))
 }
 
 /// The segments of an object, one at a time. Each is checked against the timeline and the object's name.

@@ -25,17 +25,21 @@ fn url() -> Arg {
     Arg::new("URL").help(help).required(true)
 }
 
+fn identity_flag() -> Arg {
+    flag(
+        "backup-identity",
+        "A file with the age private key of an encrypted archive; repeat it for several",
+    )
+    .action(clap::ArgAction::Append)
+    .value_name("FILE")
+    .value_parser(value_parser!(PathBuf))
+}
+
 /// A command that replays the archive.
 fn replaying(name: &'static str, about: &'static str) -> Command {
     Command::new(name).about(about).args([
         url(),
-        flag(
-            "backup-identity",
-            "A file with the age private key of an encrypted archive; repeat it for several",
-        )
-        .action(clap::ArgAction::Append)
-        .value_name("FILE")
-        .value_parser(value_parser!(PathBuf)),
+        identity_flag(),
         flag(
             "timeline",
             "Use only this timeline; `backup list` shows the numbers",
@@ -110,6 +114,7 @@ fn remove_command() -> Command {
         .about("Deletes the writes of a timeline that no later timeline has, as after a fork or a takeover")
         .args([
             url(),
+            identity_flag(),
             timeline.value_parser(value_parser!(u32)).required(true),
             switch("yes", "Delete; without this flag, the command only shows what would go"),
         ])
@@ -296,7 +301,8 @@ fn list(args: Args<'_>, store: &Store) -> Result {
 }
 
 fn remove(args: Args<'_>, store: &Store) -> Result {
-    let removal = Removal::plan(store, *args.get::<u32>("timeline")?)?;
+    let keys = Identities::read_all(args.paths("backup-identity"))?;
+    let removal = Removal::plan(store, &keys, *args.get::<u32>("timeline")?)?;
     let (objects, bytes) = (
         removal.objects.len(),
         removal.objects.iter().map(|it| it.bytes).sum(),

@@ -133,7 +133,7 @@ func (w *world) removeOtherLines(own int) {
 			w.report(3, "a fork is not reported", "%v", err)
 		}
 		w.logf("remedy: remove timeline %d", line)
-		if r := w.run(rusdutl("backup remove", w.archive.url, fmt.Sprint("--timeline=", line), "--yes")); !r.ok() {
+		if r := w.run(w.backupTool("remove", w.archive.url, fmt.Sprint("--timeline=", line), "--yes")); !r.ok() {
 			w.abort(6, "the line of a clone cannot be removed", "%s", r)
 		}
 	}

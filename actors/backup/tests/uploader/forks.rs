@@ -4,8 +4,10 @@ use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, put, restore};
 use crate::scenarios::{failure, started, timelines};
 use crate::simulation::{disturb, heal};
 use crate::store::{EPOCH_MS, Store};
-use crate::trust::order;
-use rusd_archive::{Archive, Claim, Identities, Kind, Lines, Objects, Removal, Target, Tie};
+use crate::trust::{new_key, order};
+use rusd_archive::{
+    Archive, Claim, Identities, Intent, Kind, Lines, Objects, Removal, Target, Tie,
+};
 use rusd_messages::backup::{Order, Standing};
 use rusd_uploader::Lineage;
 use std::collections::BTreeSet;
@@ -29,6 +31,10 @@ fn lines(store: &Store) -> Lines {
     store
         .reliably(|| Lines::read(store, &store.catalog(), &Lines::default()))
         .unwrap()
+}
+
+fn plan_removal(store: &Store, timeline: u32) -> rusd_archive::Result<Removal> {
+    Removal::plan(store, &Identities::default(), timeline)
 }
 
 pub fn forks(cluster: &Cluster<'_>) -> usize {
@@ -244,7 +250,7 @@ fn the_loser_of_the_race_gets_a_line_and_removing_the_other_keeps_the_shared_pas
         check_forked(&production, &staging);
 
         let before = store.names("");
-        let removal = Removal::plan(&store, 1).unwrap();
+        let removal = plan_removal(&store, 1).unwrap();
         assert_eq!(
             (
                 removal.lost[0].start.revision,
@@ -263,7 +269,7 @@ fn the_loser_of_the_race_gets_a_line_and_removing_the_other_keeps_the_shared_pas
             )
             .unwrap(),
         );
-        assert!([1, 3].iter().all(|it| Removal::plan(&store, *it).is_err()));
+        assert!([1, 3].iter().all(|it| plan_removal(&store, *it).is_err()));
         production.run(3 * RETENTION_MS, 1);
         production.check_newest();
         assert_eq!(
@@ -521,19 +527,77 @@ fn a_timeline_keeps_its_retention_when_a_copy_or_a_clone_has_a_shorter_one() {
         staging.config.policy.retention_ms = Some(2_000);
         staging.restart_all();
         staging.run(1_000, 1);
-        assert!(Removal::plan(&store, 1).is_err());
+        assert!(plan_removal(&store, 1).is_err());
         staging.run(2 * RETENTION_MS, 1);
         let early = restore(&store, Identities::default(), Target::Revision(4), Some(1));
         production.check(&early.unwrap());
         let own = store.catalog().timeline(2).windows()[0];
         assert!(own.end.time_ms - own.start.time_ms < RETENTION_MS);
         if is_removed {
-            let removal = Removal::plan(&store, 1).unwrap();
+            let removal = plan_removal(&store, 1).unwrap();
             removal.perform(&store, &|_| {}).unwrap();
         } else {
             staging.run(3 * RETENTION_MS, 0);
         }
         staging.check_newest();
         assert_eq!((timelines(&store), failure(&staging)), (vec![2], None));
+    }
+}
+
+#[test]
+fn an_interrupted_removal_is_repeated_and_keeps_the_shared_part_of_a_pack() {
+    let (store, dir, mut long) = (Store::new(0), tempfile::tempdir().unwrap(), config());
+    long.policy.retention_ms = None;
+    let (recipients, key) = new_key(dir.path(), "key");
+    let keys = || Identities::read(Some(&key)).unwrap();
+    let mut production = Cluster::new(&store, 1, long);
+    production.recipients = recipients.clone();
+    production.restart_all();
+    production.run(2_000, 1);
+    let (mut staging, shared) = (production.copy(), production.log.len() as u64);
+    staging.recipients = recipients;
+    staging.restart_all();
+    staging.run(13_000, 1);
+    production.run(2_000, 1);
+    assert_eq!(plan_removal(&store, 1).unwrap_err().kind, Kind::Settings);
+    let (forked, mut failures) = (store.objects.borrow().clone(), 0);
+    for _ in 0..12 {
+        store.objects.replace(forked.clone());
+        let removal = Removal::plan(&store, &keys(), 1).unwrap();
+        store.failing_percent.set(25);
+        failures += u32::from(removal.perform(&store, &|_| {}).is_err());
+        store.failing_percent.set(0);
+        store.advance(3_000);
+        if lines(&store).open(&store.catalog()) != [2] {
+            let rest = Removal::plan(&store, &keys(), 1).unwrap();
+            rest.perform(&store, &|_| {}).unwrap();
+        }
+        let restored = restore(&store, keys(), Target::Newest, Some(1)).unwrap();
+        production.check(&restored);
+        assert_eq!(restored.point.index, shared);
+        assert_eq!(Intent::pending(&store, 1, shared), Ok(vec![Intent::Seal]));
+        assert_eq!(lines(&store).open(&store.catalog()), [2]);
+    }
+    assert!(failures > 0);
+}
+
+#[test]
+fn a_running_cluster_whose_line_is_removed_starts_another() {
+    for writes_meanwhile in [0, 1] {
+        let store = Store::new(0);
+        let mut running = started(&store, 1);
+        let mut other = running.copy();
+        run_both(&mut running, &mut other, 2_000, [1, 1]);
+        running.run(500, 0);
+        let removal = plan_removal(&store, 1).unwrap();
+        running.run(INTERVAL_MS, writes_meanwhile);
+        assert_eq!(
+            removal.perform(&store, &|_| {}).is_ok(),
+            writes_meanwhile == 0
+        );
+        run_both(&mut running, &mut other, 3_000, [1, 1]);
+        check_forked(&running, &other);
+        assert_eq!(timelines(&store), [1, 2, 3]);
+        assert_eq!(store.catalog().timeline(1).windows().len(), 1);
     }
 }

@@ -23,7 +23,7 @@ pub fn order(cluster: &mut Cluster<'_>, at: usize, mut order: Order) -> Standing
 }
 
 #[allow(deprecated)] // `age-keygen` makes these keys.
-fn new_key(dir: &Path, name: &str) -> (Recipients, PathBuf) {
+pub fn new_key(dir: &Path, name: &str) -> (Recipients, PathBuf) {
     let (key, path) = (age::x25519::Identity::generate(), dir.join(name));
     std::fs::write(&path, format!("{}  \n", key.to_string().expose_secret())).unwrap();
     (
