@@ -10,7 +10,7 @@
 //!     "start": { "point":  { "index", "time_ms", "revision" },       the log continues from here
 //!                "anchor": { "index", "request" } },
 //!     "descent": [         release 1.0.0 neither writes nor reads it
-//!       { "links": [ { "timeline": number,             an earlier one
+//!       { "links": [ { "timeline": number,             an earlier one; 0: the claim was made by --take-over
 //!                      "contains": index,              this timeline's data has its entries through this one
 //!                      "follows": [index, time] } ],   it has ended, unless it has a later object
 //!         "retention_ms": u64 },                       of the member; null: for ever

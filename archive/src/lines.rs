@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 
 /// The clocks of a member and the store may differ by this much.
 const SKEW_MS: u64 = 10_000;
+/// In a link, this number stands for any archive that the URL has had before.
+const FORMER_ARCHIVE: u32 = 0;
 
 /// What a timeline says about an earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +57,11 @@ impl Descent {
     /// Takes the place of a timeline that ends by this index and time, without containing its data.
     pub fn replace(&mut self, timeline: u32, end: (u64, u64)) {
         self.add(timeline, 0, end);
+    }
+
+    /// Records an operator's command to use this archive, even if the members have had another at its URL.
+    pub fn replace_former_archive(&mut self) {
+        self.replace(FORMER_ARCHIVE, (0, 0));
     }
 
     /// Continues the data that a timeline had at the entry `through`.
@@ -127,6 +134,12 @@ impl Lines {
     /// The retention with which a timeline was claimed, if that is known. `u64::MAX`: for ever.
     pub fn retention_ms(&self, timeline: u32) -> Option<u64> {
         Some(self.descent(timeline)?.retention_ms.unwrap_or(u64::MAX))
+    }
+
+    /// Whether a timeline is known to have been claimed without `--take-over`.
+    pub fn is_automatic(&self, timeline: u32) -> bool {
+        let descent = self.descent(timeline);
+        descent.is_some_and(|it| it.links.iter().all(|link| link.timeline != FORMER_ARCHIVE))
     }
 
     /// Fails if the claim of a timeline is damaged.

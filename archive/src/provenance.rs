@@ -103,6 +103,18 @@ impl Provenance {
             .map(|it| it.2)
     }
 
+    /// The last entry of the member's present log that any timeline is known to have.
+    pub fn last_own(&self) -> Option<u64> {
+        let own = self.timelines.iter().filter(|it| it.0 == Tie::Own);
+        own.map(|it| it.2).max()
+    }
+
+    /// Whether the data has any tie to a timeline.
+    pub fn knows(&self, claim: &Claim) -> bool {
+        let wanted = key(claim);
+        self.timelines.iter().any(|it| it.1 == wanted)
+    }
+
     /// Adds a tie, or extends it.
     pub fn note(&mut self, tie: Tie, claim: &Claim, through: u64) {
         self.raise(tie, key(claim), through);

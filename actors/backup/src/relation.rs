@@ -34,7 +34,7 @@ pub(crate) enum Relation {
     Unproven,
     /// The archive has only other data.
     Foreign,
-    /// The archive is empty, and the member has had one at this URL.
+    /// The archive is empty or has begun anew, and the member has had one at this URL.
     Vanished,
 }
 

@@ -373,8 +373,11 @@ impl Core {
 /// A follower may only lack the evidence that its leader has, so it gives no advice.
 fn refusal(head: &Head, relation: Relation, advises: bool) -> ArchiveError {
     if relation == Relation::Vanished {
-        let text = "the archive is empty, but this member has had a backup there: mount its file system, or correct \
-                    --backup-url. If it is lost for good, start a new one with `rusdctl backup now --take-over`";
+        let state = if head.timeline == 0 { "empty" } else { "new" };
+        let text = format!(
+            "the archive is {state}, but this member has had a backup there: mount its file system, or correct \
+             --backup-url. If it is lost for good, start a new one with `rusdctl backup now --take-over` on this member"
+        );
         return ArchiveError::new(Kind::Missing, text);
     }
     let owner = head.claim.map(|it| format!(" of cluster {:x}", it.cluster));

@@ -133,6 +133,9 @@ impl Worker<'_> {
                 descent.replace(number, (last, u64::MAX));
             }
         }
+        if brief.takes_over {
+            descent.replace_former_archive();
+        }
         Ok(Some(descent))
     }
 

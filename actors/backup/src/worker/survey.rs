@@ -111,7 +111,12 @@ impl Worker<'_> {
         known.forget(expected);
         let lines = Arc::new(Lines::read(self.objects, catalog, &known)?);
         let open = lines.open(catalog);
-        let found = self.search(catalog, (&lines, &open), brief)?;
+        let found = match self.search(catalog, (&lines, &open), brief)? {
+            Some(_) if self.is_substitute(&lines, last_timeline, brief) => {
+                Some((last_timeline, Relation::Vanished))
+            }
+            found => found,
+        };
         let (number, relation) =
             found.unwrap_or_else(|| (last_timeline, self.without_bond(catalog, &lines, brief)));
         lines.check_claim(number)?;
@@ -143,6 +148,20 @@ impl Worker<'_> {
             claim: lines.claim(number),
             relation,
         })
+    }
+
+    /// Whether the archive has begun, without a command, after the one that the member has had at this URL. A new
+    /// member knows of no archive, so it starts one below a mount point that is not mounted.
+    fn is_substitute(&self, lines: &Lines, last_timeline: u32, brief: &Brief) -> bool {
+        let provenance = self.member.provenance();
+        let is_new = |it: Claim| {
+            lines.is_automatic(it.timeline)
+                && !provenance.knows(&it)
+                && Some(it.start.point.index) >= provenance.last_own()
+        };
+        // A timeline that has expired may have been the member's.
+        provenance.archives().contains(&brief.options.archive)
+            && (1..=last_timeline).all(|it| lines.claim(it).is_some_and(is_new))
     }
 
     fn search(

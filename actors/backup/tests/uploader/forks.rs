@@ -601,3 +601,36 @@ fn a_running_cluster_whose_line_is_removed_starts_another() {
         assert_eq!(store.catalog().timeline(1).windows().len(), 1);
     }
 }
+
+#[test]
+fn an_archive_that_a_new_member_starts_below_the_mount_point_needs_a_command() {
+    for is_lost in [false, true] {
+        let store = Store::new(0);
+        store.is_directory.set(true);
+        let mut cluster = started(&store, 2);
+        let mounted = store.objects.take();
+        cluster.restart_all();
+        cluster.join();
+        cluster.run(8_000, 1);
+        assert_eq!(
+            (failure(&cluster), cluster.uploaders()),
+            (Some(Kind::Missing), vec![3])
+        );
+        if is_lost {
+            assert!(matches!(
+                order(&mut cluster, 0, TAKE_OVER),
+                Standing::Done { .. }
+            ));
+        } else {
+            store.objects.replace(mounted);
+        }
+        cluster.run(5_000, 1);
+        cluster.check_newest();
+        for status in cluster.nodes.iter().map(|it| it.core.status()) {
+            assert_eq!(
+                (status.failure, status.timeline),
+                (None, 1 + u32::from(is_lost))
+            );
+        }
+    }
+}
