@@ -146,7 +146,7 @@ fn run(seed: u64, plant: fn(&Store)) -> bool {
     let (starts, mut writes) = (taken + store.below(2) * store.below(60), [0; 2]);
     let (mut clusters, mut seen) = (vec![original], [BTreeSet::new(), BTreeSet::new()]);
     // Only a cluster that is quiet until its copy starts has to race with it.
-    let quiet = if seed % 4 > 0 {
+    let quiet = if !seed.is_multiple_of(4) {
         taken.saturating_sub(10)..=starts
     } else {
         0..=0
