@@ -21,9 +21,7 @@ impl Membership {
     }
 
     fn own_report(&self) -> serde_json::Result<String> {
-        let mut report = self.published.load().0.clone();
-        report.waiting = self.held.get().cloned().or(report.waiting);
-        serde_json::to_string(&report)
+        serde_json::to_string(&self.published.load().0)
     }
 
     /// Takes a caller's report, and returns this member's.

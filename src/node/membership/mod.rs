@@ -59,7 +59,7 @@ pub(crate) struct Membership {
     /// The backup's claim that this member has made by its restore.
     claim_id: OnceLock<u64>,
     /// Why the data stays closed until an operator acts.
-    held: OnceLock<String>,
+    held: Arc<OnceLock<String>>,
     /// Dropping it ends the actor's thread.
     _alive: flume::Sender<()>,
 }
@@ -138,6 +138,7 @@ impl Membership {
             Port::to_thread("membership_effects", EFFECTS_QUEUE),
         );
         let publish = Box::new(move |report, status| cell.store(Arc::new((report, status))));
+        let held = core.hold();
         let (actor, _alive) = start_actor(core, PilotLinks { effects, publish })?;
         let membership = Arc::new(Self {
             greeter: Greeter::new(&settings.token),
@@ -151,7 +152,7 @@ impl Membership {
             cluster: OnceLock::new(),
             joined: OnceLock::new(),
             claim_id: OnceLock::new(),
-            held: OnceLock::new(),
+            held,
             _alive,
         });
         tokio::spawn(membership.clone().drive(clock, queued));
@@ -281,16 +282,12 @@ impl Membership {
 
     /// Why the member does not serve yet.
     pub(crate) fn waiting(&self) -> String {
-        let fork = self
-            .held
-            .get()
-            .cloned()
-            .or_else(|| self.cluster.get()?.fork());
+        let fork = self.cluster.get().and_then(cluster::Cluster::fork);
         fork.or_else(|| self.published.load().0.waiting.clone())
             .unwrap_or_else(|| "starting".to_owned())
     }
 
-    /// The data may have writes that the cluster lacks. The core stays in the state `Opening`, which is never replaced.
+    /// The data may have writes that the cluster lacks. The member waits for an operator.
     pub(crate) fn hold(&self, error: String) {
         tracing::error!(error, "this member waits for an operator");
         self.held.get_or_init(|| error);

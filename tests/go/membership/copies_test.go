@@ -3,12 +3,13 @@ package membership
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	h "rusd/tests/harness"
 )
 
-// snapshot copies the volume of a member that does not run.
+// snapshot copies the volume of a member that is stopped or paused.
 func (w *world) snapshot(m *h.Member) string {
 	volume := filepath.Join(w.t.TempDir(), "volume")
 	h.Check(w.t, os.CopyFS(volume, os.DirFS(m.DataDir())))
@@ -20,6 +21,26 @@ func TestAVolumeFromBeforeTheClusterGrewIsReplacedWithoutServing(t *testing.T) {
 	w.listed = m[:1]
 	w.start(m[0])
 	w.settle(m[0])
+	w.history(m[0])
+	h.Check(t, syscall.Kill(m[0].Pid(), syscall.SIGSTOP))
+	alone := w.snapshot(m[0])
+	h.Check(t, syscall.Kill(m[0].Pid(), syscall.SIGCONT))
+	w.listed = m
+	w.start(m[1:]...)
+	w.succeeds(w.rusdctl("resize", "3", "--members=m1,m2,m3", "--timeout="+patience.String()))
+	w.settle(m...)
+	w.attach(m[0], alone)
+	w.start(m[0])
+	w.replaced(m[0], m...)
+	w.checkHistory(m...)
+}
+
+// The cluster knows a later start of the member, so it cannot tell whether this volume has served since.
+func TestAVolumeFromAnEarlierStartOfASoleVoterIsKept(t *testing.T) {
+	w, m := newWorld(t, 3)
+	w.listed = m[:1]
+	w.start(m[0])
+	w.settle(m[0])
 	w.stop(m[0])
 	alone := w.snapshot(m[0])
 	w.listed = m
@@ -27,7 +48,9 @@ func TestAVolumeFromBeforeTheClusterGrewIsReplacedWithoutServing(t *testing.T) {
 	w.resize(m...)
 	w.attach(m[0], alone)
 	w.start(m[0])
-	w.replaced(m[0], m...)
+	w.waits(m[0], "has run alone on an older copy")
+	w.keepWaiting(m[0])
+	w.replaceDisk(m[0], m...)
 	w.checkHistory(m...)
 }
 

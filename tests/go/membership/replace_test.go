@@ -75,7 +75,8 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	w.waits(m[0])
 	w.keepWaiting(m...)
 	w.lists(m[2], ids(m...)...)
-	w.doctorFinds("blocker", "runbooks")
+	w.doctorFinds("blocker", "No quorum")
+	w.doctorFinds("A majority has started without usable data", "runbooks")
 	w.fails(w.rusdctl("resize", "1", "--timeout=2s"))
 
 	w.stop(m[2])

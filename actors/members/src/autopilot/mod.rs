@@ -43,6 +43,7 @@ use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
 use rusd_proto::rusdpb::{MembershipDecision, MembershipIntent, MembershipStatus};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, OnceLock};
 
 /// For how many election timeouts a report counts.
 const FRESH_ELECTIONS: u64 = 3;
@@ -188,6 +189,7 @@ pub struct Autopilot {
     serves: bool,
     has_ended: bool,
     waiting: Option<String>,
+    hold: Arc<OnceLock<String>>,
     decisions: VecDeque<(u64, String)>,
     effects: Vec<Effect>,
 }
@@ -248,6 +250,7 @@ impl Autopilot {
             serves: false,
             has_ended: false,
             waiting: None,
+            hold: Arc::default(),
             decisions: VecDeque::new(),
             effects: Vec::new(),
         }
@@ -341,7 +344,8 @@ impl Autopilot {
                 ) {
                     self.effects.push(Effect::Open);
                 }
-                Err("opening the data directory".to_owned())
+                let held = self.hold.get().map(String::as_str);
+                Err(held.unwrap_or("opening the data directory").to_owned())
             }
             Phase::Running(view) => {
                 let view = view.clone();
@@ -408,6 +412,12 @@ impl Autopilot {
             Task::SetAside(_) => self.end(Effect::Leave),
             _ => {}
         }
+    }
+
+    /// Takes the reason why the data stays closed until an operator acts. The process goes on reporting
+    /// [`State::Opening`], so that no leader replaces it.
+    pub fn hold(&self) -> Arc<OnceLock<String>> {
+        self.hold.clone()
     }
 
     /// Adds a decision to the status.
