@@ -23,6 +23,10 @@ fn a_restore_that_cannot_finish_leaves_nothing() {
     restoring
         .finish(ClusterId(1), MemberId(1), members, applied)
         .unwrap_err();
+    // The restore did not make that directory, so it stays. `remove_dir` fails if anything else does.
+    for kept in data.join("member/snap/db/IDENTITY").ancestors().take(4) {
+        fs::remove_dir(kept).unwrap();
+    }
     assert_eq!(
         [data, wal].map(|it| fs::read_dir(it).unwrap().count()),
         [0, 0]
