@@ -18,6 +18,12 @@ pub enum Capability {
     HistoryBounds,
     /// The intended members of `--auto-membership` in the log.
     Membership,
+    /// Health reports, and a full disk that raises no alarm while a quorum has room.
+    Health,
+    /// Receipts for entries that are not synced yet.
+    Receipts,
+    /// Forwarded proposals that are bound to a term.
+    BoundProposals,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -28,6 +34,9 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::LeaderPriority, "leader-priority"),
     (Capability::HistoryBounds, "history-bounds"),
     (Capability::Membership, "membership"),
+    (Capability::Health, "health"),
+    (Capability::Receipts, "receipts"),
+    (Capability::BoundProposals, "bound-proposals"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

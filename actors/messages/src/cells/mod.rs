@@ -27,4 +27,5 @@ pub mod published;
 pub mod raft_status;
 pub mod simple_tokens;
 pub mod sink;
+pub mod vitals;
 pub mod watch_demand;

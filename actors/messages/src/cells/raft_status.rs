@@ -2,6 +2,7 @@
 
 use super::apply_load::ApplyLoad;
 use super::moment::Moment;
+use super::vitals::Vitals;
 use crate::leadership::LeaderMove;
 use crate::{Index, MemberId, Term};
 use rusd_proto::EtcdError;
@@ -47,6 +48,8 @@ pub struct RaftStatus {
     pub lease_expiry: Moment,
     /// What becomes of committed entries. The state machine writes it.
     pub apply_load: ApplyLoad,
+    /// The health of this member.
+    pub vitals: Vitals,
 }
 
 impl RaftStatus {
