@@ -245,6 +245,7 @@ impl Started {
 
     /// As [`connect`](Self::connect). It also publishes its load in `status`, for the write scheduler.
     pub fn connect_reporting(self, links: Links, status: Arc<RaftStatus>) -> Ports {
+        self.writer.follow(status.clone());
         let live_leases = self.publications.live_leases;
         self.address.do_send(Connect {
             core: Core::new(self.machine, live_leases, links.demand.clone())

@@ -197,6 +197,9 @@ impl LiveMember {
     }
 }
 
+/// How long the backup waits for the sync of an entry that was applied early.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl Member for LiveMember {
     fn sample(&self) -> Sample {
         let view = self.publications.views.load();
@@ -225,6 +228,12 @@ impl Member for LiveMember {
     }
 
     fn entries(&self, after: u64, through: u64, bytes_max: u64) -> Result<Option<Vec<Entry>>> {
+        // Until an applied entry is synced, the files may hold an uncommitted one at its index.
+        if !self.status.synced.wait(Index(through), SYNC_TIMEOUT) {
+            return Err(ArchiveError::local(format!(
+                "entry {through} was not synced to the Raft log within {SYNC_TIMEOUT:?}; check this member's disk"
+            )));
+        }
         let entries = self.log.entries(Index(after), Index(through), bytes_max);
         let entries = entries.map_err(ArchiveError::local)?;
         Ok(entries.map(|entries| entries.into_iter().map(archived).collect()))

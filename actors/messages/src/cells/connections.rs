@@ -3,7 +3,7 @@
 
 use super::capabilities::{Capabilities, Capability};
 use crate::MemberId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
@@ -25,6 +25,7 @@ pub struct Connections(
     RwLock<BTreeMap<MemberId, Capabilities>>,
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
     AtomicU64,
+    RwLock<BTreeSet<MemberId>>,
 );
 
 impl Connections {
@@ -56,6 +57,24 @@ impl Connections {
         announced
             .get(&member)
             .is_some_and(|it| it.contains(capability))
+    }
+
+    /// All that a connected member has announced.
+    pub fn capabilities(&self, member: MemberId) -> Option<Capabilities> {
+        let announced = self.1.read().unwrap_or_else(PoisonError::into_inner);
+        announced.get(&member).copied()
+    }
+
+    /// Records that a member's streams have ended, and that it has refused a new connection.
+    pub fn note_refusal(&self, member: MemberId) {
+        let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
+        refused.insert(member);
+    }
+
+    /// Whether that was recorded since the last call.
+    pub fn take_refusal(&self, member: MemberId) -> bool {
+        let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
+        refused.remove(&member)
     }
 
     /// Records that a member's wall clock showed `time_ms` when this member's [`Clock`](crate::Clock) showed `at_ms`.

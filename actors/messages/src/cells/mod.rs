@@ -27,5 +27,6 @@ pub mod published;
 pub mod raft_status;
 pub mod simple_tokens;
 pub mod sink;
+pub mod synced_log;
 pub mod vitals;
 pub mod watch_demand;

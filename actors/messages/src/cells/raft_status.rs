@@ -2,6 +2,7 @@
 
 use super::apply_load::ApplyLoad;
 use super::moment::Moment;
+use super::synced_log::SyncedLog;
 use super::vitals::Vitals;
 use crate::leadership::LeaderMove;
 use crate::{Index, MemberId, Term};
@@ -38,6 +39,10 @@ pub struct RaftStatus {
     fork: OnceLock<String>,
     /// When a leader was elected last.
     pub elected: Moment,
+    /// When this member last lost its leader.
+    pub leader_lost: Moment,
+    /// How far applied state may be stored.
+    pub synced: SyncedLog,
     /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick.
     pub ticked: Moment,
     /// Since when a batch of the log is being written that is not durable yet.

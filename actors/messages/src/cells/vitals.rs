@@ -4,10 +4,11 @@ use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
+use tokio::sync::Notify;
 
 /// A condition that one thread publishes.
 #[derive(Debug, Default)]
-pub struct Flag(AtomicBool);
+pub struct Flag(AtomicBool, Notify);
 
 impl Flag {
     /// Whether the condition holds.
@@ -17,7 +18,19 @@ impl Flag {
 
     /// Publishes the condition. True if it has changed.
     pub fn set(&self, holds: bool) -> bool {
-        self.get() != holds && self.0.swap(holds, Ordering::AcqRel) != holds
+        let has_changed = self.get() != holds && self.0.swap(holds, Ordering::AcqRel) != holds;
+        if has_changed && holds {
+            self.1.notify_waiters();
+        }
+        has_changed
+    }
+
+    /// Resolves once the condition holds.
+    pub async fn raised(&self) {
+        let notified = self.1.notified();
+        if !self.get() {
+            notified.await;
+        }
     }
 }
 

@@ -201,6 +201,15 @@ impl Core {
         })
     }
 
+    /// The entry that must be synced in the log before [`Core::next`] is called. An engine can make any write durable,
+    /// and a stored state ahead of the log would not start.
+    pub fn awaited_entry(&self) -> Option<Index> {
+        match self.actions.front()? {
+            Action::Write(write) => Some(Index(write.progress.applied.index)),
+            _ => None,
+        }
+    }
+
     /// Work: a batch to write.
     pub fn write(&mut self, write: Write) {
         self.actions.push_back(Action::Write(write));

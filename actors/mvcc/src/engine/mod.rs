@@ -34,7 +34,7 @@ use crate::core::batching::BATCHES_OUT_MAX;
 use persist::Persister;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, MemoryLimit, Port, Reply};
+use rusd_messages::{Index, MemoryLimit, Port, RaftStatus, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::StateMachine;
 use rusd_state::snapshot::{Pin, Pinning};
@@ -131,6 +131,8 @@ pub enum Work {
 /// What the writer thread is sent.
 enum Job {
     Work(Work),
+    /// From now on, batches wait for the sync of their entries.
+    Follow(Arc<RaftStatus>),
     /// A report of the disk's space is waiting.
     Wake,
     /// Look whether another process has changed a file of the checkpoint.
@@ -218,6 +220,7 @@ impl EngineWriter {
         let jobs = work.downgrade();
         let reports = DiskReports { jobs, space };
         let writer = Writer {
+            raft: Arc::default(),
             space_reports,
             core,
             epoch: Instant::now(),
@@ -241,6 +244,11 @@ impl EngineWriter {
             .name("engine-writer".to_owned())
             .spawn(move || writer.run(&queue))?;
         Ok(Self { work, reports })
+    }
+
+    /// Keeps the engine behind the synced log of this Raft.
+    pub(crate) fn follow(&self, raft: Arc<RaftStatus>) {
+        let _closed = self.work.send(Job::Follow(raft));
     }
 
     /// Hands work over, waiting for the writer if it must.

@@ -10,7 +10,7 @@ use crate::core::Write;
 use crate::metrics::{CHECKPOINT_MISSING, COMMIT_SECONDS};
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Port, fatal};
+use rusd_messages::{Port, RaftStatus, fatal};
 use rusd_storage::engine::{Engine, EngineDir, EngineError, Parts, WriteBatch};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,8 +18,12 @@ use std::time::{Duration, Instant};
 /// A batch that is written in parts is persisted after so many bytes, so that no long sync delays the log's.
 const PARTS_PERSIST_BYTES: usize = 16 << 20;
 
+/// How long a batch waits for the log before the writer checks whether the member has stopped.
+const LOG_WAIT: Duration = Duration::from_secs(10);
+
 pub(super) struct Writer {
     pub(super) core: Core,
+    pub(super) raft: Arc<RaftStatus>,
     /// When the core's time began.
     pub(super) epoch: Instant,
     pub(super) engine: Arc<dyn Engine>,
@@ -47,6 +51,15 @@ impl Writer {
         loop {
             let now_ms = (now - self.epoch).as_millis() as u64;
             self.take_news();
+            if let Some(index) = self.core.awaited_entry()
+                && !self.raft.synced.covers(index)
+            {
+                if !self.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
+                    return;
+                }
+                now = Instant::now();
+                continue;
+            }
             let action = self.core.next(now_ms, !queue.is_empty());
             CHECKPOINT_MISSING.set(self.core.checkpoints().is_missing().into());
             let is_write = matches!(action, Action::Write(_));
@@ -97,6 +110,7 @@ impl Writer {
     fn take_job(&mut self, job: Job) {
         match job {
             Job::Work(work) => self.take(work),
+            Job::Follow(raft) => self.raft = raft,
             Job::Wake => {}
             Job::LookAtCheckpoint => {
                 self.parts.discard_disturbed();
