@@ -137,9 +137,7 @@ impl Unlinked {
         let configs = raft_configs(raft, member, incarnation, &disk.machine);
         let promised_ms = marker.was_left.then(|| clock.now_ms());
         let raft = start_raft(configs, disk.log, &status, promised_ms, threads)?;
-        if read_lease {
-            raft.enable_read_lease(clock, connections.clone());
-        }
+        raft.observe_peers(connections.clone(), read_lease.then_some(clock));
         let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
@@ -334,6 +332,7 @@ fn start_raft(
     let writer = log.writer();
     let mut core = RaftCore::new(config, log.into_tail(), status.clone())?;
     core.await_admission();
+    core.enable_early_apply();
     if let Some(now_ms) = promised_ms {
         core.inherit_promise(now_ms);
     }

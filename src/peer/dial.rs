@@ -57,6 +57,11 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Whether nothing listens at the address.
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(self, Self::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
     /// Whether the name of the member does not resolve.
     pub fn is_unresolved(&self) -> bool {
         matches!(self, Self::Connect(error) if crate::net::is_unresolved(error))

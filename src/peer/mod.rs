@@ -47,6 +47,7 @@ mod peers;
 mod policy_gate;
 mod position;
 mod questions;
+mod redial;
 mod remote;
 mod responses;
 mod server;

@@ -8,16 +8,19 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
 use prost::Message;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
-use rusd_messages::{Delivery, LeaseId, MemberId};
+use rusd_messages::{Delivery, LeaseId, MemberId, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::lease_internal::{LeaseInternalRequest, LeaseInternalResponse};
 use rusd_proto::member_json::MemberJson;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Questions under way at a time. The others wait in the port, which refuses when it is full.
 const QUESTIONS_MAX: usize = 256;
+/// How often a request in flight checks that its caller still waits.
+const ABANDON_POLL: Duration = Duration::from_millis(100);
 
 /// Asks what comes in, in tasks of their own, until nobody asks any more.
 pub async fn ask_leader(peers: Arc<Peers>, questions: flume::Receiver<Delivery<AskLeader>>) {
@@ -42,16 +45,26 @@ async fn ask(peers: &Peers, leader: MemberId, question: LeaderQuestion) {
         LeaderQuestion::Renew { lease, reply } => {
             let request = pb::LeaseKeepAliveRequest { id: lease.0 };
             let body = request.encode_to_vec().into();
-            reply.send(put(remote, "/leases", body, renewed).await);
+            answer(reply, put(remote, "/leases", body, renewed)).await;
         }
         LeaderQuestion::TimeToLive { lease, keys, reply } => {
-            reply.send(time_to_live(remote, lease, keys).await);
+            answer(reply, time_to_live(remote, lease, keys)).await;
         }
         LeaderQuestion::Promote {
             member,
             token,
             reply,
         } => reply.send(promote(remote, member, token).await),
+    }
+}
+
+/// Stops when the caller has turned to a new leader. Requests to a frozen one would otherwise hold every slot.
+async fn answer<T: Send + 'static>(reply: Reply<T>, response: impl Future<Output = T>) {
+    let mut response = std::pin::pin!(response);
+    while !reply.is_abandoned() {
+        if let Ok(response) = tokio::time::timeout(ABANDON_POLL, &mut response).await {
+            return reply.send(response);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
 use super::vetting::{FORKED, Vetted};
-use super::{events, metrics};
+use super::{events, metrics, redial};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
@@ -23,7 +23,7 @@ use rusd_messages::participation::Verdict;
 use rusd_messages::raft::{PeerReport, Step};
 use rusd_messages::{MemberId, Refused};
 use rusd_proto::raftpb::{Message, MessageType};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -34,8 +34,6 @@ use tracing::warn;
 
 /// How long a stream may be silent: the other side writes at least three times as often.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Pause before a stream is dialled again: at most ten times a second (PP-10).
-const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 /// Single messages under way at a time (PP-21).
 const REQUESTS_MAX: usize = 4;
 /// How often a member is asked how quickly it answers.
@@ -67,6 +65,8 @@ pub struct Remote {
     url: AtomicUsize,
     /// Streams that hold.
     streams: Mutex<usize>,
+    /// Whether a stream was established since the last refused connection.
+    was_connected: AtomicBool,
     /// Connections between two questions.
     idle: Mutex<Vec<dial::Connection>>,
 }
@@ -79,6 +79,7 @@ impl<'a> Open<'a> {
     fn new(remote: &'a Remote, headers: &HeaderMap) -> Self {
         let mut streams = remote.streams();
         *streams += 1;
+        remote.was_connected.store(true, Ordering::Relaxed);
         let capabilities = handshake::capabilities(headers);
         if remote.shared.connections.announce(remote.id, capabilities) {
             // The peer has restarted as another build, and a stream of its previous process has not timed out yet.
@@ -201,6 +202,7 @@ impl Remote {
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
+            was_connected: AtomicBool::new(false),
             idle: Mutex::default(),
         }
     }
@@ -299,14 +301,15 @@ impl Remote {
 
     /// Dials a stream, again and again.
     async fn receive(self: Arc<Self>, kind: Kind) {
-        let mut logged = Logged::default();
+        let (mut logged, mut pause) = (Logged::default(), None);
         loop {
-            let at = self.url.load(Ordering::Relaxed);
+            let (at, began) = (self.url.load(Ordering::Relaxed), Instant::now());
             let end = match self.stream(kind, &mut logged).await {
                 Ok(never) => match never {},
                 Err(StreamEnd::Stopping) => return,
                 Err(end) => end,
             };
+            self.report_refusal(&end);
             self.log_end(kind, &end, &mut logged);
             *self.failure() = end.has_cause().then(|| end.to_string());
             // Both streams fail at the same URL, and must not skip the next one between them.
@@ -327,7 +330,18 @@ impl Remote {
             }
             let from = self.id.to_string();
             metrics::RECEIVED_FAILURES.with_label_values(&[&from]).inc();
-            tokio::time::sleep(REDIAL_PAUSE).await;
+            tokio::time::sleep(*pause.insert(redial::pause(pause, began.elapsed()))).await;
+        }
+    }
+
+    /// Tells Raft that the peer's process seems to have died. It is told once, because a firewall can refuse for ever.
+    fn report_refusal(&self, end: &StreamEnd) {
+        if matches!(end, StreamEnd::Dial(error) if error.is_refused())
+            && *self.streams() == 0
+            && self.was_connected.swap(false, Ordering::Relaxed)
+        {
+            self.shared.connections.note_refusal(self.id);
+            self.tell(PeerReport::Unreachable(self.id));
         }
     }
 

@@ -8,7 +8,6 @@ mod ticking;
 
 use crate::core::{Core, Effect};
 use crate::limits;
-use crate::log::writer::failed;
 use crate::report::Report;
 use crate::sending;
 use crate::start::{Connect, RaftConfig, Running};
@@ -38,7 +37,7 @@ pub(crate) struct Raft {
     config: RaftConfig,
     /// The room that received entries take on their connections. While it is withheld, no more of them are read.
     pub(crate) withheld: Vec<tokio::sync::OwnedSemaphorePermit>,
-    pub(crate) lease: Option<crate::lease_inputs::LeaseInputs>,
+    pub(crate) peers: crate::peer_inputs::PeerInputs,
 }
 
 impl Actor for Raft {
@@ -64,7 +63,7 @@ impl Raft {
             report: Report::default(),
             config,
             withheld: Vec::new(),
-            lease: None,
+            peers: Default::default(),
         }
     }
 
@@ -133,17 +132,10 @@ impl Raft {
         };
         match effect {
             Effect::Append(append) => {
-                if running.core.may_wait_for_disk()
-                    && append.fits_inline(self.config.inline_bytes_max)
-                {
-                    if let Err(error) = running.writer.write(&append) {
-                        failed(&error);
-                    }
-                    running.core.persisted(append.ready);
+                if running.write(append, &connected.thread, self.config) {
                     self.yield_thread(context);
                     return true;
                 }
-                connected.thread.append(append);
             }
             Effect::Apply(apply) => {
                 if connected.links.apply.deliver(apply).is_err() {

@@ -1,7 +1,6 @@
 //! What the actor receives: each message is an input of the core.
 
 use crate::actor::Raft;
-use crate::core::LostData;
 use crate::gate::Refusal;
 use crate::log::writer::Persisted;
 use crate::wire;
@@ -33,14 +32,7 @@ receive! { ticking Raft:
         });
     };
     PeerReport => |raft, report, context| {
-        let connecting = raft.connecting();
-        raft.input(0, context, |core| match report {
-            PeerReport::Connected(member) => connecting(core, member),
-            PeerReport::Disconnected(member) => core.connection(member, false),
-            PeerReport::Unreachable(member) => core.unreachable(member),
-            PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
-            PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
-        });
+        raft.input(0, context, raft.reporting(report));
     };
     Ruling => |raft, ruling, context| raft.input(0, context, |core| core.ruled(ruling));
     Persisted => |raft, persisted, context| raft.input(0, context, |core| core.persisted(persisted.ready));

@@ -112,7 +112,7 @@ pub const DEFERRED_BATCH_MAX: usize = 32;
 /// The shell yields its thread to the readers of peer streams at the latest after this many inputs: a few milliseconds.
 pub const YIELD_INPUTS_MAX: usize = 4_096;
 
-/// A batch of at most this many bytes is written by the Raft thread itself, unless it leads others.
+/// A batch of at most this many bytes is written by a sole voter's Raft thread, and briefly awaited by a follower's.
 pub const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// Largest message of entries to another member (O-08).

@@ -6,18 +6,19 @@
 //! and back, and while it blocks the mailbox collects the next batch just as well. Measured on two cores and ext4,
 //! callers in a closed loop, writer thread against Raft thread, median latency in microseconds: 1 caller 192 to 165, 16
 //! callers 305 to 226, 64 callers 380 to 300, 256 and 1000 callers alike; CPU per proposal 123 to 103 at 1 caller, 4.7
-//! to 3.9 at 64. A follower does the same, as it has nothing else to do for a put: three members on two busy cores made
-//! 1.5 times as many puts with 1 and with 64 callers. A leader of others must never wait for a disk (they wait for its
-//! heartbeats), and large batches take long enough for their encoding to be worth a second thread.
+//! to 3.9 at 64. Large batches take long enough for their encoding to be worth a second thread.
+//!
+//! With other voters, the writer thread writes every batch, so that a stalled disk cannot block Raft. A follower waits
+//! a few milliseconds for it (`log/brief_wait.rs`).
 
 use crate::actor::Raft;
 use crate::core::Core;
 use crate::deferring::Deferring;
-use crate::lease_inputs::LeaseInputs;
 use crate::limits;
-use crate::log::LogWriter;
-use crate::log::writer::WriterThread;
+use crate::log::writer::{WriterThread, failed};
+use crate::log::{Append, LogWriter};
 use crate::metrics;
+use crate::peer_inputs::PeerInputs;
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
@@ -50,6 +51,31 @@ pub(crate) struct Running {
     pub(crate) core: Core,
     pub(crate) writer: LogWriter,
     pub(crate) deferring: Deferring,
+}
+
+impl Running {
+    /// Performs [`Effect::Append`](crate::core::Effect::Append). True if the batch is durable already.
+    pub(crate) fn write(
+        &mut self,
+        append: Append,
+        thread: &WriterThread,
+        config: RaftConfig,
+    ) -> bool {
+        let ready = append.ready;
+        if !self.core.may_wait_for_disk() || !append.fits_inline(config.inline_bytes_max) {
+            thread.append(append);
+            return false;
+        }
+        if self.core.is_sole_voter() {
+            if let Err(error) = self.writer.write(&append) {
+                failed(&error);
+            }
+        } else if !thread.append_and_wait(append) {
+            return false;
+        }
+        self.core.persisted(ready);
+        true
+    }
 }
 
 /// Sent once, by [`Started::connect`].
@@ -124,7 +150,12 @@ impl Started {
 
     /// Turns on read leases: see [`Core::enable_read_lease`]. `clock` must be the one that ticks are made from.
     pub fn enable_read_lease(&self, clock: Clock, connections: Arc<Connections>) {
-        self.address.do_send(LeaseInputs { clock, connections });
+        self.observe_peers(connections, Some(clock));
+    }
+
+    /// Lets Raft use the capabilities of its peers, and notice refused connections. A clock turns on read leases.
+    pub fn observe_peers(&self, connections: Arc<Connections>, clock: Option<Clock>) {
+        self.address.do_send(PeerInputs { clock, connections });
     }
 
     /// Connects it: it begins to campaign and to hand on what is committed.
@@ -140,7 +171,7 @@ impl Started {
 /// Settings of the shell; those of the core are in [`CoreConfig`](crate::CoreConfig).
 #[derive(Clone, Copy, Debug)]
 pub struct RaftConfig {
-    /// Up to this size the Raft thread writes batches itself, unless it leads others; with 0 the writer thread does.
+    /// Up to this size a sole voter's Raft thread writes batches itself, and a follower's waits briefly for them.
     pub inline_bytes_max: usize,
 }
 

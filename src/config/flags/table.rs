@@ -265,8 +265,8 @@ pub(super) const TABLE: &[Flag] = sections! {
              copy, plus a log of 128 MiB or 1/32 of the data size. 0: no checkpoints, so damaged storage must be \
              restored from a backup.";
         "raft-inline-append", Bool, "true", Works,
-            "Write small Raft log batches on the Raft thread, which saves a thread wakeup per write. Does not apply \
-             to a leader with followers.";
+            "Write a sole voter's small Raft log batches on the Raft thread, and let a follower's Raft thread wait up \
+             to 4 ms for them. That saves thread wakeups.";
         "read-mode", Word(ReadMode::WORDS), ReadMode::Index.as_str(), Works,
             "How the leader confirms a linearizable read. index: with a round trip to a quorum. lease: without one, \
              while a quorum of voters has this setting. It assumes that their clock rates differ by at most 20%.";

@@ -28,7 +28,11 @@ struct Batch {
 /// See the module.
 pub(super) struct Applying {
     pub(super) bounds: limits::Scaled,
-    /// The last entry that raft-rs has handed out. Those beyond the queue are only in the log.
+    /// The last entry that raft-rs has handed out. It hands out only what is committed and persisted.
+    synced_through: u64,
+    /// The term of the last entry that the state machine has got.
+    pub(super) handed_term: Term,
+    /// The last entry that was handed out or read ahead. Those beyond the queue are only in the log.
     committed_through: u64,
     queue: VecDeque<Entry>,
     queue_bytes: usize,
@@ -43,6 +47,8 @@ impl Applying {
     pub(super) fn new(applied: Index, bounds: limits::Scaled) -> Self {
         Self {
             bounds,
+            synced_through: applied.0,
+            handed_term: Term(0),
             committed_through: applied.0,
             queue: VecDeque::new(),
             queue_bytes: 0,
@@ -56,7 +62,32 @@ impl Applying {
 
     /// Takes in what raft-rs says is committed. It hands out an entry with every ready, even if none is wanted. Such an
     /// entry is dropped here, and [read again](Self::refill) later.
-    pub(super) fn push(&mut self, entries: Vec<Entry>) {
+    pub(super) fn push(&mut self, mut entries: Vec<Entry>) {
+        let Some(last) = entries.last() else { return };
+        let was_ahead = self.is_ahead();
+        self.synced_through = last.index;
+        if was_ahead {
+            entries.retain(|entry| entry.index > self.committed_through);
+        }
+        self.add(entries);
+    }
+
+    /// Queues committed entries that raft-rs has not handed out yet, as far as the queue has room.
+    pub(super) fn read_ahead(&mut self, log: &LogTail, through: Index) {
+        while self.committed_through < through.0 && !self.is_full() {
+            self.add(self.read(log, through.0));
+        }
+    }
+
+    pub(super) fn is_ahead(&self) -> bool {
+        self.committed_through > self.synced_through
+    }
+
+    pub(super) fn synced_through(&self) -> Index {
+        Index(self.synced_through)
+    }
+
+    fn add(&mut self, entries: Vec<Entry>) {
         let Some(last) = entries.last() else { return };
         let is_full = self.is_full();
         self.committed_through = last.index;
@@ -68,13 +99,18 @@ impl Applying {
     /// Reads dropped entries from the log, as far as the queue has room.
     pub(super) fn refill(&mut self, log: &LogTail) {
         while self.has_dropped() && self.queue_bytes < self.bounds.committed_queue_bytes {
-            let (low, high) = (self.queued_through() + 1, self.committed_through + 1);
-            let bytes_max = self.bounds.apply_batch_bytes as u64;
-            match log.entries(low, high, bytes_max, GetEntriesContext::empty(false)) {
-                Ok(entries) => self.enqueue(entries),
-                Err(error) => fatal("reading committed entries", &error),
-            }
+            self.enqueue(self.read(log, self.committed_through));
         }
+    }
+
+    /// One batch of the entries after the queue.
+    fn read(&self, log: &LogTail, through: u64) -> Vec<Entry> {
+        let (low, bytes_max) = (
+            self.queued_through() + 1,
+            self.bounds.apply_batch_bytes as u64,
+        );
+        log.entries(low, through + 1, bytes_max, GetEntriesContext::empty(false))
+            .unwrap_or_else(|error| fatal("reading committed entries", &error))
     }
 
     fn queued_through(&self) -> u64 {
@@ -180,6 +216,7 @@ impl Applying {
                 });
             }
             self.handed_through = Index(entry.index);
+            self.handed_term = Term(entry.term);
             entries.push(committed(entry, is_change, proposals));
             if is_change {
                 break;

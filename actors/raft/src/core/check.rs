@@ -35,14 +35,20 @@ impl Core {
             self.applied,
             self.acknowledged,
             handed,
-            gate.committed().min(gate.persisted_through()),
+            gate.committed(),
             gate.last(),
         ];
         assert!(
             positions.is_sorted(),
-            "truncated, applied, acknowledged, handed on, committed and persisted, last: {positions:?}"
+            "truncated, applied, acknowledged, handed on, committed, last: {positions:?}"
         );
+        let synced = self.applying.synced_through().0;
+        assert!(truncated.0 <= synced && synced <= gate.persisted_through().0);
         if let Some(barrier) = self.applying.barrier() {
+            assert!(
+                barrier.0 <= synced,
+                "a change is applied before it is synced"
+            );
             assert!(
                 self.applied < barrier,
                 "a change is settled before it counts as applied"

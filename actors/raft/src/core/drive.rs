@@ -1,7 +1,7 @@
 //! Driving: what the inputs have made possible is done here, as the numbered duties of the host.
 
 use super::{Core, Effect};
-use crate::gate::Standing;
+use crate::gate::{Ready, Standing};
 use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
@@ -16,6 +16,23 @@ impl Core {
         }
         if self.drive_install(effects) {
             return;
+        }
+        self.advance(effects);
+        // Each further round needs a committed entry of a later term.
+        while self.repeat_lost_proposals() {
+            self.advance(effects);
+        }
+        self.publish(effects);
+        self.decide_on_snapshot();
+        self.finish_stopping(effects);
+        if cfg!(debug_assertions) {
+            self.check_order();
+        }
+    }
+
+    fn advance(&mut self, effects: &mut Vec<Effect>) {
+        if !self.is_passive() {
+            self.gate.campaign_in_turn();
         }
         loop {
             if !self.stopping {
@@ -34,16 +51,11 @@ impl Core {
         self.release_memory();
         self.release_append(effects);
         if !self.stopping && !self.is_storing_removal() {
+            self.apply_early();
             while let Some(apply) = self.applying.next_batch(&mut self.proposals, self.now_ms) {
                 effects.push(Effect::Apply(apply));
                 self.applying.refill(self.gate.log());
             }
-        }
-        self.publish(effects);
-        self.decide_on_snapshot();
-        self.finish_stopping(effects);
-        if cfg!(debug_assertions) {
-            self.check_order();
         }
     }
 
@@ -69,12 +81,15 @@ impl Core {
                 break;
             }
             let Standing { term, .. } = self.gate.standing();
+            // A sole voter loses no election, so it need not keep its proposals.
+            let is_bound = !self.gate.membership().stays_sole_voter() && self.binds_proposals();
             let entries = self.proposals.take(
                 limits::WRITE_BATCH_ENTRIES_MAX - entries,
                 self.bounds.write_batch_bytes - bytes,
                 self.gate.leads().then_some(term),
+                (is_bound || !self.is_sole_voter()).then_some((term, is_bound)),
             );
-            self.gate.propose(entries);
+            self.gate.propose(entries, is_bound);
         }
     }
 
@@ -84,8 +99,8 @@ impl Core {
             self.forwarded.clear();
         }
         while self.proposals.any_change() && self.gate.takes_change() {
-            self.gate
-                .propose(self.proposals.take_change().into_iter().collect());
+            let change = self.proposals.take_change(self.gate.standing().term);
+            self.gate.propose(change.into_iter().collect(), false);
         }
         while self.forwarded.any() && self.gate.takes_change() {
             if let Some(message) = self.forwarded.take() {
@@ -103,12 +118,12 @@ impl Core {
     }
 
     fn submit_read_round(&mut self) {
-        let Some(leader) = self.gate.standing().leader else {
-            return;
-        };
         if !self.reads.any() {
             return;
         }
+        let Some(leader) = self.gate.standing().leader else {
+            return;
+        };
         self.reads.follow(leader);
         if self.gate.leads() && !self.gate.confirms_reads() {
             return;
@@ -119,7 +134,8 @@ impl Core {
     }
 
     fn wants_ready(&mut self) -> bool {
-        if self.applying.is_full() {
+        // The engine waits until raft-rs has handed out the entries that were applied early.
+        if self.applying.is_full() && !self.applying.is_ahead() {
             self.gate.has_ready(0) || self.gate.standing() != self.standing
         } else {
             self.gate.has_ready(self.bounds.apply_batch_bytes as u64)
@@ -133,13 +149,14 @@ impl Core {
         self.note_leadership();
         for read in &ready.reads {
             self.reads.confirmed(&read.request_ctx, Index(read.index));
+            self.disk.hear_commit(Index(read.index));
         }
 
         // 1. Persist.
         if let Some(index) = ready.conf_change {
             self.vote.last_conf_change = index.0;
         }
-        if let Some(hard_state) = ready.hard_state {
+        if let Some(hard_state) = &ready.hard_state {
             self.vote.term = hard_state.term;
             self.vote.vote = hard_state.vote;
             self.vote.commit = hard_state.commit;
@@ -155,7 +172,7 @@ impl Core {
             self.collecting.merge(Append {
                 ready: ready.number,
                 entry_bytes,
-                entries: ready.entries,
+                entries: std::mem::take(&mut ready.entries),
                 vote: Some(self.vote),
                 must_sync: true,
                 ..Append::default()
@@ -163,12 +180,31 @@ impl Core {
         }
 
         // 2. Send.
+        self.send(&mut ready, effects);
+
+        // 3. Apply.
+        if !ready.committed.is_empty() {
+            self.applying.push(ready.committed);
+            self.report_synced();
+        }
+        if !self.is_writing() {
+            self.persist_through(ready.number);
+        }
+    }
+
+    fn send(&mut self, ready: &mut Ready, effects: &mut Vec<Effect>) {
         self.lease.sends(&mut ready.messages, self.now_ms);
         for message in &ready.messages {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 let truncated = Index(message.get_snapshot().get_metadata().index);
                 self.kept_log
                     .sends_snapshot(MemberId(message.to), truncated);
+            }
+        }
+        if !ready.promises.is_empty() && self.is_disk_slow() {
+            self.merge_acks(&mut ready.promises);
+            if !self.is_storing_removal() {
+                self.answer_early(&mut ready.promises, &mut ready.messages);
             }
         }
         if self.is_storing_removal() {
@@ -178,20 +214,15 @@ impl Core {
             ready.promises.extend(held);
         }
         if !ready.messages.is_empty() {
-            effects.push(Effect::Send(ready.messages));
+            effects.push(Effect::Send(std::mem::take(&mut ready.messages)));
         }
         if !ready.promises.is_empty() {
-            self.after_persist.push((ready.number, ready.promises));
+            self.after_persist
+                .push((ready.number, std::mem::take(&mut ready.promises)));
             if self.after_persist.len() > limits::AFTER_PERSIST_MAX {
                 // The disk has stalled. Raft tolerates loss, and the newest messages say most.
                 self.after_persist.remove(0);
             }
-        }
-
-        // 3. Apply.
-        self.applying.push(ready.committed);
-        if !self.is_writing() {
-            self.persist_through(ready.number);
         }
     }
 
@@ -239,6 +270,7 @@ impl Core {
         }
         self.in_flight = Some(append.ready);
         self.status.writing.set(Some(self.now_ms));
+        self.disk.write_begins(self.now_ms);
         effects.push(Effect::Append(append));
     }
 
@@ -265,6 +297,9 @@ impl Core {
             if let Some(transfer) = self.transfer.take_if(|transfer| transfer.target == leader) {
                 transfer.reply.send(Ok(()));
             }
+        }
+        if now.leader.is_none() && self.standing.leader.is_some() {
+            self.status.leader_lost.set(Some(self.now_ms));
         }
         if now.role != self.standing.role || now.leader != self.standing.leader {
             let leader = now.leader.unwrap_or_default();

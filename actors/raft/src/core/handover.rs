@@ -1,7 +1,8 @@
 //! Requests of followers that arrive while leadership moves. raft-rs would drop them, and their clients would wait for
-//! a timeout. Here they wait for the new leader.
+//! a timeout. Here they wait for the new leader. A bound proposal is never relayed: its sender repeats it.
 
 use super::Core;
+use super::carry_over::is_bound;
 use super::forwarded::Forwarded;
 use raft::eraftpb::{Message, MessageType};
 
@@ -52,15 +53,16 @@ impl Core {
             return;
         }
         for (mut message, since_ms) in std::mem::take(&mut self.handover.0) {
-            let is_relayed =
-                message.get_msg_type() == MessageType::MsgPropose && !self.gate.leads();
+            let is_relayed = message.get_msg_type() == MessageType::MsgPropose
+                && !self.gate.leads()
+                && !is_bound(&message);
             if self.is_passive() || self.now_ms > since_ms + self.config.request_timeout_ms() {
                 continue;
             } else if self.awaits_handover(&message) {
                 self.handover.0.push((message, since_ms));
             } else if is_relayed && self.gate.takes_proposals() {
                 // As this member's own: the new leader may be their sender, and refuses a message from itself.
-                self.gate.propose(message.take_entries().into());
+                self.gate.propose(message.take_entries().into(), false);
             } else {
                 self.step(message);
             }

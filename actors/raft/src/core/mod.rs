@@ -15,6 +15,7 @@
 //! 2. *Send*: a leader's messages at once, and all that promise nothing; others only when everything before them is
 //!    persisted.
 //! 3. *Apply*: committed entries queue for the state machine, which gets them in batches as its credits allow.
+//!    `slow_disk.rs` adds those that are not persisted yet.
 //!
 //! raft-rs is told when the batch is answered (or at once if there was nothing to write), and when the state machine
 //! has answered.
@@ -36,6 +37,7 @@
 
 mod applying;
 mod backlog;
+mod carry_over;
 mod check;
 mod config;
 mod counts;
@@ -48,6 +50,7 @@ mod participation;
 mod proposals;
 mod read_lease;
 mod reads;
+mod slow_disk;
 mod snapshot;
 mod timing;
 mod unpersisted;
@@ -109,6 +112,8 @@ pub struct Core {
     now_ms: u64,
     next_tick_ms: u64,
     proposals: Proposals,
+    carry_over: carry_over::CarryOver,
+    disk: slow_disk::SlowDisk,
     forwarded: Forwarded,
     handover: handover::Handover,
     reads: Reads,
@@ -184,6 +189,8 @@ impl Core {
             lease: ReadLease::default(),
             applying: Applying::new(applied, limits::Scaled::default()),
             proposals: Proposals::default(),
+            carry_over: Default::default(),
+            disk: Default::default(),
             forwarded: Forwarded::default(),
             handover: handover::Handover::default(),
             config,
@@ -309,6 +316,10 @@ impl Core {
             return;
         }
         let term = self.gate.standing().term;
+        let is_bound = carry_over::is_bound(&message);
+        if is_bound && (!self.gate.leads() || message.term != term.0) {
+            return self.refuse(Refusal::Stale);
+        }
         let is_early = self.gate.leads() && !self.gate.takes_change();
         if is_early && Forwarded::is_change(&message) && self.gate.hears(&message) {
             return self.forwarded.hold(message, self.now_ms);
@@ -326,11 +337,18 @@ impl Core {
             self.status.set_conflict(MemberId(message.from));
             return self.refuse(Refusal::Index);
         }
+        if is_bound {
+            message.term = 0;
+        }
         let committed = Index(message.commit);
-        // A process that has joined has all that its member acknowledged. The leader has then counted a copy.
-        if self.gate.step(message) == Err(Refusal::Commit) && self.status.joined().is_none() {
-            let last = self.gate.last();
-            self.lost_data(LostData::Entries { committed, last });
+        match self.gate.step(message) {
+            Ok(()) => self.disk.hear_commit(committed),
+            // A process that has joined has all that its member acknowledged. The leader has then counted a copy.
+            Err(Refusal::Commit) if self.status.joined().is_none() => {
+                let last = self.gate.last();
+                self.lost_data(LostData::Entries { committed, last });
+            }
+            Err(_) => {}
         }
         if self.gate.standing().term != term {
             self.status.set_reads_are_local(false);
@@ -357,6 +375,14 @@ impl Core {
         self.gate.unreachable(member);
     }
 
+    /// A member's connections have closed, and a new one was refused. If it led, an election begins at once.
+    pub fn connection_refused(&mut self, member: MemberId) {
+        self.gate.unreachable(member);
+        if !self.is_passive() {
+            self.gate.connection_refused(member);
+        }
+    }
+
     /// A member has got the snapshot that it was sent, or has not.
     pub fn snapshot_sent(&mut self, member: MemberId, arrived: bool) {
         self.gate.snapshot_sent(member, arrived);
@@ -373,6 +399,7 @@ impl Core {
             return;
         }
         self.status.writing.set(None);
+        self.disk.write_ends(self.now_ms);
         // Readies behind it with nothing to write count as persisted too.
         let through = if self.collecting.is_empty() {
             self.newest_ready
@@ -412,7 +439,8 @@ impl Core {
                 );
             }
             self.applied = through;
-            self.gate.applied(through);
+            self.gate
+                .applied(through.min(self.applying.synced_through()));
         }
     }
 

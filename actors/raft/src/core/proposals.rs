@@ -1,6 +1,7 @@
 //! Proposals of this member: held until they can go to raft-rs, waiting until they are applied.
 
 use crate::log::tail::size_of;
+use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 use rusd_messages::raft::{Propose, ProposeChange};
 use rusd_messages::{Reply, RequestId, Term};
@@ -35,6 +36,29 @@ struct Held {
     only_in_term: Option<Term>,
 }
 
+/// A caller whose entry is not applied yet.
+struct Waiting {
+    reply: Reply<ApplyResult>,
+    /// The term in which raft-rs got the proposal.
+    submitted_in: Option<Term>,
+    /// The data of a proposal that may be repeated if that term ends without it.
+    copy: Option<Bytes>,
+}
+
+impl Waiting {
+    fn new(reply: Reply<ApplyResult>) -> Self {
+        Self {
+            reply,
+            submitted_in: None,
+            copy: None,
+        }
+    }
+
+    fn was_submitted_before(&self, term: Term) -> bool {
+        self.submitted_in.is_some_and(|it| it < term)
+    }
+}
+
 /// See the module.
 #[derive(Default)]
 pub(super) struct Proposals {
@@ -42,7 +66,7 @@ pub(super) struct Proposals {
     held_bytes: usize,
     /// Changes of the membership, which go one by one.
     changes: VecDeque<Held>,
-    waiting: HashMap<RequestId, Reply<ApplyResult>, BuildHasherDefault<IdHasher>>,
+    waiting: HashMap<RequestId, Waiting, BuildHasherDefault<IdHasher>>,
     /// Waiting ones in the order they came, which is the order of their deadlines. May name some that no
     /// longer wait; these are dropped once they are in front.
     order: VecDeque<(RequestId, u64)>,
@@ -63,7 +87,8 @@ impl Proposals {
             only_in_term: proposal.only_in_term,
         });
         self.order.push_back((proposal.id, now_ms));
-        self.waiting.insert(proposal.id, proposal.reply);
+        self.waiting
+            .insert(proposal.id, Waiting::new(proposal.reply));
     }
 
     pub(super) fn add_change(&mut self, proposal: ProposeChange, now_ms: u64) {
@@ -79,7 +104,8 @@ impl Proposals {
             only_in_term: None,
         });
         self.order.push_back((proposal.id, now_ms));
-        self.waiting.insert(proposal.id, proposal.reply);
+        self.waiting
+            .insert(proposal.id, Waiting::new(proposal.reply));
     }
 
     /// Whether a change of the membership waits to be proposed.
@@ -88,8 +114,70 @@ impl Proposals {
     }
 
     /// The next change of the membership.
-    pub(super) fn take_change(&mut self) -> Option<Entry> {
-        self.changes.pop_front().map(|held| held.entry)
+    pub(super) fn take_change(&mut self, term: Term) -> Option<Entry> {
+        let held = self.changes.pop_front()?;
+        self.note_submission(&held, term, false);
+        Some(held.entry)
+    }
+
+    /// What only the leader of a term may propose, such as a lease's expiry, is never repeated.
+    fn note_submission(&mut self, held: &Held, term: Term, is_bound: bool) {
+        if let Some(waiting) = self.waiting.get_mut(&held.id) {
+            waiting.submitted_in = Some(term);
+            waiting.copy =
+                (is_bound && held.only_in_term.is_none()).then(|| held.entry.data.clone());
+        }
+    }
+
+    /// Queues the bound proposals of terms before `term` again, unless their callers have gone. True if there are any.
+    pub(super) fn hold_again(&mut self, term: Term) -> bool {
+        let before = self.held.len();
+        for (id, proposed_ms) in self.order.iter().rev().copied() {
+            if let Some(waiting) = self.waiting.get_mut(&id)
+                && waiting.was_submitted_before(term)
+                && let Some(data) = waiting.copy.take()
+                && !waiting.reply.is_abandoned()
+            {
+                waiting.submitted_in = None;
+                let entry = Entry {
+                    data,
+                    ..Entry::default()
+                };
+                self.held_bytes += size_of(&entry);
+                self.held.push_front(Held {
+                    entry,
+                    id,
+                    proposed_ms,
+                    only_in_term: None,
+                });
+            }
+        }
+        self.held
+            .make_contiguous()
+            .sort_by_key(|held| held.proposed_ms);
+        self.held.len() > before
+    }
+
+    /// A snapshot may contain any submitted proposal, so none of them may be repeated.
+    pub(super) fn forget_copies(&mut self) {
+        self.waiting.values_mut().for_each(|it| it.copy = None);
+    }
+
+    pub(super) fn any_submitted_before(&self, term: Term) -> bool {
+        self.waiting
+            .values()
+            .any(|it| it.was_submitted_before(term))
+    }
+
+    /// Fails the proposals that went to an earlier leader. They may still be applied.
+    pub(super) fn fail_submitted_before(&mut self, term: Term) {
+        for (_, waiting) in self
+            .waiting
+            .extract_if(|_, it| it.was_submitted_before(term))
+        {
+            self.failed += 1;
+            waiting.reply.send(Err(EtcdError::TimeoutLeaderFailure));
+        }
     }
 
     /// How many wait to be applied.
@@ -121,12 +209,13 @@ impl Proposals {
     }
 
     /// The next ones for raft-rs, at least one if any are held. Those that only the leader of a term proposes are
-    /// dropped unless this member leads in it.
+    /// dropped unless this member leads in it. `submission` is the current term, and whether they are bound to it.
     pub(super) fn take(
         &mut self,
         max_entries: usize,
         max_bytes: usize,
         leads_in: Option<Term>,
+        submission: Option<(Term, bool)>,
     ) -> Vec<Entry> {
         let mut taken = Vec::with_capacity(self.held.len().min(max_entries));
         let mut bytes = 0;
@@ -146,6 +235,9 @@ impl Proposals {
                 continue;
             }
             bytes += size;
+            if let Some((term, is_bound)) = submission {
+                self.note_submission(&held, term, is_bound);
+            }
             taken.push(held.entry);
         }
         taken
@@ -153,7 +245,7 @@ impl Proposals {
 
     /// The caller of a committed entry, if it waits here.
     pub(super) fn claim(&mut self, id: RequestId) -> Option<Reply<ApplyResult>> {
-        let reply = self.waiting.remove(&id)?;
+        let reply = self.waiting.remove(&id)?.reply;
         while self.order.len() > self.waiting.len()
             && self
                 .order
@@ -184,7 +276,7 @@ impl Proposals {
             .filter(|(_, at)| *at < before_ms)
         {
             self.order.pop_front();
-            if let Some(reply) = self.waiting.remove(&id) {
+            if let Some(Waiting { reply, .. }) = self.waiting.remove(&id) {
                 self.failed += 1;
                 reply.send(Err(error(proposed_ms)));
             }
@@ -209,7 +301,7 @@ impl Proposals {
         self.changes.clear();
         self.held_bytes = 0;
         self.order.clear();
-        for (_, reply) in self.waiting.drain() {
+        for (_, Waiting { reply, .. }) in self.waiting.drain() {
             reply.send(Err(error.clone()));
         }
     }
@@ -240,9 +332,9 @@ mod tests {
     fn taking_stops_at_entries_and_bytes_but_never_at_nothing() {
         let mut proposals = Proposals::default();
         let _callers: Vec<_> = (0..5).map(|id| add(&mut proposals, id, 0)).collect();
-        assert_eq!(proposals.take(2, usize::MAX, None).len(), 2);
-        assert_eq!(proposals.take(5, 1, None).len(), 1);
-        assert_eq!(proposals.take(5, usize::MAX, None).len(), 2);
+        assert_eq!(proposals.take(2, usize::MAX, None, None).len(), 2);
+        assert_eq!(proposals.take(5, 1, None, None).len(), 1);
+        assert_eq!(proposals.take(5, usize::MAX, None, None).len(), 2);
         assert_eq!(proposals.held_bytes(), 0);
         assert_eq!(proposals.waiting(), 5);
     }
@@ -260,7 +352,7 @@ mod tests {
         assert!(matches!(callers[1].now(), Some(Err(_))));
         assert!(callers[2].now().is_none() && callers[3].now().is_none());
         assert_eq!(
-            proposals.take(9, usize::MAX, None).len(),
+            proposals.take(9, usize::MAX, None, None).len(),
             2,
             "expired ones are not proposed"
         );

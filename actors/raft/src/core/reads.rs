@@ -55,7 +55,7 @@ impl Reads {
         self.slow_rounds
     }
 
-    /// Rounds ended by a change of leader or a timeout, since the start.
+    /// Rounds ended by a timeout, since the start.
     pub(super) fn failed_rounds(&self) -> u64 {
         self.failed_rounds
     }
@@ -145,19 +145,10 @@ impl Reads {
         }
     }
 
-    /// A former leader will not answer. A round in its first attempt starts again, so that a leadership transfer
-    /// fails no read. A round that was already repeated fails (KV-R14).
+    /// A former leader will not answer, so its round starts again.
     pub(super) fn follow(&mut self, leader: MemberId) {
-        let Some(round) = self.round.take_if(|round| round.leader != leader) else {
-            return;
-        };
-        if round.attempts.start() == round.attempts.end() {
+        if let Some(round) = self.round.take_if(|round| round.leader != leader) {
             self.next.splice(..0, round.waiting);
-            return;
-        }
-        self.failed_rounds += 1;
-        for waiting in round.waiting {
-            waiting.reply.send(Err(EtcdError::LeaderChanged));
         }
     }
 

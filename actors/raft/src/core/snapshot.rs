@@ -16,7 +16,7 @@ use super::config::conf_of;
 use super::{Core, Effect};
 use crate::log::{Append, Conf, Truncated};
 use rusd_messages::raft::OfferSnapshot;
-use rusd_messages::{Index, Reply};
+use rusd_messages::{Index, Reply, Term};
 
 /// See the module.
 pub(super) enum Install {
@@ -90,6 +90,9 @@ impl Core {
                 self.acknowledged = self.applied;
                 self.unpersisted = Default::default();
                 self.applying = Applying::new(self.applied, self.bounds);
+                self.applying.handed_term = Term(after.term);
+                self.proposals.forget_copies();
+                self.report_synced();
                 self.publish(effects);
                 reply.send(());
                 false

@@ -13,7 +13,7 @@ impl Core {
     /// Time has come to `now_ms`: fails what has waited too long, and ticks raft-rs once an interval.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        self.gate.promise.advance(now_ms);
+        self.gate.advance(self.now_ms);
         self.status.ticked.set(Some(now_ms));
         let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
         if before_ms > 0 {
@@ -47,17 +47,13 @@ impl Core {
                 self.late_heartbeats += 1;
             }
         }
+        self.fail_doubtful_proposals();
+        self.check_overrun();
         if !self.is_passive() {
-            self.gate.mind_the_disk(self.disk_hangs());
+            let hangs = self.disk_hangs();
+            self.gate.mind_the_disk(hangs);
             self.gate.tick();
         }
-    }
-
-    /// Whether a write of the log takes so long that others would have elected another leader, had this member not
-    /// answered at all.
-    fn disk_hangs(&self) -> bool {
-        let since_ms = self.status.writing.get();
-        since_ms.is_some_and(|since_ms| self.now_ms >= since_ms + self.config.election_ms)
     }
 
     /// Timers jitter: one that is a little early counts as on time.
@@ -78,7 +74,7 @@ impl Core {
         }
         let mut due_ms = u64::MAX;
         // A leader without other members sends no heartbeats, and cannot lose its quorum.
-        if !self.gate.leads() || self.gate.has_others() {
+        if !self.gate.leads() || self.gate.has_others() || self.has_doubtful_proposals() {
             due_ms = self.heartbeat_due_ms();
         }
         let timeout_ms = self.config.request_timeout_ms();

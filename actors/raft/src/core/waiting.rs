@@ -15,10 +15,13 @@ impl Core {
             && self.applying.handed_through() >= self.gate.committed()
     }
 
-    /// Whether the writer thread is writing this leader's log. A new proposal cannot be applied before the next write,
-    /// and by waiting for that it shares its messages to the followers with others.
+    /// Whether the writer thread is writing this leader's log to a fast disk. By waiting for the next write, a new
+    /// proposal shares its messages to the followers with others.
     pub(crate) fn proposals_can_wait(&self) -> bool {
-        self.in_flight.is_some() && !self.may_wait_for_disk() && !self.is_passive()
+        self.in_flight.is_some()
+            && !self.may_wait_for_disk()
+            && !self.is_disk_slow()
+            && !self.is_passive()
     }
 
     /// Whether a read round is in flight. A new read has to wait for the next one.

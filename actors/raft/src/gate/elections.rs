@@ -43,6 +43,11 @@ fn mixed(seed: u64, term: u64) -> u64 {
 impl Gate {
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
+        self.forget_silent_leader();
+        if self.can_fail_over() {
+            self.node.raft.election_elapsed += 1;
+            return;
+        }
         let may_campaign = self.may_campaign() && !self.promise.holds();
         let raft = &mut self.node.raft;
         if raft.state != StateRole::Leader {
@@ -60,8 +65,7 @@ impl Gate {
         self.node.tick();
     }
 
-    /// Nothing is committed by a leader whose disk hangs, though its heartbeats keep the others quiet: it lets another
-    /// member lead. A sole voter waits for its disk, and a follower is not missed.
+    /// A leader whose disk hangs lets another member lead. A sole voter waits for its disk.
     pub(crate) fn mind_the_disk(&mut self, hangs: bool) {
         let has_company = !self.membership.is_sole_voter();
         self.elections.disk_hangs = hangs && has_company;

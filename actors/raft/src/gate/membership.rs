@@ -88,6 +88,11 @@ impl Membership {
         !self.unapplied.is_empty()
     }
 
+    /// The first change in the log that is not applied yet.
+    pub(crate) fn next_change(&self) -> Option<Index> {
+        self.unapplied.front().map(|change| change.index)
+    }
+
     /// Whether a change at or below `committed` waits to be applied.
     pub(crate) fn any_unapplied_through(&self, committed: Index) -> bool {
         self.unapplied

@@ -18,11 +18,14 @@
 //! * It holds back all messages of a follower until its disk has caught up. `ready` does so with those that promise
 //!   something.
 //! * It goes on sending to a follower whose window is full and stays so. `flow` has it begin again.
+//! * It frees that window only for synced entries. `receipts` frees it for received ones.
+//! * It replaces a dead leader after one to two election timeouts. `failover` is faster.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
 
 mod acks;
 mod admission;
 mod elections;
+mod failover;
 mod flow;
 mod follower_reads;
 mod fork;
@@ -30,9 +33,12 @@ mod membership;
 mod promise;
 mod reads;
 mod ready;
+mod receipts;
 
 pub use admission::{Refusal, Refusals};
 pub(crate) use membership::Membership;
+pub(crate) use ready::Ready;
+pub(crate) use receipts::receipt_for;
 
 use crate::core::CoreConfig;
 use crate::limits;
@@ -64,6 +70,7 @@ pub(crate) struct Gate {
     connected: BTreeSet<MemberId>,
     acks: Acks,
     elections: Elections,
+    failover: failover::Failover,
     flow: Flow,
     inflight_messages: usize,
     rounds: RoundNames,
@@ -94,6 +101,7 @@ impl Gate {
             connected: BTreeSet::new(),
             acks: Acks::default(),
             elections: Elections::new(config),
+            failover: failover::Failover::new(config),
             flow: Flow::default(),
             inflight_messages: limits::INFLIGHT_MESSAGES_MAX,
             rounds: RoundNames::default(),
@@ -127,6 +135,11 @@ impl Gate {
                 Ok(())
             }
             Ok(()) if message.get_msg_type() == MessageType::MsgPropose => self.submit(message),
+            Ok(()) if self.outranks(&message) => Ok(()),
+            Ok(()) if receipts::is_receipt(&message) => {
+                self.take_receipt(&message);
+                Ok(())
+            }
             Ok(()) if self.is_confirmed_by_sender(&message) => {
                 self.answer_read(message);
                 Ok(())
@@ -187,8 +200,8 @@ impl Gate {
         }
     }
 
-    /// Proposals of this member; a follower sends them to its leader.
-    pub(crate) fn propose(&mut self, entries: Vec<Entry>) {
+    /// Proposals of this member; a follower sends them to its leader. Bound ones can be appended only in this term.
+    pub(crate) fn propose(&mut self, entries: Vec<Entry>, is_bound: bool) {
         if entries.is_empty() {
             return;
         }
@@ -200,6 +213,12 @@ impl Gate {
         if let Err(refusal) = self.submit(message) {
             tracing::warn!(reason = refusal.name(), "dropped Raft proposals");
             self.refusals.count(refusal);
+        } else if is_bound && !self.leads() {
+            // raft-rs panics if it forwards a proposal that has a term.
+            let term = self.raft().term;
+            if let Some(forwarded) = self.node.raft.msgs.last_mut() {
+                (forwarded.term, forwarded.log_term) = (term, term);
+            }
         }
     }
 
@@ -286,6 +305,9 @@ impl Gate {
 
     /// The state machine has applied everything through `index`.
     pub(crate) fn applied(&mut self, index: Index) {
+        if index.0 <= self.node.raft.r.raft_log.applied {
+            return;
+        }
         self.node.advance_apply_to(index.0);
         if let Some(call) = self.early_call.take() {
             // Another leader may have come meanwhile; then it is refused, and counted.
@@ -380,6 +402,11 @@ impl Gate {
         self.persisted(ready);
         self.applied(Index(after.index));
         ready
+    }
+
+    /// Whether a member is in the configuration, or connected.
+    pub(crate) fn knows(&self, member: MemberId) -> bool {
+        self.raft().prs().get(member.0).is_some() || self.connected.contains(&member)
     }
 
     /// Whether there are other members, with a vote or without.

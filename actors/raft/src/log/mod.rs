@@ -24,6 +24,7 @@
 //! by a thread of their own.
 #![allow(clippy::disallowed_methods)]
 
+mod brief_wait;
 pub mod error;
 mod fetch;
 mod files;

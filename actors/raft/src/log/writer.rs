@@ -1,6 +1,7 @@
 //! Writing: one append batch is one record, and one sync.
 #![allow(clippy::disallowed_methods)]
 
+use super::brief_wait::BriefWait;
 use super::purge::Purger;
 use super::state::{self, Conf, Serial, Truncated, Vote};
 use super::{Engine, LogConfig, LogError, REGION, RaftEntry};
@@ -236,6 +237,7 @@ pub(crate) fn failed(error: &LogError) -> ! {
 pub struct WriterThread {
     appends: flume::Sender<Append>,
     writer: JoinHandle<()>,
+    brief: Arc<BriefWait>,
 }
 
 impl WriterThread {
@@ -253,17 +255,22 @@ impl WriterThread {
         // Room for one: the core has one write in flight.
         let (appends, queue) = flume::bounded::<Append>(1);
         let purger = Purger::start(writer.another(), status)?;
+        let brief = Arc::<BriefWait>::default();
+        let waiter = brief.clone();
         let thread = std::thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(move || {
                 for append in queue {
+                    let began = Instant::now();
                     if let Err(error) = writer.write(&append) {
                         failed(&error);
                     }
-                    // The Raft actor may be gone already when the process stops.
-                    let _stopping = persisted.deliver(Persisted {
-                        ready: append.ready,
-                    });
+                    if !waiter.finish(began.elapsed()) {
+                        // The Raft actor may be gone already when the process stops.
+                        let _stopping = persisted.deliver(Persisted {
+                            ready: append.ready,
+                        });
+                    }
                     if append.truncate.is_some() {
                         purger.wake();
                     }
@@ -273,6 +280,7 @@ impl WriterThread {
         Ok(Self {
             appends,
             writer: thread,
+            brief,
         })
     }
 
@@ -281,6 +289,11 @@ impl WriterThread {
         if self.appends.send(append).is_err() {
             panic!("the log writer has stopped");
         }
+    }
+
+    /// As [`append`](Self::append), with a brief wait. True if the batch is durable; it is then not answered.
+    pub(crate) fn append_and_wait(&self, append: Append) -> bool {
+        self.brief.wait(|| self.append(append))
     }
 
     /// Waits until everything is written and the files are closed.

@@ -10,3 +10,4 @@ mod model;
 mod repair;
 mod revived;
 mod scripts;
+mod show;

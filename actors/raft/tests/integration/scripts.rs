@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::disk;
+use crate::show::{ranges, show_append, show_apply, show_message};
 
 use bytes::Bytes;
 use disk::SharedDisk;
 use goldenscript::{Argument, Command, Context, Runner};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex, TransferLeader};
 use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId, Term};
@@ -367,118 +369,6 @@ fn put(id: u64, bytes: usize) -> Bytes {
     request::encode(RequestId(id), request)
 }
 
-/// `1..3 5` for 1, 2, 3, 5.
-fn ranges(numbers: &[u64]) -> String {
-    let mut runs: Vec<(u64, u64)> = Vec::new();
-    for number in numbers {
-        match runs.last_mut() {
-            Some((_, last)) if *last + 1 == *number => *last = *number,
-            _ => runs.push((*number, *number)),
-        }
-    }
-    let runs: Vec<String> = runs
-        .iter()
-        .map(|(first, last)| {
-            if first == last {
-                first.to_string()
-            } else {
-                format!("{first}..{last}")
-            }
-        })
-        .collect();
-    runs.join(" ")
-}
-
-fn show_entries(entries: &[Entry]) -> String {
-    let indexes: Vec<u64> = entries.iter().map(|entry| entry.index).collect();
-    let term = entries.last().map_or(0, |entry| entry.term);
-    format!("{}@{term}", ranges(&indexes))
-}
-
-fn show_append(append: &Append) -> String {
-    let mut parts = Vec::new();
-    if !append.entries.is_empty() {
-        parts.push(format!("entries {}", show_entries(&append.entries)));
-    }
-    if let Some(vote) = append.vote {
-        parts.push(format!(
-            "term {} vote {:x} commit {}",
-            vote.term, vote.vote, vote.commit
-        ));
-    }
-    if let Some(conf) = &append.conf {
-        let mut voters: Vec<String> = conf
-            .state
-            .voters
-            .iter()
-            .map(|id| format!("{id:x}"))
-            .collect();
-        voters.sort();
-        parts.push(format!("voters {} as of {}", voters.join(","), conf.index));
-    }
-    if let Some(truncated) = append.truncate {
-        parts.push(format!(
-            "truncate through {}@{}",
-            truncated.index, truncated.term
-        ));
-    }
-    if let Some(lost) = &append.lost {
-        parts.push(format!("lost {lost:?}"));
-    }
-    parts.push(if append.must_sync { "sync" } else { "no sync" }.to_owned());
-    parts.join(", ")
-}
-
-fn show_apply(apply: &Apply) -> String {
-    let indexes: Vec<u64> = apply.entries.iter().map(|entry| entry.index.0).collect();
-    let callers = apply
-        .entries
-        .iter()
-        .filter(|entry| entry.reply.is_some())
-        .count();
-    let last = apply.entries.last().unwrap();
-    let conf = if last.kind == EntryKind::ConfChange {
-        ", a conf change at its end"
-    } else {
-        ""
-    };
-    format!(
-        "{}@{}, {callers} callers{conf}",
-        ranges(&indexes),
-        last.term
-    )
-}
-
-fn show_message(message: &Message) -> String {
-    let entries = if message.entries.is_empty() {
-        String::new()
-    } else if message.get_msg_type() == MessageType::MsgPropose {
-        format!(", {} entries", message.entries.len())
-    } else if message.get_msg_type() == MessageType::MsgReadIndex {
-        ", context".to_owned()
-    } else {
-        format!(", entries {}", show_entries(&message.entries))
-    };
-    let context = if message.context.is_empty() {
-        ""
-    } else {
-        ", context"
-    };
-    let reject = match (message.reject, message.reject_hint) {
-        (true, _) => ", rejected".to_owned(),
-        (false, 0) => String::new(),
-        (false, ms) => format!(", promise of {ms} ms"),
-    };
-    format!(
-        "{:?} to {:x}: term {}, index {}, commit {}{entries}{context}{reject}",
-        message.get_msg_type(),
-        message.to,
-        message.term,
-        message.index,
-        message.commit
-    )
-}
-
 impl World {
     fn begin(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         let mut args = command.consume_args();
@@ -557,14 +447,25 @@ impl World {
                 self.core().connection(peer, stands);
             }
             "stop" => self.core().stop(Reply::ignored()),
-            _ => self.lease_input(command)?,
+            _ => self.extension_input(command)?,
         }
         Ok(())
     }
 
-    fn lease_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
+    fn extension_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         let (mut args, now_ms) = (command.consume_args(), self.now_ms);
         match command.name.as_str() {
+            "early-apply" => self.core().enable_early_apply(),
+            "refused" => self
+                .core()
+                .connection_refused(MemberId(member(args.next_pos().unwrap()))),
+            kind @ ("capable" | "incapable") => {
+                let announced = (kind == "capable").then(Capabilities::own);
+                for name in std::iter::from_fn(|| args.next_pos()) {
+                    self.core()
+                        .peer_announced(MemberId(member(name)), announced.unwrap_or_default());
+                }
+            }
             "enable-lease" => self.core().enable_read_lease(),
             "inherit-promise" => self.core().inherit_promise(now_ms),
             "announces" => {
@@ -664,6 +565,10 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_removal_waits_for_its_commit_index
     a_removed_leader_calls_its_successor
     a_restart_goes_by_the_members_table
+    a_slow_follower
+    a_slow_leader
+    failover
+    proposals_are_carried_over
     apply_is_withheld_without_credit
     g_11_v_09_too_many_requests
     g_13_timeouts
