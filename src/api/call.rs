@@ -4,6 +4,7 @@
 use super::Api;
 use super::auth::Authorizer;
 use super::caller::{ApiVersion, Caller};
+use super::consensus::Consensus;
 use super::observe::metrics::RpcCounters;
 use super::observe::observed::Observed;
 use super::observe::slow::{Asked, Call};
@@ -157,6 +158,9 @@ impl Api {
     }
 
     async fn lets_in(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
+        if caller.requires_leader && self.context.raft.leader().is_none() {
+            Box::pin(Consensus::of(&self.context).await_election(caller.deadline)).await;
+        }
         self.meets_needs(rpc, caller)?;
         rpc.authorize(Authorizer::of(&self.context), caller).await
     }

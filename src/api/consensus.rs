@@ -59,6 +59,7 @@ impl Consensus<'_> {
         if self.raft().reads_are_local() {
             return Ok(());
         }
+        self.check_serving()?;
         let leased = self.raft().lease_index(|| self.clock().now_ms());
         if let Some(index) = leased {
             super::observe::metrics::read_by_lease();
@@ -71,11 +72,41 @@ impl Consensus<'_> {
                 Some(index) => index,
                 None => ask(self.read_index(), |reply| ReadIndex { reply }).await?,
             };
-            let mut applied = self.applied().clone();
-            let waited = applied.wait_for(|applied| *applied >= index).await;
-            waited.map(drop).map_err(|_| EtcdError::Stopped)
+            if *self.applied().borrow() >= index {
+                return Ok(());
+            }
+            // Boxed, so that the future of every read stays small.
+            Box::pin(self.until_applied(index)).await
         })
         .await
+    }
+
+    async fn until_applied(self, index: Index) -> Result<(), EtcdError> {
+        let mut applied = self.applied().clone();
+        tokio::select! {
+            biased;
+            waited = applied.wait_for(|applied| *applied >= index) => waited.map(drop).map_err(|_| EtcdError::Stopped),
+            error = self.until_unable() => Err(error),
+        }
+    }
+
+    /// Fails while this member cannot follow the log. Clients retry this error at another endpoint.
+    pub(super) fn check_serving(self) -> Result<(), EtcdError> {
+        match self.raft().vitals.can_serve() {
+            true => Ok(()),
+            false => Err(EtcdError::Unhealthy),
+        }
+    }
+
+    /// Resolves when [`check_serving`](Self::check_serving) begins to fail.
+    pub(super) async fn until_unable(self) -> EtcdError {
+        let vitals = &self.raft().vitals;
+        tokio::select! {
+            biased;
+            () = vitals.overrun.raised() => {}
+            () = vitals.appends_paused.raised() => {}
+        }
+        EtcdError::Unhealthy
     }
 
     /// Waits for a reply from Raft or an actor, until the request timeout (G-13). A stalled actor cannot enforce its

@@ -3,9 +3,9 @@
 use super::consensus::Consensus;
 use super::context::ask;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
-use rusd_messages::{MemberId, Reply};
+use rusd_messages::{MemberId, Moment, Reply};
 use rusd_proto::EtcdError;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How often a member that knows of no leader looks for one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,7 +26,7 @@ impl Consensus<'_> {
     {
         if self.is_leader() {
             let answer = here().await;
-            if self.is_leader() || answer.is_ok() {
+            if self.is_final(&answer) {
                 return answer;
             }
         }
@@ -34,7 +34,12 @@ impl Consensus<'_> {
             loop {
                 let leader = self.leader().await;
                 if leader == self.member() {
-                    return here().await;
+                    let answer = here().await;
+                    if self.is_final(&answer) {
+                        return answer;
+                    }
+                    tokio::time::sleep(LOOK_INTERVAL).await;
+                    continue;
                 }
                 let asked = ask(self.ask_leader(), |reply| AskLeader {
                     leader,
@@ -59,6 +64,34 @@ impl Consensus<'_> {
             None => Err(EtcdError::NoLeader),
             Some(_) => Err(self.timed_out()),
         })
+    }
+
+    /// Whether this member's own answer stands. The lease timer of a new leader takes over a moment after Raft.
+    fn is_final<T>(self, answer: &Result<T, EtcdError>) -> bool {
+        match answer {
+            Ok(_) => true,
+            Err(EtcdError::NotPrimary) if !self.grace(&self.raft().elected).is_zero() => false,
+            Err(_) => self.is_leader(),
+        }
+    }
+
+    /// What is left of one election timeout after an event.
+    fn grace(self, event: &Moment) -> Duration {
+        event.get().map_or(Duration::ZERO, |at_ms| {
+            let age = Duration::from_millis(self.clock().now_ms().saturating_sub(at_ms));
+            self.limits().election_timeout.saturating_sub(age)
+        })
+    }
+
+    /// Waits for the successor of a leader that was just lost. The caller keeps half of its time for another member.
+    pub(super) async fn await_election(self, deadline: Option<Instant>) {
+        let spare = deadline.map_or(Duration::MAX, |it| {
+            it.saturating_duration_since(Instant::now()) / 2
+        });
+        let wait = self.grace(&self.raft().leader_lost).min(spare);
+        if !wait.is_zero() {
+            let _leaderless = tokio::time::timeout(wait, self.leader()).await;
+        }
     }
 
     /// Resolves when this member knows that another one does not lead any more.

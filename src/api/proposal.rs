@@ -107,6 +107,7 @@ impl Consensus<'_> {
         request: P,
         turn: Option<Turn>,
     ) -> Result<P::Reply, EtcdError> {
+        self.check_serving()?;
         let applied = answered(self.proposer().propose_in_turn(entry(who, request), turn)?);
         let timed = Timed::proposal(P::KIND);
         self.reply::<P>(timed, self.in_time(applied).await)
@@ -117,6 +118,7 @@ impl Consensus<'_> {
         self,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, EtcdError> {
+        self.check_serving()?;
         let revision = request.revision;
         let is_applied = || self.views().peek().compacted_revision().0 >= revision;
         let removed = answered(self.proposer().propose(request.wrap())?);

@@ -82,6 +82,7 @@ impl Api {
     {
         let context = &self.context;
         let watches = Watches::of(context);
+        watches.consensus().check_serving()?;
         let hub = watches.hub();
         self.streams
             .wakes
@@ -145,16 +146,18 @@ async fn until_over<R>(
 where
     R: Stream<Item = Result<WatchRequest, EtcdError>> + Unpin,
 {
-    match leader {
-        None => requests.take_all().await,
-        Some((raft, election_timeout)) => tokio::select! {
-            error = requests.take_all() => error,
-            () = leader_lost(&raft, election_timeout) => EtcdError::NoLeader,
-        },
+    let context = requests.context.clone();
+    tokio::select! {
+        error = requests.take_all() => error,
+        error = Consensus::of(&context).until_unable() => error,
+        () = leader_lost(leader) => EtcdError::NoLeader,
     }
 }
 
-async fn leader_lost(raft: &RaftStatus, election_timeout: Duration) {
+async fn leader_lost(required: Option<(Arc<RaftStatus>, Duration)>) {
+    let Some((raft, election_timeout)) = required else {
+        return std::future::pending().await;
+    };
     let mut grace = LeaderGrace::default();
     loop {
         tokio::time::sleep(election_timeout).await;
