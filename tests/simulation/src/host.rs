@@ -44,6 +44,8 @@ pub enum Event {
     Operator,
     /// Something goes wrong.
     Trouble,
+    /// A member is paused again and again, until a time.
+    Starve(MemberNumber, Micros),
     /// The disk of a member is well again.
     Repair(MemberNumber),
     /// The process of a member ends, by power loss.

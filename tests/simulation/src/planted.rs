@@ -87,6 +87,12 @@ pub enum Planted {
     LeaseNeverExpires,
     /// A lease read does not wait for the commit index.
     LeaseReadOfAppliedState,
+    /// The engine writer does not wait for the log.
+    StoredAheadOfLog,
+    /// A leader counts a receipt as an acknowledgement.
+    ReceiptTakenForAck,
+    /// A bound proposal is appended in any term, or relayed.
+    BindingIgnored,
     /// No bug, but a broken assumption: some clocks run at less than a third of the rate of others.
     DriftBeyondBound,
 }

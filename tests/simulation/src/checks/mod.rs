@@ -136,13 +136,8 @@ impl Checks {
     }
 
     /// An entry reaches a state machine, perhaps not for the first time; its member's disk has it under this term.
-    pub fn entry(&mut self, entry: &CommittedEntry, on_disk: Option<u64>, now_us: Micros) {
+    pub fn entry(&mut self, entry: &CommittedEntry, now_us: Micros) {
         let index = entry.index.0;
-        assert_eq!(
-            on_disk,
-            Some(entry.term.0),
-            "entry {index} is applied before it is durable"
-        );
         if let Some(known) = self.log.get(index as usize - 1) {
             return assert_eq!(
                 (known.term, &known.data),

@@ -20,6 +20,8 @@ const SLOW_US: u64 = 300_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Slow,
+    /// A write can take longer than an election timeout.
+    VerySlow,
     Full,
     Unreadable,
 }
@@ -82,6 +84,7 @@ impl Disks {
     pub fn write_us(&self, host: &Host) -> u64 {
         match self.fault {
             Some(Fault::Slow) => SLOW_US,
+            Some(Fault::VerySlow) => 10 * SLOW_US,
             _ => host.settings.disk_us,
         }
     }

@@ -127,6 +127,7 @@ impl Members {
         Identity {
             member,
             incarnation,
+            ..
         }: Identity,
     ) -> Self {
         let config = MembersConfig {

@@ -2,7 +2,7 @@
 
 use super::disks::Checkpoint;
 use super::message::{Input, Message};
-use super::{Disks, Process};
+use super::{Disks, Process, extensions};
 use crate::engine::VirtualEngine;
 use crate::host::{Event, Host};
 use crate::network::Party;
@@ -28,6 +28,8 @@ pub struct EngineWriter {
     wakes: u64,
     /// It waits for work.
     waits: bool,
+    /// Its next batch waits for the log.
+    is_held: bool,
 }
 
 impl EngineWriter {
@@ -52,6 +54,7 @@ impl EngineWriter {
             persisting: false,
             wakes: 0,
             waits: false,
+            is_held: false,
         }
     }
 
@@ -89,10 +92,23 @@ impl Process {
         host.later(host.settings.disk_us, Input::EngineWriter { wake });
     }
 
+    /// Raft may have published a sync.
+    pub(super) fn resume_engine_writer(&mut self, host: &mut Host) {
+        if self.writer.is_held && !self.awaits_log(self.writer.core.awaited_entry(), host) {
+            self.writer.is_held = false;
+            extensions::may_crash("crashes in an early apply: synced", host);
+            self.wake_engine_writer(host);
+        }
+    }
+
     /// Does the next thing.
     pub(super) fn engine_writer(&mut self, disks: &mut Disks, wake: u64, host: &mut Host) {
         if wake != self.writer.wakes {
             return;
+        }
+        self.writer.is_held = self.awaits_log(self.writer.core.awaited_entry(), host);
+        if self.writer.is_held {
+            return extensions::may_crash("crashes in an early apply: batch held", host);
         }
         let now_ms = self.now_ms(host);
         let writer = &mut self.writer;
@@ -115,7 +131,15 @@ impl Process {
 
     fn perform_engine(&mut self, disks: &mut Disks, action: Action, host: &mut Host) {
         match action {
-            Action::Write(write) => self.write(disks, &write, host),
+            Action::Write(write) => {
+                let LogPosition { index, term } = write.progress.applied;
+                assert_eq!(
+                    disks.log.term(index),
+                    Some(term),
+                    "entry {index} is stored before it is durable in the log"
+                );
+                self.write(disks, &write, host);
+            }
             Action::Persist(_) if self.writer.persisting => self.writer.core.persist_refused(),
             Action::Persist(covers) => {
                 self.writer.persisting = true;

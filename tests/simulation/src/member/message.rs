@@ -5,6 +5,7 @@ use super::stalls::Stall;
 use crate::engine::VirtualEngine;
 use crate::network::Party;
 use rusd_consistency::Check;
+use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::consistency::Collected;
 use rusd_messages::lease::{KeepAlive, LeasesChanged, TimeToLive};
@@ -45,6 +46,8 @@ pub enum Message {
 
     Step(Box<PeerMessage>),
     Connection(MemberId, bool),
+    Announced(MemberId, Capabilities),
+    Refused(MemberId),
     Unreachable(MemberId),
     Verdict(PeerVerdict),
     Ruling(Ruling),
@@ -98,6 +101,8 @@ impl Message {
             Self::Role(role) => format!("{:?} in term {}", role.role, role.term.0),
             Self::Ask(ask, caller) => format!("knows {}, asks {ask:?}", caller.known),
             Self::Step(message) => text_of(message),
+            Self::Announced(member, capabilities) => format!("{member} announces [{capabilities}]"),
+            Self::Refused(member) => format!("refused by {member}"),
             Self::Connection(member, stands) => format!("connected with {member}: {stands}"),
             Self::Unreachable(member) => format!("{member} is unreachable"),
             Self::Verdict(verdict) => format!("{verdict:?}"),

@@ -11,6 +11,7 @@ mod consistency;
 pub mod disks;
 mod duties;
 mod engine_writer;
+mod extensions;
 mod hub;
 pub mod message;
 mod mvcc;
@@ -107,6 +108,7 @@ impl Process {
         let identity = Identity {
             member: disks.id,
             incarnation: disks.incarnation,
+            capabilities: extensions::draw_capabilities(host),
         };
         let (live_leases, demand, status) = (Arc::default(), Arc::default(), Arc::default());
         let views = machine.views();

@@ -1,7 +1,7 @@
 //! What the shell of the state machine does.
 
 use super::message::{Input, Install, Message};
-use super::{Disks, Process};
+use super::{Disks, Process, extensions};
 use crate::host::Host;
 use crate::network::Party;
 use crate::planted::Planted;
@@ -123,14 +123,19 @@ impl Process {
     }
 
     fn apply(&mut self, disks: &Disks, mut entries: Vec<CommittedEntry>, host: &mut Host) {
+        if entries
+            .last()
+            .is_some_and(|it| extensions::is_unsynced(it, disks))
+        {
+            extensions::may_crash("crashes in an early apply: visible", host);
+        }
         let mut expected = Vec::new();
         for entry in &mut entries {
             let lost = host.has(Planted::LostDetachment);
             let attached = lost
                 .then(|| still_attached(entry, host.checks.model()))
                 .flatten();
-            host.checks
-                .entry(entry, disks.log.term(entry.index.0), host.now_us());
+            host.checks.entry(entry, host.now_us());
             expected.push((
                 entry.index,
                 entry.reply.as_ref().is_some_and(Reply::is_wanted),

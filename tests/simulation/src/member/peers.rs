@@ -7,6 +7,7 @@ use crate::host::{Event, Host};
 use crate::network::{Party, number};
 use crate::planted::Planted;
 use raft::eraftpb::{Entry, MessageType};
+use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::participation::Verdict;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Published, Term};
@@ -23,6 +24,7 @@ const LAST_WORDS_MS: u64 = 1_000;
 pub struct Identity {
     pub member: MemberId,
     pub incarnation: Incarnation,
+    pub capabilities: Capabilities,
 }
 
 /// The other members, as one knows them.
@@ -88,7 +90,8 @@ impl Peers {
 
 impl Process {
     /// Tells Raft of a connection that has begun or ended.
-    pub fn connection(&mut self, member: MemberId, stands: bool, host: &mut Host) {
+    pub fn connection(&mut self, member: MemberId, peer: Option<Identity>, host: &mut Host) {
+        let stands = peer.is_some();
         if stands != self.peers.connected.contains_key(&member) {
             let now_ms = self.now_ms(host);
             match stands {
@@ -100,6 +103,17 @@ impl Process {
                 Party::Raft,
                 Message::Connection(member, stands),
             );
+            if let Some(peer) = peer {
+                host.send(
+                    Party::Peers,
+                    Party::Raft,
+                    Message::Announced(member, peer.capabilities),
+                );
+            } else if host.random.percent(50) {
+                // Also after a cut: a proxy may refuse for a member that runs.
+                host.tally.count("connections refused");
+                host.send(Party::Peers, Party::Raft, Message::Refused(member));
+            }
         }
     }
 
@@ -121,6 +135,12 @@ impl Process {
             // Often the leader has aborted the transfer by then.
             host.mark("transfers delayed");
             let after_us = host.random.within(ms(700)..ms(2_000));
+            return host.clock.after(after_us, Event::Peer(from, message));
+        }
+        if kind == MessageType::MsgPropose && host.fails(3) {
+            // Long enough for several terms, restarts and snapshots.
+            host.tally.count("proposals delayed");
+            let after_us = host.random.within(0..ms(10_000));
             return host.clock.after(after_us, Event::Peer(from, message));
         }
         // A forwarded proposal is delivered at most once.

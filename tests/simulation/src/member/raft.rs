@@ -1,7 +1,7 @@
 //! What the shell of Raft and the log's writer do.
 
 use super::message::{Input, Message};
-use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process, is_early};
+use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process, extensions, is_early};
 use crate::checks::consensus;
 use crate::host::Host;
 use crate::network::{Party, row};
@@ -48,6 +48,7 @@ impl Raft {
         };
         let mut core = Core::new(config, disks.log.open(), status.clone()).unwrap();
         core.await_admission();
+        core.enable_early_apply();
         Self {
             core,
             writing: None,
@@ -74,6 +75,7 @@ fn members_at_start(machine: &StateMachine, host: &Host) -> Vec<Member> {
 impl Process {
     pub(super) fn raft_message(&mut self, disks: &Disks, mut message: Message, host: &mut Host) {
         if let Message::Step(message) = &mut message {
+            extensions::receive(message, host);
             self.tamper_with_received(message, host);
             self.observe_for_lease_bugs(message, host);
         }
@@ -87,6 +89,8 @@ impl Process {
                 core.connection(member, stands);
                 core.peer_supports_read_lease(member, stands);
             }
+            Message::Announced(member, capabilities) => core.peer_announced(member, capabilities),
+            Message::Refused(member) => core.connection_refused(member),
             Message::Unreachable(member) => core.unreachable(member),
             Message::Ruling(ruling) => core.ruled(ruling),
             Message::Change(change) => core.propose_change(change),
@@ -137,6 +141,7 @@ impl Process {
         for effect in effects {
             self.perform_raft(disks, effect, host);
         }
+        self.resume_engine_writer(host);
     }
 
     fn perform_raft(&mut self, disks: &Disks, effect: Effect, host: &mut Host) {
@@ -170,7 +175,16 @@ impl Process {
                     self.post(message, host);
                 }
             }
-            Effect::Apply(apply) => host.send(Party::Raft, Party::Mvcc, Message::Apply(apply)),
+            Effect::Apply(apply) => {
+                if apply
+                    .entries
+                    .last()
+                    .is_some_and(|it| extensions::is_unsynced(it, disks))
+                {
+                    extensions::may_crash("crashes in an early apply: handed on", host);
+                }
+                host.send(Party::Raft, Party::Mvcc, Message::Apply(apply));
+            }
             Effect::RoleChanged(role) => {
                 if let Some(leader) = role.leader {
                     host.checks.consensus.leads(role.term, leader);

@@ -1,7 +1,7 @@
 //! What stands still for a while: a thread, a disk, or the whole process. What is meant for it happens afterwards.
 
 use super::message::Input;
-use crate::clock::ms;
+use crate::clock::{Micros, ms};
 use crate::host::Host;
 use crate::network::Party;
 
@@ -61,6 +61,11 @@ impl Stalls {
         let most_ms = host.random.pick(&[STALL_MS_MAX / 4, STALL_MS_MAX]);
         let until_us = host.now_us() + host.random.within(0..ms(most_ms));
         host.mark("stalls");
+        self.hold(stall, until_us, host);
+    }
+
+    /// Stalls something until a given time.
+    pub fn hold(&mut self, stall: Stall, until_us: Micros, host: &mut Host) {
         host.note(format_args!("** {stall:?} stands still"));
         host.at(until_us, Input::Resume(stall));
         self.now.push(stall);

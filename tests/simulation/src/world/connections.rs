@@ -43,11 +43,10 @@ impl World {
             };
             self.host.member = member;
             for other in (0..self.members.len()).filter(|other| *other != member) {
-                let stands = self
-                    .process(other)
-                    .is_some_and(|other| self.reaches(other.identity, member));
+                let peer = self.process(other).map(|other| other.identity);
+                let peer = peer.filter(|peer| self.reaches(*peer, member));
                 let process = self.members[member].process.as_mut().unwrap();
-                process.connection(id(other), stands, &mut self.host);
+                process.connection(id(other), peer, &mut self.host);
                 self.report_verdict(identity, other);
             }
             self.exit_if_removed(member);

@@ -122,6 +122,7 @@ impl World {
                 Event::Dial => self.dial(),
                 Event::Clients => self.serve_clients(),
                 Event::Operator => self.operate(),
+                Event::Starve(member, until_us) => self.starve(member, until_us),
                 Event::Trouble => self.make_trouble(),
                 Event::Repair(member) => self.members[member].disks.set_fault(None),
                 Event::Crash(member) => self.crash(member),

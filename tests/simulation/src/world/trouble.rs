@@ -47,12 +47,15 @@ impl World {
                     }
                 }
             }
+            4 if self.host.random.percent(50) => self.starve(victim, until_us),
             4..8 => self.stall(STALLS),
             8..10 => {
-                let fault = self
-                    .host
-                    .random
-                    .pick(&[Fault::Slow, Fault::Full, Fault::Unreadable]);
+                let fault = self.host.random.pick(&[
+                    Fault::Slow,
+                    Fault::VerySlow,
+                    Fault::Full,
+                    Fault::Unreadable,
+                ]);
                 self.host.note(format_args!("** the disk is {fault:?}"));
                 self.members[victim].disks.set_fault(Some(fault));
                 self.host.clock.at(until_us, Event::Repair(victim));
@@ -84,6 +87,21 @@ impl World {
         process
             .stalls
             .begin(self.host.random.pick(one_of), &mut self.host);
+    }
+
+    /// The process runs for a third of the time, as in a throttled container.
+    pub(super) fn starve(&mut self, victim: MemberNumber, until_us: Micros) {
+        let host = &mut self.host;
+        if let Some(process) = &mut self.members[victim].process
+            && host.now_us() < until_us
+        {
+            host.member = victim;
+            host.tally.count("pauses of starved members");
+            process
+                .stalls
+                .hold(Stall::Process, host.now_us() + ms(200), host);
+            host.clock.after(ms(300), Event::Starve(victim, until_us));
+        }
     }
 
     /// Cuts one or two members off from all others or from some, both ways or one.

@@ -68,6 +68,21 @@ fn an_acknowledgement_before_the_commit() {
 }
 
 #[test]
+fn a_stored_state_ahead_of_the_log() {
+    is_found(StoredAheadOfLog, &["is stored before it is durable"]);
+}
+
+#[test]
+fn a_receipt_that_commits() {
+    is_found(ReceiptTakenForAck, &["no quorum has it"]);
+}
+
+#[test]
+fn a_late_proposal_that_is_appended_in_another_term() {
+    is_found(BindingIgnored, &["is twice in the log"]);
+}
+
+#[test]
 fn a_vote_before_it_is_written() {
     is_found(VoteBeforeWritten, &["a vote is given before"]);
 }
