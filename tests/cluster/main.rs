@@ -16,6 +16,7 @@
 //! faults     anything that can go wrong, for as long as wanted
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
+//! invisible  a stalled disk and a lost leader, which clients do not notice
 //! load       clients who remember what they asked and were told
 //! logs       the log lines that scripts wait for
 //! tenant     a client that holds leases
@@ -32,6 +33,7 @@ mod disk;
 mod faults;
 mod forced;
 mod hostile;
+mod invisible;
 mod load;
 mod logs;
 mod lost_data;

@@ -3,7 +3,7 @@
 //! `RUSD_TEST_LAST_RELEASE` is the path of the old binary, which `scripts/last-release.sh` builds. That needs the git
 //! history, so `cargo test` ignores the upgrade and runs only a rolling restart. `.ci/run upgrade` runs the upgrade.
 
-use crate::behaviour::hash;
+use crate::behaviour::{hash, others, wait_for_leader};
 use crate::load::Load;
 use crate::support::cluster::Cluster;
 use crate::support::{self, PATIENCE};
@@ -80,6 +80,17 @@ async fn roll_from(old: PathBuf) {
         resume(&mut cluster, member, binary, &load).await;
         let log = cluster.server(member).log_so_far().join("\n");
         assert!(log.contains("applied snapshot"), "{log}");
+    }
+    // Writes are in flight when the new leader freezes, and then its old successor. None may be applied twice.
+    for _ in 0..2 {
+        let frozen = cluster.leader().await;
+        let mut survivor = cluster.patient_client(others(&cluster, frozen)[0]).await;
+        let status = cluster.patient_client(frozen).await.status().await.unwrap();
+        let id = status.header().unwrap().member_id();
+        cluster.pause(frozen);
+        wait_for_leader(&mut survivor, |leader| ![0, id].contains(&leader)).await;
+        cluster.resume(frozen);
+        assert!(load.goes_on(REQUESTS, PATIENCE).await, "no progress");
     }
     // This build recovers from a crash of the old one.
     cluster.kill(1);
