@@ -16,6 +16,8 @@ use std::time::Duration;
 const ELECTION_WAIT: Duration = Duration::from_millis(900);
 /// How often the check then polls for a stall and for the loss of the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How many times a probe polls for the first health reports of a member that has just started.
+const LINK_POLLS: usize = 5;
 
 static HEALTH_SUCCESS: LazyLock<IntCounter> =
     LazyLock::new(|| counter("etcd_server_health_success", "Successful health checks."));
@@ -254,6 +256,14 @@ pub async fn probe(context: Option<&Context>, probe: Probe, query: &Query) -> Re
             }
         };
     }
+    // etcd lacks this check, so it is listed only when it alone fails.
+    if let Some(context) =
+        context.filter(|_| !failed && probe.checks == READYZ && !query.excludes("peer_links"))
+        && let Err(reason) = peer_links(context).await
+    {
+        failed = true;
+        let _infallible = writeln!(report, "[-]peer_links failed: {reason}");
+    }
     if failed {
         return text(StatusCode::SERVICE_UNAVAILABLE, format!("{report}\n"));
     }
@@ -264,8 +274,45 @@ pub async fn probe(context: Option<&Context>, probe: Probe, query: &Query) -> Re
     not_sniffed(text(StatusCode::OK, report))
 }
 
+/// Fails while a started member waits for its links.
+async fn peer_links(context: &Context) -> Result<(), String> {
+    let mut awaited = Vec::new();
+    for _ in 0..LINK_POLLS {
+        awaited = context.connections.health().awaited.get();
+        if awaited.is_empty() || context.raft.leader().is_none() {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let published = context.published.load();
+    let names = awaited.iter().map(|id| {
+        let member = published
+            .members
+            .iter()
+            .find(|it| it.id == id.0 && !it.name.is_empty());
+        member.map_or_else(|| id.to_string(), |it| it.name.clone())
+    });
+    Err(format!(
+        "no link in both directions with {} yet; if this lasts, check DNS and the firewall",
+        rusd_proto::text::printable(&names.collect::<Vec<_>>().join(", "))
+    ))
+}
+
+/// Fails while this member cannot follow the cluster's log.
+fn follows_log(context: &Context) -> Result<(), &'static str> {
+    let vitals = &context.raft.vitals;
+    match (vitals.appends_paused.get(), vitals.can_serve()) {
+        (true, _) => {
+            Err("full_disk: the Raft log accepts no entries until the disk has free space")
+        }
+        (_, false) => Err("slow_disk: too many entries wait for the disk"),
+        _ => Ok(()),
+    }
+}
+
 /// As the call, and besides fails when a write would stand still, which the read may do without.
 async fn linearizable_read(context: &Context) -> Result<(), String> {
+    follows_log(context)?;
     if let Some(stall) = context.stalls.stall() {
         return Err(stall.to_string());
     }
@@ -336,6 +383,31 @@ mod tests {
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         let line = "[-]linearizable_read failed: etcdserver: leader changed\n";
         assert!(report.contains(line), "{report}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_cannot_serve_or_lacks_a_link_says_why_it_is_not_ready() {
+        let world = World::new();
+        let (context, vitals) = (world.api.context(), &world.raft.vitals);
+        let fails_with = async |words: &str| {
+            let (status, report) = asked(context, "/readyz").await;
+            assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+            assert!(report.contains(words), "{report}");
+            assert_eq!(asked(context, "/livez").await.0, StatusCode::OK);
+        };
+        for (flag, cause) in [
+            (&vitals.overrun, "slow_disk"),
+            (&vitals.appends_paused, "full_disk"),
+        ] {
+            flag.set(true);
+            fails_with(cause).await;
+            flag.set(false);
+        }
+        let awaited = &context.connections.health().awaited;
+        awaited.set(vec![rusd_messages::MemberId(0xab)]);
+        fails_with("[-]peer_links failed: no link in both directions with ab").await;
+        awaited.set(Vec::new());
+        assert_eq!(asked(context, "/readyz").await.0, StatusCode::OK);
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub struct Unlinked {
     joined: Pending<()>,
     pub(super) connections: Arc<Connections>,
     pub(super) leader_priority: u32,
-    outbox: Arc<Outbox>,
+    pub(super) outbox: Arc<Outbox>,
     snapshot: rusd_snapshot::Started,
     membership: Port<MembersChanged>,
     membership_changes: flume::Receiver<Delivery<MembersChanged>>,

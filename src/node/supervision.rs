@@ -1,5 +1,5 @@
 //! Links the members actor to what it supervises: Raft's admission, the polls of former peers, the exit, the quota,
-//! and leader priority.
+//! leader priority and health.
 
 use super::graph::Unlinked;
 use super::parts::RequestParts;
@@ -119,5 +119,7 @@ fn prioritize(
         transfer: actors.raft.ports.transfer_leader.clone(),
         send,
     };
-    (actors.members.prioritize(config, links), outgoing)
+    let heard = actors.members.prioritize(config, links);
+    actors.members.monitor(actors.outbox.clone());
+    (heard, outgoing)
 }

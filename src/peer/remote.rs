@@ -507,6 +507,11 @@ impl Remote {
 
     /// Hands a message to Raft once there is room for it.
     async fn deliver(&self, message: Message, waiting: &Arc<Semaphore>) -> Result<(), StreamEnd> {
+        let health = self.shared.connections.health();
+        if health.receive(&message, self.shared.clock) {
+            tokio::task::coop::consume_budget().await;
+            return Ok(());
+        }
         let decoded_bytes = size_of::<Message>() + size_of_val(&message.entries[..]);
         let bytes = (message.encoded_len() + decoded_bytes).min(waiting_bytes_max());
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

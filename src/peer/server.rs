@@ -307,6 +307,10 @@ impl PeerServer {
         let body = collect(body, MESSAGE_BYTES_MAX).await?;
         let bytes = body.len();
         let mut message = Message::decode(body).map_err(|_| NO_MESSAGE)?;
+        if rusd_messages::health::Report::of(&message).is_some() {
+            // It was queued for a stream that has ended since, so it proves no link.
+            return Ok(empty(StatusCode::NO_CONTENT));
+        }
         if message.r#type == MessageType::MsgHeartbeat as i32 {
             // One that commits too much proves that this member has lost data. Only what it has dialled itself does.
             message.commit = 0;

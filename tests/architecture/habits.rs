@@ -47,7 +47,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/discovery/service.rs", 1, "retries the discovery service before the member exists"),
     ("src/disk/revert/mod.rs", 1, "waits out a crashed member's promise not to vote"),
     ("src/server/runtimes.rs", 1, "spares each request's timer a system call"),
-    ("src/http/health.rs", 2, "one probe waits for a leader"),
+    ("src/http/health.rs", 3, "one probe waits for a leader, or for links"),
     ("src/http/pprof.rs", 1, "the duration of a profile"),
     ("src/api/timeouts.rs", 1, "the deadline of one call"),
     ("src/listen/handshakes.rs", 3, "timeouts of one connection"),

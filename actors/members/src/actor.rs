@@ -2,6 +2,7 @@
 
 mod ticking;
 
+use crate::monitoring::Monitoring;
 use crate::prioritizing::Prioritizing;
 use crate::proposal::Proposal;
 use crate::reconciler::{MembersConfig, Reconciler};
@@ -33,6 +34,7 @@ pub(crate) struct Members {
     joined: Option<Reply<()>>,
     pub(crate) supervision: Option<Supervision>,
     pub(crate) prioritizing: Option<Prioritizing>,
+    pub(crate) monitoring: Option<Monitoring>,
 }
 
 impl Actor for Members {
@@ -68,6 +70,7 @@ impl Members {
             joined: Some(joined),
             supervision: None,
             prioritizing: None,
+            monitoring: None,
         }
     }
 

@@ -19,6 +19,7 @@
 //! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
 //! A fourth, `modes`, decides when the apply mode changes. A fifth, [`priority`], decides when leadership moves to a
 //! member with a higher `--leader-priority`; `prioritizing` performs its effects.
+//! `health` decides whether this member is sick, and outranks the priorities; `monitoring` is its shell.
 //! [`autopilot`] is the core of `--auto-membership`, and `piloting` is its actor.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
@@ -30,8 +31,10 @@
 
 mod actor;
 pub mod autopilot;
+mod health;
 mod metrics;
 mod modes;
+mod monitoring;
 mod nospace;
 pub mod participation;
 mod piloting;

@@ -1,10 +1,11 @@
-//! The metrics of members, alarms and leader priority.
+//! The metrics of members, alarms, health and leader priority.
 
+use crate::health::Cause;
 use crate::version::ClusterVersion;
-use prometheus::{IntCounter, IntGauge, IntGaugeVec};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::Published;
 use rusd_messages::members::AlarmChange;
-use rusd_messages::metrics::{counter, gauge, gauges};
+use rusd_messages::metrics::{counter, counters, gauge, gauges};
 use rusd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
 use std::sync::LazyLock;
 
@@ -39,6 +40,30 @@ static PRIORITY_TRANSFERS: LazyLock<IntCounter> = LazyLock::new(|| {
     )
 });
 
+static SICK: LazyLock<IntGaugeVec> = LazyLock::new(|| {
+    gauges(
+        "rusd_member_sick",
+        "1 while this member is sick for the cause.",
+        &["cause"],
+    )
+});
+
+static SICK_TRANSFERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    counters(
+        "rusd_server_sick_leader_transfers_total",
+        "Leadership transfers that this member has started because it was sick.",
+        &["cause"],
+    )
+});
+
+pub(crate) fn sick(cause: Cause, is_sick: bool) {
+    SICK.with_label_values(&[cause.name()]).set(is_sick.into());
+}
+
+pub(crate) fn sick_transfer(cause: Cause) {
+    SICK_TRANSFERS.with_label_values(&[cause.name()]).inc();
+}
+
 pub(crate) fn priority(priority: u32) {
     PRIORITY.set(priority.into());
 }
@@ -53,6 +78,10 @@ pub(crate) fn init() {
     LazyLock::force(&ALARMS);
     LazyLock::force(&PRIORITY);
     LazyLock::force(&PRIORITY_TRANSFERS);
+    for cause in Cause::ALL {
+        sick(cause, false);
+        SICK_TRANSFERS.with_label_values(&[cause.name()]);
+    }
 }
 
 /// The name of an alarm's kind, as etcd prints it.

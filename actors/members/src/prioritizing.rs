@@ -4,7 +4,7 @@ use crate::actor::Members;
 use crate::metrics;
 use crate::priority::{Facts, Priorities, PriorityConfig};
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::leadership::Notice;
+use rusd_messages::leadership::{Notice, NoticeKind};
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::ticker::Ticking;
 use rusd_messages::{MemberId, Pending, Port, Published, RaftStatus, Reply, receive};
@@ -28,9 +28,9 @@ pub struct PriorityLinks {
 
 /// The core and its links. Sent to the actor once.
 pub(crate) struct Prioritizing {
-    config: PriorityConfig,
+    pub(crate) config: PriorityConfig,
     core: Priorities,
-    links: PriorityLinks,
+    pub(crate) links: PriorityLinks,
     transfer: Option<(MemberId, Pending<Result<(), EtcdError>>)>,
 }
 
@@ -48,7 +48,12 @@ impl actix::Handler<Prioritizing> for Members {
 
 receive! { Members:
     Notice => |members, notice, context| {
-        members.timed(context, |members, _| members.prioritizing.iter_mut().for_each(|it| it.heard(notice)));
+        members.timed(context, |members, _| {
+            let is_fit = members.monitoring.as_ref().is_none_or(|it| it.core.is_fit(notice.peer));
+            if is_fit || notice.kind == NoticeKind::Hold {
+                members.prioritizing.iter_mut().for_each(|it| it.heard(notice));
+            }
+        });
     };
 }
 
@@ -63,7 +68,7 @@ impl Prioritizing {
         }
     }
 
-    fn facts(&self, is_healthy: bool) -> Facts {
+    pub(crate) fn facts(&self, is_healthy: bool) -> Facts {
         let raft = &self.links.raft;
         Facts {
             term: raft.term(),
@@ -77,7 +82,7 @@ impl Prioritizing {
     }
 
     /// Whether this member is a voter that reaches a quorum, is not stalled, and has no CORRUPT alarm.
-    fn is_healthy(&self, now_ms: u64, published: &Published) -> bool {
+    pub(crate) fn is_healthy(&self, now_ms: u64, published: &Published) -> bool {
         let (own, raft) = (self.config.member, &self.links.raft);
         let voters = published.members.iter().filter(|it| !it.is_learner);
         let voters = voters.map(|it| MemberId(it.id));
@@ -105,7 +110,7 @@ impl Prioritizing {
             && let Some(outcome) = pending.now()
         {
             if let Ok(Err(error)) = outcome {
-                warn!(%target, %error, "failed to transfer leadership to a member with a higher priority");
+                warn!(%target, %error, "failed to transfer leadership");
             }
             self.transfer = None;
         }
@@ -124,6 +129,10 @@ impl Prioritizing {
         };
         info!(%target, "transferring leadership to a member with a higher priority");
         metrics::priority_transfer();
+        self.start_transfer(target);
+    }
+
+    pub(crate) fn start_transfer(&mut self, target: MemberId) {
         let (reply, pending) = Reply::channel();
         // If Raft refuses the message, the transfer is retried after the backoff.
         let told = self.links.transfer.tell(TransferLeader { target, reply });

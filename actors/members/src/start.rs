@@ -3,6 +3,7 @@
 use crate::actor::{Connect, Members};
 use crate::autopilot::Autopilot;
 use crate::metrics;
+use crate::monitoring::Monitor;
 use crate::participation::Participation;
 use crate::piloting::{Pilot, PilotLinks, PilotMessage};
 use crate::prioritizing::{Prioritizing, PriorityLinks};
@@ -11,6 +12,7 @@ use crate::reconciler::MembersConfig;
 use crate::supervision::{Supervision, SupervisionLinks};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
+use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
@@ -92,6 +94,11 @@ impl Started {
     pub fn prioritize(&self, config: PriorityConfig, links: PriorityLinks) -> Port<Notice> {
         self.address.do_send(Prioritizing::new(config, links));
         Port::new("members_notice", NOTICES_QUEUE, &self.address)
+    }
+
+    /// Has it exchange health reports, and hand over when it is sick. Call it after [`prioritize`](Self::prioritize).
+    pub fn monitor(&self, outbox: Arc<Outbox>) {
+        self.address.do_send(Monitor(outbox));
     }
 
     /// Connects it. Do so before anything is told to it.

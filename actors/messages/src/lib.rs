@@ -25,6 +25,7 @@ mod common;
 pub mod compactor;
 pub mod consistency;
 pub mod fatal;
+pub mod health;
 pub mod leadership;
 pub mod lease;
 pub mod members;

@@ -187,11 +187,12 @@ impl Default for RaftConfig {
 pub fn start(
     arbiter: &ArbiterHandle,
     mut core: Core,
-    writer: LogWriter,
+    mut writer: LogWriter,
     config: RaftConfig,
 ) -> std::io::Result<Started> {
     metrics::init();
     core.limit_memory(MemoryLimit::of_process());
+    writer.status = Some(core.status.clone());
     let (thread_writer, status) = (writer.another(), core.status.clone());
     let deferring = Deferring::default();
     let running = Running {

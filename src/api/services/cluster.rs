@@ -275,7 +275,17 @@ impl Cluster<'_> {
 
     /// Hands leadership to another member, if this one has it and there is another.
     pub(in crate::api) async fn hand_over(self) {
-        let Some(successor) = self.with_view(|view| view.successor()) else {
+        let unfit = self.connections().health().unfit.get();
+        let successor = self.with_view(|view| {
+            let connected_since_ms =
+                &|id| (view.connected_since_ms)(id).filter(|_| !unfit.contains(&id));
+            let fit = View {
+                connected_since_ms,
+                ..*view
+            };
+            fit.successor().or_else(|| view.successor())
+        });
+        let Some(successor) = successor else {
             return;
         };
         if !self.consensus().is_leader() {

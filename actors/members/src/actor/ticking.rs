@@ -17,6 +17,9 @@ impl Ticking for Members {
         self.reconciler.tick(now_ms);
         if let Some(prioritizing) = &mut self.prioritizing {
             prioritizing.tick(now_ms, self.joined.is_none(), &self.published);
+            if let Some(monitoring) = &mut self.monitoring {
+                monitoring.tick(now_ms, self.joined.is_none(), &self.published, prioritizing);
+            }
         }
         if let (Some(supervision), Some(links)) = (&mut self.supervision, &self.links) {
             supervision.tick(now_ms, self.config.member, &self.published, &links.proposer);
@@ -41,7 +44,10 @@ impl Ticking for Members {
                 .as_ref()
                 .is_none_or(Prioritizing::is_settled)
             && self.others().all(|is_etcd| is_etcd == Some(false));
-        (!is_settled).then_some(0)
+        match is_settled {
+            true => self.monitoring.as_ref()?.next_tick_ms(),
+            false => Some(0),
+        }
     }
 
     /// A start waits for the first proposal. An etcd member may return with a patch that needs another apply mode.

@@ -2,6 +2,7 @@
 //! membership, and the members actor, which compares versions.
 
 use super::capabilities::{Capabilities, Capability};
+use super::peer_health::PeerHealth;
 use crate::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +27,7 @@ pub struct Connections(
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
     AtomicU64,
     RwLock<BTreeSet<MemberId>>,
+    PeerHealth,
 );
 
 impl Connections {
@@ -97,6 +99,11 @@ impl Connections {
     /// The history ID, if it is known.
     pub fn history(&self) -> Option<u64> {
         Some(self.3.load(Ordering::Relaxed)).filter(|it| *it != 0)
+    }
+
+    /// The health of the peers.
+    pub fn health(&self) -> &PeerHealth {
+        &self.5
     }
 
     /// The connection with a member, if there is one.

@@ -9,8 +9,9 @@
 //! | [`simple_tokens`] | state machine; handlers note each use | handlers |
 //! | [`watch_demand`] | watch hub (what it wants), state machine (the published revision) | each the other's part |
 //! | [`sink`] | watch hub | one gRPC stream |
-//! | [`outbox`] | Raft | the connections to other members |
+//! | [`outbox`] | Raft, members | the connections to other members |
 //! | [`connections`] | the connections to other members | handlers, members, Raft |
+//! | [`peer_health`], a part of it | the same connections, members | members, handlers |
 //!
 //! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
 //! A [`key_set`] and the [`history_holds`] are parts of [`watch_demand`].
@@ -23,6 +24,7 @@ pub mod key_set;
 pub mod live_leases;
 pub mod moment;
 pub mod outbox;
+pub mod peer_health;
 pub mod published;
 pub mod raft_status;
 pub mod simple_tokens;

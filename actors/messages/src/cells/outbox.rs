@@ -275,6 +275,13 @@ impl Outbox {
         unreachable
     }
 
+    /// Whether a member has dialled the stream of [`Link::Messages`].
+    pub fn has_stream(&self, member: MemberId) -> bool {
+        let peers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let queue = peers.get(&member);
+        queue.is_some_and(|it| it.lock().attached[Link::Messages as usize].is_some())
+    }
+
     /// The queue for a member, which from now on is one of those that messages can be posted to.
     pub fn open(&self, member: MemberId) -> Arc<PeerQueue> {
         let mut peers = self.0.write().unwrap_or_else(PoisonError::into_inner);

@@ -3,12 +3,14 @@
 use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
+use std::task::Waker;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// A condition that one thread publishes.
 #[derive(Debug, Default)]
-pub struct Flag(AtomicBool, Notify);
+pub struct Flag(AtomicBool, Notify, OnceLock<Waker>);
 
 impl Flag {
     /// Whether the condition holds.
@@ -22,6 +24,9 @@ impl Flag {
         if has_changed && holds {
             self.1.notify_waiters();
         }
+        if has_changed && let Some(reader) = self.2.get() {
+            reader.wake_by_ref();
+        }
         has_changed
     }
 
@@ -31,6 +36,29 @@ impl Flag {
         if !self.get() {
             notified.await;
         }
+    }
+
+    /// Wakes `reader` at each change. Only the first call counts.
+    pub fn wake_on_change(&self, reader: Waker) {
+        self.2.get_or_init(|| reader);
+    }
+}
+
+/// The syncs of the Raft log since the start.
+#[derive(Debug, Default)]
+pub struct Syncs(Mutex<(u64, u64)>);
+
+impl Syncs {
+    /// Adds a sync. A large one counts with its time per MiB, because members batch the same entries differently.
+    pub fn add(&self, took: Duration, bytes: usize) {
+        let mut totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        totals.0 += 1;
+        totals.1 += took.as_micros() as u64 / (1 + (bytes >> 20) as u64);
+    }
+
+    /// Their number, and their total microseconds.
+    pub fn totals(&self) -> (u64, u64) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -44,6 +72,8 @@ pub struct Vitals {
     pub appends_paused: Flag,
     /// The entries that wait for the disk have reached their bound. Raft writes it.
     pub overrun: Flag,
+    /// The log's writer adds to it.
+    pub syncs: Syncs,
     /// `short_of_space` of each peer with a current report. The members actor writes it.
     peers_short: RwLock<BTreeMap<MemberId, bool>>,
 }

@@ -110,6 +110,8 @@ pub struct LogWriter {
     pub(super) dir: PathBuf,
     fsync: bool,
     batch: LogBatch,
+    /// Takes the durations of syncs.
+    pub(crate) status: Option<Arc<RaftStatus>>,
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -128,6 +130,7 @@ impl LogWriter {
             engine,
             dir: config.dir.clone(),
             fsync: config.fsync,
+            status: None,
             batch: LogBatch::default(),
         }
     }
@@ -190,6 +193,9 @@ impl LogWriter {
         metrics::WAL_WRITE_SECONDS.observe(started.elapsed().as_secs_f64());
         if !synced.is_zero() {
             metrics::WAL_FSYNC_SECONDS.observe(synced.as_secs_f64());
+            if let Some(status) = &self.status {
+                status.vitals.syncs.add(synced, bytes);
+            }
         }
         Ok(())
     }
@@ -208,6 +214,7 @@ impl LogWriter {
             engine: self.engine.clone(),
             dir: self.dir.clone(),
             fsync: self.fsync,
+            status: self.status.clone(),
             batch: LogBatch::default(),
         }
     }

@@ -1,0 +1,66 @@
+//! Which links of this member work, and which are broken.
+//!
+//! A link works if reports arrive in both directions. A missing link is broken only if a third member has a steady
+//! link with the peer. A peer that nobody reaches is down, and makes no other member sick.
+
+use super::Facts;
+use rusd_messages::MemberId;
+use std::collections::BTreeMap;
+
+/// A link is steady after so many rounds. The links of a returning member do not all come back at once.
+const STEADY: u32 = 5;
+/// A link is broken after so many rounds. Members notice the death of a peer up to two rounds apart.
+const BROKEN: u32 = 4;
+
+/// For how many rounds something has been true of each peer.
+type Rounds = BTreeMap<MemberId, u32>;
+
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    working: Rounds,
+    missing: Rounds,
+}
+
+fn lasting(rounds: &Rounds, least: u32) -> impl Iterator<Item = MemberId> {
+    rounds
+        .iter()
+        .filter(move |it| *it.1 >= least)
+        .map(|it| *it.0)
+}
+
+impl Links {
+    pub(super) fn update(&mut self, own: MemberId, facts: &Facts, ends_round: bool) {
+        let aged = |before: &Rounds, id: &MemberId| {
+            let rounds = before.get(id).copied().unwrap_or(0);
+            (*id, rounds.saturating_add(ends_round.into()))
+        };
+        let conditions = || facts.reports.iter().map(|(id, it)| (id, &it.1.condition));
+        self.working = conditions()
+            .filter(|it| it.1.hears.contains(&own.0))
+            .map(|it| aged(&self.working, it.0))
+            // Only one direction of these is known, so they never become steady.
+            .chain(facts.legacy.iter().map(|id| (*id, 0)))
+            .collect();
+        let is_missing = |id: &&MemberId| {
+            **id != own && !self.works(**id) && conditions().any(|it| it.1.steady.contains(&id.0))
+        };
+        let missing = facts.voters.iter().filter(is_missing);
+        self.missing = missing.map(|id| aged(&self.missing, id)).collect();
+    }
+
+    pub(super) fn works(&self, peer: MemberId) -> bool {
+        self.working.contains_key(&peer)
+    }
+
+    pub(super) fn working(&self) -> impl Iterator<Item = MemberId> {
+        lasting(&self.working, 0)
+    }
+
+    pub(super) fn steady(&self) -> impl Iterator<Item = MemberId> {
+        lasting(&self.working, STEADY)
+    }
+
+    pub(super) fn broken(&self) -> impl Iterator<Item = MemberId> {
+        lasting(&self.missing, BROKEN)
+    }
+}

@@ -1,0 +1,264 @@
+//! The core that decides whether this member is sick, and whether a sick leader hands over.
+//!
+//! Time passes in *rounds* of a second. After each, a member compares its measurements with the reports of its peers,
+//! and sends its own report. Each member judges only itself.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `symptom` | whether a measurement has been much worse than a peer's for long enough |
+//! | `delay` | when to tick, and how long the process has waited to run |
+//! | `links` | which links work, and which are broken |
+//! | `placement` | who should lead |
+//! | `readiness` | which links a started member waits for |
+
+mod delay;
+mod links;
+mod placement;
+mod readiness;
+mod symptom;
+#[cfg(test)]
+mod tests;
+
+use crate::priority::{self, PriorityConfig};
+use rusd_messages::MemberId;
+use rusd_messages::cells::peer_health::Reports;
+use rusd_messages::health::{Condition, Report};
+use std::collections::{BTreeMap, BTreeSet};
+use symptom::Symptom;
+
+/// The actor ticks at the multiples of this time anyway, so a round costs no wake-up.
+const ROUND_MS: u64 = 1_000;
+/// Smaller differences between the durations of syncs do not count.
+const SYNC_MARGIN_MS: u64 = 20;
+/// Smaller differences between the delays per second do not count.
+const DELAY_MARGIN_MS: u64 = 250;
+
+/// Why a member is sick, the most serious first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    FullDisk,
+    BrokenLink,
+    Starved,
+    SlowDisk,
+}
+
+impl Cause {
+    pub(crate) const ALL: [Self; 4] = [
+        Self::FullDisk,
+        Self::BrokenLink,
+        Self::Starved,
+        Self::SlowDisk,
+    ];
+
+    /// Its name in metrics and in the log.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::FullDisk => "full_disk",
+            Self::BrokenLink => "broken_link",
+            Self::Starved => "starved",
+            Self::SlowDisk => "slow_disk",
+        }
+    }
+}
+
+/// The state of this member at a tick.
+#[derive(Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) raft: priority::Facts,
+    pub(crate) has_joined: bool,
+    pub(crate) voters: BTreeSet<MemberId>,
+    /// The connected peers that support reports.
+    pub(crate) reporting: BTreeSet<MemberId>,
+    /// The other connected peers: etcd, and rusd up to 1.0.0.
+    pub(crate) legacy: BTreeSet<MemberId>,
+    pub(crate) reports: Reports,
+    /// The number of the log's syncs since the start, and their total microseconds.
+    pub(crate) syncs: (u64, u64),
+    pub(crate) writing_since_ms: Option<u64>,
+    pub(crate) is_short: bool,
+    pub(crate) is_overrun: bool,
+}
+
+/// What to do after a tick.
+#[derive(Debug)]
+pub(crate) struct Effects {
+    /// For all peers that support reports.
+    pub(crate) report: Option<Report>,
+    /// The new leader, and why.
+    pub(crate) transfer: Option<(MemberId, Cause)>,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Health {
+    config: PriorityConfig,
+    now_ms: u64,
+    /// Those of the last tick, without outdated reports.
+    facts: Facts,
+    /// [`Facts::syncs`] when this round began.
+    syncs: (u64, u64),
+    disk: Symptom,
+    scheduling: Symptom,
+    delay: delay::Delay,
+    links: links::Links,
+    placement: placement::Placement,
+    readiness: readiness::Readiness,
+    sent: Condition,
+}
+
+impl Facts {
+    fn report(&self, peer: MemberId) -> Option<&Report> {
+        self.reports.get(&peer).map(|it| &it.1)
+    }
+
+    fn voter_reports(&self) -> impl Iterator<Item = (MemberId, &Report)> {
+        self.voters
+            .iter()
+            .filter_map(|id| Some((*id, self.report(*id)?)))
+    }
+}
+
+impl Health {
+    pub(crate) fn new(config: PriorityConfig) -> Self {
+        Self {
+            config,
+            now_ms: 0,
+            facts: Facts::default(),
+            syncs: (0, 0),
+            disk: Symptom::new(SYNC_MARGIN_MS),
+            scheduling: Symptom::new(DELAY_MARGIN_MS),
+            delay: Default::default(),
+            links: Default::default(),
+            placement: Default::default(),
+            readiness: Default::default(),
+            sent: Condition::default(),
+        }
+    }
+
+    /// Time has passed, or the facts have changed.
+    pub(crate) fn tick(&mut self, now_ms: u64, mut facts: Facts) -> Effects {
+        let (own, now_ms) = (self.config.member, self.now_ms.max(now_ms));
+        let silence_ms = self.config.interval_ms.max(ROUND_MS) * 5 / 2;
+        facts.reports.retain(|_, it| now_ms <= it.0 + silence_ms);
+        let ends_round = now_ms / ROUND_MS > self.now_ms / ROUND_MS;
+        let has_new_peer = !facts.reporting.is_subset(&self.facts.reporting);
+        (self.now_ms, self.facts) = (now_ms, facts);
+
+        self.delay.ticked(now_ms);
+        self.links.update(own, &self.facts, ends_round);
+        self.readiness.update(own, now_ms, &self.facts, &self.links);
+        if ends_round {
+            self.end_round();
+        }
+        self.delay
+            .schedule(now_ms, &self.facts, self.disk.recent().is_some());
+        let transfer = self.place_leader();
+        let report = self.report();
+        let is_due = ends_round || has_new_peer || report.condition != self.sent;
+        self.sent.clone_from(&report.condition);
+        Effects {
+            report: is_due.then_some(report),
+            transfer,
+        }
+    }
+
+    fn end_round(&mut self) {
+        let facts = &self.facts;
+        let best = |measure: fn(&Report) -> Option<u64>| {
+            facts.voter_reports().filter_map(|it| measure(it.1)).min()
+        };
+        let delay_ms = self.delay.end_round(self.now_ms);
+        self.scheduling
+            .end_round(Some(delay_ms), best(|it| it.delay_ms));
+
+        let before = std::mem::replace(&mut self.syncs, facts.syncs);
+        let (count, total_us) = (facts.syncs.0 - before.0, facts.syncs.1 - before.1);
+        let running_ms = facts
+            .writing_since_ms
+            .map(|it| self.now_ms.saturating_sub(it));
+        let sync_ms = (total_us / 1_000)
+            .checked_div(count)
+            .max(running_ms.filter(|it| *it >= ROUND_MS / 2))
+            // A disk that cannot keep up is as bad as one that hangs.
+            .max(facts.is_overrun.then_some(ROUND_MS));
+        self.disk.end_round(sync_ms, best(|it| it.sync_ms));
+        self.placement.end_round(facts.raft.committed);
+    }
+
+    fn report(&self) -> Report {
+        let (facts, mut report) = (&self.facts, Report::default());
+        report.applied = facts.raft.applied.0;
+        report.sync_ms = self.disk.recent();
+        report.delay_ms = self.scheduling.recent();
+        let serves = facts.raft.is_healthy && !facts.raft.is_stopping && !facts.is_overrun;
+        let condition = &mut report.condition;
+        condition.hears = facts.reports.keys().map(|it| it.0).collect();
+        condition.linked = self.links.working().map(|it| it.0).collect();
+        condition.steady = self.links.steady().map(|it| it.0).collect();
+        condition.is_short = facts.is_short;
+        condition.is_slow = self.disk.holds() || self.scheduling.holds();
+        // A candidate must sync its vote before the transfer times out.
+        condition.can_lead = serves && report.sync_ms < Some(self.config.interval_ms);
+        condition.is_backing_off = self.placement.is_backing_off(self.now_ms);
+        condition.is_ready = serves && self.readiness.has_passed();
+        condition.priority = self.config.priority;
+        report
+    }
+
+    /// When a tick is needed, if that is before the end of the round.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        match self.readiness.has_passed() {
+            true => self.delay.due_ms(),
+            false => Some(0),
+        }
+    }
+
+    /// Whether this member is sick for a cause.
+    pub(crate) fn has(&self, cause: Cause) -> bool {
+        match cause {
+            Cause::FullDisk => self.facts.is_short,
+            Cause::BrokenLink => self.links.broken().next().is_some(),
+            Cause::Starved => self.scheduling.holds(),
+            Cause::SlowDisk => self.disk.holds(),
+        }
+    }
+
+    /// The evidence for a cause that it has, and the remedy.
+    pub(crate) fn explain(&self, cause: Cause) -> String {
+        match cause {
+            Cause::FullDisk => {
+                "its disk is short of space; free space, or enlarge the volume".into()
+            }
+            Cause::BrokenLink => {
+                let peers: Vec<_> = self.links.broken().map(|it| it.to_string()).collect();
+                format!(
+                    "it has no link with {}; check DNS and the firewall in both directions",
+                    peers.join(", ")
+                )
+            }
+            Cause::Starved => {
+                let (own, best) = self.scheduling.compared();
+                format!(
+                    "it waits to run for {own} ms per second, and a peer for {best} ms; check its CPU limit"
+                )
+            }
+            Cause::SlowDisk => {
+                let (own, best) = self.disk.compared();
+                format!("its syncs take {own} ms, and those of a peer {best} ms; check its disk")
+            }
+        }
+    }
+
+    /// Whether each peer with a current report is short of space.
+    pub(crate) fn peers_short(&self) -> BTreeMap<MemberId, bool> {
+        let reports = self.facts.reports.iter();
+        reports
+            .map(|(id, it)| (*id, it.1.condition.is_short))
+            .collect()
+    }
+
+    /// The voters with which this member needs a link before it is first ready.
+    pub(crate) fn awaited(&self) -> &[MemberId] {
+        self.readiness.awaited()
+    }
+}

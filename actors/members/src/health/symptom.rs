@@ -1,0 +1,89 @@
+//! Whether a measurement has been much worse than a peer's for long enough.
+
+/// A much worse value is so many times the best. Half of such a value keeps a member sick.
+const FACTOR: u64 = 4;
+/// The score at which a member is sick. A bad round adds one, and a good round subtracts two.
+const ONSET: u32 = 5;
+/// So many good rounds in a row end the sickness.
+const RECOVERY: u32 = 10;
+/// So many rounds without a comparison erase the evidence.
+const EXPIRY: u32 = 300;
+
+#[derive(Debug, Default)]
+pub(super) struct Symptom {
+    margin: u64,
+    /// The values of the last two rounds, the newest first.
+    values: [Option<u64>; 2],
+    /// The last value, if no peer had one. A peer's value for the same write may arrive a round later.
+    uncompared: Option<u64>,
+    compared: (u64, u64),
+    rounds_uncompared: u32,
+    /// The evidence for a change of `holds`.
+    score: u32,
+    holds: bool,
+}
+
+impl Symptom {
+    /// Differences below `margin` do not count.
+    pub(super) fn new(margin: u64) -> Self {
+        Self {
+            margin,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn holds(&self) -> bool {
+        self.holds
+    }
+
+    /// The value to report. It is the worse of two rounds, so one lucky round makes no peer look sick.
+    pub(super) fn recent(&self) -> Option<u64> {
+        self.values[0].max(self.values[1])
+    }
+
+    /// This member's value and the best peer's, at the last comparison.
+    pub(super) fn compared(&self) -> (u64, u64) {
+        self.compared
+    }
+
+    fn exceeds(&self, value: u64, other: u64) -> bool {
+        value / FACTOR >= other && value.saturating_sub(other) >= self.margin
+    }
+
+    /// Whether this member is known to be much worse than a peer now.
+    pub(super) fn is_worse_than(&self, peer: Option<u64>) -> bool {
+        self.recent()
+            .zip(peer)
+            .is_some_and(|(own, peer)| self.exceeds(own, peer))
+    }
+
+    /// Whether this member is known to be much better than a peer now.
+    pub(super) fn is_better_than(&self, peer: Option<u64>) -> bool {
+        self.recent()
+            .zip(peer)
+            .is_some_and(|(own, peer)| self.exceeds(peer, own))
+    }
+
+    /// Takes this member's value of the round, and the best value that a peer reports.
+    pub(super) fn end_round(&mut self, value: Option<u64>, best: Option<u64>) {
+        self.values = [value, self.values[0]];
+        let Some((own, best)) = value.or(self.uncompared.take()).zip(best) else {
+            self.uncompared = value;
+            self.rounds_uncompared = self.rounds_uncompared.saturating_add(1);
+            if self.rounds_uncompared >= EXPIRY {
+                (self.score, self.holds) = (0, false);
+            }
+            return;
+        };
+        (self.compared, self.rounds_uncompared) = ((own, best), 0);
+        self.score = match self.holds {
+            false if self.exceeds(own, best) => self.score + 1,
+            false => self.score.saturating_sub(2),
+            true if self.exceeds(own.saturating_mul(2), best) => 0,
+            true => self.score + 1,
+        };
+        if self.score >= if self.holds { RECOVERY } else { ONSET } {
+            (self.score, self.holds) = (0, !self.holds);
+        }
+    }
+}

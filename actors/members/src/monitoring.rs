@@ -1,0 +1,150 @@
+//! The shell around the core [`Health`]: gathers its facts, performs its effects, and publishes its conclusions.
+
+use crate::actor::Members;
+use crate::health::{Cause, Facts, Health};
+use crate::metrics;
+use crate::prioritizing::Prioritizing;
+use actix::{AsyncContext, Context, Handler, Recipient};
+use rusd_messages::cells::capabilities::Capability;
+use rusd_messages::cells::outbox::Outbox;
+use rusd_messages::ticker::Ticking;
+use rusd_messages::{MemberId, Published};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
+use tracing::{info, warn};
+
+/// Starts the monitoring, with the links of [`Prioritizing`].
+pub(crate) struct Monitor(pub(crate) Arc<Outbox>);
+
+impl actix::Message for Monitor {
+    type Result = ();
+}
+
+/// A fact has changed that should not wait for the end of the round.
+struct Changed;
+
+impl actix::Message for Changed {
+    type Result = ();
+}
+
+/// Sends [`Changed`], at most once between two ticks.
+struct Notifier {
+    actor: Recipient<Changed>,
+    is_pending: AtomicBool,
+}
+
+impl Wake for Notifier {
+    fn wake(self: Arc<Self>) {
+        if !self.is_pending.swap(true, Ordering::AcqRel) {
+            self.actor.do_send(Changed);
+        }
+    }
+}
+
+pub(crate) struct Monitoring {
+    pub(crate) core: Health,
+    outbox: Arc<Outbox>,
+    notifier: Arc<Notifier>,
+}
+
+impl Handler<Monitor> for Members {
+    type Result = ();
+
+    fn handle(&mut self, Monitor(outbox): Monitor, context: &mut Context<Self>) {
+        let Some(Prioritizing { config, links, .. }) = &self.prioritizing else {
+            return;
+        };
+        let notifier = Arc::new(Notifier {
+            actor: context.address().recipient(),
+            is_pending: AtomicBool::new(false),
+        });
+        let waker = || notifier.clone().into();
+        links.connections.health().wake_on_change(waker());
+        links.raft.vitals.short_of_space.wake_on_change(waker());
+        let core = Health::new(*config);
+        self.monitoring = Some(Monitoring {
+            core,
+            outbox,
+            notifier,
+        });
+    }
+}
+
+impl Handler<Changed> for Members {
+    type Result = ();
+
+    fn handle(&mut self, _: Changed, context: &mut Context<Self>) {
+        self.timed(context, |_, _| {});
+    }
+}
+
+impl Monitoring {
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        match self.notifier.is_pending.load(Ordering::Acquire) {
+            true => Some(0),
+            false => self.core.next_tick_ms(),
+        }
+    }
+
+    pub(crate) fn tick(
+        &mut self,
+        now_ms: u64,
+        has_joined: bool,
+        published: &Published,
+        leading: &mut Prioritizing,
+    ) {
+        self.notifier.is_pending.swap(false, Ordering::AcqRel);
+        let facts = facts(now_ms, has_joined, published, leading);
+        let peers = facts.reporting.clone();
+        let before = Cause::ALL.map(|it| (it, self.core.has(it)));
+        let effects = self.core.tick(now_ms, facts);
+
+        let links = &leading.links;
+        links.raft.vitals.set_peers_short(self.core.peers_short());
+        let shared = links.connections.health();
+        shared.awaited.set(self.core.awaited().to_vec());
+        shared.unfit.set(self.core.unfit());
+        for (cause, had) in before.into_iter().filter(|it| self.core.has(it.0) != it.1) {
+            metrics::sick(cause, !had);
+            match had {
+                true => info!(cause = cause.name(), "this member has recovered"),
+                false => warn!(
+                    cause = cause.name(),
+                    "this member is sick: {}",
+                    self.core.explain(cause)
+                ),
+            }
+        }
+        if let Some(report) = effects.report {
+            let peers = peers.into_iter().filter(|it| self.outbox.has_stream(*it));
+            let messages = peers.map(|it| report.envelope(leading.config.member, it));
+            // Reports are repeated, so one may be lost.
+            self.outbox.post(messages.collect());
+        }
+        if let Some((target, cause)) = effects.transfer {
+            warn!(%target, cause = cause.name(), "transferring leadership because this member is sick");
+            metrics::sick_transfer(cause);
+            leading.start_transfer(target);
+        }
+    }
+}
+
+fn facts(now_ms: u64, has_joined: bool, published: &Published, leading: &Prioritizing) -> Facts {
+    let (raft, connections) = (&leading.links.raft, &leading.links.connections);
+    let reports = |id| connections.supports(id, Capability::Health);
+    let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
+    let voters = published.members.iter().filter(|it| !it.is_learner);
+    Facts {
+        raft: leading.facts(has_joined && leading.is_healthy(now_ms, published)),
+        has_joined,
+        voters: voters.map(|it| MemberId(it.id)).collect(),
+        reporting,
+        legacy,
+        reports: connections.health().reports(reports),
+        syncs: raft.vitals.syncs.totals(),
+        writing_since_ms: raft.writing.get(),
+        is_short: raft.vitals.short_of_space.get() || raft.vitals.appends_paused.get(),
+        is_overrun: raft.vitals.overrun.get(),
+    }
+}

@@ -1,0 +1,75 @@
+//! The health of the peers. The transport writes their reports, and the members actor its conclusions.
+
+use crate::health::Report;
+use crate::{Clock, MemberId};
+use rusd_proto::raftpb::Message;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::Waker;
+
+/// A report after such a gap wakes the reader, which may have given up on the peer.
+const GAP_MS: u64 = 2_000;
+
+/// The newest report of each peer, and when it arrived.
+pub type Reports = BTreeMap<MemberId, (u64, Report)>;
+
+/// See the module.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct PeerHealth {
+    reports: Mutex<Reports>,
+    reader: OnceLock<Waker>,
+    /// The voters with which this member needs a link before it is first ready.
+    pub awaited: MemberList,
+    /// The peers that should not become the leader.
+    pub unfit: MemberList,
+}
+
+/// A published list of members.
+#[derive(Debug, Default)]
+pub struct MemberList(Mutex<Vec<MemberId>>);
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MemberList {
+    /// The list.
+    pub fn get(&self) -> Vec<MemberId> {
+        locked(&self.0).clone()
+    }
+
+    /// Replaces the list.
+    pub fn set(&self, members: Vec<MemberId>) {
+        *locked(&self.0) = members;
+    }
+}
+
+impl PeerHealth {
+    /// Wakes `reader` when a peer's condition changes. Other reports wait until they are read.
+    pub fn wake_on_change(&self, reader: Waker) {
+        self.reader.get_or_init(|| reader);
+    }
+
+    /// Stores the report in a message whose sender is verified. False if it has none.
+    pub fn receive(&self, message: &Message, clock: Clock) -> bool {
+        let Some(report) = Report::of(message) else {
+            return false;
+        };
+        let (now_ms, condition) = (clock.now_ms(), report.condition.clone());
+        let before = locked(&self.reports).insert(MemberId(message.from), (now_ms, report));
+        if before.is_none_or(|(at_ms, it)| it.condition != condition || now_ms > at_ms + GAP_MS)
+            && let Some(reader) = self.reader.get()
+        {
+            reader.wake_by_ref();
+        }
+        true
+    }
+
+    /// Returns the reports of the peers that `keep` accepts, and forgets the others.
+    pub fn reports(&self, keep: impl Fn(MemberId) -> bool) -> Reports {
+        let mut reports = locked(&self.reports);
+        reports.retain(|id, _| keep(*id));
+        reports.clone()
+    }
+}

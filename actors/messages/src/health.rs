@@ -1,0 +1,86 @@
+//! The report that each member sends to each peer about its own health.
+//!
+//! It travels on the stream of Raft's messages, so its arrival proves that this stream works. Its envelope is a
+//! `MsgBeat`, a local message type that etcd and older releases ignore.
+
+use crate::MemberId;
+use prost::Message as _;
+use rusd_proto::raftpb::Message;
+
+const MSG_BEAT: i32 = 1;
+/// The envelope's context is this prefix and the encoded report.
+const PREFIX: &[u8] = b"health:";
+/// A larger report is ignored. This holds the links of several hundred members.
+const BYTES_MAX: usize = 16 << 10;
+
+/// See the module.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Report {
+    /// What rarely changes. A change is sent at once, and wakes the receiver.
+    #[prost(message, required, tag = "1")]
+    pub condition: Condition,
+    /// The sender's applied index.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
+    /// The mean duration of its recent syncs. None if there were none.
+    #[prost(uint64, optional, tag = "3")]
+    pub sync_ms: Option<u64>,
+    /// The milliseconds per second for which it has recently waited to run.
+    #[prost(uint64, optional, tag = "4")]
+    pub delay_ms: Option<u64>,
+}
+
+/// A part of a [`Report`].
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Condition {
+    /// The peers whose reports arrive.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub hears: Vec<u64>,
+    /// Those of them that also hear the sender, and the connected peers that do not support reports.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub linked: Vec<u64>,
+    /// The peers with which it has exchanged reports for several seconds.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub steady: Vec<u64>,
+    /// Whether its disk is short of space.
+    #[prost(bool, tag = "4")]
+    pub is_short: bool,
+    /// Whether it has a slow disk or is starved.
+    #[prost(bool, tag = "5")]
+    pub is_slow: bool,
+    /// Whether it could take over leadership.
+    #[prost(bool, tag = "6")]
+    pub can_lead: bool,
+    /// Whether it has recently given up leadership because it was sick.
+    #[prost(bool, tag = "7")]
+    pub is_backing_off: bool,
+    /// Whether it is a voter that is ready for clients.
+    #[prost(bool, tag = "8")]
+    pub is_ready: bool,
+    /// Its `--leader-priority`.
+    #[prost(uint32, tag = "9")]
+    pub priority: u32,
+}
+
+impl Report {
+    /// The message that carries this report.
+    pub fn envelope(&self, from: MemberId, to: MemberId) -> Message {
+        Message {
+            r#type: MSG_BEAT,
+            from: from.0,
+            to: to.0,
+            context: [PREFIX, &self.encode_to_vec()].concat().into(),
+            ..Message::default()
+        }
+    }
+
+    /// The report in a message, if it has a valid one.
+    pub fn of(message: &Message) -> Option<Self> {
+        if message.r#type != MSG_BEAT || message.context.len() > BYTES_MAX {
+            return None;
+        }
+        Self::decode(message.context.strip_prefix(PREFIX)?).ok()
+    }
+}
