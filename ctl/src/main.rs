@@ -42,10 +42,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
     match matches.subcommand() {
         Some(("doctor", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
-            let report = doctor::run(&settings, args.get_flag("skip-hash"))?;
+            let (report, cluster) = doctor::run(&settings, args.get_flag("skip-hash"))?;
             output = match settings.json {
                 true => text::json(&report)?,
-                false => doctor::tables(&report),
+                false => doctor::tables(&report, &cluster),
             }
             .into_bytes();
             if report.blocked {

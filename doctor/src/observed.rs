@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const STALL_METRIC: &str = "rusd_write_stall_seconds";
+pub(crate) const SICK_METRIC: &str = "rusd_member_sick";
 
 /// A part of [`metric_prefixes`].
 pub const METRIC_PREFIXES: [&str; 6] = [
@@ -31,6 +32,7 @@ pub fn metric_prefixes() -> Vec<&'static str> {
         "rusd_disk_",
         "rusd_memory_",
         STALL_METRIC,
+        SICK_METRIC,
     ];
     [&METRIC_PREFIXES[..], &others].concat()
 }
@@ -246,7 +248,8 @@ impl Member {
         shown.or(self.probe.as_ref().ok()?.kind)
     }
 
-    pub(crate) fn rusd_version(&self) -> Option<&str> {
+    /// rusd's own version. None for etcd, and for releases before 1.0.0.
+    pub fn rusd_version(&self) -> Option<&str> {
         self.metrics()?.samples(BUILD_INFO).next()?.label("version")
     }
 

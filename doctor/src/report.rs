@@ -33,7 +33,8 @@ pub struct MemberReport {
     pub version: Option<String>,
     /// `leader`, `voter` or `learner`.
     pub role: &'static str,
-    /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it.
+    /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it. A member that serves but
+    /// is sick has `full-disk`, `broken-link`, `starved` or `slow-disk`.
     pub health: &'static str,
     /// Committed entries that it has not applied.
     pub lag_entries: Option<u64>,

@@ -115,7 +115,7 @@ test("the overview has the member, earlier samples, the backup and the findings"
   await until("two samples", async () => (await client.call("rusd/insight/metrics")).samples.length >= 2);
   await at("", async (page) => {
     await see(page, "The cluster is healthy");
-    assert.match(await row(page, NAME).innerText(), /Healthy\s+Leader\s+rusd .* of \d/s);
+    assert.match(await row(page, NAME).innerText(), /Healthy\s+Leader\s+rusd \d\S+ as 3\..* of \d/s);
     await see(page.locator(".verdict"), /\d+ s ago/);
     await see(page.locator(".verdict"), "exposure");
     const chart = page.locator(".chart", { hasText: "Database size" });

@@ -16,7 +16,7 @@ use rusd_doctor::report::Report;
 use rusd_doctor::tools;
 use std::path::Path;
 
-pub fn run(settings: &Settings, skip_hash: bool) -> Result<Report> {
+pub fn run(settings: &Settings, skip_hash: bool) -> Result<(Report, Cluster)> {
     let client = Client::new(settings)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -27,7 +27,7 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<Report> {
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
     add_local_traces(&cluster, &mut details);
-    Ok(rusd_doctor::diagnose_with(&cluster, &details))
+    Ok((rusd_doctor::diagnose_with(&cluster, &details), cluster))
 }
 
 /// etcd does not report on its directory. Before a migration, this command usually runs on a member's host.

@@ -1,11 +1,12 @@
 //! The report of `doctor` as tables.
 
 use crate::text;
+use rusd_doctor::observed::Cluster;
 use rusd_doctor::report::{Level, MemberReport, Report};
 use rusd_doctor::units::quota_text;
 
 /// The report for people.
-pub fn tables(report: &Report) -> String {
+pub fn tables(report: &Report, cluster: &Cluster) -> String {
     let mut sections = Vec::new();
     if !report.members.is_empty() {
         let titles = [
@@ -26,8 +27,8 @@ pub fn tables(report: &Report) -> String {
         let row = |member: &MemberReport, can, reason: &str| {
             [&*member.name, if can { "yes" } else { "no" }, reason].map(String::from)
         };
-        for member in &report.members {
-            members.push(member_row(member));
+        for (member, observed) in report.members.iter().zip(&cluster.members) {
+            members.push(member_row(member, observed.rusd_version()));
             restarts.push(row(member, member.can_restart, &member.restart_reason));
             adoptions.push(row(member, member.can_adopt, &member.adopt_reason));
         }
@@ -59,12 +60,15 @@ pub fn tables(report: &Report) -> String {
     sections.join("\n")
 }
 
-fn member_row(member: &MemberReport) -> [String; 10] {
+fn member_row(member: &MemberReport, rusd_version: Option<&str>) -> [String; 10] {
     [
         Some(member.name.clone()),
         Some(member.id.clone()),
         member.kind.map(String::from),
-        member.version.clone(),
+        member.version.as_ref().map(|reported| match rusd_version {
+            Some(own) => format!("{own} as {reported}"),
+            None => reported.clone(),
+        }),
         Some(member.role.into()),
         Some(member.health.into()),
         member.db_bytes.map(text::bytes),

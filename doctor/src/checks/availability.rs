@@ -1,6 +1,6 @@
 //! Reachability, health, the quorum, and whether a member can be restarted.
 
-use super::{Findings, Observed, names};
+use super::{Findings, Observed, names, sickness};
 use crate::observed::{Member, Observer};
 use crate::report::{Finding, Level};
 
@@ -130,6 +130,7 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
                 "Wait until it has caught up before you promote it.",
             );
         }
+        sickness::report(member, found);
     }
     found.otherwise_ok("Every member is healthy.");
 }
@@ -150,6 +151,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
             .filter(|it| !it.is_healthy() && !cluster.is_unknown(it));
         format!("Start or reconnect {}.", names(failed))
     };
+    let sick = names(cluster.members.iter().filter(|it| sickness::is_sick(it)));
     // A linearizable read proves a quorum, however few of its members have responded.
     let is_proven = cluster.list_is_current && healthy > 0;
     let possible = if is_proven {
@@ -176,6 +178,14 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
                 remedy,
             );
         }
+        Some(_) if !sick.is_empty() => found.add(
+            Level::Warning,
+            format!(
+                "Serving voters: {healthy} of {voters}. The quorum is {quorum}. Sick members: {sick}. A failure may \
+                 slow or stop the cluster."
+            ),
+            "Repair the sick members before any maintenance. See docs/health.md.",
+        ),
         Some(_) => found.ok(format!("{counts} {} can fail.", healthy.saturating_sub(quorum))),
     }
     if !cluster.list_is_current {
@@ -211,6 +221,8 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
             .voters()
             .filter(|it| cluster.is_unknown(it) && it.listed.id != member.listed.id),
     );
+    let (sick, well): (Vec<&Member>, Vec<_>) =
+        others.iter().partition(|it| sickness::hinders_writes(it));
     if remaining < quorum && !unknown.is_empty() {
         (false, format!("The health of {unknown} is unknown."))
     } else if remaining < quorum && member.probe.is_err() {
@@ -223,6 +235,11 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
         (
             false,
             "The other voters are not connected to each other.".into(),
+        )
+    } else if well.len() < quorum && member.is_healthy() && !sickness::hinders_writes(member) {
+        (
+            false,
+            format!("The quorum would need a sick member: {}.", names(sick)),
         )
     } else if blocks("data") || super::data::is_corrupt(cluster) {
         (

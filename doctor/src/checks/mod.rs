@@ -13,6 +13,7 @@ mod peers;
 mod requests;
 mod resources;
 mod settings;
+mod sickness;
 mod space;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -202,7 +203,9 @@ fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> Me
             _ if cluster.is_unknown(member) => "unknown",
             (false, _) => "unreachable",
             (_, false) => "unhealthy",
-            _ => "healthy",
+            _ => sickness::causes(member)
+                .next()
+                .map_or("healthy", |it| it.health),
         },
         lag_entries: cluster.lag(member),
         db_bytes: member.status().map(|it| it.db_size).filter(|it| *it > 0),

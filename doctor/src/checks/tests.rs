@@ -183,6 +183,21 @@ fn fill(cluster: &mut Cluster, bytes: i64, records: u64) {
 }
 
 #[test]
+fn a_sick_member_is_named_and_leaves_no_margin() {
+    for (value, health) in [(0, "healthy"), (1, "slow-disk")] {
+        let mut cluster = healthy(3);
+        let line = format!(r#"rusd_member_sick{{cause="slow_disk"}} {value}"#);
+        add_metric(&mut cluster, 2, &line);
+        let (report, is_well) = (diagnose(&cluster), value == 0);
+        let says = |words| report.findings.iter().any(|it| it.message.contains(words));
+        assert_eq!((report.members[1].health, report.blocked), (health, false));
+        assert_eq!([says("can fail"), !says("m2 is sick")], [is_well; 2]);
+        let restarts: Vec<_> = report.members.iter().map(|it| it.can_restart).collect();
+        assert_eq!(restarts, [is_well, true, is_well]);
+    }
+}
+
+#[test]
 fn a_fork_that_one_member_reports_blocks_and_a_copy_warns() {
     let cluster = healthy(3);
     for (fault, level, text) in [

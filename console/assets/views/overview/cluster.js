@@ -3,6 +3,7 @@
 import { call, Code, hasCode } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
 import { hexId } from "../../lib/format.js";
+import { withVersions } from "./versions.js";
 
 /** @import { Finding, Member, Report, Status } from "../../client/types.js" */
 /**
@@ -61,7 +62,7 @@ export async function readCluster(signal) {
       call("maintenance/status", {}, signal, 3000).catch(() => undefined),
     ]);
     const { members = [], findings = [], backup_age_seconds: backupAge } = report;
-    return { isChecked: true, members, findings, status, backupAge };
+    return { isChecked: true, members: await withVersions(members, signal), findings, status, backupAge };
   } catch (error) {
     if (hasCode(error, Code.denied)) return readAsUser(signal);
     throw error;

@@ -13,10 +13,21 @@ const unknown = () => muted("–");
 /** @param {string} word */
 const capital = (word) => word.charAt(0).toUpperCase() + word.slice(1);
 
+/** The health of a member that serves, but is sick. */
+const SICK = ["full-disk", "broken-link", "starved", "slow-disk"];
+
 /** @param {Member} member */
-function health({ health, alarms = [] }) {
+function versions({ kind, version, rusd_version: own }) {
+  if (!version) return unknown();
+  const reported = muted(`${kind === "rusd" ? "as " : ""}${label(version)}`);
+  return [kind && `${label(kind)} `, own && `${label(own)} `, reported];
+}
+
+/** @param {Member} member */
+function health({ health = "", alarms = [] }) {
   const tone = health === "healthy" || health === "answering" ? "ok" : health === "unknown" ? "info" : "blocker";
-  return [health ? status(capital(health), tone) : unknown(), ...alarms.map((alarm) => badge(alarm, "blocker"))];
+  const shown = status(capital(health.replace("-", " ")), SICK.includes(health) ? "warning" : tone);
+  return [health ? shown : unknown(), ...alarms.map((alarm) => badge(alarm, "blocker"))];
 }
 
 /** @param {Member} member */
@@ -42,7 +53,7 @@ export const membersTable = (members) =>
       ["Member", nameOf],
       ["Health", health],
       ["Role", ({ role = "" }) => badge(capital(role), role === "leader" ? "info" : "neutral")],
-      ["Version", ({ kind, version }) => (version ? [kind && `${label(kind)} `, muted(label(version))] : unknown())],
+      ["Version", versions],
       ["Lag", ({ lag_entries: lag }) => (lag === undefined ? unknown() : integer(lag)), "number"],
       ["Sync p99", ({ fsync_p99_seconds: p99 }) => (p99 === undefined ? unknown() : latency(p99)), "number"],
       ["Database", database, "gap"],
