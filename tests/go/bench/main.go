@@ -6,6 +6,7 @@
 //	bench starve    watches small calls while a few clients make expensive ones
 //	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
+//	bench faults    watches the clients of a cluster with a sick member or a lost leader
 //	bench membership replaces, resizes and restarts members that have --auto-membership
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
@@ -29,8 +30,9 @@ import (
 )
 
 func main() {
+	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|membership|backup|scale|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|membership|backup|scale|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -45,6 +47,8 @@ func main() {
 		err = isolation(os.Args[2:])
 	case "cluster":
 		err = clusters(os.Args[2:])
+	case "faults":
+		err = faults(os.Args[2:])
 	case "membership":
 		err = membership(os.Args[2:])
 	case "backup":
