@@ -4,11 +4,11 @@ use crate::actor::Members;
 use crate::health::{Cause, Facts, Health};
 use crate::metrics;
 use crate::prioritizing::Prioritizing;
-use actix::{AsyncContext, Context, Handler, Recipient};
+use actix::{AsyncContext, Context, Handler};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::ticker::Ticking;
-use rusd_messages::{MemberId, Published};
+use rusd_messages::{MemberId, Port, Published, receive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
@@ -24,20 +24,16 @@ impl actix::Message for Monitor {
 /// A fact has changed that should not wait for the end of the round.
 struct Changed;
 
-impl actix::Message for Changed {
-    type Result = ();
-}
-
 /// Sends [`Changed`], at most once between two ticks.
 struct Notifier {
-    actor: Recipient<Changed>,
+    actor: Port<Changed>,
     is_pending: AtomicBool,
 }
 
 impl Wake for Notifier {
     fn wake(self: Arc<Self>) {
         if !self.is_pending.swap(true, Ordering::AcqRel) {
-            self.actor.do_send(Changed);
+            let _stopped = self.actor.deliver(Changed);
         }
     }
 }
@@ -56,7 +52,7 @@ impl Handler<Monitor> for Members {
             return;
         };
         let notifier = Arc::new(Notifier {
-            actor: context.address().recipient(),
+            actor: Port::new("members_health", 1, &context.address()),
             is_pending: AtomicBool::new(false),
         });
         let waker = || notifier.clone().into();
@@ -71,12 +67,8 @@ impl Handler<Monitor> for Members {
     }
 }
 
-impl Handler<Changed> for Members {
-    type Result = ();
-
-    fn handle(&mut self, _: Changed, context: &mut Context<Self>) {
-        self.timed(context, |_, _| {});
-    }
+receive! { Members:
+    Changed => |members, _changed, context| members.timed(context, |_, _| {});
 }
 
 impl Monitoring {

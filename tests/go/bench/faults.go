@@ -93,7 +93,7 @@ func faults(args []string) error {
 		}
 	}
 	conditions := fmt.Sprintf("%s. Clusters of three on this machine, medians of %d rounds. Each member's client watches, and sends %d puts "+
-		"and as many linearizable gets a second. A lasting fault is measured for %v, from %v after its start. In a p99, a failure counts as %v.",
+		"and as many linearizable gets a second. A lasting fault is measured for %v, from %v after its start. In a p99, a failure counts as %v. A dash is zero.",
 		machine(), *rounds, localRate, *duration, *adapt, localDeadline)
 	fmt.Println("\n" + rep.markdown(conditions, ""))
 	return nil

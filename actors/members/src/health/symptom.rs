@@ -70,7 +70,9 @@ impl Symptom {
         let Some((own, best)) = value.or(self.uncompared.take()).zip(best) else {
             self.uncompared = value;
             self.rounds_uncompared = self.rounds_uncompared.saturating_add(1);
-            if self.rounds_uncompared >= EXPIRY {
+            // A recovery that has begun needs no further writes.
+            let recovers = self.holds && self.score > 0 && self.rounds_uncompared >= RECOVERY;
+            if recovers || self.rounds_uncompared >= EXPIRY {
                 (self.score, self.holds) = (0, false);
             }
             return;

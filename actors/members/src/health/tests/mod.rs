@@ -72,10 +72,14 @@ fn a_sick_leader_hands_over_once_and_its_priority_counts_again_after_recovery() 
 }
 
 #[test]
-fn rare_writes_reveal_a_slow_disk() {
+fn rare_writes_reveal_a_slow_disk_and_its_recovery() {
     for mut world in worlds(&[0; 3]) {
         (world.write_ms, world.members[0].faults.sync_ms) = (10_000, 200);
         assert_eq!((world.run(70), world.sick(Cause::SlowDisk)), (1, vec![0]));
+        heal(&mut world);
+        world.run(11);
+        world.write_ms = 0;
+        assert_eq!((world.run(13), world.sick(Cause::SlowDisk)), (0, vec![]));
     }
 }
 
