@@ -113,6 +113,13 @@ impl Stalls {
     pub fn stall(&self) -> Option<Stall> {
         self.watched.stall()
     }
+
+    /// The same, unless the log is stalled and the other members commit without it. Clients do not notice that.
+    pub(crate) fn noticeable(&self) -> Option<Stall> {
+        let raft = &self.watched.raft;
+        self.stall()
+            .filter(|it| it.part != Part::Log || raft.synced.covers(raft.committed()))
+    }
 }
 
 impl Drop for Stalls {

@@ -313,7 +313,7 @@ fn follows_log(context: &Context) -> Result<(), &'static str> {
 /// As the call, and besides fails when a write would stand still, which the read may do without.
 async fn linearizable_read(context: &Context) -> Result<(), String> {
     follows_log(context)?;
-    if let Some(stall) = context.stalls.stall() {
+    if let Some(stall) = context.stalls.noticeable() {
         return Err(stall.to_string());
     }
     let read = tokio::select! {
@@ -328,7 +328,7 @@ async fn linearizable_read(context: &Context) -> Result<(), String> {
 async fn cannot_read(context: &Context) -> String {
     tokio::time::sleep(ELECTION_WAIT).await;
     loop {
-        if let Some(stall) = context.stalls.stall() {
+        if let Some(stall) = context.stalls.noticeable() {
             return stall.to_string();
         }
         if context.raft.leader().is_none() {

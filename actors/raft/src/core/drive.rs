@@ -73,9 +73,7 @@ impl Core {
 
     fn submit_proposals(&mut self) {
         while self.proposals.any_held() && self.can_submit() {
-            let (entries, bytes) = self.gate.taken();
-            let entries = entries + self.collecting.entries.len();
-            let bytes = bytes + self.collecting.entry_bytes;
+            let (entries, bytes) = self.next_write();
             if entries >= limits::WRITE_BATCH_ENTRIES_MAX || bytes >= self.bounds.write_batch_bytes
             {
                 break;
@@ -91,6 +89,19 @@ impl Core {
             );
             self.gate.propose(entries, is_bound);
         }
+    }
+
+    /// The entries and bytes that new proposals would share a write with. Those that a follower forwards do not wait
+    /// for its slow disk.
+    fn next_write(&self) -> (usize, usize) {
+        if !self.gate.leads() && self.is_disk_slow() {
+            return (0, 0);
+        }
+        let (entries, bytes) = self.gate.taken();
+        (
+            entries + self.collecting.entries.len(),
+            bytes + self.collecting.entry_bytes,
+        )
     }
 
     /// Changes of the membership go one at a time, and each waits until the one before is settled.

@@ -30,7 +30,7 @@ pub(super) struct SlowDisk {
     awaited: (Index, u64),
     /// The end of this leader's log at the last heartbeat.
     last_at_heartbeat: Index,
-    /// Since when a follower syncs each entry within a heartbeat, and ahead of this leader.
+    /// Since when a quorum of followers syncs each entry within a heartbeat, and ahead of this leader.
     outpaced_ms: Option<u64>,
 }
 
@@ -125,8 +125,8 @@ impl Core {
         }
     }
 
-    /// Whether this member should neither lead nor campaign. Call it once per heartbeat. A leader whose followers are
-    /// no faster stays, because an election on such disks would only add to the stall.
+    /// Whether this member should neither lead nor campaign. Call it once per heartbeat. A leader stays unless a faster
+    /// quorum exists without it, because an election that needs a slow disk would only add to the stall.
     pub(super) fn disk_hangs(&mut self) -> bool {
         let (age_ms, election_ms) = (self.write_age_ms(), self.config.election_ms);
         if !self.disk.applies_early || !self.gate.leads() {
@@ -134,9 +134,12 @@ impl Core {
             return age_ms >= election_ms;
         }
         let sent = std::mem::replace(&mut self.disk.last_at_heartbeat, self.gate.last());
-        let voters = self.gate.membership().conf().state.voters.iter();
-        let mut matched = voters.filter_map(|id| self.gate.matched(MemberId(*id)));
-        let is_outpaced = matched.any(|it| it >= sent && it > self.gate.persisted_through());
+        let voters = &self.gate.membership().conf().state.voters;
+        let matched = voters
+            .iter()
+            .filter_map(|id| self.gate.matched(MemberId(*id)));
+        let ahead = matched.filter(|it| *it >= sent && *it > self.gate.persisted_through());
+        let is_outpaced = ahead.count() > voters.len() / 2;
         let since_ms = self.disk.outpaced_ms.unwrap_or(self.now_ms);
         self.disk.outpaced_ms = is_outpaced.then_some(since_ms);
         age_ms >= election_ms && self.now_ms - since_ms >= election_ms / 2

@@ -301,6 +301,15 @@ impl World {
                         entries.push(read_entry(text)?);
                     }
                 }
+                "empty-entries" => {
+                    for n in 1..=value.parse::<u64>()? {
+                        entries.push(read_entry(&format!(
+                            "{}@{}",
+                            message.index + n,
+                            message.term
+                        ))?);
+                    }
+                }
                 _ => return Err(format!("unknown {key}").into()),
             }
         }
