@@ -123,9 +123,9 @@ func TestUndeleteWritesAValueOfTheMaximumSize(t *testing.T) {
 	m := rusd.start(t, t.TempDir(), quickBackup, "--backup-url="+url, "--max-request-bytes=10000").secure(t)
 	// A transaction has the key twice, so it is 400 bytes larger.
 	value := strings.Repeat("v", 10_000-len(key)-100)
-	revision := h.Need(m.Client.Put(m.Ctx, key, value))(t).Header.Revision
-	// The first base snapshot must precede the deletion.
+	// The first base snapshot must precede the point to restore.
 	m.awaitArchived(t, url)
+	revision := h.Need(m.Client.Put(m.Ctx, key, value))(t).Header.Revision
 	h.Need(m.Client.Delete(m.Ctx, "/", clientv3.WithPrefix()))(t)
 	m.awaitArchived(t, url)
 	status, out := m.rusdctl(t, "", "undelete", "/k/", "--from", url, "--to-revision", fmt.Sprint(revision), "--yes")
