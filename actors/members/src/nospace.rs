@@ -1,6 +1,7 @@
 //! The core of `--nospace-clear-percent`: a member disarms its own NOSPACE alarm once there is space again.
 //!
 //! The alarm is raised at the quota and cleared well below it, so that a store near its quota does not flap.
+//! The leader also disarms the NOSPACE alarm of a removed member, which nobody else would.
 
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -56,14 +57,33 @@ impl Clearing {
         }
         self.next_ms = now_ms.saturating_add(CHECK_INTERVAL_MS);
         self.is_in_flight = space().is_back();
-        self.is_in_flight.then(|| InternalRaftRequest {
-            alarm: Some(AlarmRequest {
-                action: AlarmAction::Deactivate as i32,
-                member_id: member.0,
-                alarm: AlarmType::Nospace as i32,
-            }),
-            ..InternalRaftRequest::default()
-        })
+        self.is_in_flight.then(|| disarm(member))
+    }
+
+    /// For the leader: the request that disarms the alarm of a removed member, and that member.
+    pub(crate) fn tick_removed(
+        &mut self,
+        now_ms: u64,
+        published: &Published,
+    ) -> Option<(MemberId, InternalRaftRequest)> {
+        let alarms = published.alarms.iter();
+        let removed = (alarms.filter(|it| it.alarm == AlarmType::Nospace as i32))
+            .map(|it| MemberId(it.member_id))
+            .find(|it| published.removed.contains(it))
+            .filter(|_| !self.is_in_flight && now_ms >= self.next_ms)?;
+        (self.is_in_flight, self.next_ms) = (true, now_ms.saturating_add(CHECK_INTERVAL_MS));
+        Some((removed, disarm(removed)))
+    }
+}
+
+fn disarm(member: MemberId) -> InternalRaftRequest {
+    InternalRaftRequest {
+        alarm: Some(AlarmRequest {
+            action: AlarmAction::Deactivate as i32,
+            member_id: member.0,
+            alarm: AlarmType::Nospace as i32,
+        }),
+        ..InternalRaftRequest::default()
     }
 }
 
@@ -71,6 +91,20 @@ impl Clearing {
 mod tests {
     use super::*;
     use rusd_proto::etcdserverpb::AlarmMember;
+
+    #[test]
+    fn only_the_nospace_alarm_ends_with_its_member() {
+        let mut published = Published::default();
+        published.removed.extend([MemberId(1), MemberId(3)]);
+        let mut disarmed = |member_id, alarm: AlarmType| {
+            let alarm = alarm as i32;
+            published.alarms.push(AlarmMember { member_id, alarm });
+            Some(Clearing::default().tick_removed(0, &published)?.0)
+        };
+        assert_eq!(disarmed(1, AlarmType::Corrupt), None);
+        assert_eq!(disarmed(2, AlarmType::Nospace), None);
+        assert_eq!(disarmed(3, AlarmType::Nospace), Some(MemberId(3)));
+    }
 
     #[test]
     fn m_01_between_the_mark_and_the_quota_the_alarm_stays() {

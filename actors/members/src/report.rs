@@ -46,6 +46,11 @@ pub(crate) fn cleared(used_bytes: u64) {
     );
 }
 
+/// This leader has disarmed the NOSPACE alarm of a removed member.
+pub(crate) fn cleared_for_removed(member: rusd_messages::MemberId) {
+    tracing::info!(%member, "cleared the NOSPACE alarm of a removed member");
+}
+
 /// That has failed, and is retried.
 pub(crate) fn not_cleared(error: &dyn std::fmt::Display) {
     tracing::warn!(%error, "cannot clear NOSPACE yet");

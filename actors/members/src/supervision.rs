@@ -29,8 +29,8 @@ pub struct SupervisionLinks {
 pub(crate) struct Supervision {
     pub(crate) participation: Participation,
     clearing: Clearing,
-    /// The request that clears NOSPACE, while it is in flight.
-    disarming: Option<Pending<ApplyResult>>,
+    /// The request that clears a member's NOSPACE, while it is in flight.
+    disarming: Option<(MemberId, Pending<ApplyResult>)>,
     following: Following,
     /// The entry that sets the apply mode, while it is in flight.
     switching: Option<Pending<ApplyResult>>,
@@ -124,26 +124,35 @@ impl Supervision {
     pub(crate) fn tick(
         &mut self,
         now_ms: u64,
-        own: MemberId,
+        (own, leads): (MemberId, bool),
         published: &Published,
         proposer: &Proposer,
     ) {
         self.participation.tick(now_ms);
-        if let Some(answer) = self.disarming.as_mut().and_then(Pending::now) {
+        if let Some((member, pending)) = &mut self.disarming
+            && let Some(answer) = pending.now()
+        {
+            let member = *member;
             self.disarming = None;
             self.clearing.finished();
             match answer {
+                Ok(Ok(_)) if member != own => report::cleared_for_removed(member),
                 Ok(Ok(_)) => report::cleared((self.links.space)().used_bytes),
                 Ok(Err(error)) => report::not_cleared(&error),
                 Err(dropped) => report::not_cleared(&dropped),
             }
         }
-        if let Some(request) = self
-            .clearing
-            .tick(own, now_ms, published, &self.links.space)
-        {
+        let clearing = &mut self.clearing;
+        let of_removed = leads.then(|| clearing.tick_removed(now_ms, published));
+        let due = of_removed.flatten().or_else(|| {
+            Some((
+                own,
+                clearing.tick(own, now_ms, published, &self.links.space)?,
+            ))
+        });
+        if let Some((member, request)) = due {
             match proposer.propose(request) {
-                Ok(pending) => self.disarming = Some(pending),
+                Ok(pending) => self.disarming = Some((member, pending)),
                 Err(error) => {
                     self.clearing.finished();
                     report::not_cleared(&error);

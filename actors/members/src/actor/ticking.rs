@@ -22,7 +22,10 @@ impl Ticking for Members {
             }
         }
         if let (Some(supervision), Some(links)) = (&mut self.supervision, &self.links) {
-            supervision.tick(now_ms, self.config.member, &self.published, &links.proposer);
+            let own = self.config.member;
+            let leads =
+                (self.prioritizing.as_ref()).is_some_and(|it| it.links.raft.leader() == Some(own));
+            supervision.tick(now_ms, (own, leads), &self.published, &links.proposer);
             if self.joined.is_none() {
                 supervision.follow_modes(now_ms, &self.config, &self.published, links);
             }
