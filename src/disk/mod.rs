@@ -360,7 +360,7 @@ fn begin(
     applied: Index,
     checkpoint_interval: Option<Duration>,
 ) -> Result<Incarnation, DiskError> {
-    let is_full = |dir: &Path| Volume::of(dir).is_ok_and(|it| it.free_bytes < it.reserve_bytes());
+    let is_full = |dir: &Path| Volume::of(dir).is_ok_and(space::is_too_full_to_replay);
     let is_full = is_full(&data_dir.store) || is_full(&data_dir.log);
     discard_checkpoint(checkpoint_interval, engines, log, is_full)?;
     let incarnation =

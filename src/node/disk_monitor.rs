@@ -1,14 +1,16 @@
-//! The thread that measures the disk, and passes the verdict of [`Space`] to those who act on it.
+//! The thread that measures the disk, and passes the plan of [`Space`] to those who act on it.
 //!
 //! It is a thread of its own because a measurement may wait for a stalled disk.
 
 use super::graph::Unlinked;
 use crate::api::DiskBudget;
 use crate::disk::DataDir;
-use crate::disk::space::{Space, Usage, Verdict};
+use crate::disk::space::{self, Peers, Plan, Refusal, Space, Spending, Usage, Verdict};
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
+use rusd_messages::cells::capabilities::Capability;
+use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::metrics::{gauge, gauges};
 use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply};
@@ -25,15 +27,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
-const PAUSE: Duration = Duration::from_secs(1);
-/// The pause while the data changes and less than [`NEAR_BYTES`] may be written. A follower admits nothing itself, so
-/// only frequent measurements let it raise the alarm in time.
-const NEAR_PAUSE: Duration = Duration::from_millis(50);
-const NEAR_BYTES: u64 = 1 << 30;
 /// The shortest pause, however many writes wait.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The largest budget. Writes then ask for a measurement at least this often.
-const BUDGET_BYTES_MAX: u64 = 1 << 30;
 
 struct Metrics {
     used: IntGaugeVec,
@@ -41,6 +36,7 @@ struct Metrics {
     size: IntGaugeVec,
     is_short: IntGauge,
     is_full: IntGauge,
+    is_paused: IntGauge,
 }
 
 static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
@@ -65,7 +61,11 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     ),
     is_full: gauge(
         "rusd_disk_full",
-        "1 while writes are refused because the data does not fit on the disk.",
+        "1 while this member's disk has no room for more data.",
+    ),
+    is_paused: gauge(
+        "rusd_disk_log_paused",
+        "1 while this member takes no Raft entries because its disk is full.",
     ),
 });
 
@@ -99,7 +99,6 @@ struct Monitor {
     space: Space,
     clock: Clock,
     budget: Arc<DiskBudget>,
-    granted_bytes: i64,
     writer: DiskReports,
     /// What the engine writer was told last.
     reported: Option<DiskSpace>,
@@ -107,8 +106,8 @@ struct Monitor {
     views: Views,
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
-    last: Option<(Usage, Verdict)>,
-    has_failed: bool,
+    connections: Arc<Connections>,
+    last: Option<Plan>,
 }
 
 impl DiskMonitor {
@@ -127,7 +126,6 @@ impl DiskMonitor {
             engines: engines.clone(),
             log: log.dir,
             member,
-            granted_bytes: budget.left_bytes(),
             budget: budget.clone(),
             writer: actors.mvcc.disk_reports(),
             reported: None,
@@ -136,8 +134,9 @@ impl DiskMonitor {
             published: actors.publications.published.clone(),
             raise_alarm: actors.members.ports.raise_alarm.clone(),
             last: None,
-            has_failed: false,
+            connections: actors.connections.clone(),
         };
+        actors.status.vitals.wake_on_peers(budget.waker());
         let first = monitor.turn();
         let (stop, stopped) = flume::bounded(0);
         let thread = std::thread::Builder::new().name("disk-monitor".to_owned());
@@ -179,9 +178,9 @@ impl Monitor {
         let unwritten_bytes = self.status.apply_load.unwritten_bytes();
         let unpersisted_bytes = self.status.unpersisted_bytes();
         let (base, stats) = (engines.base(), engines.engine().stats()?);
-        let is_shared = base.metadata()?.dev() == log.metadata()?.dev();
+        let is_same_device = base.metadata()?.dev() == log.metadata()?.dev();
         // Free space comes last. What is removed meanwhile then counts twice, instead of not at all.
-        Ok(Usage {
+        let mut usage = Usage {
             engine_bytes: stats.disk_bytes,
             unused_bytes: stats.free_bytes,
             reuses_space: engines.options().kind != EngineKind::Sled,
@@ -192,71 +191,90 @@ impl Monitor {
             copies_bytes: engines.copies_bytes(),
             log_bytes: crate::disk::log_bytes(log)?,
             storage: Volume::of(base)?,
-            log: (!is_shared).then(|| Volume::of(log)).transpose()?,
-        })
+            log: None,
+        };
+        usage.log = space::log_volume(usage.storage, Volume::of(log)?, is_same_device);
+        Ok(usage)
+    }
+
+    fn peers(&self) -> Peers {
+        let (published, connected) = (self.published.load(), self.connections.all());
+        let reports = |id: &MemberId| self.connections.supports(*id, Capability::Health);
+        let members = &published.members;
+        let mut peers = Peers {
+            // A member that joins has peers before it has applied their additions.
+            all_report: (members.len() > 1 || !connected.is_empty())
+                && connected.keys().all(reports)
+                && !(members.iter()).any(|it| {
+                    it.id != self.member.0
+                        && published.looks_like_etcd(it)
+                        && !reports(&MemberId(it.id))
+                }),
+            ..Peers::default()
+        };
+        for voter in members.iter().filter(|it| !it.is_learner) {
+            if voter.id == self.member.0 {
+                peers.is_voter = true;
+                continue;
+            }
+            let is_short = self.status.vitals.is_peer_short(MemberId(voter.id));
+            peers.voters += 1;
+            peers.with_room += usize::from(is_short == Some(false));
+            peers.full += usize::from(is_short == Some(true));
+        }
+        peers
     }
 
     /// Measures and acts. Returns the pause until the next turn.
     fn turn(&mut self) -> Duration {
-        let admitted = (self.budget.left_bytes(), self.budget.in_flight_bytes());
+        let (left_before, in_flight_bytes) =
+            (self.budget.left_bytes(), self.budget.in_flight_bytes());
         let applied_bytes = self.status.apply_load.bytes();
         let usage = match self.measure() {
             Ok(usage) => usage,
-            Err(error) => {
-                // The first failure may be that of an engine which has just been replaced.
-                if std::mem::replace(&mut self.has_failed, true) && self.last.take().is_some() {
-                    warn!(%error, "cannot measure the disk; writes are admitted without a check of its free space");
-                    self.granted_bytes = i64::MAX;
-                    self.budget.grant(i64::MAX, false, true);
-                    self.status.set_unpersisted_bytes_max(None);
-                }
-                return self.last.map_or(PAUSE, |_| NEAR_PAUSE);
-            }
+            Err(error) => return self.failed(&error),
         };
-        self.has_failed = false;
-        let verdict = self.space.measured(self.clock.now_ms(), &usage);
-        let before = self.last.replace((usage, verdict));
-        self.report(&usage, verdict, before.map(|(_, verdict)| verdict));
-        let logical_before = before.map_or(usage.logical_bytes, |(it, _)| it.logical_bytes);
-        let is_wanted = self.grant(verdict, admitted)
-            || usage.logical_bytes != logical_before
-            || usage.unwritten_bytes > 0
-            || verdict.wants_persist;
-        (self.status).set_unpersisted_bytes_max(Some(verdict.unpersisted_bytes_max));
-        self.limit_housekeeping(verdict, is_wanted);
-        let is_raised = || {
-            self.published
-                .load()
-                .has_alarm_of(self.member, AlarmType::Nospace)
+        let peers = self.peers();
+        let spending = Spending {
+            left_before,
+            in_flight_bytes,
+            left: self.budget.left_bytes(),
         };
-        if verdict.is_full && usage.logical_bytes > logical_before && !is_raised() {
-            let (alarm, reply) = (AlarmType::Nospace, Reply::ignored());
+        let plan = (self.space).plan(self.clock.now_ms(), &usage, spending, peers);
+        (self.budget).grant(plan.granted_bytes, plan.refusal, plan.verdict.has_room);
+        self.limit_log(Some(&plan));
+        self.limit_housekeeping(plan.verdict, plan.is_wanted);
+        let before = self.last.replace(plan);
+        export(&usage, &plan);
+        self.report(&usage, &plan, before);
+        let alarm = AlarmType::Nospace;
+        if plan.raises_alarm && !self.published.load().has_alarm_of(self.member, alarm) {
+            let reply = Reply::ignored();
             // If it is refused, the next growth asks again.
             let _refused = self.raise_alarm.tell(RaiseAlarm { alarm, reply });
         }
-        // Writes through other members spend none of the budget, and could fill the disk within one pause.
-        let due_bytes = applied_bytes + verdict.budget_bytes.min(BUDGET_BYTES_MAX) / 4;
         let load = &self.status.apply_load;
-        load.wake_at(due_bytes, self.budget.waker());
-        match is_wanted && verdict.budget_bytes < NEAR_BYTES {
-            true => NEAR_PAUSE,
-            false => PAUSE,
-        }
+        load.wake_at(applied_bytes + plan.applied_bytes_max, self.budget.waker());
+        plan.pause
     }
 
-    /// True if writes were admitted since the last grant, or may be waiting.
-    /// The pair is the budget and the bytes in flight before the measurement, which may have missed those writes.
-    fn grant(&mut self, verdict: Verdict, (left_before, in_flight): (i64, u64)) -> bool {
-        let left = self.budget.left_bytes();
-        let spent = self.granted_bytes.saturating_sub(left);
-        let unseen = left_before
-            .saturating_sub(left)
-            .saturating_add_unsigned(in_flight);
-        let bytes = verdict.budget_bytes.min(BUDGET_BYTES_MAX) as i64;
-        self.granted_bytes = bytes.saturating_sub(unseen.max(spent));
-        self.budget
-            .grant(self.granted_bytes, verdict.is_full, verdict.has_room);
-        spent > 0 || self.granted_bytes <= 0 && !verdict.is_full
+    fn failed(&mut self, error: &dyn std::fmt::Display) -> Duration {
+        let (pause, ends_plan) = self.space.failed();
+        if ends_plan {
+            warn!(%error, "cannot measure the disk; writes are admitted without a check of its free space");
+            self.budget.grant(i64::MAX, None, true);
+            self.limit_log(None);
+            self.last = None;
+        }
+        pause
+    }
+
+    fn limit_log(&self, plan: Option<&Plan>) {
+        let (status, vitals) = (&self.status, &self.status.vitals);
+        status.set_unpersisted_bytes_max(plan.map(|it| it.verdict.unpersisted_bytes_max));
+        status.set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
+        (vitals.appends_paused).set(plan.is_some_and(|it| it.pauses_appends));
+        (vitals.short_of_space).set(plan.is_some_and(|it| it.lacks_room));
     }
 
     fn limit_housekeeping(&mut self, verdict: Verdict, is_wanted: bool) {
@@ -281,35 +299,24 @@ impl Monitor {
         }
     }
 
-    fn report(&self, usage: &Usage, verdict: Verdict, before: Option<Verdict>) {
-        let set = |gauges: &IntGaugeVec, part, bytes: u64| {
-            let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-            gauges.with_label_values(&[part]).set(bytes);
-        };
+    fn report(&self, usage: &Usage, plan: &Plan, before: Option<Plan>) {
         let log = usage.log.unwrap_or(usage.storage);
-        set(
-            &METRICS.used,
-            "storage",
-            usage.engine_bytes + usage.copies_bytes,
-        );
-        set(&METRICS.used, "log", usage.log_bytes);
-        set(&METRICS.used, "checkpoint", usage.checkpoint_bytes);
-        for (part, volume) in [("storage", usage.storage), ("log", log)] {
-            if volume != Volume::UNLIMITED {
-                set(&METRICS.free, part, volume.free_bytes);
-                set(&METRICS.size, part, volume.total_bytes);
-            }
-        }
-        METRICS.is_short.set(verdict.is_short.into());
-        METRICS.is_full.set(verdict.is_full.into());
-        let (was_short, was_full) = before.map_or((false, false), |it| (it.is_short, it.is_full));
         let spare = |it: Volume| it.free_bytes.saturating_mul(16) / it.reserve_bytes();
         let (path, volume) = match spare(log) < spare(usage.storage) {
             true => (self.log.display(), log),
             false => (self.engines.base().display(), usage.storage),
         };
         let free_bytes = volume.free_bytes;
-        match (was_short, verdict.is_short) {
+        if before.is_none() && usage.storage.total_bytes < space::SUPPORTED_BYTES_MIN {
+            warn!(
+                path = %self.engines.base().display(), size_bytes = usage.storage.total_bytes,
+                "the file system is smaller than 256 MiB, so a burst of large writes can fill it. Enlarge the volume"
+            );
+        }
+        match (
+            before.is_some_and(|it| it.verdict.is_short),
+            plan.verdict.is_short,
+        ) {
             (false, true) => warn!(
                 %path, free_bytes, wanted_bytes = volume.margin_bytes(),
                 "the disk is short of space; no checkpoint is kept, and the Raft log is not retained for slow members \
@@ -318,12 +325,51 @@ impl Monitor {
             (true, false) => info!(%path, free_bytes, "the disk has enough space again"),
             _ => {}
         }
-        if verdict.is_full && !was_full {
-            warn!(
-                %path, free_bytes, reserve_bytes = volume.reserve_bytes(),
+        let state = |it: &Plan| (it.refusal, it.pauses_appends);
+        if before.map_or((None, false), |it| state(&it)) == state(plan) {
+            return;
+        }
+        match state(plan) {
+            (None, _) => info!(%path, free_bytes, "writes are accepted again"),
+            (_, true) => warn!(
+                %path, free_bytes,
+                "the data does not fit on the disk; this member takes no entries and refuses requests until it has \
+                 room. Free space or enlarge the volume"
+            ),
+            (Some(Refusal::Alarm), _) => warn!(
+                %path, free_bytes,
                 "the data does not fit on the disk; the next write raises NOSPACE. Free space, enlarge the volume, or \
                  delete keys, compact and defragment. Then run `etcdctl alarm disarm`"
-            );
+            ),
+            _ => warn!(
+                %path, free_bytes, has_room = !plan.lacks_room,
+                "no quorum of members has disk space; writes that add data are refused until one has. Free space on \
+                 the full members, or delete keys and compact. `rusdctl doctor` names those members"
+            ),
         }
     }
+}
+
+fn export(usage: &Usage, plan: &Plan) {
+    let set = |gauges: &IntGaugeVec, part, bytes: u64| {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        gauges.with_label_values(&[part]).set(bytes);
+    };
+    let log = usage.log.unwrap_or(usage.storage);
+    set(
+        &METRICS.used,
+        "storage",
+        usage.engine_bytes + usage.copies_bytes,
+    );
+    set(&METRICS.used, "log", usage.log_bytes);
+    set(&METRICS.used, "checkpoint", usage.checkpoint_bytes);
+    for (part, volume) in [("storage", usage.storage), ("log", log)] {
+        if volume != Volume::UNLIMITED {
+            set(&METRICS.free, part, volume.free_bytes);
+            set(&METRICS.size, part, volume.total_bytes);
+        }
+    }
+    METRICS.is_short.set(plan.verdict.is_short.into());
+    METRICS.is_full.set(plan.lacks_room.into());
+    METRICS.is_paused.set(plan.pauses_appends.into());
 }

@@ -26,7 +26,7 @@ const CORES: &[&str] = &[
     "src/disk/adoption/plan.rs",
     "src/disk/plan.rs",
     "src/disk/revert/plan.rs",
-    "src/disk/space.rs",
+    "src/disk/space/",
     "storage/src/budget.rs",
     "storage/src/index/",
     "storage/src/key_range.rs",

@@ -32,12 +32,19 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
         least = Some(least.map_or(free, |least| least.min(free)));
         let is_set = |name| metrics.value(name).is_some_and(|value| value > 0.0);
         let amounts = format!("{} of {} are free", bytes(free as i64), bytes(size as i64));
-        if is_set("rusd_disk_full") {
+        if is_set("rusd_disk_log_paused") {
+            found.add(
+                Level::Blocker,
+                format!("The disk of {name} is full, so it takes no entries and refuses requests: {amounts}."),
+                "Free space or enlarge the volume. The member then resumes by itself. If its data directory has \
+                 `membership/replaced`, that may be deleted.",
+            );
+        } else if is_set("rusd_disk_full") {
             found.add(
                 Level::Blocker,
                 format!("The data of {name} does not fit on its disk, so writes are refused: {amounts}."),
-                "Free space, enlarge the volume, or delete keys, compact and defragment. Then run `etcdctl alarm \
-                 disarm`. If its data directory has `membership/replaced`, that may be deleted.",
+                "Free space, enlarge the volume, or delete keys, compact and defragment. If NOSPACE is raised, then run \
+                 `etcdctl alarm disarm`. If its data directory has `membership/replaced`, that may be deleted.",
             );
         } else if is_set("rusd_disk_short") {
             found.add(

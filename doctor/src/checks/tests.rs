@@ -310,6 +310,7 @@ const CASES: &[Case] = &[
     (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
     (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
     (|c| add_metric(c, 2, "rusd_disk_short 1"), Warning, "space", "m2 is short of space", "yyy"),
+    (|c| add_metric(c, 2, "rusd_disk_log_paused 1"), Blocker, "space", "m2 is full", "yyy"),
     (|c| add_metric(c, 2, "rusd_disk_full 1"), Blocker, "space", "m2 does not fit", "yyy"),
     (|c| add_metric(c, 2, "rusd_checkpoint_missing 1"), Warning, "space", "m2 has no usable checkpoint", "yyy"),
     (|c| probe(c, 2).metrics = Ok(Metrics(METRICS.replace("rusd_disk", "other"))), Unchecked, "space", "m2", "yyy"),

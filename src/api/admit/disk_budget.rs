@@ -6,14 +6,17 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use tokio::sync::watch;
 
+/// Why writes that add data are refused.
+pub(crate) use crate::disk::space::Refusal;
+
 /// Writer: the disk monitor. Readers: the handlers of writes, and the members actor.
 #[derive(Debug)]
 pub(crate) struct DiskBudget {
     left_bytes: AtomicI64,
     in_flight_bytes: AtomicU64,
     has_room: AtomicBool,
-    /// Whether the disk is full. It is sent with every measurement.
-    is_full: watch::Sender<bool>,
+    /// It is sent with every measurement.
+    refusal: watch::Sender<Option<Refusal>>,
     measure: flume::Sender<()>,
 }
 
@@ -42,7 +45,7 @@ impl DiskBudget {
             left_bytes: AtomicI64::new(i64::MAX),
             in_flight_bytes: AtomicU64::new(0),
             has_room: AtomicBool::new(true),
-            is_full: watch::Sender::new(false),
+            refusal: watch::Sender::new(None),
             measure,
         };
         (budget, requests)
@@ -59,10 +62,10 @@ impl DiskBudget {
     }
 
     /// Publishes a measurement.
-    pub(crate) fn grant(&self, bytes: i64, is_full: bool, has_room: bool) {
+    pub(crate) fn grant(&self, bytes: i64, refusal: Option<Refusal>, has_room: bool) {
         self.left_bytes.store(bytes, Ordering::Relaxed);
         self.has_room.store(has_room, Ordering::Relaxed);
-        self.is_full.send_replace(is_full);
+        self.refusal.send_replace(refusal);
     }
 
     /// Whether the data fits with room to spare.
@@ -94,17 +97,18 @@ impl DiskBudget {
         })
     }
 
-    /// Waits until `bytes` can be taken. None if a new measurement says that the disk is full. The caller sets the
-    /// deadline.
-    pub(in crate::api) async fn wait(&self, bytes: u64) -> Option<Admitted<'_>> {
-        let mut measured = self.is_full.subscribe();
+    /// Waits until `bytes` can be taken, or a new measurement refuses writes. The caller sets the deadline.
+    pub(in crate::api) async fn wait(&self, bytes: u64) -> Result<Admitted<'_>, Refusal> {
+        let mut measured = self.refusal.subscribe();
         loop {
             if let Some(admitted) = self.take(bytes) {
-                return Some(admitted);
+                return Ok(admitted);
             }
             self.ask_for_measurement();
-            if measured.changed().await.is_err() || *measured.borrow_and_update() {
-                return None;
+            // The sender is a field of `self`, so it is alive.
+            let _alive = measured.changed().await;
+            if let Some(refusal) = *measured.borrow_and_update() {
+                return Err(refusal);
             }
         }
     }

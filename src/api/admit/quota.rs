@@ -1,6 +1,6 @@
 //! Admits writes within the storage quota and the disk, and raises NOSPACE for one that does not fit.
 
-use crate::api::admit::disk_budget::Admitted;
+use crate::api::admit::disk_budget::{Admitted, Refusal};
 use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::{Caller, DiskBudget};
@@ -48,7 +48,7 @@ impl Quota<'_> {
         Err(EtcdError::NoSpace)
     }
 
-    /// Waits while housekeeping gives way. None if the data itself does not fit.
+    /// Waits while housekeeping gives way. None if the data does not fit, and that raises the alarm.
     async fn await_disk(
         self,
         disk: &DiskBudget,
@@ -59,7 +59,12 @@ impl Quota<'_> {
         }
         let limit = self.consensus().limits().request_timeout / 2;
         let waited = tokio::time::timeout(limit, disk.wait(cost_bytes)).await;
-        waited.map_err(|_| EtcdError::TooManyRequests)
+        match waited.map_err(|_| EtcdError::TooManyRequests)? {
+            Ok(admitted) => Ok(Some(admitted)),
+            Err(Refusal::Alarm) => Ok(None),
+            Err(Refusal::NoQuorum) => Err(EtcdError::NoSpace),
+            Err(Refusal::Paused) => Err(EtcdError::Unhealthy),
+        }
     }
 
     /// Raises an alarm of this member. Returns when it is raised, so that whoever is told of the condition finds the

@@ -14,10 +14,7 @@ const STEP_BYTES: u64 = 32 << 20;
 pub(super) fn disk(dir: PathBuf) -> Guard {
     Arc::new(move || {
         let volume = Volume::of(&dir).map_err(ArchiveError::local)?;
-        let (free, spare) = (
-            volume.free_bytes,
-            volume.margin_bytes() + volume.floor_bytes(),
-        );
+        let (free, spare) = (volume.free_bytes, volume.temporary_margin_bytes());
         match free >= spare {
             true => Ok(()),
             false => Err(ArchiveError::local(format!(
@@ -28,14 +25,10 @@ pub(super) fn disk(dir: PathBuf) -> Guard {
     })
 }
 
-/// Fails if `bytes` more of an archive do not fit beside the member's `dir`. The member cannot take that space back,
-/// so the archive stops one reserve before the checkpoint and the retained log would give way.
+/// Fails if `bytes` more of an archive do not fit beside the member's `dir`.
 pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
     let volume = Volume::of(dir).map_err(ArchiveError::local)?;
-    let (free, spare) = (
-        volume.free_bytes,
-        volume.margin_bytes() + volume.reserve_bytes(),
-    );
+    let (free, spare) = (volume.free_bytes, volume.archive_margin_bytes());
     match free >= spare + bytes {
         true => Ok(()),
         false => Err(ArchiveError::local(format!(

@@ -1,9 +1,11 @@
-//! Free disk space, and the margins that work on the disk leaves.
+//! Free disk space, and the one table of the margins that work on the disk leaves.
 //!
 //! ```text
-//!   free space below   2 x reserve   the checkpoint and the retained log give way
-//!                      reserve       writes are refused with NOSPACE; unused pages of the engine count as free
-//!                      floor         nothing more is copied, whoever asked for it
+//!   free space below   3 x reserve       an archive on this disk stops growing
+//!                      margin + floor    the backup writes no temporary files
+//!                      margin            the checkpoint and the retained log give way
+//!                      write reserve     no data is added; unused pages of the engine count as free
+//!                      floor             nothing more is copied, whoever asked for it
 //! ```
 
 use std::io;
@@ -13,6 +15,8 @@ use super::EngineError;
 
 const RESERVE_BYTES_MIN: u64 = 4 << 20;
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
+/// ext4 keeps up to so many of its free blocks even from root.
+const EXT4_KEPT_BLOCKS: u64 = 4096;
 
 /// A file system at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +40,13 @@ impl Volume {
         Ok(match stats.total_space() {
             0 => Self::UNLIMITED,
             total_bytes => Self {
-                free_bytes: stats.available_space(),
+                free_bytes: match may_use_reserved_blocks(path, &stats) {
+                    true => (stats
+                        .free_space()
+                        .saturating_sub(EXT4_KEPT_BLOCKS * stats.allocation_granularity()))
+                    .max(stats.available_space()),
+                    false => stats.available_space(),
+                },
                 total_bytes,
             },
         })
@@ -45,6 +55,22 @@ impl Volume {
     /// The space that is kept for the Raft log, deletes and compaction: an eighth of the size, from 4 to 256 MiB.
     pub fn reserve_bytes(self) -> u64 {
         (self.total_bytes / 8).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
+    }
+
+    /// The space that writes leave free, for a member whose files take `own_bytes`. Deletes and compaction need room in
+    /// proportion to the data. So it is less than the reserve if other programs take most of the file system.
+    pub fn write_reserve_bytes(self, own_bytes: u64) -> u64 {
+        (2 * self.floor_bytes() + own_bytes / 8).min(self.reserve_bytes())
+    }
+
+    /// The space that the backup's temporary files leave free.
+    pub fn temporary_margin_bytes(self) -> u64 {
+        self.margin_bytes() + self.floor_bytes()
+    }
+
+    /// The space that an archive leaves free. The member cannot take that space back.
+    pub fn archive_margin_bytes(self) -> u64 {
+        self.margin_bytes() + self.reserve_bytes()
     }
 
     /// The space that housekeeping leaves free.
@@ -83,6 +109,28 @@ impl Volume {
             ),
         })
     }
+}
+
+/// Whether this process is the host's root, on ext2, ext3 or ext4. The root of a user namespace gets no reserved blocks.
+#[cfg(target_os = "linux")]
+fn may_use_reserved_blocks(path: &Path, stats: &fs2::FsStats) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    static IS_HOST_ROOT: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
+        let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
+        map.split_whitespace().eq(["0", "0", "4294967295"])
+            && Path::new("/proc/self")
+                .metadata()
+                .is_ok_and(|it| it.uid() == 0)
+    });
+    stats.free_space() > stats.available_space()
+        && *IS_HOST_ROOT
+        && rustix::fs::statfs(path)
+            .is_ok_and(|it| i128::from(it.f_type) == i128::from(libc::EXT4_SUPER_MAGIC))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn may_use_reserved_blocks(_: &Path, _: &fs2::FsStats) -> bool {
+    false
 }
 
 /// Whether `more_bytes` may be written to a copy of the data in this place. It fails while there still is some space,

@@ -9,48 +9,102 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"rusd/tests/harness"
 	"rusd/tests/namespace"
 )
 
 // TestFullDiskInCluster takes away all free space of a follower, then of the
-// leader: that member ends and says why, the others go on, and with space again
-// it has what they have.
+// leader. That member pauses its log, or ends and says why if a write meets the
+// full disk first. The others go on, and with space again it has what they have.
 func TestFullDiskInCluster(t *testing.T) {
 	namespace.Run(t, 0, fullDiskInCluster)
 }
 
+// withSmallDisk starts three members, of which the first has a volume of its own.
+func withSmallDisk(t *testing.T, bytes uint64) (*harness.Cluster, *namespace.Volume) {
+	v := namespace.Mount(t, filepath.Join(t.TempDir(), "data"), bytes)
+	kind := harness.Options{Bin: harness.SubjectBin()}
+	small := kind
+	small.Flags = []string{"--data-dir=" + v.Dir}
+	c := harness.Need(harness.StartCluster([]harness.Options{small, kind, kind}))(t)
+	t.Cleanup(c.Close)
+	return c, v
+}
+
 func fullDiskInCluster(t *testing.T) {
 	const small, large = 24 * mib, 256 * mib
-	dir := filepath.Join(t.TempDir(), "data")
-	v := namespace.Mount(t, dir, small)
-	kind := harness.Options{Bin: harness.SubjectBin()}
-	full := kind
-	full.Flags = []string{"--data-dir=" + dir}
-	c, err := harness.StartCluster([]harness.Options{full, kind, kind})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
+	c, v := withSmallDisk(t, small)
 	victim, other := c.Members[0], c.Members[1]
 	for _, leader := range []*harness.Member{other, victim} {
-		if err := c.Lead(leader); err != nil {
-			t.Fatal(err)
-		}
+		harness.Check(t, harness.Until(harness.Patience, func() error { return c.Lead(leader) }))
 		exhaust(t, v, other.Server, victim.Server)
-		endedOf(t, victim.Server, dir, "no space", "free space")
-		// The victim may have raised NOSPACE. Disarming needs a leader.
-		harness.Check(t, harness.Until(harness.Patience, func() error { return linearizable(t, other) }))
-		disarm(t, other.Server)
 		put(t, other, "after", harness.Patience)
+		noAlarms(t, other)
+		// A paused member can still end, when its engine writes what it had applied.
+		if victim.Alive() {
+			victim.Kill()
+		} else {
+			endedOf(t, victim.Server, v.Dir, "no space", "free space")
+		}
 		v.Resize(v.Used() + large)
-		if err := victim.Restart(); err != nil {
-			t.Fatal(err)
+		harness.Check(t, victim.Restart())
+		awaitSame(t, victim, other)
+	}
+}
+
+// TestOneFullDiskStopsNoWrites fills the small disk of a leader. It hands over, pauses its log, refuses its own
+// clients, survives a restart, and resumes when it has space.
+func TestOneFullDiskStopsNoWrites(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		const diskBytes = 32 * mib
+		c, v := withSmallDisk(t, diskBytes)
+		victim, other := c.Members[0], c.Members[1]
+		harness.Check(t, c.Lead(victim))
+		client := kv(t, other.Server)
+		for n := range diskBytes / largeBytes {
+			if _, err := putLarge(t, client, n, n); err != nil {
+				t.Fatalf("write %d: %v\n%s", n, err, victim.LogTail(20))
+			}
 		}
-		if err := harness.Until(harness.Patience, func() error { return same(victim, other) }); err != nil {
-			t.Errorf("%v\n%s", err, victim.LogTail(20))
+		awaitPause := func() {
+			harness.Check(t, harness.Until(harness.Patience, func() error {
+				if !victim.HasPausedLog() {
+					return fmt.Errorf("the log is not paused\n%s", victim.LogTail(20))
+				}
+				return nil
+			}))
 		}
+		awaitPause()
+		noAlarms(t, other)
+		if _, err := putLarge(t, kv(t, victim.Server), 0, 0); status.Code(err) != codes.Unavailable {
+			t.Errorf("a put to the full member: %v", err)
+		}
+		if leader := harness.Need(c.Leader())(t); leader == victim {
+			t.Error("the full member leads")
+		}
+		harness.Check(t, victim.Terminate(endTimeout))
+		harness.Check(t, victim.Relaunch())
+		put(t, other, "after", harness.Patience)
+		v.Resize(512 * mib)
+		awaitSame(t, victim, other)
+		put(t, victim, "after", harness.Patience)
+	})
+}
+
+func noAlarms(t *testing.T, m *harness.Member) {
+	t.Helper()
+	if raised := disarm(t, m.Server); len(raised) != 0 {
+		t.Errorf("alarms: %v", raised)
+	}
+}
+
+func awaitSame(t *testing.T, m, other *harness.Member) {
+	t.Helper()
+	if err := harness.Until(harness.Patience, func() error { return same(m, other) }); err != nil {
+		t.Errorf("%v\n%s", err, m.LogTail(20))
 	}
 }
 
@@ -90,12 +144,4 @@ func same(one, other *harness.Member) error {
 		return fmt.Errorf("at revision %d the members differ: %v", newest.Header.Revision, hashes)
 	}
 	return nil
-}
-
-// linearizable reads through the leader.
-func linearizable(t *testing.T, m *harness.Member) error {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	_, err := pb.NewKVClient(m.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("after")})
-	return err
 }

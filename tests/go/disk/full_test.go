@@ -184,13 +184,13 @@ func maintenance(t *testing.T, srv *harness.Server) pb.MaintenanceClient {
 func value(key string) []byte { return sha3.SumSHAKE128([]byte(key), 8192) }
 
 // exhaust keeps the victim's volume full, and adds roles and deletes keys through
-// one member until the victim has ended. Neither is refused for lack of space.
+// one member until the victim has ended or paused its log. Neither is refused for lack of space.
 func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server) {
 	t.Helper()
 	conn := harness.Need(harness.Dial(through.Addr))(t)
 	defer conn.Close()
 	// Small writes can go on for ever in the log's recycled segments, so the bursts grow.
-	for began, burst := time.Now(), 1; victim.Alive(); burst = min(burst+1, 16) {
+	for began, burst := time.Now(), 1; victim.Alive() && !victim.HasPausedLog(); burst = min(burst+1, 16) {
 		if time.Since(began) > 2*time.Minute {
 			t.Fatalf("the disk does not fill up\n%s", victim.LogTail(20))
 		}

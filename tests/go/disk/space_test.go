@@ -3,8 +3,6 @@ package disk
 import (
 	"crypto/sha3"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -91,9 +89,7 @@ func TestCheckpointGivesWay(t *testing.T) {
 		if log := srv.LogTail(1 << 20); !strings.Contains(log, "giving up the checkpoint") {
 			t.Errorf("no warning:\n%s", log)
 		}
-		scraped := h.Need(http.Get("http://" + srv.Addr + "/metrics"))(t)
-		defer scraped.Body.Close()
-		metrics := string(h.Need(io.ReadAll(scraped.Body))(t))
+		metrics := srv.Metrics()
 		for _, series := range []string{"rusd_checkpoint_missing 1", `rusd_disk_used_bytes{part="checkpoint"} 0`} {
 			if !strings.Contains(metrics, series) {
 				t.Errorf("the metrics lack %s", series)
@@ -145,7 +141,8 @@ func dataDoesNotFit(t *testing.T, engine string) {
 }
 
 // TestFollowerWithoutSpace writes to a leader whose follower has a small disk.
-// The follower gives up the log that it retains, and then raises NOSPACE.
+// The follower gives up the log that it retains. The quorum needs it, so writes are refused, without an alarm. They
+// resume after a compaction.
 func TestFollowerWithoutSpace(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		const diskBytes = 96 * mib
@@ -163,10 +160,10 @@ func TestFollowerWithoutSpace(t *testing.T) {
 		if written*largeBytes < diskBytes*6/10 {
 			t.Errorf("NOSPACE after only %d writes\n%s", written, follower.LogTail(20))
 		}
-		own := h.Need(maintenance(t, follower.Server).Status(t.Context(), &pb.StatusRequest{}))(t).Header.MemberId
-		if raised := deleteAndDisarm(t, follower.Server); len(raised) != 1 || raised[0].MemberID != own {
+		if raised := deleteAndDisarm(t, follower.Server); len(raised) != 0 {
 			t.Errorf("alarms: %v", raised)
 		}
-		h.Need(putLarge(t, kv(t, follower.Server), 0, 0))(t)
+		put(t, follower, "after", h.Patience)
+		put(t, leader, "after", h.Patience)
 	})
 }

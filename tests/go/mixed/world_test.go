@@ -143,13 +143,13 @@ func (w *world) partition(m *h.Member) func() {
 	return func() { w.network.Plug(m) }
 }
 
-// fillDisk writes until the member has ended for want of space.
+// fillDisk writes until the member has ended for want of space. Among rusd members it may pause its log instead.
 func (w *world) fillDisk(m *h.Member) func() {
 	const reason = "o space left"
-	before := w.logged(m, reason)
+	before, hasPaused := w.logged(m, reason), false
 	// Up to 64 MB have to pass through a member, which may be a debug build on a busy machine.
 	h.Check(w.t, h.Until(4*h.Patience, func() error {
-		if !m.Alive() {
+		if hasPaused = m.HasPausedLog(); hasPaused || !m.Alive() {
 			return nil
 		}
 		w.volumes[m].Fill()
@@ -158,11 +158,14 @@ func (w *world) fillDisk(m *h.Member) func() {
 		pb.NewKVClient(w.without(m)[0].Conn).DeleteRange(within(w.t, time.Second), padding)
 		return errors.Join(w.disarm(w.without(m)[0]), w.traffic.ballast(w.without(m)[0]), fmt.Errorf("%s outlives its disk", m.Name))
 	}))
-	if w.logged(m, reason) == before {
+	if !hasPaused && w.logged(m, reason) == before {
 		w.t.Fatalf("%s exited without naming the full disk:\n%s", m.Name, m.LogTail(3))
 	}
 	h.Check(w.t, h.Until(h.Patience, func() error { return w.disarm(w.without(m)[0]) }))
 	return func() {
+		if m.Alive() {
+			m.Kill()
+		}
 		w.volumes[m].Resize(volumeBytes)
 		restart(w.t, m)
 	}

@@ -27,6 +27,8 @@ pub struct RaftStatus {
     unpersisted_bytes: AtomicU64,
     /// 0 for no limit. The disk monitor writes it, and Raft reads it.
     unpersisted_bytes_max: AtomicU64,
+    /// 0 for no limit. The disk monitor writes it, and the log's purge reads it.
+    purge_bytes_max: AtomicU64,
     /// Whether the member has begun to shut down. The server writes it, and the members actor reads it.
     is_stopping: AtomicBool,
     /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
@@ -148,6 +150,17 @@ impl RaftStatus {
     pub fn set_unpersisted_bytes_max(&self, bytes: Option<u64>) {
         let bytes = bytes.map_or(0, |bytes| bytes.max(1));
         self.unpersisted_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The bytes that a purge of the log may copy.
+    pub fn purge_bytes_max(&self) -> Option<u64> {
+        Some(self.purge_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Sets or lifts that limit.
+    pub fn set_purge_bytes_max(&self, bytes: Option<u64>) {
+        let bytes = bytes.map_or(0, |bytes| bytes.max(1));
+        self.purge_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Asks Raft to retain the entries after `index`.

@@ -76,6 +76,7 @@ pub struct Vitals {
     pub syncs: Syncs,
     /// `short_of_space` of each peer with a current report. The members actor writes it.
     peers_short: RwLock<BTreeMap<MemberId, bool>>,
+    peers_reader: OnceLock<flume::Sender<()>>,
 }
 
 impl Vitals {
@@ -94,6 +95,15 @@ impl Vitals {
     /// Replaces the peers' reports.
     pub fn set_peers_short(&self, reports: BTreeMap<MemberId, bool>) {
         let all = self.peers_short.write();
-        *all.unwrap_or_else(PoisonError::into_inner) = reports;
+        let mut all = all.unwrap_or_else(PoisonError::into_inner);
+        if *all != reports {
+            *all = reports;
+            let _awake = self.peers_reader.get().map(|it| it.try_send(()));
+        }
+    }
+
+    /// Wakes `reader` when the peers' reports change. Only the first call counts.
+    pub fn wake_on_peers(&self, reader: flume::Sender<()>) {
+        self.peers_reader.get_or_init(|| reader);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Core;
 use raft::eraftpb::{Message, MessageType};
+use rusd_proto::EtcdError;
 
 impl Core {
     /// Whether the shell should stop reading the leader's entries, because the disk or the state machine is behind.
@@ -16,9 +17,24 @@ impl Core {
     pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgPropose => self.is_flooded(),
-            MessageType::MsgAppend => !message.entries.is_empty() && self.outruns_engine(),
+            MessageType::MsgAppend => {
+                !message.entries.is_empty()
+                    && (self.status.vitals.appends_paused.get() || self.outruns_engine())
+            }
             _ => false,
         }
+    }
+
+    /// Whether a full disk keeps this member from leading. Call it once per heartbeat. When the pause begins, it fails
+    /// the requests in flight, because this member would not see their outcome.
+    pub(super) fn disk_is_full(&mut self) -> bool {
+        let is_paused = self.status.vitals.appends_paused.get();
+        if !std::mem::replace(&mut self.was_paused, is_paused) && is_paused {
+            self.proposals.fail_all(&EtcdError::Timeout);
+            self.reads.fail_all(&EtcdError::Unhealthy);
+        }
+        // A leader that is handing over appends nothing. Calling a second successor would split the vote.
+        is_paused && (!self.gate.leads() || self.gate.takes_proposals())
     }
 
     /// Whether more entries could fill the disk before the engine has persisted these. The leader sends them again.

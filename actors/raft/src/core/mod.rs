@@ -114,6 +114,8 @@ pub struct Core {
     proposals: Proposals,
     carry_over: carry_over::CarryOver,
     disk: slow_disk::SlowDisk,
+    /// Whether appends were paused for a full disk at the last heartbeat.
+    was_paused: bool,
     forwarded: Forwarded,
     handover: handover::Handover,
     reads: Reads,
@@ -191,6 +193,7 @@ impl Core {
             proposals: Proposals::default(),
             carry_over: Default::default(),
             disk: Default::default(),
+            was_paused: false,
             forwarded: Forwarded::default(),
             handover: handover::Handover::default(),
             config,

@@ -50,8 +50,8 @@ impl Core {
         self.fail_doubtful_proposals();
         self.check_overrun();
         if !self.is_passive() {
-            let hangs = self.disk_hangs();
-            self.gate.mind_the_disk(hangs);
+            let (hangs, is_full) = (self.disk_hangs(), self.disk_is_full());
+            self.gate.mind_the_disk(hangs || is_full);
             self.gate.tick();
         }
     }

@@ -70,7 +70,9 @@ impl Gate {
         let has_company = !self.membership.is_sole_voter();
         self.elections.disk_hangs = hangs && has_company;
         if self.elections.disk_hangs && self.leads() {
-            tracing::warn!("Raft log writes are stalled; stepping down as leader");
+            tracing::warn!(
+                "Raft log writes are stalled, or the disk is full; stepping down as leader"
+            );
             self.resign();
         }
     }

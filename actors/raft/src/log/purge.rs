@@ -1,7 +1,7 @@
 //! Removes the segments that truncation has emptied.
 //!
 //! raft-engine may first copy the entries that remain in old segments, and a full disk ends the process. So a purge
-//! waits while those entries would take more than a quarter of the free space. The disk monitor ends that wait: once
+//! waits while those entries would take more than the disk monitor allows. The monitor also ends that wait: once
 //! space is short, the log is no longer retained for others, and few entries remain.
 #![allow(clippy::disallowed_methods)]
 
@@ -30,12 +30,8 @@ impl LogWriter {
             .map_err(|error| LogError::engine("remove old segments of", &self.dir, error))
     }
 
-    /// Whether the entries that a purge may copy fit into its share of the free space.
-    pub(super) fn has_room_to_purge(&self) -> bool {
-        self.entries_fit(self.free_bytes() / 4)
-    }
-
-    fn entries_fit(&self, room_bytes: u64) -> bool {
+    /// Whether the entries that a purge may copy fit into `room_bytes`.
+    pub(super) fn entries_fit(&self, room_bytes: u64) -> bool {
         let engine = &self.engine;
         let range = engine.first_index(REGION).zip(engine.last_index(REGION));
         let Some((first, last)) = range.filter(|_| self.file_bytes() > room_bytes) else {
@@ -57,14 +53,6 @@ impl LogWriter {
         let files = queues.into_iter().flatten().flatten();
         let sizes = files.filter_map(|(_, path)| Some(path.metadata().ok()?.len()));
         sizes.sum()
-    }
-
-    /// Unlimited if the file system does not tell.
-    fn free_bytes(&self) -> u64 {
-        let stats = fs2::statvfs(&self.dir)
-            .ok()
-            .filter(|it| it.total_space() > 0);
-        stats.map_or(u64::MAX, |it| it.available_space())
     }
 }
 
@@ -92,23 +80,25 @@ pub(super) struct Purger {
 }
 
 impl Purger {
-    /// `status` says when the disk is short of space. Without it, every wait is brief.
+    /// `status` has the disk monitor's limits. Without it, no purge waits.
     pub(super) fn start(
         writer: LogWriter,
         status: Option<Arc<RaftStatus>>,
     ) -> std::io::Result<Self> {
         let (wake, woken) = flume::bounded::<()>(1);
-        let is_short = move || {
-            status
-                .as_ref()
-                .is_none_or(|it| it.retained_bytes_max().is_some())
+        let status = status.unwrap_or_default();
+        let has_room = |writer: &LogWriter, status: &RaftStatus| {
+            (status.purge_bytes_max()).is_none_or(|bytes| writer.entries_fit(bytes))
         };
         let thread = std::thread::Builder::new()
             .name("log-purge".to_owned())
             .spawn(move || {
                 let mut wait = Wait::default();
                 for () in &woken {
-                    while !wait.ends(writer.has_room_to_purge(), is_short()) {
+                    while !wait.ends(
+                        has_room(&writer, &status),
+                        status.retained_bytes_max().is_some(),
+                    ) {
                         if woken.recv_timeout(RETRY) == Err(RecvTimeoutError::Disconnected) {
                             return;
                         }

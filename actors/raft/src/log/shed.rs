@@ -16,7 +16,9 @@ impl Log {
             self.load()?;
         }
         let writer = self.writer();
-        match writer.has_room_to_purge() {
+        // The disk monitor does not run yet.
+        let free_bytes = fs2::available_space(&writer.dir).unwrap_or(0);
+        match writer.entries_fit(free_bytes / 4) {
             true => writer.purge(),
             // The replay needs the space more. The truncation after it purges.
             false => Ok(()),

@@ -669,6 +669,16 @@ fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them()
 }
 
 #[test]
+fn a_paused_follower_takes_no_entries_until_it_has_space() {
+    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
+    for (is_paused, last) in [(true, 3), (false, 4)] {
+        follower.status.vitals.appends_paused.set(is_paused);
+        follower.step(append(4, 1, 100, 3));
+        assert_eq!(follower.disk.lock().last(), last);
+    }
+}
+
+#[test]
 fn a_leader_with_little_memory_has_few_messages_in_flight() {
     let mut leader = small_node();
     leader.lead(&[0xa2]);

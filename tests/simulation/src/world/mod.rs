@@ -124,7 +124,7 @@ impl World {
                 Event::Operator => self.operate(),
                 Event::Starve(member, until_us) => self.starve(member, until_us),
                 Event::Trouble => self.make_trouble(),
-                Event::Repair(member) => self.members[member].disks.set_fault(None),
+                Event::Repair(member) => self.repair(member),
                 Event::Crash(member) => self.crash(member),
                 Event::Start(member) => self.start(member),
             }

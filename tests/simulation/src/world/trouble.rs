@@ -48,6 +48,7 @@ impl World {
                 }
             }
             4 if self.host.random.percent(50) => self.starve(victim, until_us),
+            5 if self.host.random.percent(50) => self.pause_log(victim, until_us),
             4..8 => self.stall(STALLS),
             8..10 => {
                 let fault = self.host.random.pick(&[
@@ -87,6 +88,23 @@ impl World {
         process
             .stalls
             .begin(self.host.random.pick(one_of), &mut self.host);
+    }
+
+    /// The disk monitor finds the disk nearly full, and pauses the log.
+    fn pause_log(&mut self, victim: MemberNumber, until_us: Micros) {
+        if let Some(process) = &self.members[victim].process {
+            self.host.mark("logs paused for a full disk");
+            process.status.vitals.appends_paused.set(true);
+            self.host.clock.at(until_us, Event::Repair(victim));
+        }
+    }
+
+    /// Ends all faults of a disk.
+    pub(super) fn repair(&mut self, member: MemberNumber) {
+        self.members[member].disks.set_fault(None);
+        if let Some(process) = &self.members[member].process {
+            process.status.vitals.appends_paused.set(false);
+        }
     }
 
     /// The process runs for a third of the time, as in a throttled container.

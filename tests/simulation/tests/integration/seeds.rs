@@ -52,6 +52,7 @@ const HAPPENS: &[&str] = &[
     "members joined",
     "members left",
     "pages requested again",
+    "logs paused for a full disk",
     "pauses of starved members",
     "pins shared",
     "promises inherited",

@@ -1,15 +1,27 @@
 //! Decides what a member does about its free disk space. [`Volume`] defines the margins.
 //!
 //! Housekeeping gives way first: the checkpoint, and the log that is retained for it, for other members and for the
-//! backup. Writes are refused only if the data would not fit without those. Meanwhile they wait.
+//! backup. Writes are refused only if the data would not fit without those. Meanwhile they wait. `plan` decides what
+//! that means in a cluster.
 
+#[cfg(test)]
+mod model;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use plan::{Peers, Plan, Refusal, Spending};
 use rusd_storage::engine::Volume;
 
+/// A burst of large writes can use up the reserve of a smaller file system.
+pub(crate) const SUPPORTED_BYTES_MIN: u64 = 256 << 20;
+/// The log pauses with less free space, even if the quorum needs it. This holds the largest append, twice.
+const EXHAUSTED_BYTES: u64 = 4 << 20;
 /// Housekeeping that has not given way after this long cannot, and counts as data.
 const GIVE_WAY_MS: u64 = 30_000;
 /// A removed file takes its space until it is closed. That is expected within this time.
 const RELEASE_MS: u64 = 10_000;
-/// However full its disk is, a follower takes this much at a time. Deletes and compaction must reach it.
+/// Until its log pauses, a follower takes this much at a time. Deletes and compaction must reach it.
 const UNPERSISTED_BYTES_MIN: u64 = 256 << 10;
 
 /// One measurement.
@@ -56,6 +68,8 @@ pub(crate) struct Verdict {
     pub(crate) unpersisted_bytes_max: u64,
     /// That limit is near. The engine may not persist by itself, because entries can be large and write little.
     pub(crate) wants_persist: bool,
+    /// What a purge of the log may copy.
+    pub(crate) purge_bytes_max: u64,
 }
 
 /// See the module.
@@ -69,6 +83,8 @@ pub(crate) struct Space {
     /// The engine's size on disk, and the largest logical size since it last shrank.
     peak: (u64, u64),
     removals: Removals,
+    previous: Option<plan::Previous>,
+    has_failed: bool,
 }
 
 /// Engines and checkpoints that were removed, and whose space is not free yet.
@@ -110,7 +126,28 @@ pub(crate) fn persist_bytes(configured: u64, volume: Volume) -> u64 {
     }
 }
 
+/// Whether a start gives up the checkpoint and the applied log. The replay could fail before housekeeping gives way.
+pub(crate) fn is_too_full_to_replay(volume: Volume) -> bool {
+    volume.free_bytes < volume.reserve_bytes()
+}
+
+/// The log's volume, unless it is that of the storage. Directories on one device can have different project quotas.
+pub(crate) fn log_volume(storage: Volume, log: Volume, is_same_device: bool) -> Option<Volume> {
+    let is_shared = is_same_device
+        && storage.total_bytes == log.total_bytes
+        && storage.free_bytes.abs_diff(log.free_bytes) < log.floor_bytes();
+    (!is_shared).then_some(log)
+}
+
 impl Usage {
+    /// Whether one more append could fill a file system.
+    fn is_exhausted(&self) -> bool {
+        let pending = self.unpersisted_bytes.max(self.unwritten_bytes);
+        let lacks =
+            |it: Volume, bytes| it.free_bytes < bytes + it.floor_bytes().min(EXHAUSTED_BYTES);
+        lacks(self.storage, pending) || self.log.is_some_and(|it| lacks(it, 0))
+    }
+
     /// The size of the data that the engine has, before compression.
     fn written_bytes(&self) -> u64 {
         self.logical_bytes.saturating_sub(self.unwritten_bytes)
@@ -162,6 +199,8 @@ struct Spare {
     housekeeping: u64,
     /// The part of the log that is removed and written again all the time.
     cycling: u64,
+    /// All of this member's files, live data included.
+    own: u64,
 }
 
 fn capacity(volume: Volume, spare: Spare) -> Capacity {
@@ -169,7 +208,7 @@ fn capacity(volume: Volume, spare: Spare) -> Capacity {
     let for_log = |free: u64| free.saturating_sub(volume.floor_bytes());
     let for_data = |free: u64| {
         (free + spare.copies + spare.reusable)
-            .saturating_sub(volume.reserve_bytes() + spare.for_rewrite)
+            .saturating_sub(volume.write_reserve_bytes(spare.own) + spare.for_rewrite)
     };
     let (free, freed) = (volume.free_bytes, volume.free_bytes + spare.housekeeping);
     Capacity {
@@ -188,6 +227,8 @@ impl Space {
             blocked_since_ms: None,
             peak: (0, 0),
             removals: Removals::default(),
+            previous: None,
+            has_failed: false,
         }
     }
 
@@ -209,8 +250,9 @@ impl Space {
         fallen.max(unused.unwrap_or(disk.saturating_sub(2 * logical)))
     }
 
-    /// Takes the next measurement.
-    pub(crate) fn measured(&mut self, now_ms: u64, usage: &Usage) -> Verdict {
+    /// Judges this member's own disks.
+    fn measured(&mut self, now_ms: u64, usage: &Usage) -> Verdict {
+        self.has_failed = false;
         let reusable = self.reusable_bytes(usage);
         let incoming = incoming_bytes(usage, reusable);
         let growth = incoming.saturating_sub(reusable);
@@ -227,6 +269,7 @@ impl Space {
         let in_log = Spare {
             housekeeping: usage.log_bytes.saturating_sub(log_bytes_max),
             cycling: (usage.log_bytes.min(log_bytes_max)).saturating_sub(2 * self.segment_bytes),
+            own: usage.log_bytes,
             ..Spare::default()
         };
         let shared = usage.log.map_or(in_log, |_| Spare::default());
@@ -241,6 +284,7 @@ impl Space {
             housekeeping: usage.checkpoint_bytes
                 + shared.housekeeping
                 + self.removals.pending_bytes(now_ms, usage),
+            own: usage.engine_bytes + usage.copies_bytes + usage.checkpoint_bytes + shared.own,
             ..shared
         };
         let of_storage = capacity(storage, in_storage);
@@ -266,194 +310,11 @@ impl Space {
             // Each byte goes to the log and to the engine, and a purge of the log may copy it.
             budget_bytes: admitted.min(usage.certain_bytes()).div_ceil(3),
             kept_bytes_max: log.reserve_bytes(),
-            // A purge of the log may copy what is retained, and gets a quarter of the free space.
+            // A purge of the log may copy what is retained.
             retained_bytes_max: log.floor_bytes().min(log.free_bytes / 8),
             unpersisted_bytes_max: usage.unpersisted_bytes_max(),
             wants_persist: usage.unpersisted_bytes > usage.unpersisted_bytes_max() / 2,
+            purge_bytes_max: usage.log.unwrap_or(usage.storage).free_bytes / 4,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MB: u64 = 1 << 20;
-
-    /// A disk of 800 MB, whose reserve is 100 MB.
-    fn usage(free: u64, engine: u64, checkpoint: u64, log: u64) -> Usage {
-        Usage {
-            storage: Volume {
-                free_bytes: free * MB,
-                total_bytes: 800 * MB,
-            },
-            log: None,
-            engine_bytes: engine * MB,
-            unused_bytes: Some(0),
-            reuses_space: true,
-            logical_bytes: engine * MB,
-            unwritten_bytes: 0,
-            unpersisted_bytes: 0,
-            checkpoint_bytes: checkpoint * MB,
-            copies_bytes: 0,
-            log_bytes: log * MB,
-        }
-    }
-
-    /// Short, full, and whether writes are admitted, once the measurement has been confirmed.
-    fn settle(space: &mut Space, usage: Usage) -> (bool, bool, bool) {
-        space.measured(0, &usage);
-        let verdict = space.measured(0, &usage);
-        (verdict.is_short, verdict.is_full, verdict.budget_bytes > 0)
-    }
-
-    #[test]
-    fn p11_the_retained_log_can_be_copied() {
-        let retained = |free| {
-            let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100));
-            verdict.retained_bytes_max
-        };
-        assert_eq!([100, 12, 0].map(retained), [100 * MB / 8, 3 * MB / 2, 0]);
-    }
-
-    #[test]
-    fn p11_housekeeping_gives_way_and_never_raises_the_alarm() {
-        let space = &mut Space::new(10 * MB);
-        assert_eq!(
-            settle(space, usage(300, 200, 200, 100)),
-            (false, false, true)
-        );
-        assert_eq!(
-            settle(space, usage(190, 255, 255, 100)),
-            (true, false, true)
-        );
-        // Writes wait until it has given way.
-        assert_eq!(settle(space, usage(5, 300, 300, 195)), (true, false, false));
-        assert_eq!(settle(space, usage(90, 300, 0, 410)), (true, false, false));
-        assert!(space.measured(GIVE_WAY_MS, &usage(90, 300, 0, 410)).is_full);
-        assert_eq!(settle(space, usage(250, 520, 0, 30)), (true, false, true));
-        assert_eq!(settle(space, usage(470, 300, 0, 30)), (false, false, true));
-    }
-
-    #[test]
-    fn data_that_does_not_fit_is_refused_until_it_is_compacted() {
-        for unused_bytes in [Some(0), None] {
-            let space = &mut Space::new(10 * MB);
-            let full = Usage {
-                unused_bytes,
-                ..usage(95, 675, 0, 30)
-            };
-            assert!(!space.measured(0, &full).is_full);
-            assert_eq!(settle(space, full), (true, true, false));
-            // The engine's file does not shrink.
-            let logical_bytes = 500 * MB;
-            let compacted = Usage {
-                logical_bytes,
-                ..full
-            };
-            assert_eq!(settle(space, compacted), (true, false, true));
-            assert!(space.measured(0, &compacted).has_room);
-            // Unused pages do not help the log.
-            let storage = usage(2, 0, 0, 0).storage;
-            let no_log = Usage {
-                storage,
-                ..compacted
-            };
-            assert_eq!(settle(space, no_log), (true, true, false));
-        }
-    }
-
-    #[test]
-    fn what_the_engine_has_yet_to_write_is_not_free() {
-        for (written, expected) in [(650, (true, true, false)), (6500, (true, false, false))] {
-            let behind = Usage {
-                logical_bytes: (written + 30) * MB,
-                unwritten_bytes: 30 * MB,
-                ..usage(120, 650, 0, 30)
-            };
-            assert_eq!(settle(&mut Space::new(10 * MB), behind), expected);
-        }
-    }
-
-    #[test]
-    fn unwritten_data_counts_once_against_the_space_that_a_compaction_has_freed() {
-        let space = &mut Space::new(10 * MB);
-        assert_eq!(settle(space, usage(95, 120, 0, 30)), (true, true, false));
-        let refilled = Usage {
-            logical_bytes: 41 * MB,
-            unwritten_bytes: 40 * MB,
-            ..usage(95, 120, 0, 35)
-        };
-        assert_eq!(settle(space, refilled), (true, false, true));
-    }
-
-    #[test]
-    fn writes_wait_while_the_unpersisted_ones_fit_only_into_pages_that_may_be_taken() {
-        for (unpersisted, is_admitted) in [(5, true), (20, false)] {
-            let compacted = Usage {
-                unused_bytes: Some(400 * MB),
-                unpersisted_bytes: unpersisted * MB,
-                ..usage(40, 730, 0, 30)
-            };
-            let settled = settle(&mut Space::new(10 * MB), compacted);
-            assert_eq!(settled, (true, false, is_admitted));
-        }
-    }
-
-    #[test]
-    fn a_follower_takes_less_at_a_time_as_its_disk_fills() {
-        let window = |free| usage(free, 600, 0, 30).unpersisted_bytes_max();
-        assert_eq!([112, 0].map(window), [199 * MB / 8, UNPERSISTED_BYTES_MIN]);
-    }
-
-    #[test]
-    fn the_engine_is_asked_to_persist_before_any_write_waits_for_it() {
-        for unpersisted_bytes in (0..400).map(|it| it * MB) {
-            let usage = Usage {
-                unpersisted_bytes,
-                ..usage(500, 200, 0, 100)
-            };
-            let verdict = Space::new(10 * MB).measured(0, &usage);
-            let waits =
-                verdict.budget_bytes == 0 || unpersisted_bytes > verdict.unpersisted_bytes_max;
-            assert!(!verdict.is_short && (verdict.wants_persist || !waits));
-            assert_eq!(verdict.wants_persist, unpersisted_bytes > 60 * MB);
-        }
-    }
-
-    #[test]
-    fn an_engine_that_reuses_no_space_keeps_room_for_its_rewrite() {
-        let sled = |free, engine| Usage {
-            reuses_space: false,
-            ..usage(free, engine, 0, 30)
-        };
-        let space = &mut Space::new(10 * MB);
-        assert_eq!(settle(space, sled(470, 300)), (true, false, true));
-        assert_eq!(settle(space, sled(430, 340)), (true, true, false));
-    }
-
-    #[test]
-    fn an_engine_that_is_removed_and_still_open_raises_no_alarm() {
-        let space = &mut Space::new(10 * MB);
-        let rewritten = Usage {
-            copies_bytes: 600 * MB,
-            ..usage(70, 100, 0, 30)
-        };
-        assert_eq!(settle(space, rewritten), (true, false, true));
-        assert_eq!(settle(space, usage(70, 100, 0, 30)), (true, false, false));
-        // If the space does not come back, something else has taken it.
-        space.measured(RELEASE_MS, &usage(70, 100, 0, 30));
-        assert!(space.measured(RELEASE_MS, &usage(70, 100, 0, 30)).is_full);
-    }
-
-    #[test]
-    fn the_disk_of_the_log_counts_by_itself() {
-        let space = &mut Space::new(10 * MB);
-        let with_log = |free, log| Usage {
-            log: Some(usage(free, 0, 0, 0).storage),
-            ..usage(600, 100, 100, log)
-        };
-        assert_eq!(settle(space, with_log(150, 650)), (true, false, true));
-        assert_eq!(settle(space, with_log(90, 30)), (true, true, false));
     }
 }
