@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
@@ -98,9 +99,12 @@ func (c *Cluster) Running() []*Member {
 }
 
 // CatchUp waits until m has applied what the other knows to be committed now.
-func (m *Member) CatchUp(other *Member) error {
+func (m *Member) CatchUp(other *Member) error { return m.CatchUpWithin(Patience, other) }
+
+// CatchUpWithin is CatchUp with a timeout.
+func (m *Member) CatchUpWithin(timeout time.Duration, other *Member) error {
 	var goal *pb.StatusResponse
-	err := Until(Patience, func() (err error) {
+	err := Until(timeout, func() (err error) {
 		if goal == nil {
 			if goal, err = other.Status(); err != nil {
 				return err

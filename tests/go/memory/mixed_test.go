@@ -114,7 +114,8 @@ func TestMixedLoadWhileEachMemberIsKilled(t *testing.T) {
 			m.Kill()
 			time.Sleep(outage)
 			restarts[turn%3]()
-			harness.Check(t, m.CatchUp(c.Members[(turn+1)%3]))
+			// It catches up during the flood, with the CPU time that the other members and the callers leave.
+			harness.Check(t, m.CatchUpWithin(4*harness.Patience, c.Members[(turn+1)%3]))
 		}
 	})
 }
