@@ -102,11 +102,11 @@ fn what_the_engine_has_yet_to_write_is_not_free() {
 #[test]
 fn unwritten_data_counts_once_against_the_space_that_a_compaction_has_freed() {
     let space = &mut Space::new(10 * MB);
-    assert_eq!(settle(space, usage(95, 120, 0, 30)), (true, true, false));
+    assert_eq!(settle(space, usage(95, 620, 0, 30)), (true, true, false));
     let refilled = Usage {
         logical_bytes: 41 * MB,
         unwritten_bytes: 40 * MB,
-        ..usage(95, 120, 0, 35)
+        ..usage(95, 620, 0, 35)
     };
     assert_eq!(settle(space, refilled), (true, false, true));
 }
@@ -152,7 +152,7 @@ fn an_engine_that_reuses_no_space_keeps_room_for_its_rewrite() {
     };
     let space = &mut Space::new(10 * MB);
     assert_eq!(settle(space, sled(470, 300)), (true, false, true));
-    assert_eq!(settle(space, sled(430, 340)), (true, true, false));
+    assert_eq!(settle(space, sled(400, 340)), (true, true, false));
 }
 
 #[test]
@@ -160,13 +160,13 @@ fn an_engine_that_is_removed_and_still_open_raises_no_alarm() {
     let space = &mut Space::new(10 * MB);
     let rewritten = Usage {
         copies_bytes: 600 * MB,
-        ..usage(70, 100, 0, 30)
+        ..usage(35, 100, 0, 30)
     };
     assert_eq!(settle(space, rewritten), (true, false, true));
-    assert_eq!(settle(space, usage(70, 100, 0, 30)), (true, false, false));
+    assert_eq!(settle(space, usage(35, 100, 0, 30)), (true, false, false));
     // If the space does not come back, something else has taken it.
-    space.measured(RELEASE_MS, &usage(70, 100, 0, 30));
-    assert!(space.measured(RELEASE_MS, &usage(70, 100, 0, 30)).is_full);
+    space.measured(RELEASE_MS, &usage(35, 100, 0, 30));
+    assert!(space.measured(RELEASE_MS, &usage(35, 100, 0, 30)).is_full);
 }
 
 #[test]
