@@ -72,6 +72,9 @@ receive! { ticking Snapshots:
         actor.deliver(|links| &links.send, start);
     };
     Attempted => |actor, attempted, context| {
+        if let Some(member) = actor.sender.refuser(&attempted) {
+            actor.pins.release(member);
+        }
         actor.sender.attempted(attempted);
         actor.report();
     };

@@ -88,6 +88,11 @@ impl<P: Pinned> Pins<P> {
         self.held.insert(read.member, held);
     }
 
+    /// Releases the pin of a transfer that has ended.
+    pub(crate) fn release(&mut self, member: MemberId) {
+        self.held.remove(&member);
+    }
+
     /// Releases the pins that have expired.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = now_ms;

@@ -54,6 +54,12 @@ impl Sender {
         StartSend { id, wanted }
     }
 
+    /// The member that has refused this transfer for lack of space. It will request no further page.
+    pub(crate) fn refuser(&self, attempted: &Attempted) -> Option<MemberId> {
+        let transfer = self.transfers.get(&attempted.id)?;
+        (attempted.attempt == Attempt::Failed(FailureKind::NoSpace)).then_some(transfer.member)
+    }
+
     /// Schedules the next attempt, or ends the transfer.
     pub fn attempted(&mut self, Attempted { id, attempt, reply }: Attempted) {
         let (now_ms, timeouts) = (self.now_ms, self.timeouts);
