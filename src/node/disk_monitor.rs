@@ -122,7 +122,7 @@ impl DiskMonitor {
         let budget = Arc::new(budget);
         let mut monitor = Monitor {
             space: Space::new(log.segment_bytes),
-            clock: Clock::start(),
+            clock: actors.clock,
             engines: engines.clone(),
             log: log.dir,
             member,
@@ -210,6 +210,7 @@ impl Monitor {
                         && published.looks_like_etcd(it)
                         && !reports(&MemberId(it.id))
                 }),
+            snapshot_refused_ms: self.status.vitals.snapshot_refused.get(),
             ..Peers::default()
         };
         for voter in members.iter().filter(|it| !it.is_learner) {

@@ -54,7 +54,7 @@ pub struct Unlinked {
     pub(super) publications: Publications,
     pub(super) status: Arc<RaftStatus>,
     request_ids: Arc<RequestIds>,
-    clock: Clock,
+    pub(super) clock: Clock,
     joined: Pending<()>,
     pub(super) connections: Arc<Connections>,
     pub(super) leader_priority: u32,

@@ -161,6 +161,7 @@ impl Cluster {
                 voters: count - 1,
                 with_room: count - 1 - full,
                 full,
+                snapshot_refused_ms: None,
             };
             member.measure(self.now_ms, peers);
         }
@@ -240,6 +241,7 @@ fn a_silent_voter_has_no_room_but_does_not_refuse_writes() {
         voters,
         with_room,
         full,
+        snapshot_refused_ms: None,
     };
     for (peers, lacks_room, needs_reserves) in [
         (peers(2, 1, 0), false, false),
@@ -253,5 +255,22 @@ fn a_silent_voter_has_no_room_but_does_not_refuse_writes() {
         (peers(0, 0, 0), true, true),
     ] {
         assert_eq!(peers.need_reserves(lacks_room), needs_reserves, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_member_whose_snapshot_does_not_fit_is_full() {
+    let mut member = Member::new(1_000 * MB);
+    let peers = Peers {
+        all_report: true,
+        snapshot_refused_ms: Some(0),
+        ..Peers::default()
+    };
+    for (now_ms, is_paused) in [(0, true), (31_000, true), (60_000, false)] {
+        member.measure(now_ms, peers);
+        assert_eq!(
+            member.is(|it| it.lacks_room && it.pauses_appends),
+            is_paused
+        );
     }
 }

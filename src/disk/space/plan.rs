@@ -16,6 +16,9 @@ const NEAR_PAUSE: Duration = Duration::from_millis(50);
 /// The largest budget. Writes then ask for a measurement at least this often.
 const BUDGET_BYTES_MAX: u64 = 1 << 30;
 
+/// A leader offers a refused snapshot again after 30 s. Without an offer, it may have the log that this member needs.
+const REFUSED_SNAPSHOT_MS: u64 = 45_000;
+
 /// What this member knows of the others.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peers {
@@ -28,6 +31,8 @@ pub(crate) struct Peers {
     pub(crate) with_room: usize,
     /// Those that report that they have none.
     pub(crate) full: usize,
+    /// When the leader's last snapshot did not fit.
+    pub(crate) snapshot_refused_ms: Option<u64>,
 }
 
 /// The state of the budget for clients' writes.
@@ -109,7 +114,9 @@ impl Space {
         // Nobody could replace a sole voter, so it never pauses.
         let may_pause = peers.all_report && (peers.voters > 0 || !peers.is_voter);
         let is_exhausted = may_pause && usage.is_exhausted();
+        let refused_ms = peers.snapshot_refused_ms.filter(|_| may_pause);
         let lacks_room = verdict.is_full
+            || refused_ms.is_some_and(|it| now_ms < it + REFUSED_SNAPSHOT_MS)
             || is_exhausted
             || peers.all_report && before.lacked_room && !verdict.has_room;
         let needs_reserves = peers.all_report && peers.need_reserves(lacks_room);

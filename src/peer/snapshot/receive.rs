@@ -77,7 +77,8 @@ impl Receiver {
                     && let Some(receiver) = receiver.upgrade()
                 {
                     let start = start.open();
-                    let _logged = counted(start.from, receiver.fetch(start)).await;
+                    let _logged =
+                        counted(&receiver, start.from, receiver.clone().fetch(start)).await;
                 }
             });
             actor
@@ -133,7 +134,7 @@ impl Receiver {
                 let spooled = incoming.spool(Arriving::new(body)).await;
                 actor.run(incoming, spooled).await
             };
-            let result = counted(from, transfer).await;
+            let result = counted(&receiver, from, transfer).await;
             Ok(result.map_or_else(failed, |()| empty(StatusCode::NO_CONTENT)))
         });
         let stopping = |_| Ok(failed(FetchError::Stopping.into()));
@@ -335,6 +336,7 @@ impl Worker for Incoming {
 
 /// Counts a transfer in the metrics, and logs its failure.
 async fn counted(
+    receiver: &Receiver,
     from: MemberId,
     transfer: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
@@ -343,6 +345,8 @@ async fn counted(
         .as_ref()
         .is_err_and(|it| it.kind == FailureKind::NoSpace);
     SNAPSHOT_LACKS_SPACE.set(lacks_space.into());
+    let now_ms = receiver.peers.shared().clock.now_ms();
+    (receiver.raft.vitals.snapshot_refused).set(lacks_space.then_some(now_ms));
     if let Err(Failure { reason, .. }) = &result {
         let remedy = lacks_space.then_some("free space or enlarge the volume");
         warn!(%from, error = %reason, remedy, "failed to receive or install a snapshot; keeping the current data");

@@ -1,5 +1,6 @@
 //! The facts about this member's health that several threads share. Each has one writer.
 
+use super::moment::Moment;
 use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -70,6 +71,8 @@ pub struct Vitals {
     pub short_of_space: Flag,
     /// The log takes no entries, to protect the disk's reserve. The disk monitor writes it.
     pub appends_paused: Flag,
+    /// When the last snapshot was refused, if that was for lack of disk space. The transport writes it.
+    pub snapshot_refused: Moment,
     /// The entries that wait for the disk have reached their bound. Raft writes it.
     pub overrun: Flag,
     /// The log's writer adds to it.
