@@ -88,6 +88,7 @@ impl Api {
         self.unary(Rpc::MemberRemove, caller, request, async {
             let id = MemberId(request.id);
             cluster.check_quorum(|view| view.check_remove(id))?;
+            cluster.check_quorum(|view| cluster.check_room_without(view, id))?;
             cluster.change(id, Change::Remove).await?;
             Ok(pb::MemberRemoveResponse {
                 header: cluster.header(),
@@ -221,6 +222,20 @@ impl Cluster<'_> {
         }
     }
 
+    fn is_full(self, peer: MemberId) -> bool {
+        self.consensus().raft().vitals.is_peer_short(peer) == Some(true)
+    }
+
+    /// Whether the voters with disk space remain a quorum. A full voter can always be removed.
+    fn check_room_without(self, view: &View<'_>, removed: MemberId) -> Result<(), EtcdError> {
+        let connected_since_ms = &|id| (view.connected_since_ms)(id).filter(|_| !self.is_full(id));
+        View {
+            connected_since_ms,
+            ..*view
+        }
+        .check_remove(removed)
+    }
+
     /// Gives a learner a vote, if this member leads. Returns the members then.
     pub(in crate::api) async fn promote_here(
         self,
@@ -256,6 +271,9 @@ impl Cluster<'_> {
     /// Transfers leadership for an operator. That overrides `--leader-priority` for a while.
     pub(in crate::api) async fn move_leader(self, target: MemberId) -> Result<(), EtcdError> {
         let raft = self.consensus().raft();
+        if self.is_full(target) && !raft.vitals.short_of_space.get() {
+            return Err(EtcdError::BadLeaderTransferee);
+        }
         let (term, at_ms) = (raft.term(), self.consensus().clock().now_ms());
         let (before, moved) = (
             raft.leader_move(),

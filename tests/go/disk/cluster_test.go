@@ -82,8 +82,15 @@ func TestOneFullDiskStopsNoWrites(t *testing.T) {
 		if _, err := putLarge(t, kv(t, victim.Server), 0, 0); status.Code(err) != codes.Unavailable {
 			t.Errorf("a put to the full member: %v", err)
 		}
-		if leader := harness.Need(c.Leader())(t); leader == victim {
+		leader := harness.Need(c.Leader())(t)
+		if leader == victim {
 			t.Error("the full member leads")
+		}
+		if _, err := maintenance(t, leader.Server).MoveLeader(t.Context(), &pb.MoveLeaderRequest{TargetID: victim.ID}); err == nil {
+			t.Error("leadership moves to the full member")
+		}
+		if _, err := pb.NewClusterClient(other.Conn).MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: c.Members[2].ID}); err == nil {
+			t.Fatal("a voter is removed although the quorum needs its space")
 		}
 		harness.Check(t, victim.Terminate(endTimeout))
 		harness.Check(t, victim.Relaunch())
