@@ -76,14 +76,17 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
     let began = Instant::now();
     let (mut shown, mut worked) = (began, began);
     loop {
-        let response = match ask(&client, &member, request).await {
+        let (has_others, asked) = (settings.endpoints.len() > 1, ask(&client, &member, request));
+        let outcome = client.unless_silent(&member, has_others, asked).await;
+        let is_silent = outcome.is_err();
+        let response = match outcome.flatten() {
             Ok(Some(response)) => response,
             other => {
-                let has_command = other.is_err();
+                let has_refused = other.is_err() && !is_silent;
                 let error = other.err().unwrap_or_else(|| lacks_command(&member));
                 settings.endpoints.retain(|url| *url != member.url);
                 if settings.endpoints.is_empty()
-                    || has_command && client.has_quorum(&member).await.is_ok()
+                    || has_refused && client.has_quorum(&member).await.is_ok()
                 {
                     return Err(error);
                 }

@@ -222,7 +222,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         advertised: Vec::new(),
         before: None,
     };
-    let (began, mut open) = (Instant::now(), None);
+    let (began, mut open, mut silent) = (Instant::now(), None, None);
     let mut shown = (String::new(), began);
     loop {
         let attempt = async {
@@ -233,12 +233,17 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
                     let others = resize.advertised.iter().filter(|it| {
                         !resize.intended.is_empty() && !settings.endpoints.contains(it)
                     });
-                    let urls: Vec<Url> = settings.endpoints.iter().chain(others).cloned().collect();
+                    let mut urls: Vec<Url> =
+                        settings.endpoints.iter().chain(others).cloned().collect();
+                    urls.sort_by_key(|it| Some(it) == silent.as_ref());
                     base.first_usable(&urls, settings.user.as_ref(), Client::has_quorum)
                         .await?
                 }
             };
-            let progress = resize.attempt(&client, &to).await?;
+            let (has_others, attempt) =
+                (settings.endpoints.len() > 1, resize.attempt(&client, &to));
+            let outcome = client.unless_silent(&to, has_others, attempt).await;
+            let progress = outcome.inspect_err(|_| silent = Some(to.url.clone()))??;
             open = Some((client, to));
             Ok(progress)
         };

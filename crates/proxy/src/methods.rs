@@ -22,6 +22,9 @@ pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 pub const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+pub const HEALTH: &str = "/grpc.health.v1.Health/Check";
+/// Forwarded calls that are safe to repeat.
+pub const READS: [&str; 5] = [RANGE, RANGE_STREAM, TIME_TO_LIVE, LEASES, MEMBER_LIST];
 
 struct Method {
     /// Type, service and name.

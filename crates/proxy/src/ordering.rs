@@ -48,22 +48,24 @@ impl ReadOrder {
         // A stream has its revision in its last response, which is too late to repeat it.
         let is_unary = path != RANGE_STREAM;
         let floor = self.newest.load(Ordering::Relaxed);
+        let (path, headers) = (&path, &headers);
+        let attempt = |turn, request| async move {
+            let call = self
+                .cluster
+                .start(turn, path.clone(), headers.clone(), request);
+            let mut call = call.await?;
+            Ok::<_, Status>((call.message().await?, call))
+        };
         if let Some(linearizable) = linearized(path.as_str(), &request)? {
             for turn in self.cluster.turns().filter(|_| floor > 0 && is_unary) {
-                let started = self
-                    .cluster
-                    .start(turn, path.clone(), headers.clone(), request.clone())
-                    .await?;
+                let started = attempt(turn, request.clone()).await?;
                 if self.observe(started.0.as_ref())? >= floor {
                     return Ok(started);
                 }
             }
             request = linearizable;
         }
-        let started = self
-            .cluster
-            .start(self.cluster.turn(), path, headers, request)
-            .await?;
+        let started = attempt(self.cluster.turn(), request).await?;
         self.observe(started.0.as_ref().filter(|_| is_unary))?;
         Ok(started)
     }

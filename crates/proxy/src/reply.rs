@@ -16,8 +16,7 @@ use tonic::{Code, Status};
 pub enum Source {
     /// A message, until it is sent.
     One(Option<Bytes>),
-    /// A first chunk, and the rest as the member sends it.
-    Member(Option<Bytes>, Call),
+    Member(Call),
     Stream(BoxStream<'static, Result<Bytes, Status>>),
 }
 
@@ -53,8 +52,8 @@ impl http_body::Body for Reply {
             return Poll::Ready(None);
         };
         let next = match source {
-            Source::One(first) | Source::Member(first @ Some(_), _) => Ok(first.take()),
-            Source::Member(None, call) => ready!(call.poll_chunk(context)),
+            Source::One(first) => Ok(first.take()),
+            Source::Member(call) => ready!(call.poll_chunk(context)),
             Source::Stream(stream) => ready!(stream.poll_next_unpin(context)).transpose(),
         };
         let mut trailers = HeaderMap::new();

@@ -74,6 +74,7 @@ impl Proxy {
             namespace,
             dial_http,
         });
+        tokio::spawn(proxy.cluster.clone().leave_silent_members());
         tokio::spawn(proxy.clone().sync_endpoints());
         tokio::spawn(proxy.clone().stay_registered());
         proxy
@@ -141,12 +142,10 @@ impl Proxy {
         {
             return Box::pin(self.forward_messages(path, headers, request)).await;
         }
-        let mut call = self
+        let call = self
             .cluster
-            .open(self.cluster.turn(), path, headers)
-            .await?;
-        call.send(request, true);
-        Ok(Source::Member(call.chunk().await?, call))
+            .start(self.cluster.turn(), path, headers, request);
+        call.await.map(Source::Member)
     }
 
     /// Forwards a call whose messages may have to be read or changed.
@@ -172,9 +171,10 @@ impl Proxy {
                 Box::pin(order.call(path, headers, request)).await?
             }
             _ => {
-                self.cluster
-                    .start(self.cluster.turn(), path, headers, request)
-                    .await?
+                let call = self
+                    .cluster
+                    .start(self.cluster.turn(), path, headers, request);
+                (None, call.await?)
             }
         };
         let rest = stream::try_unfold(call, |mut call| async move {
@@ -192,9 +192,8 @@ impl Proxy {
         let responses = requests.into_stream().and_then(move |request| {
             let (cluster, path, headers) = (cluster.clone(), path.clone(), headers.clone());
             async move {
-                cluster
-                    .exchange(cluster.turn(), path, headers, request)
-                    .await
+                let call = cluster.start(cluster.turn(), path, headers, request);
+                call.await?.only().await
             }
         });
         Source::Stream(responses.boxed())

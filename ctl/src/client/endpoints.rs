@@ -31,8 +31,8 @@ pub type Given = Vec<(Url, Result<Contact>)>;
 impl Client {
     /// Connects and logs in at the first endpoint that passes `check`. Returns a client with that login.
     ///
-    /// The next endpoint is tried after a failure, or after `--dial-timeout` without a result. The slow attempt
-    /// continues meanwhile, so `check` must be safe to run on several members at once.
+    /// The next endpoint is tried after a failure, or after half of `--dial-timeout` without a result. The slow
+    /// attempt continues meanwhile, so `check` must be safe to run on several members at once.
     pub async fn first_usable(
         &self,
         endpoints: &[Url],
@@ -56,7 +56,7 @@ impl Client {
         // Every request of an attempt has a timeout.
         while errors.len() < endpoints.len() {
             running.extend(untried.next());
-            match timeout(self.dial_timeout, running.next()).await {
+            match timeout(self.dial_timeout / 2, running.next()).await {
                 Ok(Some((_, Ok(found)))) => return Ok(found),
                 // The password is equally wrong on every member.
                 Ok(Some((url, Err(error)))) if error.contains("authentication failed") => {
@@ -79,6 +79,35 @@ impl Client {
             .await
     }
 
+    /// Resolves, with the reason, once the member has left a ping unanswered for half of `--dial-timeout`. A member
+    /// that is only slow with a request still answers pings. Never resolves unless there is a member to move to.
+    async fn silence(&self, to: &Connection, has_others: bool) -> String {
+        let limit = self.dial_timeout / 2;
+        if !has_others {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(self.dial_timeout / 5).await;
+            if timeout(limit, self.ping(to)).await.is_err() {
+                return format!("no response to a ping within {limit:?} (half of --dial-timeout)");
+            }
+        }
+    }
+
+    /// The outcome of `work`, or the reason of [`silence`](Self::silence) as the outer error.
+    pub async fn unless_silent<T>(
+        &self,
+        to: &Connection,
+        has_others: bool,
+        work: impl Future<Output = T>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            outcome = work => Ok(outcome),
+            reason = self.silence(to, has_others) => Err(reason),
+        }
+    }
+
     /// The check of a command that needs a quorum. Without one, a member accepts requests and lets them wait.
     pub async fn has_quorum(&self, to: &Connection) -> Result<()> {
         let read = self.members(to, true).await;
@@ -93,8 +122,16 @@ impl Client {
     }
 
     pub async fn identify_all(&self, endpoints: &[Url]) -> Given {
-        let identify =
-            async |url: &Url| (url.clone(), self.identify(self.connect(url).await).await);
+        let identify = async |url: &Url| -> Result<_> {
+            let to = self.connect(url).await?;
+            let status = self.unless_silent(&to, endpoints.len() > 1, self.status(&to));
+            let status = status.await??;
+            Ok(Contact {
+                connection: to,
+                status,
+            })
+        };
+        let identify = async |url: &Url| (url.clone(), identify(url).await);
         join_all(endpoints.iter().map(identify)).await
     }
 

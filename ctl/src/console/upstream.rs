@@ -13,6 +13,8 @@ use rusd_proto::{Code, EtcdError};
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
 use tonic::client::Grpc;
@@ -33,6 +35,8 @@ pub struct Link {
     pub connection: Connection,
     /// The streams of a link end when it is dropped. Otherwise they would wait for ever on a member that hangs.
     alive: watch::Sender<()>,
+    /// Set by a watch that has ended because the member fell silent.
+    is_silent: Arc<AtomicBool>,
 }
 
 pub struct Upstream {
@@ -69,7 +73,11 @@ impl Upstream {
             .position(|url| *url == connection.url);
         self.next.set(at.map_or(0, |at| at + 1));
         let alive = watch::Sender::new(());
-        Rc::new(Link { connection, alive })
+        Rc::new(Link {
+            connection,
+            alive,
+            is_silent: Arc::default(),
+        })
     }
 
     /// A client with the page's token if it has one, and otherwise with the operator's.
@@ -93,6 +101,7 @@ impl Upstream {
     /// The current link, or one to the next endpoint that responds.
     pub async fn link(&self) -> Result<Rc<Link>, EtcdError> {
         let mut current = self.link.lock().await;
+        current.take_if(|it| it.is_silent.load(Ordering::Relaxed));
         if let Some(link) = &*current {
             return Ok(link.clone());
         }
@@ -158,6 +167,34 @@ impl Upstream {
         }
     }
 
+    /// Waits for a response, until `--command-timeout` or until the member falls silent.
+    async fn in_time<T>(
+        &self,
+        link: &Link,
+        token: Option<&AsciiMetadataValue>,
+        response: impl Future<Output = T>,
+    ) -> Result<T, EtcdError> {
+        let (client, to) = (self.client(token), &link.connection);
+        let (url, limit) = (&to.url, self.settings.command_timeout);
+        let response = tokio::time::timeout(limit, response);
+        match client
+            .unless_silent(to, self.settings.endpoints.len() > 1, response)
+            .await
+        {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(_elapsed)) => {}
+            Err(reason) => return Err(refusal(Code::Unavailable, format_args!("{url}: {reason}"))),
+        }
+        // A slow call on a healthy member is no reason to fail over, which would end all watches.
+        let read = client.members(to, true);
+        let code = match tokio::time::timeout(self.settings.dial_timeout, read).await {
+            Ok(Ok(_)) => Code::DeadlineExceeded,
+            _ => Code::Unavailable,
+        };
+        let message = format!("no response from {url} within {limit:?} (--command-timeout)");
+        Err(refusal(code, message))
+    }
+
     async fn attempt(
         &self,
         link: &Link,
@@ -193,18 +230,8 @@ impl Upstream {
             }
             Ok::<_, Status>((first, rest))
         };
-        let (url, limit) = (&link.connection.url, self.settings.command_timeout);
-        let Ok(first) = tokio::time::timeout(limit, first).await else {
-            let message = format!("no response from {url} within {limit:?} (--command-timeout)");
-            // A slow call on a healthy member is no reason to fail over, which would end all watches.
-            let client = self.client(token);
-            let read = client.members(&link.connection, true);
-            let code = match tokio::time::timeout(self.settings.dial_timeout, read).await {
-                Ok(Ok(_)) => Code::DeadlineExceeded,
-                _ => Code::Unavailable,
-            };
-            return Err(refusal(code, message));
-        };
+        let first = self.in_time(link, token, first).await?;
+        let url = &link.connection.url;
         let (first, rest) = first.map_err(error_of)?;
         let first = first.ok_or_else(|| internal(format_args!("{url} has sent no response")))?;
         if !is_watch {
@@ -217,8 +244,13 @@ impl Upstream {
         if token.is_none() && self.user.is_some() && is_stale_login(&reason) {
             return Err(refusal(Code::Unauthenticated, reason));
         }
-        let mut alive = link.alive.subscribe();
-        let rest = rest.take_until(async move { alive.changed().await });
+        let (mut alive, to) = (link.alive.subscribe(), link.connection.clone());
+        let (client, has_others) = (self.client(None), self.settings.endpoints.len() > 1);
+        let is_silent = link.is_silent.clone();
+        let rest = rest.take_until(async move {
+            let ended = client.unless_silent(&to, has_others, alive.changed()).await;
+            is_silent.fetch_or(ended.is_err(), Ordering::Relaxed);
+        });
         Ok((first, rest.map(|it| it.map_err(error_of)).boxed()))
     }
 }

@@ -66,7 +66,10 @@ impl<'a> Members<'a> {
             .map(|member| self.ask(member, &prefix, &given));
         let (responses, sizes) = join(
             join_all(asked),
-            usage::sizes(&self.client, &self.contact, request),
+            self.at(
+                &self.contact,
+                usage::sizes(&self.client, &self.contact, request),
+            ),
         )
         .await;
         let mut by_name = Vec::new();
@@ -86,10 +89,18 @@ impl<'a> Members<'a> {
         Sample::new(prefix, by_name, sizes.ok(), self.limit)
     }
 
+    /// A frozen member must not hold up the sample of the others.
+    async fn at<T>(&self, to: &Connection, call: impl Future<Output = Result<T>>) -> Result<T> {
+        self.client
+            .unless_silent(to, self.listed.len() > 1, call)
+            .await?
+    }
+
     /// Follows membership changes, and replaces an expired token. A failure shows in the sample.
     async fn refresh(&mut self) {
         match (
-            self.client.members(&self.contact, false).await,
+            self.at(&self.contact, self.client.members(&self.contact, false))
+                .await,
             &self.settings.user,
         ) {
             (Ok(list), _) => self.listed = list.members,
@@ -119,13 +130,13 @@ impl<'a> Members<'a> {
         let mut service = UsageClient::new(to.channel.clone());
         let (prefix, limit) = (prefix.clone(), self.limit.max(ROWS_MIN) as u32);
         let request = client.request(ActivityRequest { prefix, limit });
-        let activity = client.call(service.activity(request)).await;
+        let activity = self.at(&to, client.call(service.activity(request))).await;
         let activity = activity.map_err(usage::explained)?;
         let request = client.request(ClientsRequest {
             limit,
             connections_limit: CONNECTIONS,
         });
-        let clients = client.call(service.clients(request)).await?;
+        let clients = self.at(&to, client.call(service.clients(request))).await?;
         Ok((to, Response { activity, clients }))
     }
 }

@@ -3,6 +3,7 @@ package ctl
 import (
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	h "rusd/tests/harness"
@@ -35,6 +36,22 @@ func TestCommandsMoveOnFromAnEndpointThatHangs(t *testing.T) {
 	for range lines {
 		h.Check(t, <-outcomes)
 	}
+}
+
+// The command timeout is far longer than the test waits, so only the pings can find the frozen member.
+func TestTheConsoleMovesOnFromAFrozenMember(t *testing.T) {
+	needRusdctl(t)
+	var members [2]*h.Server
+	for i := range members {
+		members[i] = h.Need(h.Start(ofRusd()))(t)
+		defer members[i].Close()
+	}
+	// Members of two clusters: only the second has the key.
+	h.Check(t, page{base: members[1].ClientURL}.expect("/v3/kv/put", `{"key":"YQ=="}`, `"revision":"2"`))
+	console := startConsole(t, "--endpoints="+members[0].Addr+","+members[1].Addr, "--dial-timeout=4s", "--command-timeout=1h")
+	h.Check(t, syscall.Kill(members[0].Pid(), syscall.SIGSTOP))
+	defer syscall.Kill(members[0].Pid(), syscall.SIGCONT)
+	console.await(t, "/v3/kv/range", `{"key":"YQ=="}`, `"count":"1"`)
 }
 
 func TestCommandsNameAMissingClientCertificate(t *testing.T) {

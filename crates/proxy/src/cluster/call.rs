@@ -1,16 +1,18 @@
 //! One call to a member.
 
-use super::NO_CONNECTION;
 use super::member::Connection;
+use super::{LOST, NO_CONNECTION};
 use crate::wire::Splitter;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
+use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use tonic::Status;
 
@@ -61,26 +63,32 @@ enum Receiving {
 
 /// Dropping it cancels the call. Its futures may be dropped without losing data.
 pub struct Call {
-    pub(super) connection: Arc<Connection>,
+    connection: Arc<Connection>,
     sending: SendStream<Bytes>,
     receiving: Receiving,
+    /// The chunk that [`begin`](Self::begin) has read.
+    first: Option<Bytes>,
     splitter: Splitter,
     bytes_max: usize,
 }
 
 impl Call {
-    pub(super) fn new(
+    pub(super) fn open(
         connection: Arc<Connection>,
-        (head, sending): (ResponseFuture, SendStream<Bytes>),
+        path: PathAndQuery,
+        headers: HeaderMap,
         bytes_max: usize,
-    ) -> Self {
-        Self {
+    ) -> Result<Self, Status> {
+        let opened = connection.open(path, headers);
+        let (head, sending) = opened.ok_or_else(|| Status::unavailable(NO_CONNECTION))?;
+        Ok(Self {
             connection,
             sending,
             receiving: Receiving::Head(head),
+            first: None,
             splitter: Splitter::default(),
             bytes_max,
-        }
+        })
     }
 
     pub fn send(&mut self, message: Bytes, is_last: bool) {
@@ -94,6 +102,9 @@ impl Call {
 
     /// The next bytes of the responses. None after a successful end.
     pub fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if self.first.is_some() {
+            return Poll::Ready(Ok(self.first.take()));
+        }
         let chunk = ready!(self.poll_stream(context));
         if !matches!(chunk, Ok(Some(_))) {
             self.receiving = Receiving::Ended;
@@ -114,6 +125,7 @@ impl Call {
         };
         if let Some(chunk) = ready!(body.poll_data(context)) {
             let chunk = chunk.map_err(lost)?;
+            self.connection.is_heard.store(true, Ordering::Relaxed);
             let _closed = body.flow_control().release_capacity(chunk.len());
             return Poll::Ready(Ok(Some(chunk)));
         }
@@ -121,7 +133,21 @@ impl Call {
         Poll::Ready(outcome(trailers.unwrap_or_default()).map(|()| None))
     }
 
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Status> {
+    /// Waits for the first bytes of the responses, and keeps them.
+    pub(super) async fn begin(&mut self) -> Result<(), Status> {
+        self.first = self.chunk().await?;
+        Ok(())
+    }
+
+    /// The response of a unary call.
+    pub async fn only(mut self) -> Result<Bytes, Status> {
+        let response = self.message().await?;
+        // A call that is dropped before its trailers counts as cancelled at the member.
+        self.chunk().await?;
+        response.ok_or_else(|| Status::unavailable("the member ended the call without a response"))
+    }
+
+    async fn chunk(&mut self) -> Result<Option<Bytes>, Status> {
         poll_fn(|context| self.poll_chunk(context)).await
     }
 
@@ -152,9 +178,7 @@ fn lost(error: h2::Error) -> Status {
         Some(h2::Reason::CANCEL) if error.is_reset() => {
             crate::wire::status(rusd_proto::EtcdError::DeadlineExceeded)
         }
-        _ => Status::unavailable(format!(
-            "the proxy lost its connection to a member: {error}"
-        )),
+        _ => Status::unavailable(format!("{LOST}: {error}")),
     }
 }
 

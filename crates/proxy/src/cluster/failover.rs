@@ -1,13 +1,12 @@
-//! Calls that are safe to repeat. They go to further members while none has answered.
+//! Decides when a call goes to a further member.
 
-use super::{ATTEMPT_TIMEOUT, Call, Caller, Cluster, NO_CONNECTION, NO_RESPONSE, within};
-use crate::wire;
+use super::{ATTEMPT_TIMEOUT, Call, Caller, Cluster, LOST, NO_CONNECTION, Round, within};
+use crate::{methods, wire};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use http::HeaderMap;
 use http::uri::PathAndQuery;
-use parking_lot::Mutex;
 use prost::Message;
-use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -15,7 +14,33 @@ use tonic::{Code, Status};
 const HEAD_START: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Makes a call that has one request and one response.
+    /// Sends a client's request, and waits until the response begins. The request goes to the next member if it cannot
+    /// have had an effect.
+    pub async fn start(
+        &self,
+        turn: usize,
+        path: PathAndQuery,
+        headers: HeaderMap,
+        request: Bytes,
+    ) -> Result<Call, Status> {
+        let round = Round::new(turn);
+        // Each pass uses up a member.
+        loop {
+            let mut call = self.open(&round, path.clone(), headers.clone()).await?;
+            call.send(request.clone(), true);
+            let Err(error) = call.begin().await else {
+                return Ok(call);
+            };
+            let is_lost_read =
+                error.message().starts_with(LOST) && methods::READS.contains(&path.as_str());
+            if !(is_lost_read || error.message() == NO_CONNECTION) {
+                return Err(error);
+            }
+            round.note(error);
+        }
+    }
+
+    /// Makes a call that is safe to repeat, and has one request and one response.
     pub async fn ask<R: Message + Default>(
         &self,
         path: &'static str,
@@ -23,52 +48,37 @@ impl Cluster {
         request: &impl Message,
     ) -> Result<R, Status> {
         let request = wire::encode(request);
-        wire::decode(&self.first_response(path, caller, &request, true).await?.0)
+        wire::decode(
+            &self
+                .first_call(path, caller, &request, true)
+                .await?
+                .only()
+                .await?,
+        )
     }
 
-    /// The first response of any member. A member that was asked earlier and is still silent must accept a new
-    /// connection before it gets more calls.
-    pub async fn first_response(
+    /// Sends a request that is safe to repeat to further members, until a response begins.
+    pub async fn first_call(
         &self,
         path: &'static str,
         caller: &Caller,
         request: &Bytes,
         is_unary: bool,
-    ) -> Result<(Bytes, Call), Status> {
-        let silent = &Mutex::new(Vec::new());
-        let attempt = |turn| async move {
+    ) -> Result<Call, Status> {
+        let (mut turns, mut attempts) = (self.turns(), FuturesUnordered::new());
+        let round = &Round::new(turns.start);
+        let attempt = || async move {
             let path = PathAndQuery::from_static(path);
-            let mut call = self.open(turn, path, caller.headers()).await?;
+            let mut call = self.open(round, path, caller.headers()).await?;
             call.send(request.clone(), is_unary);
-            silent.lock().push((turn, call.connection.clone()));
-            let response = call.message().await;
-            silent
-                .lock()
-                .retain(|(_, it)| !Arc::ptr_eq(it, &call.connection));
-            let response = response?.ok_or_else(|| Status::unavailable(NO_RESPONSE))?;
-            for (_, overtaken) in silent.lock().iter().filter(|(asked, _)| *asked < turn) {
-                overtaken.retire();
-            }
-            if is_unary {
-                // Reads the trailers, as `exchange` does.
-                call.chunk().await?;
-            }
-            Ok((response, call))
+            call.begin().await.map(|()| call)
         };
-        let (mut turns, mut attempts, mut failure) = (self.turns(), FuturesUnordered::new(), None);
         loop {
-            if let Some(turn) = turns.next() {
-                attempts.push(within(ATTEMPT_TIMEOUT, attempt(turn)));
-            }
+            attempts.extend(turns.next().map(|_| within(ATTEMPT_TIMEOUT, attempt())));
             match tokio::time::timeout(HEAD_START, attempts.next()).await {
-                // The first failure says more than a later timeout.
-                Ok(Some(Err(error))) if error.code() == Code::Unavailable => {
-                    failure = failure.or(Some(error))
-                }
+                Ok(Some(Err(error))) if error.code() == Code::Unavailable => round.note(error),
                 Ok(Some(answer)) => return answer,
-                Ok(None) => {
-                    return Err(failure.unwrap_or_else(|| Status::unavailable(NO_CONNECTION)));
-                }
+                Ok(None) => return Err(self.failure(round)),
                 Err(_silence) => {}
             }
         }

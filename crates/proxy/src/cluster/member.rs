@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
 
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,8 +34,8 @@ type Driver = h2::client::Connection<Box<dyn Io>>;
 pub struct Dialer {
     pub dial: Dial,
     pub pings: Option<Pings>,
-    /// Notified of each new connection.
-    pub connected: Notify,
+    /// Notified when a dial has ended.
+    pub dialed: Notify,
 }
 
 pub struct Member {
@@ -58,6 +59,8 @@ pub struct Connection {
     authority: Authority,
     calls_max: usize,
     is_closed: AtomicBool,
+    pub is_heard: AtomicBool,
+    driver: AbortHandle,
 }
 
 impl Connection {
@@ -83,6 +86,10 @@ impl Connection {
     pub fn retire(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }
+
+    fn has_room(self: &Arc<Self>) -> bool {
+        !self.is_closed.load(Ordering::Relaxed) && Arc::strong_count(self) <= self.calls_max
+    }
 }
 
 impl Member {
@@ -102,12 +109,8 @@ impl Member {
         let index = LANE.with(|it| *it);
         let mut lane = self.lanes[index].lock();
         lane.connections
-            .retain(|it| !it.is_closed.load(Ordering::Relaxed));
-        let found = lane
-            .connections
-            .iter()
-            .find(|it| Arc::strong_count(it) <= it.calls_max)
-            .cloned();
+            .retain(|it| !it.is_closed.load(Ordering::Relaxed) || Arc::strong_count(it) > 1);
+        let found = lane.connections.iter().find(|it| it.has_room()).cloned();
         if found.is_none()
             && !lane.is_dialing
             && lane.failed_at.is_none_or(|at| at.elapsed() >= RETRY_PAUSE)
@@ -116,6 +119,50 @@ impl Member {
             tokio::spawn(self.clone().connect(index));
         }
         found
+    }
+
+    fn find(&self, mut is_wanted: impl FnMut(&Arc<Connection>) -> bool) -> Option<Arc<Connection>> {
+        let mut lanes = self.lanes.iter().map(Mutex::lock);
+        lanes.find_map(|lane| lane.connections.iter().find(|it| is_wanted(it)).cloned())
+    }
+
+    /// As [`connection`](Self::connection), but that of another thread will do.
+    pub fn any_connection(self: &Arc<Self>) -> Option<Arc<Connection>> {
+        self.find(Connection::has_room)
+            .or_else(|| self.connection())
+    }
+
+    pub fn has_calls(&self) -> bool {
+        self.find(|it| Arc::strong_count(it) > 1).is_some()
+    }
+
+    pub fn is_unreachable(&self) -> bool {
+        self.is_unreachable.load(Ordering::Relaxed)
+    }
+
+    /// Whether the member has sent a response since the last call of this.
+    pub fn take_heard(&self) -> bool {
+        let mut is_heard = false;
+        self.find(|it| {
+            is_heard |= it.is_heard.swap(false, Ordering::Relaxed);
+            false
+        });
+        is_heard
+    }
+
+    /// Fails all open calls. The member gets new ones once it has answered on a new connection.
+    pub fn abandon(&self) {
+        warn!(
+            endpoint = self.url,
+            "closed the connections to a silent endpoint"
+        );
+        self.is_unreachable.store(true, Ordering::Relaxed);
+        for lane in &self.lanes {
+            lane.lock()
+                .connections
+                .drain(..)
+                .for_each(|it| it.driver.abort());
+        }
     }
 
     async fn connect(self: Arc<Self>, lane: usize) {
@@ -134,10 +181,8 @@ impl Member {
         let mut lane = self.lanes[lane].lock();
         lane.is_dialing = false;
         lane.failed_at = dialed.is_err().then(Instant::now);
-        if let Ok(connection) = dialed {
-            lane.connections.push(connection);
-            self.dialer.connected.notify_waiters();
-        }
+        lane.connections.extend(dialed);
+        self.dialer.dialed.notify_waiters();
     }
 
     async fn handshake(&self) -> Result<Arc<Connection>, BoxError> {
@@ -157,7 +202,7 @@ impl Member {
             ended = &mut driver => return Err(ended.map_or_else(Into::into, |()| "connection closed".into())),
             pong = pinger.ping(Ping::opaque()) => pong?,
         };
-        let connection = Arc::new(Connection {
+        Ok(Arc::new_cyclic(|connection| Connection {
             calls_max: sender.current_max_send_streams().clamp(1, CALLS_MAX),
             sender,
             scheme: if super::has_tls(&self.url) {
@@ -167,14 +212,10 @@ impl Member {
             },
             authority: super::authority(&self.url),
             is_closed: AtomicBool::new(false),
-        });
-        tokio::spawn(drive(
-            driver,
-            pinger,
-            self.dialer.pings,
-            Arc::downgrade(&connection),
-        ));
-        Ok(connection)
+            is_heard: AtomicBool::new(false),
+            driver: tokio::spawn(drive(driver, pinger, self.dialer.pings, connection.clone()))
+                .abort_handle(),
+        }))
     }
 }
 

@@ -2,19 +2,19 @@
 
 mod call;
 mod failover;
+mod liveness;
 mod member;
 
 pub use call::{Call, Caller};
 pub use member::DIAL_TIMEOUT;
 
 use crate::{Dial, Settings, wire};
-use bytes::Bytes;
 use http::HeaderMap;
 use http::uri::{Authority, PathAndQuery};
 use member::{Connection, Dialer, Member};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::Status;
 
@@ -24,7 +24,38 @@ pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd's client knows by this text that nothing was sent, and retries even a write.
 const NO_CONNECTION: &str = "there is no connection available";
-const NO_RESPONSE: &str = "the member ended the call without a response";
+const LOST: &str = "the proxy lost its connection to a member";
+
+/// The attempts of one call. Each member gets at most one.
+struct Round {
+    first: usize,
+    /// A bit for each member.
+    tried: AtomicU64,
+    failure: Mutex<Option<Status>>,
+}
+
+impl Round {
+    fn new(first: usize) -> Self {
+        Self {
+            first,
+            tried: AtomicU64::new(0),
+            failure: Mutex::new(None),
+        }
+    }
+
+    /// The first failure says more than a later timeout.
+    fn note(&self, error: Status) {
+        self.failure.lock().get_or_insert(error);
+    }
+
+    /// The members that are left, each with its bit.
+    fn untried<'a>(&self, all: &'a [Arc<Member>]) -> impl Iterator<Item = (u64, &'a Arc<Member>)> {
+        let tried = self.tried.load(Ordering::Relaxed);
+        let indexes = (self.first..self.first + all.len()).map(|turn| turn % all.len());
+        let members = indexes.map(|index| (1_u64 << (index % 64), &all[index]));
+        members.filter(move |(bit, _)| tried & bit == 0)
+    }
+}
 
 pub struct Cluster {
     members: RwLock<Vec<Arc<Member>>>,
@@ -41,7 +72,7 @@ impl Cluster {
             dialer: Arc::new(Dialer {
                 dial,
                 pings: settings.pings,
-                connected: Default::default(),
+                dialed: Default::default(),
             }),
             receive_bytes_max: settings.receive_bytes_max.unwrap_or(i32::MAX as usize),
         };
@@ -77,69 +108,50 @@ impl Cluster {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A connection to the member whose turn it is, or to the next that has one.
-    fn connection(&self, turn: usize) -> Option<Arc<Connection>> {
+    /// A connection to the next member that has one.
+    fn connection(&self, round: &Round) -> Option<Arc<Connection>> {
         let members = self.members.read();
-        (turn..turn + members.len()).find_map(|turn| members[turn % members.len()].connection())
+        let (bit, connection) = round
+            .untried(&members)
+            .find_map(|(bit, member)| Some((bit, member.connection()?)))?;
+        round.tried.fetch_or(bit, Ordering::Relaxed);
+        Some(connection)
     }
 
-    async fn await_connection(&self, turn: usize) -> Result<Arc<Connection>, Status> {
-        let connected = async {
-            loop {
-                let news = self.dialer.connected.notified();
-                if let Some(connection) = self.connection(turn) {
-                    return connection;
-                }
-                let _dial_again = tokio::time::timeout(RETRY_PAUSE, news).await;
+    /// After a failure, it does not wait for members that are known to be unreachable.
+    async fn await_connection(&self, round: &Round) -> Option<Arc<Connection>> {
+        loop {
+            let news = self.dialer.dialed.notified();
+            let connection = self.connection(round);
+            let is_patient = round.failure.lock().is_none();
+            let is_awaited = |(_, it): (_, &Arc<Member>)| is_patient || !it.is_unreachable();
+            if connection.is_some() || !round.untried(&self.members.read()).any(is_awaited) {
+                return connection;
             }
-        };
-        tokio::time::timeout(DIAL_TIMEOUT, connected)
-            .await
-            .map_err(|_| Status::unavailable(NO_CONNECTION))
+            let _dial_again = tokio::time::timeout(RETRY_PAUSE, news).await;
+        }
+    }
+
+    /// The error of a round that no member has answered.
+    fn failure(&self, round: &Round) -> Status {
+        let failure = round.failure.lock().clone();
+        failure.unwrap_or_else(|| Status::unavailable(NO_CONNECTION))
     }
 
     /// Starts a call, to which nothing has been sent yet.
-    pub async fn open(
+    async fn open(
         &self,
-        turn: usize,
+        round: &Round,
         path: PathAndQuery,
         headers: HeaderMap,
     ) -> Result<Call, Status> {
-        let connection = match self.connection(turn) {
-            Some(connection) => connection,
-            None => Box::pin(self.await_connection(turn)).await?,
-        };
-        let stream = connection
-            .open(path, headers)
-            .ok_or_else(|| Status::unavailable(NO_CONNECTION))?;
-        Ok(Call::new(connection, stream, self.receive_bytes_max))
-    }
-
-    /// Sends one request and waits for the first response.
-    pub async fn start(
-        &self,
-        turn: usize,
-        path: PathAndQuery,
-        headers: HeaderMap,
-        request: Bytes,
-    ) -> Result<(Option<Bytes>, Call), Status> {
-        let mut call = self.open(turn, path, headers).await?;
-        call.send(request, true);
-        Ok((call.message().await?, call))
-    }
-
-    /// Sends one request and returns its only response.
-    pub async fn exchange(
-        &self,
-        turn: usize,
-        path: PathAndQuery,
-        headers: HeaderMap,
-        request: Bytes,
-    ) -> Result<Bytes, Status> {
-        let (response, mut call) = self.start(turn, path, headers, request).await?;
-        // A call that is dropped before its trailers counts as cancelled at the member.
-        call.chunk().await?;
-        response.ok_or_else(|| Status::unavailable(NO_RESPONSE))
+        let mut connection = self.connection(round);
+        if connection.is_none() {
+            let connected = tokio::time::timeout(DIAL_TIMEOUT, self.await_connection(round));
+            connection = Box::pin(connected).await.unwrap_or_default();
+        }
+        let connection = connection.ok_or_else(|| self.failure(round))?;
+        Call::open(connection, path, headers, self.receive_bytes_max)
     }
 }
 

@@ -53,10 +53,9 @@ impl Leases {
                 return Err(wire::status(EtcdError::PermissionDenied));
             }
         }
-        let response = self
-            .cluster
-            .exchange(self.cluster.turn(), path.clone(), headers, request)
-            .await?;
+        let turn = self.cluster.turn();
+        let call = self.cluster.start(turn, path.clone(), headers, request);
+        let response = call.await?.only().await?;
         if path == methods::LEASES {
             return Ok(wire::encode(
                 &self.filter(&caller, wire::decode(&response)?).await?,

@@ -82,10 +82,9 @@ async fn create(
     // A member that is cut off from its leader then ends the stream.
     let caller = caller.with_leader();
     let create = request(RequestUnion::CreateRequest(create));
-    let (created, call) = cluster
-        .first_response(methods::WATCH, &caller, &create, false)
-        .await?;
-    Ok((wire::decode(&created)?, call))
+    let call = cluster.first_call(methods::WATCH, &caller, &create, false);
+    let mut call = call.await?;
+    Ok((response(&mut call).await?, call))
 }
 
 /// The revision of a marshalled event.
