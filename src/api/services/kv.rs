@@ -4,9 +4,11 @@ use crate::api::admit::policy::Enforcer;
 use crate::api::auth::Authorizer;
 use crate::api::cold_reads;
 use crate::api::consensus::Consensus;
+use crate::api::context::Versions;
 use crate::api::observe::slow::{self, Described};
 use crate::api::observe::usage::Usage;
 use crate::api::reading::{Readers, Step};
+use crate::api::services::keys_only;
 use crate::api::services::range_stream::Chunks;
 use crate::api::{Answers, Api, Caller, Rpc, check_reply};
 use rusd_messages::{Timed, operations};
@@ -101,10 +103,16 @@ impl Api {
     pub async fn txn(
         &self,
         caller: &Caller,
-        request: pb::TxnRequest,
+        mut request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, EtcdError> {
         let compares = request.compare.len();
         let asked = Described::new(&request, request.success.len());
+        let needs_leases =
+            keys_only::has_leases(&self.context.versions) && keys_only::is_in(&request);
+        let original = needs_leases.then(|| Box::new(request.clone()));
+        if needs_leases {
+            keys_only::read_whole(&mut request);
+        }
         let answer = pin!(async {
             if txn::is_read_only(&request) {
                 validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
@@ -116,7 +124,11 @@ impl Api {
             operations::count_compares(compares, response.succeeded);
             Ok(response)
         });
-        self.unary(Rpc::Txn, caller, asked, answer).await
+        let mut response = self.unary(Rpc::Txn, caller, asked, answer).await;
+        if let (Some(original), Ok(response)) = (original, &mut response) {
+            keys_only::drop_values(&original, response);
+        }
+        response
     }
 
     /// Forgets what was superseded before a revision.
@@ -155,6 +167,7 @@ handles! {
         consensus: Consensus<'a> = Consensus::of(context),
         auth: Authorizer<'a> = Authorizer::of(context),
         readers: Readers<'a> = Readers::of(context),
+        versions: &'a Versions = &context.versions,
     }
 }
 
@@ -189,10 +202,20 @@ impl Kv<'_> {
     ) -> Result<pb::RangeResponse, EtcdError> {
         let timed = Timed::range();
         operations::count_range();
-        let at_once = cold_reads::read(self.consensus().views(), request, range::at_once).await?;
+        let with_leases = request.keys_only && keys_only::has_leases(self.versions());
+        let at_once = match with_leases {
+            true => None,
+            false => cold_reads::read(self.consensus().views(), request, range::at_once).await?,
+        };
         let mut response = match at_once {
             Some(response) => check_read(response)?,
-            None => Box::pin(self.readers().read_large(caller, request.clone())).await?,
+            None => {
+                Box::pin(
+                    self.readers()
+                        .read_large(caller, request.clone(), with_leases),
+                )
+                .await?
+            }
         };
         timed.end(true);
         self.consensus().complete(&mut response.header);
@@ -238,13 +261,24 @@ impl Readers<'_> {
         self,
         caller: &Caller,
         request: pb::RangeRequest,
+        with_leases: bool,
     ) -> Result<pb::RangeResponse, EtcdError> {
         let bytes = range::certain_bytes(&**self.views().peek(), &request);
         check_reply(bytes, bytes)?;
         let at = At::from_wire(request.revision);
         let (mut read, mut size) = (range::RangeRead::new(request), ReplySize::default());
+        let (mut found, mut leases) = (None::<pb::RangeResponse>, 0);
         self.on_a_view(caller, at, move |view, budget| {
-            let response = read.step(view, budget, &mut size)?;
+            if found.is_none() {
+                found = read.step(view, budget, &mut size)?;
+            }
+            let is_done = match found.as_mut().filter(|_| with_leases) {
+                Some(found) => {
+                    keys_only::add_leases(view, at, budget, &mut found.kvs, &mut leases)?
+                }
+                None => true,
+            };
+            let response = found.take_if(|_| is_done);
             Ok(Step::of(response, || size.held_bytes() + read.held_bytes()))
         })
         .await

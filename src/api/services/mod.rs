@@ -5,6 +5,7 @@ pub mod cluster;
 mod downgrade;
 pub mod health;
 pub(crate) mod insight;
+mod keys_only;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;
