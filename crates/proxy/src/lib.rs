@@ -4,9 +4,9 @@
 //! |---|---|
 //! | [`gateway`] | copies TCP connections to members |
 //! | `service`, `methods`, `reply` | route a gRPC call, count it, and send its response |
-//! | `cluster` | connects to members and calls them |
+//! | `cluster` | connects to members, calls them, and leaves silent ones |
 //! | `wire` | splits a body into gRPC messages |
-//! | `watch` | serves all watchers of a range from one watch on the cluster |
+//! | `watch` | serves all watchers of a range from one watch, and all watches from shared streams |
 //! | `keep_alive` | merges concurrent renewals of a lease |
 //! | `namespace`, `ordering` | `--namespace` and `--experimental-serializable-ordering` |
 //! | `members` | registers the proxy, lists proxies, and follows the cluster's members |
@@ -33,4 +33,4 @@ mod wire;
 
 pub use reply::Reply;
 pub use service::Proxy;
-pub use settings::{Dial, Io, Pings, Registration, Settings};
+pub use settings::{Dial, Io, LockNames, Pings, Registration, Settings};

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 const REGISTER_PAUSE: Duration = Duration::from_secs(1);
 const PROXIES_MAX: i64 = 1000;
@@ -99,31 +99,53 @@ impl Proxy {
         }
     }
 
-    /// The registered proxies, or this one if none can be read.
-    pub(crate) async fn list_proxies(&self, own_url: &str) -> pb::MemberListResponse {
-        let mut found = pb::RangeResponse::default();
-        if let Some(Registration { prefix, .. }) = &self.settings.registration {
-            let range = pb::RangeRequest {
-                key: self.own_key(format!("{prefix}/")),
-                range_end: self.own_key(format!("{prefix}0")),
-                serializable: true,
-                limit: PROXIES_MAX,
-                ..Default::default()
-            };
-            found = self
+    /// Keeps the list of proxies current. The last one stays while the cluster cannot be read.
+    pub(crate) async fn follow_proxies(self: Arc<Self>) {
+        while let Some(Registration { prefix, .. }) = &self.settings.registration {
+            let Err(error) = self.read_proxies(prefix).await;
+            debug!(error = error.message(), "cannot follow the list of proxies");
+            tokio::time::sleep(REGISTER_PAUSE).await;
+        }
+    }
+
+    async fn read_proxies(&self, prefix: &str) -> Result<Infallible, Status> {
+        let (key, end) = (
+            self.own_key(format!("{prefix}/")),
+            self.own_key(format!("{prefix}0")),
+        );
+        let mut changes = self.watches.observe(key.clone(), end.clone()).await;
+        let range = pb::RangeRequest {
+            key,
+            range_end: end,
+            // Without a leader, a member's own list is the best there is.
+            serializable: changes.is_err(),
+            limit: PROXIES_MAX,
+            ..Default::default()
+        };
+        loop {
+            let found: pb::RangeResponse = self
                 .cluster
                 .ask(methods::RANGE, &Caller::default(), &range)
-                .await
-                .unwrap_or_default();
+                .await?;
+            *self.proxies.lock() = pb::MemberListResponse {
+                header: found.header,
+                members: found.kvs.into_iter().filter_map(registered).collect(),
+            };
+            let changes = changes.as_mut().map_err(|error| error.clone())?;
+            if changes.watch.next().await?.canceled {
+                return Err(Status::unavailable("the member cancelled the watch"));
+            }
         }
-        let mut members: Vec<_> = found.kvs.into_iter().filter_map(registered).collect();
-        if members.is_empty() {
-            members.push(member(&self.settings.name, own_url));
+    }
+
+    /// The registered proxies, or this one if none is known.
+    pub(crate) fn list_proxies(&self, own_url: &str) -> pb::MemberListResponse {
+        let mut list = self.proxies.lock().clone();
+        list.header.get_or_insert_default();
+        if list.members.is_empty() {
+            list.members.push(member(&self.settings.name, own_url));
         }
-        pb::MemberListResponse {
-            header: Some(found.header.unwrap_or_default()),
-            members,
-        }
+        list
     }
 }
 

@@ -44,7 +44,11 @@ impl Proxy {
         let probe = async {
             let _: RangeResponse = self.cluster.ask(methods::RANGE, &caller, &read).await?;
             match with_watch {
-                true => watch::probe(&self.cluster, read.key.clone()).await,
+                true => self
+                    .watches
+                    .observe(read.key.clone(), Bytes::new())
+                    .await
+                    .map(drop),
                 false => Ok(()),
             }
         };

@@ -8,14 +8,16 @@ use crate::ordering::ReadOrder;
 use crate::reply::{self, Reply, Source};
 use crate::watch::Watches;
 use crate::wire::{self, Requests};
-use crate::{Dial, Settings};
+use crate::{Dial, LockNames, Settings};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Request, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rusd_messages::MemoryLimit;
 use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::MemberListResponse;
 use std::fmt::Display;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -40,7 +42,8 @@ pub struct Proxy {
     pub(crate) dial_http: Dial,
     leases: Option<Leases>,
     order: Option<ReadOrder>,
-    watches: Arc<Watches>,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) proxies: Mutex<MemberListResponse>,
     keep_alives: Arc<KeepAlives>,
     calls: Arc<Semaphore>,
     request_memory: Arc<Semaphore>,
@@ -49,9 +52,22 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy on the current runtime. It connects when it is first called.
     pub fn start(settings: Settings, dial_grpc: Dial, dial_http: Dial) -> Arc<Self> {
+        Self::start_with(settings, LockNames::Prefixed, dial_grpc, dial_http)
+    }
+
+    /// As [`start`](Self::start), with a choice of what a namespace does to locks.
+    pub fn start_with(
+        settings: Settings,
+        locks: LockNames,
+        dial_grpc: Dial,
+        dial_http: Dial,
+    ) -> Arc<Self> {
         crate::metrics::init();
         let cluster = Arc::new(Cluster::new(&settings, dial_grpc));
-        let namespace = settings.namespace.as_deref().map(Namespace::new);
+        let namespace = settings
+            .namespace
+            .as_deref()
+            .map(|prefix| Namespace::new(prefix, locks == LockNames::Bare));
         let memory = MemoryLimit::of_process();
         let request_bytes = memory
             .scale_usize(REQUEST_BYTES_MAX)
@@ -69,6 +85,7 @@ impl Proxy {
             keep_alives: Arc::new(KeepAlives::new(cluster.clone())),
             calls: Arc::new(Semaphore::new(memory.scale_usize(CALLS_MAX))),
             request_memory: Arc::new(Semaphore::new(request_bytes)),
+            proxies: Mutex::default(),
             settings,
             cluster,
             namespace,
@@ -77,6 +94,7 @@ impl Proxy {
         tokio::spawn(proxy.cluster.clone().leave_silent_members());
         tokio::spawn(proxy.clone().sync_endpoints());
         tokio::spawn(proxy.clone().stay_registered());
+        tokio::spawn(proxy.clone().follow_proxies());
         proxy
     }
 
@@ -132,9 +150,7 @@ impl Proxy {
             _ => requests.only().await?,
         };
         if let (methods::MEMBER_LIST, Some(url)) = (path.as_str(), &self.settings.advertised) {
-            return Ok(Source::One(Some(wire::encode(
-                &Box::pin(self.list_proxies(url)).await,
-            ))));
+            return Ok(Source::One(Some(wire::encode(&self.list_proxies(url)))));
         }
         if self.namespace.is_some()
             || self.order.is_some()
@@ -161,6 +177,11 @@ impl Proxy {
             return Ok(Source::One(Some(
                 Box::pin(leases.call(path, headers, request)).await?,
             )));
+        }
+        if let (Some(namespace), methods::LOCK | methods::CAMPAIGN) =
+            (&self.namespace, path.as_str())
+        {
+            Box::pin(namespace.warn_of_twin(&self.cluster, &Caller::of(&headers), &request)).await;
         }
         let (request, outward) = match &self.namespace {
             Some(namespace) => namespace.translate(path.as_str(), request)?,

@@ -41,6 +41,15 @@ pub struct Settings {
     pub logs_calls: bool,
 }
 
+/// The names of locks and elections in a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockNames {
+    /// They get the prefix.
+    Prefixed,
+    /// They stay as they are, as with etcd's proxy.
+    Bare,
+}
+
 /// HTTP/2 pings to members.
 #[derive(Clone, Copy, Debug)]
 pub struct Pings {

@@ -66,9 +66,11 @@ pub(super) async fn endpoints(
             Scheme::Https
         };
         for text in flags.list("endpoints") {
-            let url = url("endpoints", &text, scheme)?;
-            url.check_advertised()
-                .map_err(|reason| format!("--endpoints: {reason}"))?;
+            let mut url = url("endpoints", &text, scheme)?;
+            // Go dials this host if an address names none.
+            if let (Some(""), Some(port)) = (url.host(), url.port()) {
+                url = format!("{}://localhost:{port}", url.scheme().as_str()).parse()?;
+            }
             endpoints.push(Endpoint {
                 url: url.to_string(),
                 priority: 0,

@@ -2,6 +2,7 @@
 
 use crate::config::{KeyPair, parse_bool, parse_duration};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ enum Kind {
     Time,
 }
 use Kind::{List, Number, Size, Switch, Text, Time};
+
+/// Words that belong to no flag. etcd ignores them.
+pub(super) const IGNORED: &str = "ignored";
 
 /// Name, kind, default and help.
 type Row = (&'static str, Kind, &'static str, &'static str);
@@ -37,6 +41,7 @@ const GATEWAY: &[Row] = &[
 #[rustfmt::skip]
 const GRPC_PROXY: &[Row] = &[
     ("namespace", Text, "", "Prefix of all keys"),
+    ("namespace-locks", Switch, "true", "Prefix the names of locks and elections too; etcd's proxy does not"),
     ("metrics-addr", Text, "", "Further URL that serves metrics and health"),
     ("endpoints-auto-sync-interval", Time, "0", "How often the member list replaces the endpoints; 0 is never"),
     ("advertise-client-url", Text, "127.0.0.1:23790", "This proxy's address in member lists; empty lists the members"),
@@ -72,6 +77,35 @@ const GRPC_PROXY: &[Row] = &[
     ("debug", Switch, "false", "Log at debug level"),
 ];
 
+/// etcd's proxies treat a negative size or duration as 0.
+fn signed<T: Default, E>(text: &str, parse: fn(&str) -> Result<T, E>) -> Result<T, E> {
+    match text.strip_prefix('-') {
+        Some(amount) => parse(amount).map(|_| T::default()),
+        None => parse(text),
+    }
+}
+
+/// Moves `start` before the flags, because etcd takes them on both sides of it.
+pub(super) fn with_start_first(args: &[OsString]) -> Vec<OsString> {
+    let takes_value = |word: &OsString| {
+        let name = word.to_str().and_then(|it| it.strip_prefix("--"));
+        let mut rows = COMMON.iter().chain(GATEWAY).chain(GRPC_PROXY);
+        rows.any(|row| Some(row.0) == name && !matches!(row.1, Switch))
+    };
+    let (mut args, mut at) = (args.to_vec(), 2);
+    while let Some(word) = args.get(at) {
+        if word == "start" {
+            args[2..=at].rotate_right(1);
+            break;
+        }
+        if !word.as_encoded_bytes().starts_with(b"-") {
+            break;
+        }
+        at += 1 + usize::from(takes_value(word));
+    }
+    args
+}
+
 fn argument(&(name, kind, default, help): &Row) -> Arg {
     let arg = Arg::new(name)
         .long(name)
@@ -85,8 +119,14 @@ fn argument(&(name, kind, default, help): &Row) -> Arg {
             .value_delimiter(',')
             .action(ArgAction::Append),
         Number => arg.value_name("NUMBER").value_parser(value_parser!(u32)),
-        Size => arg.value_name("SIZE").value_parser(rusd_proto::units::size),
-        Time => arg.value_name("DURATION").value_parser(parse_duration),
+        Size => arg
+            .value_name("SIZE")
+            .allow_hyphen_values(true)
+            .value_parser(|text: &str| signed(text, rusd_proto::units::size)),
+        Time => arg
+            .value_name("DURATION")
+            .allow_hyphen_values(true)
+            .value_parser(|text: &str| signed(text, parse_duration)),
         Switch => arg
             .value_name("BOOL")
             .value_parser(parse_bool)
@@ -100,6 +140,7 @@ pub(super) fn command() -> Command {
     let program = |name, about: &'static str, rows: &'static [Row]| {
         let start = Command::new("start")
             .about(about)
+            .arg(Arg::new(IGNORED).action(ArgAction::Append).hide(true))
             .args(COMMON.iter().chain(rows).map(argument));
         Command::new(name)
             .subcommand(start)

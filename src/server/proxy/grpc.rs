@@ -17,7 +17,7 @@ use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use hyper::body::Incoming;
-use rusd_proxy::{Pings, Proxy, Registration, Reply, Settings};
+use rusd_proxy::{LockNames, Pings, Proxy, Registration, Reply, Settings};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
@@ -60,7 +60,7 @@ pub(super) async fn serve(
     let (address, endpoints) = (listener.describe(), settings.endpoints.join(","));
     tracing::info!(address, endpoints, "started gRPC proxy");
     crate::process_metrics::init_process();
-    let proxy = Proxy::start(settings, dial_grpc, dial_http);
+    let proxy = Proxy::start_with(settings, lock_names(flags), dial_grpc, dial_http);
     let app = |has_grpc| {
         let (proxy, has_pprof) = (proxy.clone(), has_grpc && flags.is_on("enable-pprof"));
         move |peer| {
@@ -93,6 +93,13 @@ pub(super) async fn serve(
     )
     .await;
     Ok(())
+}
+
+fn lock_names(flags: &Flags) -> LockNames {
+    match flags.is_on("namespace-locks") {
+        true => LockNames::Prefixed,
+        false => LockNames::Bare,
+    }
 }
 
 /// All but the endpoints.

@@ -15,7 +15,7 @@ use flags::Flags;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use tokio::sync::watch;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -23,7 +23,9 @@ type Failure = Box<dyn std::error::Error>;
 pub fn run(args: &[OsString]) -> Option<ExitCode> {
     let command = flags::command();
     command.find_subcommand(args.get(1)?)?;
-    let (name, mut matches) = command.get_matches_from(args).remove_subcommand()?;
+    let (name, mut matches) = command
+        .get_matches_from(flags::with_start_first(args))
+        .remove_subcommand()?;
     let flags = Flags(matches.remove_subcommand()?.1);
     let is_gateway = name == "gateway";
     let level = if !is_gateway && flags.is_on("debug") {
@@ -44,6 +46,12 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
             return Some(ExitCode::FAILURE);
         }
     };
+    for word in flags.list(flags::IGNORED) {
+        warn!(
+            word,
+            "ignoring a word that belongs to no flag; a switch takes its value as in --debug=false"
+        );
+    }
     Some(match serve(is_gateway, &flags) {
         Ok(signal) => {
             info!(signal = signal.name(), "stopped {name}");

@@ -56,18 +56,36 @@ func (s *Side) UseProxy(flags ...string) (err error) {
 	return err
 }
 
-// ScrapeSeries reads the value of one series from a page of metrics.
-func ScrapeSeries(url, series string) (value float64, err error) {
+func scrapePage(url string) (string, error) {
 	response, err := (&http.Client{Timeout: Patience}).Get(url)
 	if err != nil {
-		return 0, err
+		return "", err
 	}
 	defer response.Body.Close()
 	page, err := io.ReadAll(response.Body)
-	_, rest, found := strings.Cut(string(page), "\n"+series+" ")
+	return string(page), err
+}
+
+// ScrapeSeries reads the value of one series from a page of metrics.
+func ScrapeSeries(url, series string) (value float64, err error) {
+	page, err := scrapePage(url)
+	_, rest, found := strings.Cut(page, "\n"+series+" ")
 	if !found {
 		return 0, errors.Join(err, fmt.Errorf("%s has no %s", url, series))
 	}
 	_, err = fmt.Sscan(rest, &value)
 	return value, err
+}
+
+// ScrapeSum adds up the series of a metric that has labels.
+func ScrapeSum(url, metric string) (sum float64, err error) {
+	page, err := scrapePage(url)
+	for line := range strings.Lines(page) {
+		if _, text, _ := strings.Cut(line, "} "); err == nil && strings.HasPrefix(line, metric+"{") {
+			var value float64
+			_, err = fmt.Sscan(text, &value)
+			sum += value
+		}
+	}
+	return sum, err
 }

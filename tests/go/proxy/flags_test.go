@@ -60,6 +60,26 @@ func TestBadFlagsAreRefusedByName(t *testing.T) {
 	}
 }
 
+func TestTheCommandLinesOfEtcdAreAccepted(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	port := member.Addr[strings.LastIndex(member.Addr, ":"):]
+	for i, line := range []string{
+		"grpc-proxy --endpoints=PORT --namespace start start --max-send-bytes=-1 --dial-keepalive-time -1s --debug true",
+		"gateway --endpoints http://PORT start",
+	} {
+		addr := freeAddr()
+		cmd := exec.Command(h.SubjectBin(), append(strings.Fields(strings.ReplaceAll(line, "PORT", port)), "--listen-addr", addr)...)
+		h.Check(t, cmd.Start())
+		t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+		conn := h.Need(h.Dial(addr))(t)
+		defer conn.Close()
+		h.Need(pb.NewKVClient(conn).Put(member.ctx, &pb.PutRequest{Key: []byte("k")}, grpc.WaitForReady(true)))(t)
+		stored := &pb.RangeRequest{Key: []byte([]string{"startk", "k"}[i])}
+		equal(t, h.Need(member.kv().Range(member.ctx, stored))(t).Count, 1)
+	}
+}
+
 func TestTheGatewayAvoidsFailedEndpoints_O21(t *testing.T) {
 	t.Parallel()
 	a, b := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())

@@ -42,6 +42,57 @@ func TestWatchersShareOneWatch_O21(t *testing.T) {
 	})
 }
 
+func TestWatchersOfDistinctKeysShareOneStream(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		proxy := start(t, "grpc-proxy", member.Addr, "--max-recv-bytes=10000")
+		const keys = 100
+		many, large := proxy.watch(), proxy.watch(prefix("/large/"))
+		for i := range keys {
+			equal(t, many.create(&pb.WatchCreateRequest{Key: fmt.Append(nil, "/k/", i)}), "")
+		}
+		member.awaitSeries("/metrics", watchesOnMember, keys+1)
+		member.awaitSeries("/metrics", "etcd_debugging_mvcc_watch_stream_total", 1)
+		// Each watcher has cost one message. The rest is for the periodic checks.
+		equal(t, h.Need(h.ScrapeSum(member.ClientURL+"/metrics", "grpc_server_msg_received_total"))(t) < 1.5*keys, true)
+
+		member.put("/large/", strings.Repeat("v", 20_000))
+		contains(t, errorOf(large.Recv()), "received message larger than max")
+		revision := member.put("/k/42", "")
+		response := many.next()
+		equal(t, fmt.Sprint(response.WatchId, response.Events[0].Kv.ModRevision), fmt.Sprint(42, revision))
+		revision = member.put("other", "")
+		await(t, fmt.Sprint(-1, revision), func() any {
+			h.Check(t, many.Send(progressRequest))
+			response := many.next()
+			return fmt.Sprint(response.WatchId, response.Header.Revision)
+		})
+		proxy.conn.Close()
+		member.awaitSeries("/metrics", "etcd_debugging_mvcc_watch_stream_total", 0)
+	})
+}
+
+func TestAStartAtTheCompactedRevisionHasNoPreviousRecord(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	proxy := start(t, "grpc-proxy", member.Addr)
+	request := prefix("/k/")
+	request.PrevKv = true
+	early := proxy.watch(request)
+	member.put("/k/", "a")
+	request.StartRevision = member.put("/k/", "b")
+	early.expect(2, member.put("/k/", "c"))
+	// The proxy still holds the record that the compaction removes.
+	h.Need(member.kv().Compact(member.ctx, &pb.CompactionRequest{Revision: request.StartRevision}))(t)
+	late, previous := proxy.watch(request), []string{}
+	for len(previous) < 2 {
+		for _, event := range late.next().Events {
+			previous = append(previous, string(event.PrevKv.GetValue()))
+		}
+	}
+	equal(t, strings.Join(previous, ","), ",b")
+}
+
 func TestALargeRevisionComesWholeOrInFragments(t *testing.T) {
 	beforeEach(t, func(t *testing.T, bin string) {
 		member := startMember(t, bin)
@@ -130,6 +181,7 @@ func TestASharedWatchGrantsNothing(t *testing.T) {
 
 		h.Need(pb.NewAuthClient(admin.conn).UserRevokeRole(admin.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "reader"}))(t)
 		contains(t, revoked.create(prefix("/k/")), "permission denied")
+		contains(t, revoked.create(prefix("/k/unwatched/")), "permission denied")
 		contains(t, errorOf(reader.kv().Range(reader.ctx, read)), "permission denied")
 		// As on a member, an open watch lasts as long as the connection.
 		revoked.expect(2, admin.put("/k/", ""))

@@ -69,7 +69,7 @@ pub struct Call {
     /// The chunk that [`begin`](Self::begin) has read.
     first: Option<Bytes>,
     splitter: Splitter,
-    bytes_max: usize,
+    pub bytes_max: usize,
 }
 
 impl Call {
@@ -154,13 +154,12 @@ impl Call {
     /// The next whole response.
     pub async fn message(&mut self) -> Result<Option<Bytes>, Status> {
         let max = self.bytes_max;
-        let too_large = |length| {
-            Status::resource_exhausted(format!(
-                "grpc: received message larger than max ({length} vs. {max})"
-            ))
-        };
         loop {
-            if let Some(message) = self.splitter.pop(max).map_err(too_large)? {
+            if let Some(message) = self
+                .splitter
+                .pop(max)
+                .map_err(|length| too_large(length, max))?
+            {
                 return Ok(Some(message));
             }
             match self.chunk().await? {
@@ -169,6 +168,12 @@ impl Call {
             }
         }
     }
+}
+
+pub fn too_large(length: usize, max: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({length} vs. {max})"
+    ))
 }
 
 fn lost(error: h2::Error) -> Status {

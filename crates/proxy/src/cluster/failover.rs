@@ -1,6 +1,8 @@
 //! Decides when a call goes to a further member.
 
-use super::{ATTEMPT_TIMEOUT, Call, Caller, Cluster, LOST, NO_CONNECTION, Round, within};
+use super::{
+    ATTEMPT_TIMEOUT, Call, Caller, Cluster, LOST, NO_CONNECTION, Round, is_of_learner, within,
+};
 use crate::{methods, wire};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -31,6 +33,9 @@ impl Cluster {
             let Err(error) = call.begin().await else {
                 return Ok(call);
             };
+            if is_of_learner(&error) {
+                continue;
+            }
             let is_lost_read =
                 error.message().starts_with(LOST) && methods::READS.contains(&path.as_str());
             if !(is_lost_read || error.message() == NO_CONNECTION) {
@@ -57,6 +62,25 @@ impl Cluster {
         )
     }
 
+    /// The answers of all voters that can be reached. It fails if one of them does.
+    pub async fn ask_all<R: Message + Default>(
+        &self,
+        path: &'static str,
+        caller: &Caller,
+        request: &impl Message,
+    ) -> Result<Vec<R>, Status> {
+        let (round, path, mut all) = (Round::new(0), PathAndQuery::from_static(path), Vec::new());
+        round.note(Status::unavailable(NO_CONNECTION));
+        while let Ok(mut call) = self.open(&round, path.clone(), caller.headers()).await {
+            call.send(wire::encode(request), true);
+            match call.only().await {
+                Err(error) if is_of_learner(&error) => {}
+                answer => all.push(wire::decode(&answer?)?),
+            }
+        }
+        Ok(all)
+    }
+
     /// Sends a request that is safe to repeat to further members, until a response begins.
     pub async fn first_call(
         &self,
@@ -65,8 +89,9 @@ impl Cluster {
         request: &Bytes,
         is_unary: bool,
     ) -> Result<Call, Status> {
-        let (mut turns, mut attempts) = (self.turns(), FuturesUnordered::new());
+        let mut turns = self.turns();
         let round = &Round::new(turns.start);
+        let mut attempts = FuturesUnordered::new();
         let attempt = || async move {
             let path = PathAndQuery::from_static(path);
             let mut call = self.open(round, path, caller.headers()).await?;
@@ -77,6 +102,7 @@ impl Cluster {
             attempts.extend(turns.next().map(|_| within(ATTEMPT_TIMEOUT, attempt())));
             match tokio::time::timeout(HEAD_START, attempts.next()).await {
                 Ok(Some(Err(error))) if error.code() == Code::Unavailable => round.note(error),
+                Ok(Some(Err(error))) if is_of_learner(&error) => {}
                 Ok(Some(answer)) => return answer,
                 Ok(None) => return Err(self.failure(round)),
                 Err(_silence) => {}

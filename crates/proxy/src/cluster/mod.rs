@@ -5,7 +5,7 @@ mod failover;
 mod liveness;
 mod member;
 
-pub use call::{Call, Caller};
+pub use call::{Call, Caller, too_large};
 pub use member::DIAL_TIMEOUT;
 
 use crate::{Dial, Settings, wire};
@@ -13,6 +13,7 @@ use http::HeaderMap;
 use http::uri::{Authority, PathAndQuery};
 use member::{Connection, Dialer, Member};
 use parking_lot::{Mutex, RwLock};
+use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -132,10 +133,13 @@ impl Cluster {
         }
     }
 
-    /// The error of a round that no member has answered.
+    /// The error of a round that no member has answered. The refusal of a learner counts only if all are learners.
     fn failure(&self, round: &Round) -> Status {
         let failure = round.failure.lock().clone();
-        failure.unwrap_or_else(|| Status::unavailable(NO_CONNECTION))
+        failure.unwrap_or_else(|| match round.untried(&self.members.read()).next() {
+            Some(_) => Status::unavailable(NO_CONNECTION),
+            None => wire::status(EtcdError::LearnerUnsupported),
+        })
     }
 
     /// Starts a call, to which nothing has been sent yet.
@@ -159,10 +163,14 @@ pub async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let timed_out = |_| Err(wire::status(rusd_proto::EtcdError::Timeout));
+    let timed_out = |_| Err(wire::status(EtcdError::Timeout));
     tokio::time::timeout(timeout, work)
         .await
         .unwrap_or_else(timed_out)
+}
+
+pub fn is_of_learner(error: &Status) -> bool {
+    wire::is(error, EtcdError::LearnerUnsupported)
 }
 
 pub fn has_tls(url: &str) -> bool {

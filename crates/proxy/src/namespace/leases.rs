@@ -48,7 +48,7 @@ impl Leases {
                 .keys(&caller, id)
                 .await?
                 .iter()
-                .all(|key| self.namespace.contains(key))
+                .all(|key| self.is_inside(key, id))
             {
                 return Err(wire::status(EtcdError::PermissionDenied));
             }
@@ -69,6 +69,10 @@ impl Leases {
         Ok(response)
     }
 
+    fn is_inside(&self, key: &[u8], lease: i64) -> bool {
+        self.namespace.contains(key) || self.namespace.is_bare_lock(key, lease)
+    }
+
     async fn keys(&self, caller: &Caller, id: i64) -> Result<Vec<Bytes>, Status> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: true };
         let response: pb::LeaseTimeToLiveResponse = self
@@ -87,7 +91,7 @@ impl Leases {
         let granted: &HashSet<i64> = &self.granted.lock().iter().copied().collect();
         let visible = stream::iter(all.leases).map(|lease| async move {
             let keys = self.keys(caller, lease.id).await?;
-            let is_inside = keys.iter().any(|key| self.namespace.contains(key));
+            let is_inside = keys.iter().any(|key| self.is_inside(key, lease.id));
             Ok::<_, Status>(
                 (is_inside || (keys.is_empty() && granted.contains(&lease.id))).then_some(lease),
             )

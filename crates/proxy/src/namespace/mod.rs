@@ -1,6 +1,7 @@
 //! Adds a prefix to the keys of requests, and removes it from those of responses.
 
 mod leases;
+mod locks;
 mod messages;
 
 pub use leases::Leases;
@@ -29,7 +30,11 @@ const WITHOUT_KEYS: [&str; 11] = [
 ];
 
 #[derive(Clone)]
-pub struct Namespace(Bytes);
+pub struct Namespace {
+    prefix: Bytes,
+    /// Whether the names of locks and elections get no prefix.
+    has_bare_locks: bool,
+}
 
 type Rewrite = fn(&Namespace, Bytes) -> Result<Bytes, Status>;
 
@@ -64,8 +69,12 @@ fn keep(_: &Namespace, message: Bytes) -> Result<Bytes, Status> {
 
 impl Namespace {
     /// The prefix is not empty.
-    pub fn new(prefix: &str) -> Self {
-        Self(Bytes::copy_from_slice(prefix.as_bytes()))
+    pub fn new(prefix: &str, has_bare_locks: bool) -> Self {
+        let prefix = Bytes::copy_from_slice(prefix.as_bytes());
+        Self {
+            prefix,
+            has_bare_locks,
+        }
     }
 
     pub fn translate(&self, path: &str, request: Bytes) -> Result<(Bytes, Outward), Status> {
@@ -80,9 +89,14 @@ impl Namespace {
             ),
             methods::TXN => (enter::<pb::TxnRequest>, leave::<pb::TxnResponse>),
             methods::TIME_TO_LIVE => (keep, leave::<pb::LeaseTimeToLiveResponse>),
-            "/v3lockpb.Lock/Lock" => (enter::<lock::LockRequest>, leave::<lock::LockResponse>),
+            _ if self.has_bare_locks
+                && matches!(service, "/v3lockpb.Lock" | "/v3electionpb.Election") =>
+            {
+                (keep, keep)
+            }
+            methods::LOCK => (enter::<lock::LockRequest>, leave::<lock::LockResponse>),
             "/v3lockpb.Lock/Unlock" => (enter::<lock::UnlockRequest>, keep),
-            "/v3electionpb.Election/Campaign" => (
+            methods::CAMPAIGN => (
                 enter::<election::CampaignRequest>,
                 leave::<election::CampaignResponse>,
             ),
@@ -106,7 +120,7 @@ impl Namespace {
     }
 
     pub fn prepend(&self, name: &mut Bytes) {
-        *name = [&self.0[..], &name[..]].concat().into();
+        *name = [&self.prefix[..], &name[..]].concat().into();
     }
 
     /// An empty key stays empty, so that the cluster rejects it.
@@ -121,7 +135,7 @@ impl Namespace {
         if key.is_empty() {
             end.clear();
         } else if end[..] == [0] {
-            let mut beyond = self.0.to_vec();
+            let mut beyond = self.prefix.to_vec();
             // UTF-8 has no byte 0xff.
             if let Some(last) = beyond.last_mut() {
                 *last += 1;
@@ -133,7 +147,7 @@ impl Namespace {
     }
 
     fn contains(&self, key: &[u8]) -> bool {
-        key.starts_with(&self.0)
+        key.starts_with(&self.prefix)
     }
 
     fn strip(&self, key: &mut Bytes) -> Result<(), Status> {
@@ -142,7 +156,7 @@ impl Namespace {
                 "the cluster sent a key outside the proxy's --namespace",
             ));
         }
-        key.advance(self.0.len());
+        key.advance(self.prefix.len());
         Ok(())
     }
 

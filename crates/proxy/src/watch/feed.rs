@@ -13,7 +13,6 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::AbortHandle;
-use tonic::Status;
 
 /// What a subscription and a feed take, about, without keys and events.
 const SUBSCRIPTION_BYTES: usize = 1 << 10;
@@ -53,24 +52,43 @@ impl Feed {
         wakers.into_iter().for_each(Waker::wake);
         result
     }
-
-    pub async fn open(&self, caller: &Caller, start: i64) -> Result<Upstream, Status> {
-        Upstream::open(
-            &self.watches.cluster,
-            self.watches.namespace.clone(),
-            &self.topic,
-            caller,
-            start,
-        )
-        .await
-    }
 }
 
 /// Stops the feed when it is dropped.
 pub struct Running {
-    feed: Arc<Feed>,
+    pub feed: Arc<Feed>,
     task: AbortHandle,
     _memory: OwnedSemaphorePermit,
+}
+
+impl Running {
+    /// The feed of a topic. If there is none, one starts and takes `upstream`. None if memory is used up.
+    pub fn of(
+        watches: &Arc<Watches>,
+        topic: &Topic,
+        upstream: &mut Option<Upstream>,
+    ) -> Option<Arc<Self>> {
+        let mut feeds = watches.feeds.lock();
+        if let running @ Some(_) = feeds.get(topic).and_then(Weak::upgrade) {
+            return running;
+        }
+        let _memory = watches.reserve(FEED_BYTES + topic.key.len() + topic.range_end.len())?;
+        let feed = Arc::new(Feed {
+            watches: watches.clone(),
+            topic: topic.clone(),
+            subscribers: Mutex::new(Subscribers::new()),
+            progress: Notify::new(),
+            history: watch::Sender::new(None),
+        });
+        let task = tokio::spawn(follow::run(feed.clone(), upstream.take())).abort_handle();
+        let running = Arc::new(Self {
+            feed,
+            task,
+            _memory,
+        });
+        feeds.insert(topic.clone(), Arc::downgrade(&running));
+        Some(running)
+    }
 }
 
 impl Drop for Running {
@@ -97,12 +115,11 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Starts the feed if there is none, after the revision in `checked`. None if memory is used up.
+    /// Starts the feed if there is none. None if memory is used up.
     pub fn new(
         watches: &Arc<Watches>,
         topic: &Topic,
         caller: &Caller,
-        checked: rusd_proto::etcdserverpb::ResponseHeader,
     ) -> Option<(Self, SinkReader)> {
         let key_bytes = topic.key.len() + topic.range_end.len();
         let _memory = watches.reserve(SUBSCRIPTION_BYTES + key_bytes)?;
@@ -116,32 +133,8 @@ impl Subscription {
             bytes,
             requests: 0,
         });
-        let mut feeds = watches.feeds.lock();
-        let running = if let Some(running) = feeds.get(topic).and_then(Weak::upgrade) {
-            drop(feeds);
-            running.feed.update(|it| it.join(id, caller.clone(), sink));
-            running
-        } else {
-            let _memory = watches.reserve(FEED_BYTES + key_bytes)?;
-            let mut subscribers = Subscribers::new();
-            subscribers.join(id, caller.clone(), sink);
-            let feed = Arc::new(Feed {
-                watches: watches.clone(),
-                topic: topic.clone(),
-                subscribers: Mutex::new(subscribers),
-                progress: Notify::new(),
-                history: watch::Sender::new(None),
-            });
-            let task =
-                tokio::spawn(follow::run(feed.clone(), (caller.clone(), checked))).abort_handle();
-            let running = Arc::new(Running {
-                feed,
-                task,
-                _memory,
-            });
-            feeds.insert(topic.clone(), Arc::downgrade(&running));
-            running
-        };
+        let running = Running::of(watches, topic, &mut None)?;
+        running.feed.update(|it| it.join(id, caller.clone(), sink));
         watches.subscriptions.fetch_add(1, Ordering::Relaxed);
         Some((
             Self {

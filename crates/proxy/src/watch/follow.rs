@@ -3,7 +3,7 @@
 use super::feed::Feed;
 use super::upstream::{Received, Upstream};
 use super::{access, history};
-use crate::cluster::{Caller, RETRY_PAUSE};
+use crate::cluster::{Caller, RETRY_PAUSE, is_of_learner};
 use crate::{metrics, wire};
 use futures_util::{FutureExt, StreamExt, stream};
 use rusd_messages::MemoryLimit;
@@ -13,14 +13,9 @@ use rusd_watch::limits;
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// A quiet watch is asked for progress this often. That finds a silent member, and keeps the revision to resume from
-/// ahead of compaction.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
-const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// After this long, an unanswered request for progress is repeated.
 pub const PROGRESS_RETRY: Duration = Duration::from_millis(25);
 /// Streams that require a leader end when the feed has found none for this long: three default election timeouts.
@@ -35,8 +30,7 @@ const CHECKS: usize = 16;
 const WATCHERS_PER_PAUSE_MS: usize = 500;
 const PAUSE_MS_MAX: usize = 20;
 
-/// A caller that may watch the topic, and the cluster's header at that check.
-type Checked = (Caller, ResponseHeader);
+const REPLACED: &str = "the cluster was replaced or restored";
 
 /// Clients take this as a lost connection: they log in again and resume their watches.
 pub fn credentials_lapsed() -> Status {
@@ -47,83 +41,97 @@ pub fn credentials_lapsed() -> Status {
 
 struct Follower<'a> {
     feed: &'a Feed,
-    /// Whose revisions the hub has. None if it has none.
-    cluster_id: Option<u64>,
     compacted: i64,
-    heard_at: Instant,
 }
 
-pub async fn run(feed: Arc<Feed>, first: Checked) {
-    let mut follower = Follower {
-        feed: &feed,
-        cluster_id: None,
-        compacted: 0,
-        heard_at: Instant::now(),
-    };
-    let (mut first, mut pause, mut lost_at) = (Some(first), RETRY_PAUSE, Instant::now());
+pub async fn run(feed: Arc<Feed>, mut first: Option<Upstream>) {
     loop {
-        let error = match Box::pin(follower.connect(first.take())).await {
-            Ok(upstream) => {
-                let Err(error) = tokio::select! {
-                    lost = follower.follow(upstream) => lost,
-                    lost = history::serve(&feed) => lost,
-                };
-                (pause, lost_at) = (RETRY_PAUSE, Instant::now());
-                error
-            }
-            Err(error) => error,
+        let mut follower = Follower {
+            feed: &feed,
+            compacted: 0,
         };
-        tracing::debug!(error = error.message(), "a watch on the cluster failed");
-        feed.subscribers.lock().disconnected();
-        if !access::is_temporary(&error) && access::denial(&error).is_none() {
-            follower.reset(&error);
-        } else if wire::is(&error, EtcdError::NoLeader) && lost_at.elapsed() >= LEADERLESS_MAX {
-            feed.update(|it| it.evict(&error, |_, _, caller| caller.requires_leader));
-        }
-        tokio::time::sleep(pause).await;
-        pause = RETRY_PAUSE_MAX.min(2 * pause);
+        // History is also served while the watch cannot be opened.
+        let Err(error) = tokio::select! {
+            ended = follower.run(first.take()) => ended,
+            ended = history::serve(&feed) => ended,
+        };
+        feed.update(|it| it.reset(&error));
+        feed.history.send_replace(None);
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
 impl Follower<'_> {
-    async fn connect(&mut self, checked: Option<Checked>) -> Result<Upstream, Status> {
-        let (caller, now) = match checked {
-            Some(checked) => checked,
-            None => self.check_callers().await?,
-        };
-        let revision = self.feed.subscribers.lock().hub.revision();
-        if self
-            .cluster_id
-            .is_some_and(|id| id != now.cluster_id || now.revision < revision)
-        {
-            let error = Status::unavailable("the cluster was replaced or restored");
-            self.reset(&error);
-            return Err(error);
+    /// Ends with an error that no further attempt would mend.
+    async fn run(&mut self, mut opened: Option<Upstream>) -> Result<Infallible, Status> {
+        let (mut pause, mut lost_at) = (RETRY_PAUSE, Instant::now());
+        loop {
+            let error = match Box::pin(self.connect(opened.take())).await {
+                Ok(upstream) => {
+                    let Err(error) = self.follow(upstream).await;
+                    (pause, lost_at) = (RETRY_PAUSE / 4, Instant::now());
+                    error
+                }
+                Err(error) => error,
+            };
+            tracing::debug!(error = error.message(), "a watch on the cluster failed");
+            self.feed.subscribers.lock().disconnected();
+            if error.message() == REPLACED
+                || !(access::is_temporary(&error) || access::denial(&error).is_some())
+            {
+                return Err(error);
+            }
+            if wire::is(&error, EtcdError::NoLeader) && lost_at.elapsed() >= LEADERLESS_MAX {
+                self.feed
+                    .update(|it| it.evict(&error, |_, _, caller| caller.requires_leader));
+            }
+            tokio::time::sleep(pause).await;
+            pause = RETRY_PAUSE_MAX.min(2 * pause);
         }
-        // A member reports no progress of a watch that starts in the future. The hub drops the repeated revision.
-        let start = self.cluster_id.map_or(0, |_| revision.max(self.compacted));
-        let upstream = self.feed.open(&caller, start).await?;
-        (self.cluster_id, self.heard_at) = (Some(now.cluster_id), Instant::now());
-        self.feed.update(|it| {
-            it.hub.lagged(upstream.through);
-            it.connected(upstream.header);
-        });
-        Ok(upstream)
     }
 
-    fn reset(&mut self, error: &Status) {
-        self.feed.update(|it| it.reset(error));
-        self.feed.history.send_replace(None);
-        (self.cluster_id, self.compacted) = (None, 0);
+    async fn connect(&self, opened: Option<Upstream>) -> Result<Upstream, Status> {
+        if let Some(upstream) = opened {
+            return Ok(upstream);
+        }
+        let Feed {
+            watches,
+            topic,
+            subscribers,
+            ..
+        } = self.feed;
+        // During an outage, one feed at a time asks for all.
+        if watches
+            .leaderless_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < RETRY_PAUSE)
+        {
+            return Err(wire::status(EtcdError::NoLeader));
+        }
+        let (caller, now) = self.check_callers().await.inspect_err(|error| {
+            if wire::is(error, EtcdError::NoLeader) {
+                *watches.leaderless_at.lock() = Some(Instant::now());
+            }
+        })?;
+        let start = match &*subscribers.lock() {
+            it if it.cluster_id.is_none() => 0,
+            it if it.cluster_id != Some(now.cluster_id) || now.revision < it.hub.revision() => {
+                return Err(Status::unavailable(REPLACED));
+            }
+            // A member reports no progress of a watch that starts in the future. The hub drops the repeated revision.
+            it => it.hub.revision().max(self.compacted),
+        };
+        let watch = watches.streams.shared(&caller, topic.request(start));
+        Upstream::open(watch, watches.namespace.clone(), start).await
     }
 
-    /// Evicts the callers that may no longer watch, and returns one that may.
-    async fn check_callers(&self) -> Result<Checked, Status> {
+    /// Evicts the callers that may no longer watch, and returns one that may with the cluster's header.
+    async fn check_callers(&self) -> Result<(Caller, ResponseHeader), Status> {
         let feed = self.feed;
         let callers = feed.subscribers.lock().callers();
         let checks = stream::iter(callers).map(|caller| async move {
             (
-                access::check(&feed.watches.cluster, &feed.topic, &caller, 0).await,
+                access::check(&feed.watches.cluster, &feed.topic, &caller, 0, false).await,
                 caller,
             )
         });
@@ -132,7 +140,9 @@ impl Follower<'_> {
         while let Some((result, caller)) = checks.next().await {
             match result {
                 Ok(header) => permitted = Some((caller, header)),
-                Err(error) if error.code() == tonic::Code::Unavailable => return Err(error),
+                Err(error) if error.code() == tonic::Code::Unavailable || is_of_learner(&error) => {
+                    return Err(error);
+                }
                 // Also a caller that is over its rate limit, which must not hold up the others.
                 Err(_) => drop(denied.insert(caller)),
             }
@@ -146,20 +156,17 @@ impl Follower<'_> {
     }
 
     async fn follow(&mut self, mut upstream: Upstream) -> Result<Infallible, Status> {
+        self.feed
+            .update(|it| it.connected(upstream.header, upstream.through));
         let mut asked_at = Instant::now();
         loop {
             let due = match &*self.feed.subscribers.lock() {
-                it if it.awaits_progress() => asked_at + PROGRESS_RETRY,
-                it if it.wants_progress() => asked_at,
-                _ => asked_at.max(self.heard_at) + POLL_INTERVAL,
+                it if it.awaits_progress() => Some(asked_at + PROGRESS_RETRY),
+                it => it.wants_progress().then_some(asked_at),
             };
-            if due <= Instant::now() {
-                if asked_at > self.heard_at + SILENCE_MAX - POLL_INTERVAL {
-                    upstream.call.distrust();
-                    return Err(wire::status(EtcdError::Timeout));
-                }
+            if due.is_some_and(|it| it <= Instant::now()) {
                 self.feed.subscribers.lock().progress_requested();
-                upstream.request_progress();
+                upstream.watch.request_progress(PROGRESS_RETRY);
                 asked_at = Instant::now();
                 continue;
             }
@@ -167,7 +174,7 @@ impl Follower<'_> {
                 biased;
                 received = upstream.receive() => self.deliver(&mut upstream, received?).await?,
                 () = self.feed.progress.notified() => {}
-                () = tokio::time::sleep_until(due) => {}
+                () = tokio::time::sleep_until(due.unwrap_or(asked_at).into()), if due.is_some() => {}
             }
         }
     }
@@ -177,7 +184,6 @@ impl Follower<'_> {
         upstream: &mut Upstream,
         mut received: Received,
     ) -> Result<(), Status> {
-        self.heard_at = Instant::now();
         let watchers = self.feed.subscribers.lock().hub.counts().watchers;
         let pause_ms = (watchers / WATCHERS_PER_PAUSE_MS).min(PAUSE_MS_MAX);
         let mut batch_bytes = 0;

@@ -22,7 +22,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 type Cursors = VecDeque<(i64, Upstream)>;
 type Page = Result<HistoryRevisions, HistoryError>;
 
-/// Runs until it is dropped. The next run takes up an unanswered request.
+/// Runs until it is dropped.
 pub async fn serve(feed: &Feed) -> Result<Infallible, Status> {
     let (mut requests, mut cursors) = (feed.history.subscribe(), Cursors::new());
     loop {
@@ -59,8 +59,15 @@ async fn read(feed: &Feed, request: HistoryRequest, cursors: &mut Cursors) -> Re
     let page = async {
         let mut upstream = match cursor.and_then(|at| cursors.remove(at)) {
             Some((_, upstream)) => upstream,
-            None => feed.open(&caller, request.from_revision).await?,
+            None => {
+                let (watches, start) = (&feed.watches, request.from_revision);
+                let watch = watches.streams.own(&caller, feed.topic.request(start));
+                Upstream::open(watch, watches.namespace.clone(), start).await?
+            }
         };
+        if feed.subscribers.lock().cluster_id != Some(upstream.header.cluster_id) {
+            return Err(Status::unavailable("the member is of another cluster"));
+        }
         let page = next_page(&mut upstream, request).await?;
         if let Some(page) = page
             .as_ref()
@@ -92,7 +99,7 @@ async fn next_page(upstream: &mut Upstream, request: HistoryRequest) -> Result<P
         if let Ok(received) = timeout(wait, upstream.receive()).await {
             received?;
         } else {
-            upstream.request_progress();
+            upstream.watch.request_progress(Duration::ZERO);
             wait = PROGRESS_RETRY.min(2 * wait);
         }
         if let Some(compacted_revision) = upstream.compacted {

@@ -8,17 +8,19 @@
 //! A feed runs the core of the server's watch hub. So a watcher that is behind is served from a ring of recent
 //! revisions, or from history, which is a temporary watch on the cluster.
 //!
+//! The watches of all feeds with the same credentials share one stream to a member (`stream`).
+//!
 //! A member checks a caller when a watch is created, and so again after a lost connection. The proxy has the cluster
 //! check each caller at the same two moments (`access`).
 
 mod access;
-mod compacted;
 mod feed;
 mod follow;
 mod history;
 mod output;
 mod progress;
 mod session;
+mod stream;
 mod subscribers;
 mod upstream;
 
@@ -29,7 +31,7 @@ use crate::namespace::Namespace;
 use crate::wire::Requests;
 use bytes::Bytes;
 use feed::Running;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{BoxStream, StreamExt, try_unfold};
 use parking_lot::Mutex;
 use rusd_messages::MemoryLimit;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
@@ -38,6 +40,8 @@ use session::Session;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
+use std::time::Instant;
+use stream::Streams;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 use upstream::Upstream;
@@ -77,6 +81,19 @@ impl Topic {
         topic
     }
 
+    fn request(&self, start_revision: i64) -> WatchCreateRequest {
+        WatchCreateRequest {
+            key: self.key.clone(),
+            range_end: self.range_end.clone(),
+            prev_kv: self.prev_kv,
+            filters: self.filters.clone(),
+            start_revision,
+            progress_notify: true,
+            fragment: true,
+            watch_id: 0,
+        }
+    }
+
     fn has_no_keys(&self) -> bool {
         !matches!(self.range_end[..], [] | [0]) && self.key >= self.range_end
     }
@@ -86,6 +103,9 @@ impl Topic {
 pub struct Watches {
     cluster: Arc<Cluster>,
     namespace: Option<Namespace>,
+    streams: Arc<Streams>,
+    /// When a feed last found no leader.
+    leaderless_at: Mutex<Option<Instant>>,
     fragment_bytes: usize,
     feeds: Mutex<HashMap<Topic, Weak<Running>>>,
     subscriptions: AtomicUsize,
@@ -102,6 +122,8 @@ impl Watches {
     ) -> Self {
         let memory = MemoryLimit::of_process().scale_usize(2 * rusd_watch::limits::WATCHES_BYTES);
         Self {
+            streams: Streams::new(cluster.clone()),
+            leaderless_at: Mutex::default(),
             cluster,
             namespace,
             fragment_bytes: request_bytes_max + FRAGMENT_MARGIN_BYTES,
@@ -118,10 +140,27 @@ impl Watches {
         requests: Requests,
     ) -> BoxStream<'static, Result<Bytes, Status>> {
         let session = Box::new(Session::new(self.clone(), caller, requests));
-        stream::try_unfold(session, |mut session| async move {
+        try_unfold(session, |mut session| async move {
             Ok::<_, Status>(Some((session.next().await?, session)))
         })
         .boxed()
+    }
+
+    /// Watches a range on a stream of its own, without credentials, at a member that has a leader.
+    pub async fn observe(&self, key: Bytes, range_end: Bytes) -> Result<Upstream, Status> {
+        let topic = Topic {
+            key,
+            range_end,
+            ..Topic::default()
+        };
+        let watch = self
+            .streams
+            .own(&Caller::default().with_leader(), topic.request(0));
+        Upstream::open(watch, None, 0).await
+    }
+
+    fn feed(&self, topic: &Topic) -> Option<Arc<Running>> {
+        self.feeds.lock().get(topic)?.upgrade()
     }
 
     fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
@@ -130,15 +169,4 @@ impl Watches {
             .try_acquire_many_owned(bytes.try_into().ok()?)
             .ok()
     }
-}
-
-/// Creates a watch on the cluster, and cancels it.
-pub async fn probe(cluster: &Cluster, key: Bytes) -> Result<(), Status> {
-    let topic = Topic {
-        key,
-        ..Topic::default()
-    };
-    Upstream::open(cluster, None, &topic, &Caller::default(), 0)
-        .await
-        .map(drop)
 }

@@ -1,7 +1,6 @@
 //! The watch stream of one client. It runs only while the client takes responses.
 
 use super::access::{self, Verdict};
-use super::compacted::without_previous;
 use super::feed::Subscription;
 use super::output::Output;
 use super::progress::Progress;
@@ -47,8 +46,6 @@ struct Watcher {
     /// Its id in the hub. It is never used again, so late responses to a cancelled watcher reach nobody.
     serial: i64,
     subscription: StreamId,
-    /// Its start, until its first events, if that is the compacted revision and it asks for previous records.
-    compacted_start: Option<i64>,
     _memory: OwnedSemaphorePermit,
 }
 
@@ -78,7 +75,7 @@ async fn prepare(watches: Arc<Watches>, caller: Caller, message: Bytes) -> Resul
             Some(RequestUnion::CreateRequest(request)) => {
                 let topic = Topic::of(&request, watches.namespace.as_ref());
                 let verdict = Box::pin(access::admit(
-                    &watches.cluster,
+                    &watches,
                     &topic,
                     &caller,
                     request.start_revision,
@@ -197,7 +194,7 @@ impl Session {
         if let Some(subscribers) = feed.subscribers.try_lock() {
             self.header = subscribers.header;
         }
-        for (mut response, _) in batch {
+        for (response, _) in batch {
             match (
                 &response.content,
                 self.ids_by_serial.get(&response.watch_id),
@@ -210,18 +207,10 @@ impl Session {
                         ..response
                     });
                 }
-                (_, Some(&watch_id)) => {
-                    if let Content::Events { events, .. } = &mut response.content
-                        && let Some(watcher) = self.watchers.get_mut(&watch_id)
-                        && let Some(start) = watcher.compacted_start.take()
-                    {
-                        *events = without_previous(events, start)?;
-                    }
-                    self.progress.send(Response {
-                        watch_id,
-                        ..response
-                    });
-                }
+                (_, Some(&watch_id)) => self.progress.send(Response {
+                    watch_id,
+                    ..response
+                }),
                 (_, None) => {}
             }
         }
@@ -285,6 +274,7 @@ impl Session {
                 start_revision: request.start_revision,
                 progress_notify: request.progress_notify,
                 fragment: request.fragment,
+                prev_kv: request.prev_kv,
                 ..Default::default()
             },
             seen: Seen {
@@ -292,18 +282,15 @@ impl Session {
                 compacted_revision: verdict.compacted,
             },
         };
-        let subscription = self
-            .subscribe(topic, verdict.header)
-            .ok_or(WatchRefusal::TooMany)?;
+        let subscription = self.subscribe(topic).ok_or(WatchRefusal::TooMany)?;
         subscription.watchers += 1;
+        let local = verdict.is_local.then_some(verdict.header);
         subscription
             .feed()
-            .update(|it| it.create(subscription.id, create));
+            .update(|it| it.create(subscription.id, create, local));
         let watcher = Watcher {
             serial,
             subscription: subscription.id,
-            compacted_start: Some(verdict.compacted)
-                .filter(|it| request.prev_kv && *it > 0 && *it == request.start_revision),
             _memory,
         };
         let watch_id = if request.watch_id == 0 {
@@ -325,12 +312,11 @@ impl Session {
         self.next_id - 1
     }
 
-    fn subscribe(&mut self, topic: Topic, checked: ResponseHeader) -> Option<&mut Subscription> {
+    fn subscribe(&mut self, topic: Topic) -> Option<&mut Subscription> {
         if let Some(id) = self.topics.get(&topic) {
             return self.subscriptions.get_mut(id);
         }
-        let (subscription, reader) =
-            Subscription::new(&self.watches, &topic, &self.caller, checked)?;
+        let (subscription, reader) = Subscription::new(&self.watches, &topic, &self.caller)?;
         self.batches.push(batches(subscription.id, reader));
         self.topics.insert(topic, subscription.id);
         Some(

@@ -14,7 +14,9 @@ pub struct Subscribers {
     pub hub: Hub,
     /// The cluster, member and term of the watch on the cluster.
     pub header: ResponseHeader,
-    /// Whether that watch is open. New watchers wait for it.
+    /// Whose revisions the hub has. None if it has none.
+    pub cluster_id: Option<u64>,
+    /// Whether that watch is open. New watchers wait for it, unless there is no quorum.
     is_connected: bool,
     callers: HashMap<StreamId, Caller>,
     /// A stream creates one watcher at a time.
@@ -40,6 +42,7 @@ impl Subscribers {
         Self {
             hub: new_hub(),
             header: ResponseHeader::default(),
+            cluster_id: None,
             is_connected: false,
             callers: HashMap::new(),
             creating: HashMap::new(),
@@ -80,7 +83,7 @@ impl Subscribers {
     /// Ends all streams and forgets all revisions.
     pub fn reset(&mut self, error: &Status) {
         self.evict(error, |_, _, _| true);
-        self.hub = new_hub();
+        (self.hub, self.cluster_id) = (new_hub(), None);
     }
 
     pub fn callers(&self) -> HashSet<Caller> {
@@ -95,15 +98,28 @@ impl Subscribers {
             .map(|(_, caller)| caller.clone())
     }
 
-    pub fn create(&mut self, id: StreamId, request: StreamRequest) {
-        match self.is_connected {
-            true => self.hub.request(id, request),
-            false => drop(self.creating.insert(id, request)),
+    /// `local` is the header of a verdict that was given without a quorum. History through its revision can be read.
+    pub fn create(&mut self, id: StreamId, request: StreamRequest, local: Option<ResponseHeader>) {
+        if !self.is_connected {
+            let Some(header) =
+                local.filter(|it| self.cluster_id.is_none_or(|id| id == it.cluster_id))
+            else {
+                return drop(self.creating.insert(id, request));
+            };
+            self.reached(header, header.revision);
         }
+        self.hub.request(id, request);
     }
 
-    pub fn connected(&mut self, header: ResponseHeader) {
-        (self.is_connected, self.header) = (true, header);
+    fn reached(&mut self, header: ResponseHeader, revision: i64) {
+        (self.cluster_id, self.header) = (Some(header.cluster_id), header);
+        self.hub.lagged(revision);
+    }
+
+    /// The watch on the cluster has the events after `through`.
+    pub fn connected(&mut self, header: ResponseHeader, through: i64) {
+        self.is_connected = true;
+        self.reached(header, through);
         for (id, request) in std::mem::take(&mut self.creating) {
             self.hub.request(id, request);
         }

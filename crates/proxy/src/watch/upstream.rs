@@ -1,16 +1,13 @@
 //! One watch on the cluster, read as whole revisions.
 
-use super::Topic;
-use crate::cluster::{Call, Caller, Cluster};
+use super::stream::{ALL, Watch};
+use crate::cluster::{ATTEMPT_TIMEOUT, within};
 use crate::namespace::Namespace;
-use crate::{methods, wire};
+use crate::wire;
 use bytes::Bytes;
 use prost::Message;
 use rusd_messages::watch::{Event, RevisionEvents};
-use rusd_proto::etcdserverpb::watch_request::RequestUnion;
-use rusd_proto::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
+use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::mvccpb;
 use std::collections::VecDeque;
 use tonic::Status;
@@ -28,7 +25,7 @@ pub enum Received {
 }
 
 pub struct Upstream {
-    pub call: Call,
+    pub watch: Watch,
     namespace: Option<Namespace>,
     /// That of the latest response.
     pub header: ResponseHeader,
@@ -42,51 +39,6 @@ pub struct Upstream {
     partial: (i64, Vec<Event>),
 }
 
-fn request(union: RequestUnion) -> Bytes {
-    wire::encode(&WatchRequest {
-        request_union: Some(union),
-    })
-}
-
-async fn response(call: &mut Call) -> Result<WatchResponse, Status> {
-    wire::decode(
-        &call
-            .message()
-            .await?
-            .ok_or_else(|| Status::unavailable("the member ended the watch stream"))?,
-    )
-}
-
-async fn create(
-    cluster: &Cluster,
-    topic: &Topic,
-    caller: &Caller,
-    start_revision: i64,
-) -> Result<(WatchResponse, Call), Status> {
-    let Topic {
-        key,
-        range_end,
-        prev_kv,
-        filters,
-    } = topic.clone();
-    let create = WatchCreateRequest {
-        key,
-        range_end,
-        prev_kv,
-        filters,
-        start_revision,
-        progress_notify: true,
-        fragment: true,
-        watch_id: 0,
-    };
-    // A member that is cut off from its leader then ends the stream.
-    let caller = caller.with_leader();
-    let create = request(RequestUnion::CreateRequest(create));
-    let call = cluster.first_call(methods::WATCH, &caller, &create, false);
-    let mut call = call.await?;
-    Ok((response(&mut call).await?, call))
-}
-
 /// The revision of a marshalled event.
 pub fn revision_of(event: &Bytes) -> Result<i64, Status> {
     let event: mvccpb::Event = wire::unmarshal(event.clone())?;
@@ -94,15 +46,13 @@ pub fn revision_of(event: &Bytes) -> Result<i64, Status> {
 }
 
 impl Upstream {
-    /// Tries each member until one is available. A refusal is an error with the member's reason.
+    /// Waits for the confirmation. A refusal is an error with the member's reason.
     pub async fn open(
-        cluster: &Cluster,
+        mut watch: Watch,
         namespace: Option<Namespace>,
-        topic: &Topic,
-        caller: &Caller,
         start: i64,
     ) -> Result<Self, Status> {
-        let (created, call) = create(cluster, topic, caller, start).await?;
+        let created = within(2 * ATTEMPT_TIMEOUT, watch.next()).await?;
         if created.canceled {
             return Err(Status::failed_precondition(created.cancel_reason));
         }
@@ -113,7 +63,7 @@ impl Upstream {
             start - 1
         };
         Ok(Self {
-            call,
+            watch,
             namespace,
             header,
             revisions: VecDeque::new(),
@@ -123,25 +73,9 @@ impl Upstream {
         })
     }
 
-    pub async fn refusal_header(
-        cluster: &Cluster,
-        topic: &Topic,
-        caller: &Caller,
-    ) -> Option<ResponseHeader> {
-        create(cluster, topic, caller, 0).await.ok()?.0.header
-    }
-
-    /// The member ignores this while the watch is behind.
-    pub fn request_progress(&mut self) {
-        self.call.send(
-            request(RequestUnion::ProgressRequest(WatchProgressRequest {})),
-            false,
-        );
-    }
-
     /// Reads one response. The future may be dropped without losing it.
     pub async fn receive(&mut self) -> Result<Received, Status> {
-        let response = response(&mut self.call).await?;
+        let response = self.watch.next().await?;
         if response.compact_revision > 0 {
             self.compacted = Some(response.compact_revision);
             return Ok(Received::Compaction);
@@ -154,10 +88,12 @@ impl Upstream {
         }
         self.header = response.header.unwrap_or_default();
         let continues_fragment = !self.partial.1.is_empty();
-        if response.events.is_empty() && !response.fragment && !continues_fragment {
+        if response.watch_id == ALL
+            || (response.events.is_empty() && !response.fragment && !continues_fragment)
+        {
             self.through = self.through.max(self.header.revision);
             return Ok(match response.watch_id {
-                -1 => Received::RequestedProgress,
+                ALL => Received::RequestedProgress,
                 _ => Received::PeriodicProgress,
             });
         }
@@ -178,21 +114,20 @@ impl Upstream {
             self.finish_revision();
             self.partial.0 = revision;
         }
-        let encoded = match &self.namespace {
-            // A slice would keep the whole network buffer alive.
-            None => Bytes::copy_from_slice(marshalled),
-            Some(namespace) => {
-                let mut event: mvccpb::Event = wire::unmarshal(marshalled.clone())?;
-                namespace.strip_record(&mut event.kv)?;
-                namespace.strip_record(&mut event.prev_kv)?;
-                event.encode_to_vec().into()
-            }
-        };
+        let mut event: mvccpb::Event = wire::unmarshal(marshalled.clone())?;
+        if let Some(namespace) = &self.namespace {
+            namespace.strip_record(&mut event.kv)?;
+            namespace.strip_record(&mut event.prev_kv)?;
+        }
+        // A slice of the response would keep the whole network buffer alive.
+        let whole = Bytes::from(event.encode_to_vec());
+        // The previous record is the last field, so both forms share a buffer.
+        let has_previous = !std::mem::take(&mut event.prev_kv).is_empty();
         self.partial.1.push(Event {
             key: HUB_KEY,
             deleted: false,
-            encoded,
-            encoded_with_previous: None,
+            encoded: whole.slice(..event.encoded_len()),
+            encoded_with_previous: has_previous.then_some(whole),
         });
         Ok(())
     }
@@ -203,7 +138,7 @@ impl Upstream {
             self.through = revision;
             self.revisions.push_back(RevisionEvents {
                 revision,
-                with_previous: false,
+                with_previous: true,
                 events: events.into(),
             });
         }

@@ -1,0 +1,335 @@
+//! A watch stream to a member. All feeds with the same credentials share one.
+
+use crate::cluster::{Call, Caller, Cluster, too_large};
+use crate::{methods, wire};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::watch_request::RequestUnion;
+use rusd_proto::etcdserverpb::{self as pb, WatchResponse};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tonic::Status;
+
+/// All shared streams together are asked for progress this often. That keeps the revision to resume from ahead of
+/// compaction, and finds a connection that is lost without notice.
+const POLL_INTERVAL: Duration = Duration::from_secs(7);
+/// One stream is asked at least this often.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(120);
+/// The responses that watches have not taken yet. Beyond this the stream is not read.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MIN: usize = 256;
+/// The watch ID of requested progress.
+pub const ALL: i64 = -1;
+
+type Stream = Mutex<State>;
+type Queued = (
+    Result<Box<WatchResponse>, Status>,
+    Option<OwnedSemaphorePermit>,
+);
+
+pub struct Streams {
+    cluster: Arc<Cluster>,
+    shared: Mutex<HashMap<Caller, Weak<Stream>>>,
+}
+
+struct State {
+    /// It is drained into the connection at once. A watch sends two requests, and those for progress are paced.
+    requests: mpsc::UnboundedSender<Bytes>,
+    slots: HashMap<i64, Slot>,
+    last_id: i64,
+    /// A refusal has no watch ID, so confirmations are matched by their order.
+    creating: VecDeque<i64>,
+    /// Watches that wait for progress. The others get it only when the stream ends, so an idle one costs nothing.
+    waiting: HashSet<i64>,
+    asked_at: Option<Instant>,
+    /// The numbers of requests for progress and of answers, and the header of the last answer.
+    asked: u64,
+    answered: u64,
+    progress: pb::ResponseHeader,
+    failure: Option<Status>,
+}
+
+struct Slot {
+    queue: mpsc::Sender<Queued>,
+    asked_before: u64,
+    /// The member's revision and the number of answers at the confirmation.
+    created: Option<(i64, u64)>,
+}
+
+impl Slot {
+    /// Whether an answer holds for this watch. In etcd, a confirmation can overtake the answer to an earlier request,
+    /// which says nothing about the history that this watch has yet to get.
+    fn is_covered(&self, answered: u64, revision: i64) -> bool {
+        self.created
+            .is_some_and(|(created_revision, answered_before)| {
+                answered > answered_before
+                    && (revision > created_revision || answered > self.asked_before)
+            })
+    }
+}
+
+impl State {
+    fn send(&self, request: RequestUnion) {
+        let request_union = Some(request);
+        let _failed = self
+            .requests
+            .send(wire::encode(&pb::WatchRequest { request_union }));
+    }
+
+    /// The member ignores this while a watch of the stream is behind.
+    fn ask(&mut self) {
+        (self.asked, self.asked_at) = (self.asked + 1, Some(Instant::now()));
+        self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    }
+
+    fn deliver(&mut self, id: i64, queued: Queued) {
+        // A watch must end rather than miss a response.
+        if self
+            .slots
+            .get(&id)
+            .is_some_and(|it| it.queue.try_send(queued).is_err())
+        {
+            self.slots.remove(&id);
+        }
+    }
+
+    /// Passes the last answer to a watch, if it holds for that.
+    fn tell_progress(&mut self, id: i64) -> bool {
+        let slot = self.slots.get(&id);
+        let is_covered = slot.is_none_or(|it| it.is_covered(self.answered, self.progress.revision));
+        if is_covered {
+            let response = WatchResponse {
+                header: Some(self.progress),
+                watch_id: ALL,
+                ..Default::default()
+            };
+            self.deliver(id, (Ok(Box::new(response)), None));
+        }
+        is_covered
+    }
+
+    fn route(
+        &mut self,
+        response: WatchResponse,
+        fits: Result<(), Status>,
+        share: Option<OwnedSemaphorePermit>,
+    ) {
+        let (mut id, header) = (response.watch_id, response.header.unwrap_or_default());
+        if response.created {
+            id = self.creating.pop_front().unwrap_or(ALL);
+            if let Some(slot) = self.slots.get_mut(&id) {
+                slot.created = Some((header.revision, self.answered));
+            }
+        } else if id == ALL {
+            (self.answered, self.progress, self.asked_at) = (self.answered + 1, header, None);
+            let waiting = std::mem::take(&mut self.waiting).into_iter();
+            self.waiting = waiting.filter(|id| !self.tell_progress(*id)).collect();
+            if !self.waiting.is_empty() {
+                self.ask();
+            }
+        }
+        self.deliver(id, (fits.map(|()| Box::new(response)), share));
+    }
+
+    fn end(&mut self, failure: Option<Status>) {
+        for id in self.slots.keys().copied().collect::<Vec<_>>() {
+            self.tell_progress(id);
+        }
+        (self.failure, self.slots) = (failure, HashMap::new());
+    }
+}
+
+impl Streams {
+    pub fn new(cluster: Arc<Cluster>) -> Arc<Self> {
+        let shared = Mutex::default();
+        Arc::new(Self { cluster, shared })
+    }
+
+    /// Creates a watch on the stream of these credentials. Its responses must be taken promptly. A member that is cut
+    /// off from its leader ends the stream.
+    pub fn shared(self: &Arc<Self>, caller: &Caller, request: pb::WatchCreateRequest) -> Watch {
+        let (caller, mut shared) = (caller.with_leader(), self.shared.lock());
+        let known = shared.entry(caller.clone()).or_default();
+        let stream = known.upgrade().unwrap_or_else(|| self.start(caller));
+        *known = Arc::downgrade(&stream);
+        Watch::new(stream, request)
+    }
+
+    /// Creates a watch on a stream of its own, which may be left unread. It needs a leader only if the caller does.
+    pub fn own(self: &Arc<Self>, caller: &Caller, request: pb::WatchCreateRequest) -> Watch {
+        Watch::new(self.start(caller.clone()), request)
+    }
+
+    fn start(self: &Arc<Self>, caller: Caller) -> Arc<Stream> {
+        let (requests, outbox) = mpsc::unbounded_channel();
+        let stream = Arc::new(Mutex::new(State {
+            requests,
+            slots: HashMap::new(),
+            last_id: 0,
+            creating: VecDeque::new(),
+            waiting: HashSet::new(),
+            asked_at: None,
+            asked: 0,
+            answered: 0,
+            progress: pb::ResponseHeader::default(),
+            failure: None,
+        }));
+        let (this, weak) = (self.clone(), Arc::downgrade(&stream));
+        tokio::spawn(async move {
+            let failure = this.run(&caller, &weak, outbox).await.err();
+            let mut shared = this.shared.lock();
+            if shared.get(&caller).is_some_and(|it| it.ptr_eq(&weak)) {
+                shared.remove(&caller);
+            }
+            drop(shared);
+            if let Some(stream) = weak.upgrade() {
+                stream.lock().end(failure);
+            }
+        });
+        stream
+    }
+
+    async fn connect(&self, caller: &Caller, first: &Bytes) -> Result<Call, Status> {
+        let (cluster, strict) = (&self.cluster, caller.with_leader());
+        match cluster
+            .first_call(methods::WATCH, &strict, first, false)
+            .await
+        {
+            Err(error) if wire::is(&error, EtcdError::NoLeader) && !caller.requires_leader => {
+                cluster
+                    .first_call(methods::WATCH, caller, first, false)
+                    .await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Ends with a failure, or when the last watch is gone.
+    async fn run(
+        &self,
+        caller: &Caller,
+        stream: &Weak<Stream>,
+        mut outbox: mpsc::UnboundedReceiver<Bytes>,
+    ) -> Result<(), Status> {
+        let first = outbox.recv().await.unwrap_or_default();
+        let mut call = Box::pin(self.connect(caller, &first)).await?;
+        // A response that is too large must fail only its own watch.
+        let max = std::mem::replace(&mut call.bytes_max, i32::MAX as usize);
+        let room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
+        let (mut poll, mut is_silent) = (std::pin::pin!(tokio::time::sleep(POLL_INTERVAL)), false);
+        loop {
+            tokio::select! {
+                request = outbox.recv() => match request {
+                    Some(request) => call.send(request, false),
+                    None => return Ok(()),
+                },
+                message = call.message() => {
+                    let message = message?.ok_or_else(|| Status::unavailable("the member ended the watch stream"))?;
+                    let length = message.len() - wire::PREFIX_BYTES;
+                    let fits = if length <= max { Ok(()) } else { Err(too_large(length, max)) };
+                    let bytes = length.clamp(RESPONSE_BYTES_MIN, QUEUED_BYTES_MAX);
+                    let share = room.clone().acquire_many_owned(bytes as u32).await.ok();
+                    let response = wire::decode(&message)?;
+                    let Some(stream) = stream.upgrade() else { return Ok(()) };
+                    stream.lock().route(response, fits, share);
+                    is_silent = false;
+                }
+                () = &mut poll => {
+                    if std::mem::replace(&mut is_silent, true) {
+                        call.distrust();
+                        return Err(wire::status(EtcdError::Timeout));
+                    }
+                    let Some(stream) = stream.upgrade() else { return Ok(()) };
+                    stream.lock().ask();
+                    let streams = self.shared.lock().len().max(1) as u32;
+                    poll.set(tokio::time::sleep(POLL_INTERVAL_MAX.min(POLL_INTERVAL * streams)));
+                }
+            }
+        }
+    }
+}
+
+/// Dropping it cancels the watch.
+pub struct Watch {
+    stream: Arc<Stream>,
+    id: i64,
+    responses: mpsc::Receiver<Queued>,
+}
+
+impl Watch {
+    fn new(stream: Arc<Stream>, mut request: pb::WatchCreateRequest) -> Self {
+        let (queue, responses) = mpsc::channel(2 * QUEUED_BYTES_MAX / RESPONSE_BYTES_MIN);
+        let mut state = stream.lock();
+        state.last_id += 1;
+        let (id, asked_before) = (state.last_id, state.asked);
+        if state.failure.is_none() {
+            request.watch_id = id;
+            state.slots.insert(
+                id,
+                Slot {
+                    queue,
+                    asked_before,
+                    created: None,
+                },
+            );
+            state.creating.push_back(id);
+            state.send(RequestUnion::CreateRequest(request));
+        }
+        drop(state);
+        Self {
+            stream,
+            id,
+            responses,
+        }
+    }
+
+    /// The future may be dropped without losing a response.
+    pub async fn next(&mut self) -> Result<WatchResponse, Status> {
+        if let Some((response, _share)) = self.responses.recv().await {
+            return response.map(|it| *it);
+        }
+        let failure = self.stream.lock().failure.clone();
+        Err(failure.unwrap_or_else(|| Status::unavailable("the proxy fell behind its watch")))
+    }
+
+    /// Shares an unanswered request that is younger than `patience`.
+    pub fn request_progress(&self, patience: Duration) {
+        let mut state = self.stream.lock();
+        state.waiting.insert(self.id);
+        if state.asked_at.is_none_or(|at| at.elapsed() >= patience) {
+            state.ask();
+        }
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let (mut state, watch_id) = (self.stream.lock(), self.id);
+        state.slots.remove(&watch_id);
+        state.waiting.remove(&watch_id);
+        state.send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
+            watch_id,
+        }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_that_a_confirmation_has_overtaken_does_not_count() {
+        let slot = |created| Slot {
+            queue: mpsc::channel(1).0,
+            asked_before: 3,
+            created,
+        };
+        assert!(!slot(None).is_covered(4, 11));
+        let resumed = slot(Some((10, 2)));
+        assert!(!resumed.is_covered(2, 11) && !resumed.is_covered(3, 10));
+        assert!(resumed.is_covered(3, 11) && resumed.is_covered(4, 10));
+    }
+}
