@@ -11,7 +11,7 @@
 #                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
-#   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, in front of the same member (two minutes)
+#   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
 #
 # RUSD_BIN and ETCD_BIN name other binaries, BENCH_DIR where the servers keep their data: it should be on the disk to be

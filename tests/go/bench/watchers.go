@@ -22,6 +22,33 @@ type fanOut struct {
 	// rate is how many writes are due in a second; 0 as fast as the events are
 	// delivered, with a bounded number outstanding.
 	rate float64
+	// distinct gives each watcher a key of its own. Otherwise all watch one prefix.
+	distinct bool
+}
+
+// key is that of the nth watcher or write.
+func (f *fanOut) key(n int) []byte {
+	if f.distinct {
+		return fmt.Appendf(nil, "/fan/%d", n%f.watchers)
+	}
+	return fmt.Appendf(nil, "/fan/%d", n%16)
+}
+
+// create is the request of the nth watcher.
+func (f *fanOut) create(n int) ([]byte, error) {
+	request := &pb.WatchCreateRequest{Key: []byte("/fan/"), RangeEnd: []byte("/fan0")}
+	if f.distinct {
+		request = &pb.WatchCreateRequest{Key: f.key(n)}
+	}
+	return proto.Marshal(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}})
+}
+
+// eventsPerWrite is the number of watchers that see one write.
+func (f *fanOut) eventsPerWrite() int64 {
+	if f.distinct {
+		return 1
+	}
+	return int64(f.watchers)
 }
 
 // reader counts the events of the watch streams of one connection.
@@ -89,10 +116,6 @@ func (r *reader) end(_ uint32, status int, message string) {
 func (f *fanOut) run(size int) (*result, error) {
 	var events atomic.Int64
 	readers := make([]*reader, f.conns)
-	create, err := proto.Marshal(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("/fan/"), RangeEnd: []byte("/fan0")}}})
-	if err != nil {
-		return nil, err
-	}
 	for i := range readers {
 		r := &reader{partial: map[uint32][]byte{}, events: &events}
 		c, err := dial(f.addr, r)
@@ -107,6 +130,10 @@ func (f *fanOut) run(size int) (*result, error) {
 		}
 		var stream uint32
 		for w := range mine {
+			create, err := f.create(w*f.conns + i)
+			if err != nil {
+				return nil, err
+			}
 			if w%f.perStream == 0 {
 				stream = c.start(pathWatch, create, true)
 			} else {
@@ -141,7 +168,7 @@ func (f *fanOut) run(size int) (*result, error) {
 		})
 	}
 	begin := time.Now()
-	err = f.write(size, &events)
+	err := f.write(size, &events)
 	out := &result{elapsed: time.Since(begin)}
 	for _, r := range readers {
 		r.c.close()
@@ -166,7 +193,7 @@ func (f *fanOut) write(size int, events *atomic.Int64) error {
 	n := 0
 	put := func(due time.Time) []byte {
 		binary.BigEndian.PutUint64(body, uint64(due.UnixNano()))
-		req, err := proto.Marshal(&pb.PutRequest{Key: fmt.Appendf(nil, "/fan/%d", n%16), Value: body})
+		req, err := proto.Marshal(&pb.PutRequest{Key: f.key(n), Value: body})
 		if err != nil {
 			panic(err)
 		}
@@ -186,7 +213,7 @@ func (f *fanOut) write(size int, events *atomic.Int64) error {
 	if err != nil {
 		return err
 	}
-	wanted := int64(n) * int64(f.watchers)
+	wanted := int64(n) * f.eventsPerWrite()
 	deadline := time.Now().Add(20 * time.Second)
 	for events.Load() < wanted && time.Now().Before(deadline) {
 		time.Sleep(time.Millisecond)
@@ -210,7 +237,7 @@ func (f *fanOut) flood(put func(time.Time) []byte, events *atomic.Int64) error {
 	defer c.close()
 	begin := time.Now()
 	wanted := int64(0)
-	slack := max(int64(f.watchers), 1) * outstanding / 16
+	slack := max(f.eventsPerWrite(), 1) * outstanding / 16
 	for time.Since(begin) < f.duration {
 		for wanted-events.Load() > slack {
 			time.Sleep(20 * time.Microsecond)
@@ -228,7 +255,7 @@ func (f *fanOut) flood(put func(time.Time) []byte, events *atomic.Int64) error {
 		if w.failed != "" {
 			return fmt.Errorf("%s", w.failed)
 		}
-		wanted += int64(f.watchers)
+		wanted += f.eventsPerWrite()
 	}
 	return nil
 }
