@@ -8,14 +8,16 @@ use crate::ordering::ReadOrder;
 use crate::reply::{self, Reply, Source};
 use crate::watch::Watches;
 use crate::wire::{self, Requests};
-use crate::{Dial, Settings};
+use crate::{Dial, LockNames, Settings};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Request, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rusd_messages::MemoryLimit;
 use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::MemberListResponse;
 use std::fmt::Display;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -40,7 +42,8 @@ pub struct Proxy {
     pub(crate) dial_http: Dial,
     leases: Option<Leases>,
     order: Option<ReadOrder>,
-    watches: Arc<Watches>,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) proxies: Mutex<MemberListResponse>,
     keep_alives: Arc<KeepAlives>,
     calls: Arc<Semaphore>,
     request_memory: Arc<Semaphore>,
@@ -49,9 +52,22 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy on the current runtime. It connects when it is first called.
     pub fn start(settings: Settings, dial_grpc: Dial, dial_http: Dial) -> Arc<Self> {
+        Self::start_with(settings, LockNames::Prefixed, dial_grpc, dial_http)
+    }
+
+    /// As [`start`](Self::start), with a choice of what a namespace does to locks.
+    pub fn start_with(
+        settings: Settings,
+        locks: LockNames,
+        dial_grpc: Dial,
+        dial_http: Dial,
+    ) -> Arc<Self> {
         crate::metrics::init();
         let cluster = Arc::new(Cluster::new(&settings, dial_grpc));
-        let namespace = settings.namespace.as_deref().map(Namespace::new);
+        let namespace = settings
+            .namespace
+            .as_deref()
+            .map(|prefix| Namespace::new(prefix, locks == LockNames::Bare));
         let memory = MemoryLimit::of_process();
         let request_bytes = memory
             .scale_usize(REQUEST_BYTES_MAX)
@@ -69,13 +85,16 @@ impl Proxy {
             keep_alives: Arc::new(KeepAlives::new(cluster.clone())),
             calls: Arc::new(Semaphore::new(memory.scale_usize(CALLS_MAX))),
             request_memory: Arc::new(Semaphore::new(request_bytes)),
+            proxies: Mutex::default(),
             settings,
             cluster,
             namespace,
             dial_http,
         });
+        tokio::spawn(proxy.cluster.clone().leave_silent_members());
         tokio::spawn(proxy.clone().sync_endpoints());
         tokio::spawn(proxy.clone().stay_registered());
+        tokio::spawn(proxy.clone().follow_proxies());
         proxy
     }
 
@@ -131,9 +150,7 @@ impl Proxy {
             _ => requests.only().await?,
         };
         if let (methods::MEMBER_LIST, Some(url)) = (path.as_str(), &self.settings.advertised) {
-            return Ok(Source::One(Some(wire::encode(
-                &Box::pin(self.list_proxies(url)).await,
-            ))));
+            return Ok(Source::One(Some(wire::encode(&self.list_proxies(url)))));
         }
         if self.namespace.is_some()
             || self.order.is_some()
@@ -141,12 +158,10 @@ impl Proxy {
         {
             return Box::pin(self.forward_messages(path, headers, request)).await;
         }
-        let mut call = self
+        let call = self
             .cluster
-            .open(self.cluster.turn(), path, headers)
-            .await?;
-        call.send(request, true);
-        Ok(Source::Member(call.chunk().await?, call))
+            .start(self.cluster.turn(), path, headers, request);
+        call.await.map(Source::Member)
     }
 
     /// Forwards a call whose messages may have to be read or changed.
@@ -163,6 +178,11 @@ impl Proxy {
                 Box::pin(leases.call(path, headers, request)).await?,
             )));
         }
+        if let (Some(namespace), methods::LOCK | methods::CAMPAIGN) =
+            (&self.namespace, path.as_str())
+        {
+            Box::pin(namespace.warn_of_twin(&self.cluster, &Caller::of(&headers), &request)).await;
+        }
         let (request, outward) = match &self.namespace {
             Some(namespace) => namespace.translate(path.as_str(), request)?,
             None => (request, Default::default()),
@@ -172,9 +192,10 @@ impl Proxy {
                 Box::pin(order.call(path, headers, request)).await?
             }
             _ => {
-                self.cluster
-                    .start(self.cluster.turn(), path, headers, request)
-                    .await?
+                let call = self
+                    .cluster
+                    .start(self.cluster.turn(), path, headers, request);
+                (None, call.await?)
             }
         };
         let rest = stream::try_unfold(call, |mut call| async move {
@@ -192,9 +213,8 @@ impl Proxy {
         let responses = requests.into_stream().and_then(move |request| {
             let (cluster, path, headers) = (cluster.clone(), path.clone(), headers.clone());
             async move {
-                cluster
-                    .exchange(cluster.turn(), path, headers, request)
-                    .await
+                let call = cluster.start(cluster.turn(), path, headers, request);
+                call.await?.only().await
             }
         });
         Source::Stream(responses.boxed())

@@ -48,15 +48,14 @@ impl Leases {
                 .keys(&caller, id)
                 .await?
                 .iter()
-                .all(|key| self.namespace.contains(key))
+                .all(|key| self.is_inside(key, id))
             {
                 return Err(wire::status(EtcdError::PermissionDenied));
             }
         }
-        let response = self
-            .cluster
-            .exchange(self.cluster.turn(), path.clone(), headers, request)
-            .await?;
+        let turn = self.cluster.turn();
+        let call = self.cluster.start(turn, path.clone(), headers, request);
+        let response = call.await?.only().await?;
         if path == methods::LEASES {
             return Ok(wire::encode(
                 &self.filter(&caller, wire::decode(&response)?).await?,
@@ -68,6 +67,10 @@ impl Leases {
             granted.truncate(GRANTS_REMEMBERED);
         }
         Ok(response)
+    }
+
+    fn is_inside(&self, key: &[u8], lease: i64) -> bool {
+        self.namespace.contains(key) || self.namespace.is_bare_lock(key, lease)
     }
 
     async fn keys(&self, caller: &Caller, id: i64) -> Result<Vec<Bytes>, Status> {
@@ -88,7 +91,7 @@ impl Leases {
         let granted: &HashSet<i64> = &self.granted.lock().iter().copied().collect();
         let visible = stream::iter(all.leases).map(|lease| async move {
             let keys = self.keys(caller, lease.id).await?;
-            let is_inside = keys.iter().any(|key| self.namespace.contains(key));
+            let is_inside = keys.iter().any(|key| self.is_inside(key, lease.id));
             Ok::<_, Status>(
                 (is_inside || (keys.is_empty() && granted.contains(&lease.id))).then_some(lease),
             )
