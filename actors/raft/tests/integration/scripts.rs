@@ -248,24 +248,7 @@ impl World {
         let mut args = command.consume_args();
         let kind = args.next_pos().unwrap_or_default();
         let mut message = Message::default();
-        message.set_msg_type(match kind {
-            "append" => MessageType::MsgAppend,
-            "append-response" => MessageType::MsgAppendResponse,
-            "heartbeat" => MessageType::MsgHeartbeat,
-            "heartbeat-response" => MessageType::MsgHeartbeatResponse,
-            "pre-vote-response" => MessageType::MsgRequestPreVoteResponse,
-            "vote-response" => MessageType::MsgRequestVoteResponse,
-            "read-index-response" => MessageType::MsgReadIndexResp,
-            "snapshot" => MessageType::MsgSnapshot,
-            "propose" => MessageType::MsgPropose,
-            "pre-vote" => MessageType::MsgRequestPreVote,
-            "vote" => MessageType::MsgRequestVote,
-            "read-index" => MessageType::MsgReadIndex,
-            "timeout-now" => MessageType::MsgTimeoutNow,
-            "transfer" => MessageType::MsgTransferLeader,
-            "hup" => MessageType::MsgHup,
-            _ => return Err(format!("what is {kind}?").into()),
-        });
+        message.set_msg_type(read_message_type(kind)?);
         message.to = ME;
         let mut entries = Vec::new();
         while let Some((key, value)) = args.next_key() {
@@ -318,6 +301,27 @@ impl World {
         self.core().step_at(message, now_ms);
         Ok(())
     }
+}
+
+fn read_message_type(kind: &str) -> Result<MessageType, Box<dyn Error>> {
+    Ok(match kind {
+        "append" => MessageType::MsgAppend,
+        "append-response" => MessageType::MsgAppendResponse,
+        "heartbeat" => MessageType::MsgHeartbeat,
+        "heartbeat-response" => MessageType::MsgHeartbeatResponse,
+        "pre-vote-response" => MessageType::MsgRequestPreVoteResponse,
+        "vote-response" => MessageType::MsgRequestVoteResponse,
+        "read-index-response" => MessageType::MsgReadIndexResp,
+        "snapshot" => MessageType::MsgSnapshot,
+        "propose" => MessageType::MsgPropose,
+        "pre-vote" => MessageType::MsgRequestPreVote,
+        "vote" => MessageType::MsgRequestVote,
+        "read-index" => MessageType::MsgReadIndex,
+        "timeout-now" => MessageType::MsgTimeoutNow,
+        "transfer" => MessageType::MsgTransferLeader,
+        "hup" => MessageType::MsgHup,
+        _ => return Err(format!("what is {kind}?").into()),
+    })
 }
 
 /// `index@term`, with `+member` for a change that adds one, `~member` for a learner, `*member` for other peer URLs,
