@@ -85,6 +85,8 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
         warn!("{warning}");
     }
     process::raise_open_files_limit();
+    // A second start would force another new cluster.
+    process::set_restartable(!config.cluster.force_new);
     let ended = server::run(config);
     rusd::audit::flush();
     match ended {

@@ -393,7 +393,9 @@ impl<'a> Archive<'a> {
         let copy = || base::read_claim(self.objects, &self.keys, base);
         let claim = Claim::read_or(self.objects, base.timeline, copy)?;
         let read = self.read_base(&claim, base, progress);
-        let started = read.and_then(|read| Replay::start(claim, base, &read, engine, checks));
+        let started = read.and_then(|read| {
+            Replay::start(claim, base, &read, engine, checks, &self.scratch.guard)
+        });
         started.map_err(|error| {
             let bases = &self.catalog().timeline(base.timeline).bases;
             match bases.iter().rfind(|earlier| earlier.point < base.point) {

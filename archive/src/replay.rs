@@ -4,12 +4,13 @@ use crate::base::{Fingerprint, Info};
 use crate::dating::{Doubt, changes_data};
 use crate::segment::{Compaction, Mark, Segment};
 use crate::write_behind::WriteBehind;
-use crate::{Anchor, ArchiveError, Base, Claim, Kind, Point, Result, Target};
+use crate::{Anchor, ArchiveError, Base, Claim, Guard, Kind, Point, Result, Target};
 use rusd_backup::{BackupError, Image};
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Effect, Entry, EntryKind, StateMachine};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};
 use rusd_storage::{At, Change, MvccOptions, ReadAt};
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::fs::File;
@@ -62,21 +63,28 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Fills an empty engine from a base.
+    /// Fills an empty engine from a base. `guard` is asked while the key index grows.
     pub fn start(
         claim: Claim,
         base: &Base,
         (info, file): &(Info, File),
         engine: Arc<dyn Engine>,
         checks: Checks,
+        guard: &Guard,
     ) -> Result<Self> {
         let mut members = WriteBatch::new();
         for record in &info.members {
             members.put(Tree::Member.key(&record.key), record.value.clone());
         }
         engine.write(&members).map_err(ArchiveError::local)?;
+        let refusal = OnceCell::new();
+        let has_room = |_| guard().map_err(|error| refusal.set(error)).is_ok();
+        let options = MvccOptions::default();
         let loaded =
-            Image::open(file).and_then(|it| it.load(engine, MvccOptions::default(), &|_| {}));
+            Image::open(file).and_then(|it| it.load_within(engine, options, &|_| {}, &has_room));
+        if let Some(refusal) = refusal.into_inner() {
+            return Err(refusal);
+        }
         let machine = loaded.map_err(|error| match error {
             BackupError::Io(_) | BackupError::Storage(_) => ArchiveError::local(error),
             _ => ArchiveError::damaged(&base.name(), error),

@@ -9,6 +9,7 @@ use rusd_bbolt::{Bucket, Reader, Source};
 use rusd_proto::ids::Revision;
 use rusd_state::{StateMachine, policy};
 use rusd_storage::engine::{Engine, EngineError, Tree};
+use rusd_storage::mvcc::IndexRoom;
 use rusd_storage::{MvccOptions, MvccStore, RecordRevision};
 
 use crate::schema::{self, SmallTrees};
@@ -67,6 +68,17 @@ impl<'a> Image<'a> {
         options: MvccOptions,
         progress: Progress<'_>,
     ) -> Result<StateMachine, BackupError> {
+        self.load_within(engine, options, progress, &|_| true)
+    }
+
+    /// As [`load`](Self::load), with [`MvccStore::open_within`].
+    pub fn load_within(
+        &self,
+        engine: Arc<dyn Engine>,
+        options: MvccOptions,
+        progress: Progress<'_>,
+        has_room: IndexRoom<'_>,
+    ) -> Result<StateMachine, BackupError> {
         let SmallTrees {
             mut standing,
             roster,
@@ -88,7 +100,9 @@ impl<'a> Image<'a> {
             rest.put(Tree::Auth.key(policy::RECORD), record);
         }
         engine.write(&rest)?;
-        Ok(StateMachine::open(MvccStore::open(engine, options)?)?)
+        Ok(StateMachine::open(MvccStore::open_within(
+            engine, options, has_room,
+        )?)?)
     }
 
     /// The voters and learners of the Raft configuration that the backend records, if it records one.

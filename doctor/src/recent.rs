@@ -6,7 +6,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The metrics that [`Counts::of`] reads.
-pub const METRICS: &[&str] = &[HANDLED, WRITES, MESSAGES, EVICTIONS, POLICIES, CONNECTIONS];
+pub const METRICS: &[&str] = &[
+    HANDLED,
+    WRITES,
+    MESSAGES,
+    EVICTIONS,
+    POLICIES,
+    CONNECTIONS,
+    REFUSALS,
+];
 /// The time between two scrapes of a member that keeps no [`Window`].
 pub const SCRAPE_GAP: Duration = Duration::from_secs(1);
 
@@ -14,6 +22,7 @@ const HANDLED: &str = "grpc_server_handled_total";
 const WRITES: &str = "rusd_write_refusals_total";
 const MESSAGES: &str = "rusd_message_memory_refusals_total";
 const EVICTIONS: &str = "rusd_message_memory_evictions_total";
+const REFUSALS: &str = "rusd_refusals_total";
 const POLICIES: &str = "rusd_policy_exceeded_total";
 const CONNECTIONS: &str = "rusd_client_connection_limit_reached_total";
 
@@ -45,6 +54,10 @@ pub struct Counts {
     pub(crate) errors: Tally,
     /// By cause: `memory`, `evictions`, `queue` or `connections`.
     pub(crate) rejections: Tally,
+    /// Answers `too many requests`, by reason. Release 1.0.0 does not count them.
+    pub(crate) refusals: Tally,
+    /// The client with the most rejections.
+    pub(crate) rejected_client: Option<String>,
     /// Rejections, by the subject of the policy.
     pub(crate) quotas: Tally,
     pub(crate) limits: Tally,
@@ -81,6 +94,10 @@ impl Counts {
                 add(&mut counts.rejections, cause, sample.value as u64);
             }
         }
+        for sample in metrics.samples(REFUSALS) {
+            let reason = sample.label("reason").unwrap_or_default();
+            add(&mut counts.refusals, reason, sample.value as u64);
+        }
         for sample in metrics.samples(POLICIES) {
             let count = sample.value as u64;
             match sample.label("kind").zip(sample.label("mode")) {
@@ -105,6 +122,19 @@ impl Counts {
         }
     }
 
+    /// Whether any request was answered with `too many requests`.
+    pub fn has_refusals(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
+    /// Names the client with the most rejections.
+    pub fn with_rejected_client(self, rejected_client: Option<String>) -> Self {
+        Self {
+            rejected_client,
+            ..self
+        }
+    }
+
     /// The recent counts of a member that keeps no [`Window`]. `second` must wait for [`SCRAPE_GAP`] and scrape
     /// again. It is not awaited if nothing has failed since the member's start.
     pub async fn measure(
@@ -119,21 +149,23 @@ impl Counts {
         Some(Self::of(&second.await.ok()?).since(&before, SCRAPE_GAP))
     }
 
-    fn tallies(&self) -> [&Tally; 5] {
+    fn tallies(&self) -> [&Tally; 6] {
         [
             &self.calls,
             &self.errors,
             &self.rejections,
+            &self.refusals,
             &self.quotas,
             &self.limits,
         ]
     }
 
-    fn tallies_mut(&mut self) -> [&mut Tally; 5] {
+    fn tallies_mut(&mut self) -> [&mut Tally; 6] {
         [
             &mut self.calls,
             &mut self.errors,
             &mut self.rejections,
+            &mut self.refusals,
             &mut self.quotas,
             &mut self.limits,
         ]

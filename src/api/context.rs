@@ -341,7 +341,7 @@ pub(super) async fn ask<M: Send + 'static, T>(
 /// The error for a message that an actor's port did not take.
 pub(super) fn refused<M>(refused: Refused<M>) -> EtcdError {
     match refused {
-        Refused::Full(_) => EtcdError::TooManyRequests,
+        Refused::Full(_) => rusd_messages::Overload::Mailbox.refuse(),
         Refused::Closed(_) => EtcdError::Stopped,
     }
 }

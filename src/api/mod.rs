@@ -110,7 +110,7 @@ impl Api {
     /// Over what requests share.
     pub fn new(mut context: Context) -> Self {
         context.guard.connect(&context.proposer, context.clock);
-        let memory = rusd_messages::MemoryLimit::of_process();
+        let memory = rusd_messages::MemoryBudget::of_process();
         Self {
             write_gate: fairness::Gate::new(context.raft.clone(), memory),
             context: Arc::new(context),

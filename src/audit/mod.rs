@@ -20,6 +20,7 @@ pub use record::{Outcome, Request};
 use crate::config::{Audit, AuditFailure, AuditPolicy};
 use arc_swap::ArcSwap;
 use prometheus::IntCounter;
+use rusd_messages::MemoryBudget;
 use rusd_messages::metrics::counter;
 use rusd_proto::EtcdError;
 use std::io;
@@ -28,7 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use writer::Writer;
 
 /// Memory for the records of calls under way, and for those that wait for the file.
-const ROOM_BYTES: usize = 64 << 20;
+const ROOM_BYTES: usize = MemoryBudget::AMPLE.clients.audit;
 
 static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
     counter(
@@ -60,8 +61,8 @@ pub struct Entry<'a> {
 /// Opens the audit log of the process.
 pub fn init(config: &Audit) -> io::Result<()> {
     LazyLock::force(&DROPPED);
-    let scaled = rusd_messages::MemoryLimit::of_process().scale_usize(ROOM_BYTES);
-    let _set_once = LOG.set(AuditLog::open(config, scaled.max(ROOM_BYTES / 4))?);
+    let room_bytes = MemoryBudget::of_process().clients.audit;
+    let _set_once = LOG.set(AuditLog::open(config, room_bytes)?);
     Ok(())
 }
 

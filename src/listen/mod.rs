@@ -34,7 +34,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
 use reserve::{Permit, Reserve, Slot};
-use rusd_messages::Seldom;
+use rusd_messages::{MemoryBudget, Seldom};
 use std::convert::Infallible;
 use std::fs::Permissions;
 use std::io;
@@ -67,8 +67,6 @@ const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// ends a connection that has more. A client that renews or watches by the thousand fills the window of its stream
 /// with small frames while the server is busy; this is room for a dozen such streams.
 const CONNECTION_WINDOW_BYTES: u32 = 128 * 1024 * 1024;
-/// What one call may have queued for its connection to write.
-const STREAM_BUFFER_BYTES: usize = 400 * 1024;
 /// The headers of a call: tokens and tracing baggage. etcd takes 16 MiB; this is ample, and bounds what waits.
 const HEADERS_BYTES_MAX: u32 = 1024 * 1024;
 /// Calls that a client has opened and abandoned before they were looked at; with more, `h2` ends the connection. One
@@ -191,6 +189,19 @@ fn tune(stream: &TcpStream) {
     if let Err(error) = tuned {
         debug!(%error, "failed to set socket options on a connection");
     }
+}
+
+/// Otherwise the kernel takes megabytes for a client that does not read, and cgroup v2 charges them to this process. A
+/// smaller send buffer would also bound the bytes in flight, and so slow down a distant client.
+fn bound_unsent(stream: &TcpStream, bytes: usize) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) =
+        socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes.try_into().unwrap_or(u32::MAX))
+    {
+        debug!(%error, "failed to bound the unsent bytes of a connection");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _unbounded = (stream, bytes);
 }
 
 /// An unspecified address of either family means all addresses of both, as for every server in Go.
@@ -354,6 +365,9 @@ pub(crate) async fn serve_on<S: ConnectionService>(
         let Some((connection, peer, slot)) = accepted else {
             break;
         };
+        if let (Some(_), Connection::Tcp(stream)) = (&reserve, &connection) {
+            bound_unsent(stream, MemoryBudget::of_process().clients.socket_unsent);
+        }
         let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
         let permit = match slot {
             Slot::Regular(permit) => permit,
@@ -457,9 +471,7 @@ fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Build
         .max_concurrent_streams(options.max_concurrent_streams)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(
-            rusd_messages::MemoryLimit::of_process().scale_buffer(STREAM_BUFFER_BYTES),
-        )
+        .max_send_buf_size(MemoryBudget::of_process().clients.call_buffer)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(ABANDONED_CALLS_MAX)
         .keep_alive_interval(options.server_ping_interval)

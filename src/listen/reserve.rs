@@ -5,6 +5,7 @@
 //! that a client with several endpoints uses the others. When the reserve is full, its oldest connection is closed.
 
 use super::guests::{Guest, Guests};
+use crate::process::MemoryUse;
 use crate::tls::Stream;
 use futures_util::future::BoxFuture;
 use prometheus::{IntCounter, IntGauge};
@@ -56,6 +57,8 @@ pub(crate) enum Probes {
 #[derive(Debug)]
 pub(crate) struct Reserve {
     clients: Arc<Semaphore>,
+    /// Further clients, which are accepted only while memory is ample.
+    extra: Arc<Semaphore>,
     clients_max: usize,
     probes: Probes,
     /// Also counts the connections that were evicted and are not closed yet.
@@ -99,14 +102,19 @@ impl Drop for Permit {
 }
 
 impl Reserve {
-    /// Half of `connections` wait, and half are probes. Nothing of `clients` may be taken yet.
-    pub(crate) fn new(clients: Arc<Semaphore>, connections: usize, probes: Probes) -> Arc<Self> {
-        let clients_max = clients.available_permits();
+    /// Half of `connections` wait, and half are probes. Nothing of `clients` and `extra` may be taken yet.
+    pub(crate) fn new(
+        [clients, extra]: [Arc<Semaphore>; 2],
+        connections: usize,
+        probes: Probes,
+    ) -> Arc<Self> {
+        let clients_max = clients.available_permits() + extra.available_permits();
         LIMIT.set(i64::try_from(clients_max).unwrap_or(i64::MAX));
         LazyLock::force(&OPEN);
         LazyLock::force(&REACHED);
         Arc::new(Self {
             clients,
+            extra,
             clients_max,
             probes,
             sockets: Arc::new(Semaphore::new(connections)),
@@ -130,9 +138,15 @@ impl Reserve {
         if let Ok(held) = self.clients.clone().try_acquire_owned() {
             return Some(Slot::Regular(Permit::new(held, true)));
         }
+        if let Ok(held) = self.extra.clone().try_acquire_owned()
+            && MemoryUse::now().is_ample()
+        {
+            return Some(Slot::Regular(Permit::new(held, true)));
+        }
         REACHED.inc();
         if let Some(times) = self.logged.due("limit", 1) {
             warn!(
+                open = OPEN.get(),
                 limit = self.clients_max,
                 times,
                 "reached the limit of client connections; new clients wait or are disconnected: close idle \

@@ -140,7 +140,7 @@ impl Peering {
             pins: self.pins.clone(),
             receiver: self.receiver.clone(),
             room: Arc::new(Semaphore::new(
-                rusd_messages::MemoryLimit::of_process().scale_usize(peer::MESSAGES_BYTES_MAX),
+                rusd_messages::MemoryBudget::of_process().raft.peer_requests,
             )),
             agreement,
             api,

@@ -44,8 +44,7 @@ const DRIFT_MAX: Duration = Duration::from_secs(1);
 const IDLE_MAX: usize = 32;
 /// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
 fn waiting_bytes_max() -> usize {
-    let memory = rusd_messages::MemoryLimit::of_process();
-    memory.scale_usize(32 << 20)
+    rusd_messages::MemoryBudget::of_process().raft.peer_stream
 }
 
 /// One other member.

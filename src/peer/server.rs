@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// What of such messages may wait for Raft.
-pub const MESSAGES_BYTES_MAX: usize = 128 << 20;
+pub const MESSAGES_BYTES_MAX: usize = rusd_messages::MemoryBudget::AMPLE.raft.peer_requests;
 /// How long a body may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the check of an unknown sender may take: less than the sender waits for the response.

@@ -1,14 +1,22 @@
 //! How much memory the process may use.
 
-use rusd_messages::MemoryLimit;
+use rusd_messages::{Clock, MemoryBudget, MemoryLimit};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Below this limit, the pages that the allocator keeps after they are freed could fill the reserve.
 const TIGHT_BYTES: u64 = 1 << 30;
 
-/// A transaction may have one compare or operation for each so many bytes of the limit.
-const BYTES_PER_TXN_PART: u64 = 8 << 10;
+const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
+/// The lines of `memory.stat` for kernel memory that counts against the limit, and cannot be reclaimed.
+const KERNEL_STATS: [&str; 4] = ["sock", "kernel_stack", "pagetables", "slab_unreclaimable"];
+/// Reading that file makes the kernel add up counters of all CPUs, so a reading is reused for this long.
+const KERNEL_REUSE_MS: u64 = 100;
+
+/// The `memory.stat` of the process's cgroup, if that group sets the limit in force.
+static CGROUP_STAT: OnceLock<(PathBuf, Clock)> = OnceLock::new();
 
 /// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
 /// bytes. None if none of them is known.
@@ -20,15 +28,53 @@ pub fn memory_limit() -> Option<u64> {
 pub(crate) fn limit_memory(configured_bytes: Option<u64>) {
     if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
         MemoryLimit::of_bytes(bytes).install();
-        rusd_proto::txn_parts::limit(MemoryLimit::of_process().share(BYTES_PER_TXN_PART));
+        rusd_proto::txn_parts::limit(MemoryBudget::of_process().clients.txn_parts);
+        if let Some(stat) = own_stat(&own_cgroups(), Path::new(CGROUP_MOUNT), bytes) {
+            CGROUP_STAT.get_or_init(|| (stat, Clock::start()));
+        }
         if bytes < TIGHT_BYTES {
             super::allocator::keep_no_free_pages();
         }
     }
 }
 
+/// What counts against the limit. None on systems without /proc.
+pub(crate) fn used_bytes() -> Option<u64> {
+    static READ_AGAIN_MS: AtomicU64 = AtomicU64::new(0);
+    static KERNEL_BYTES: AtomicU64 = AtomicU64::new(0);
+    if let Some((stat, clock)) = CGROUP_STAT.get()
+        && clock.now_ms() >= READ_AGAIN_MS.load(Ordering::Relaxed)
+    {
+        READ_AGAIN_MS.store(clock.now_ms() + KERNEL_REUSE_MS, Ordering::Relaxed);
+        let text = std::fs::read_to_string(stat).unwrap_or_default();
+        KERNEL_BYTES.store(kernel_bytes(&text), Ordering::Relaxed);
+    }
+    Some(anonymous_bytes()?.saturating_add(KERNEL_BYTES.load(Ordering::Relaxed)))
+}
+
+fn kernel_bytes(stat: &str) -> u64 {
+    let lines = stat.lines().filter_map(|line| line.split_once(' '));
+    let counted = lines.filter(|(name, _)| KERNEL_STATS.contains(name));
+    counted
+        .filter_map(|(_, bytes)| bytes.parse().ok())
+        .fold(0, u64::saturating_add)
+}
+
+/// The `memory.stat` of the process's own group in cgroup v2. None unless the group's limit is about `limit_bytes`: a
+/// wider group may hold the sockets of other programs.
+fn own_stat(cgroups: &str, mount: &Path, limit_bytes: u64) -> Option<PathBuf> {
+    let group = cgroups.lines().find_map(|line| line.strip_prefix("0::"))?;
+    let dir = mount.join(group.trim_start_matches('/'));
+    let own_bytes = lowest(&dir, "", &["memory.max", "memory.high"])?;
+    (own_bytes / 2 < limit_bytes).then(|| dir.join("memory.stat"))
+}
+
+fn own_cgroups() -> String {
+    std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
+}
+
 /// The resident memory that the kernel cannot reclaim by dropping file pages. None on systems without /proc.
-pub(crate) fn anonymous_bytes() -> Option<u64> {
+fn anonymous_bytes() -> Option<u64> {
     let mut text = [0; 128];
     let mut file = std::fs::File::open("/proc/self/statm").ok()?;
     let length = file.read(&mut text).ok()?;
@@ -43,8 +89,7 @@ fn anonymous_pages(statm: &str) -> Option<u64> {
 }
 
 fn system_limit() -> Option<u64> {
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let of_cgroup = cgroup_limit(&cgroups, Path::new("/sys/fs/cgroup"));
+    let of_cgroup = cgroup_limit(&own_cgroups(), Path::new(CGROUP_MOUNT));
     of_cgroup
         .into_iter()
         .chain(super::limits::host_memory_bytes())
@@ -111,6 +156,22 @@ mod tests {
         let cgroups = "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\nnonsense\n";
         let files = [("memory/memory.limit_in_bytes", "4096\n")];
         assert_eq!(limit(cgroups, &files), Some(4096));
+    }
+
+    #[test]
+    fn the_sockets_of_a_group_count_if_it_sets_the_limit() {
+        let mount = tempfile::tempdir().unwrap();
+        let group = mount.path().join("pod/rusd");
+        std::fs::create_dir_all(group.join("child")).unwrap();
+        std::fs::write(group.join("memory.max"), "1000\n").unwrap();
+        let stat = |cgroups, limit_bytes| own_stat(cgroups, mount.path(), limit_bytes);
+        assert_eq!(stat("0::/pod/rusd\n", 900), Some(group.join("memory.stat")));
+        assert_eq!(stat("0::/pod/rusd\n", 100), None);
+        assert_eq!(stat("0::/pod/rusd/child\n", 1000), None);
+        assert_eq!(stat("4:memory:/pod/rusd\n", 1000), None);
+        let text =
+            "anon 9000\nfile 8000\nkernel 700\nsock 40\nslab_reclaimable 600\npagetables 2\nsock\n";
+        assert_eq!(kernel_bytes(text), 42);
     }
 
     #[test]

@@ -25,9 +25,9 @@ pub use limits::{
     ticks_per_second, virtual_memory_limit,
 };
 pub use memory::memory_limit;
-pub(crate) use memory::{anonymous_bytes, limit_memory};
+pub(crate) use memory::{limit_memory, used_bytes};
 pub use notify::{ServiceState, notify_service_manager};
 pub(crate) use pressure::{MemoryUse, Pressure};
-pub use restart::restart_if_allowed;
-pub(crate) use restart::{allow_restart, may_restart};
+pub(crate) use restart::{allow_restart, is_restartable, may_restart, restart_in_place};
+pub use restart::{restart_if_allowed, set_restartable};
 pub use signals::{StopSignal, ignore_stray_signals, stop_signal};

@@ -4,14 +4,12 @@
 //! cannot be refused: replication, compaction and requests that were admitted. Other work stops in steps below it.
 
 use super::allocator;
-use super::memory::anonymous_bytes;
-use rusd_messages::MemoryLimit;
+use super::memory::used_bytes;
+use rusd_messages::{MemoryBudget, MemoryLimit};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// The reserve is this, plus a sixteenth of the limit.
-const RESERVE_BYTES_MIN: u64 = 32 << 20;
 /// A response of this size is served whatever the spare memory. It holds two values of the default maximum size.
 const REPLY_BYTES_MIN: u64 = 4 << 20;
 /// A reading is reused until the spare memory could be gone at this rate, which is 16 GB a second.
@@ -33,7 +31,7 @@ pub(crate) enum Pressure {
     Critical,
 }
 
-/// Resident memory without file-backed pages, and its limit.
+/// The memory that the kernel cannot reclaim, and its limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryUse {
     pub(crate) used_bytes: u64,
@@ -49,8 +47,7 @@ impl MemoryUse {
     /// As [`now`](Self::now), against another limit.
     pub(crate) fn within(limit: MemoryLimit) -> Self {
         static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-        static USED_BYTES: LazyLock<AtomicU64> =
-            LazyLock::new(|| anonymous_bytes().unwrap_or(0).into());
+        static USED_BYTES: LazyLock<AtomicU64> = LazyLock::new(|| used_bytes().unwrap_or(0).into());
         static READ_US: AtomicU64 = AtomicU64::new(0);
         static RELEASED_US: AtomicU64 = AtomicU64::new(0);
         let mut known = Self {
@@ -61,11 +58,11 @@ impl MemoryUse {
         let reuse_us = (known.spare_bytes() / GROWTH_BYTES_PER_US).clamp(REUSE_US.0, REUSE_US.1);
         if now_us >= READ_US.load(Ordering::Relaxed) + reuse_us {
             READ_US.store(now_us, Ordering::Relaxed);
-            known.used_bytes = anonymous_bytes().unwrap_or(known.used_bytes);
+            known.used_bytes = used_bytes().unwrap_or(known.used_bytes);
             if !known.is_ample() && now_us >= RELEASED_US.load(Ordering::Relaxed) + REUSE_US.1 {
                 RELEASED_US.store(now_us, Ordering::Relaxed);
                 allocator::release(true);
-                known.used_bytes = anonymous_bytes().unwrap_or(known.used_bytes);
+                known.used_bytes = used_bytes().unwrap_or(known.used_bytes);
             }
             USED_BYTES.store(known.used_bytes, Ordering::Relaxed);
         }
@@ -74,8 +71,7 @@ impl MemoryUse {
 
     /// The use that leaves so many quarters of the reserve.
     fn leaving(self, quarters: u64) -> u64 {
-        let reserve = (RESERVE_BYTES_MIN + self.limit_bytes / 16).min(self.limit_bytes / 3);
-        self.limit_bytes - reserve / 4 * quarters
+        self.limit_bytes - MemoryBudget::reserve(self.limit_bytes) / 4 * quarters
     }
 
     pub(crate) fn pressure(self) -> Pressure {

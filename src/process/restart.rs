@@ -1,4 +1,5 @@
-//! With `--auto-membership`, a member that was removed or has lost data executes its command line again.
+//! A member can execute its command line again. With `--auto-membership` it does so after it was removed or has lost
+//! data. Any member does so to load a snapshot whose key index does not fit beside its own.
 //!
 //! A new process image holds no file, thread or metric of the old member. It keeps the process ID, so a supervisor
 //! sees no exit and applies no backoff.
@@ -8,6 +9,16 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
+static IS_RESTARTABLE: AtomicBool = AtomicBool::new(false);
+
+/// Declares that executing this program's command line again would start the same member, and do nothing else.
+pub fn set_restartable(is_restartable: bool) {
+    IS_RESTARTABLE.store(is_restartable, Ordering::SeqCst);
+}
+
+pub(crate) fn is_restartable() -> bool {
+    IS_RESTARTABLE.load(Ordering::SeqCst)
+}
 
 pub(crate) fn allow_restart(is_allowed: bool) {
     IS_ALLOWED.store(is_allowed, Ordering::SeqCst);
@@ -20,14 +31,18 @@ pub(crate) fn may_restart() -> bool {
 /// For a program whose server has ended with [`Ended::Removed`](crate::server::Ended::Removed). It returns only if the
 /// member is not to wait for its cluster, or was asked to stop.
 pub fn restart_if_allowed() {
-    if !may_restart() {
-        return;
+    if may_restart() {
+        restart_in_place("to wait for the cluster");
     }
+}
+
+/// Returns only if the process was asked to stop.
+pub(crate) fn restart_in_place(purpose: &str) {
     crate::audit::flush();
     if !super::signals::hold_stop_signals() {
         return;
     }
-    tracing::info!("restarting in place, to wait for the cluster");
+    tracing::info!("restarting in place, {purpose}");
     crate::logging::flush();
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();

@@ -14,7 +14,7 @@ impl Memory {
             IntGauge::new("rusd_memory_limit_bytes", "The memory limit in force.")?,
             IntGauge::new(
                 "rusd_memory_used_bytes",
-                "Resident memory, without file-backed pages.",
+                "Resident memory without file-backed pages, and what cgroup v2 charges for sockets.",
             )?,
             IntGauge::new(
                 "rusd_memory_pressure",
@@ -32,7 +32,7 @@ impl Collector for Memory {
     fn collect(&self) -> Vec<MetricFamily> {
         // Free pages do not count as used.
         process::allocator::release(false);
-        let Some((limit, used)) = process::memory_limit().zip(process::anonymous_bytes()) else {
+        let Some((limit, used)) = process::memory_limit().zip(process::used_bytes()) else {
             return Vec::new();
         };
         let memory = MemoryUse {

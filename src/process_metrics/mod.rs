@@ -3,6 +3,7 @@
 mod absent;
 mod following;
 mod memory;
+mod refusals;
 mod usage;
 
 use crate::config::version::{RUSD_VERSION, git_sha};
@@ -47,6 +48,7 @@ pub(crate) fn init_process() {
 fn register_collectors() -> prometheus::Result<()> {
     prometheus::register(Box::new(Usage::new()?))?;
     prometheus::register(Box::new(memory::Memory::new()?))?;
+    prometheus::register(Box::new(refusals::Refusals::new()?))?;
     prometheus::register(Box::new(Following::new()?))?;
     prometheus::register(Box::new(OpenFiles::new()?))
 }

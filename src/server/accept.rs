@@ -2,7 +2,7 @@
 
 use super::bind::{Bound, Listeners, announce};
 use super::dispatch::{App, PeerApp};
-use super::limits::{peer_connection_limit, reserve_connections};
+use super::limits::{extra_connections, peer_connection_limit, reserve_connections};
 use crate::api::Peer;
 use crate::config::Listen;
 use crate::http::{Client, Http};
@@ -45,8 +45,11 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(options: ServeOptions, clients: Placement) -> Self {
-        let reserve =
-            |probes| Reserve::new(options.connections.clone(), reserve_connections(), probes);
+        let limits = [
+            options.connections.clone(),
+            Arc::new(Semaphore::new(extra_connections())),
+        ];
+        let reserve = |probes| Reserve::new(limits.clone(), reserve_connections(), probes);
         Self {
             client_reserve: reserve(Probes::ByRequest),
             metrics_reserve: reserve(Probes::All),

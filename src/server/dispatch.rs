@@ -14,6 +14,7 @@ use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
+use rusd_messages::Overload;
 use rusd_proto::EtcdError;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -75,6 +76,7 @@ impl hyper::service::Service<Request<Incoming>> for App {
         let call = match self.share.call().or_else(|Full| self.probe_call(&request)) {
             Ok(call) => call,
             Err(Full) => {
+                Overload::Calls.count();
                 if let Some(grpc) = self.grpc.as_ref().filter(|_| rpc::is_grpc(&request)) {
                     grpc.count_overload(&request);
                 }

@@ -2,7 +2,7 @@
 
 use super::ServeError;
 use crate::process;
-use rusd_messages::MemoryLimit;
+use rusd_messages::MemoryBudget;
 use tokio::sync::Semaphore;
 
 /// Connections of other members: each needs a few, and one for every renewal of a lease that it forwards at a time. The
@@ -45,14 +45,18 @@ pub(super) fn grpc_runtimes() -> usize {
     cpus.min((share.unwrap_or(usize::MAX) / RUNTIME_FILES).max(RESERVED_RUNTIMES))
 }
 
-/// The memory limit allows one client connection for each so many bytes. Its buffers take less than half of that.
-const MEMORY_PER_CONNECTION_BYTES: u64 = 128 << 10;
-
-/// How many client connections the open files and the memory of this process allow.
+/// How many client connections the open files and the memory limit always allow.
 pub(super) fn connection_limit() -> Result<usize, ServeError> {
-    let memory_bytes = MemoryLimit::of_process().bytes().unwrap_or(u64::MAX);
-    let by_memory = memory_bytes.max(MemoryLimit::BYTES_MIN) / MEMORY_PER_CONNECTION_BYTES;
-    Ok(connections_by_files()?.min(usize::try_from(by_memory).unwrap_or(usize::MAX)))
+    Ok(connections_by_files()?.min(MemoryBudget::of_process().clients.connections))
+}
+
+/// How many more they allow while memory is ample.
+pub(super) fn extra_connections() -> usize {
+    let budget = &MemoryBudget::of_process().clients;
+    let most = connections_by_files()
+        .unwrap_or(0)
+        .min(budget.connections_max);
+    most.saturating_sub(budget.connections)
 }
 
 fn connections_by_files() -> Result<usize, ServeError> {

@@ -8,6 +8,7 @@
 //! modules  the order of the modules of src
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! context  api::Context gains no field, and has methods in one file only
+//! memory   bounds come from the memory budget, and refusals are counted
 //! size     lines of functions, files and shells; columns
 //! profiles the shipped build has none of the quick build's shortcuts
 //! habits   no stubs, no sleeping, no panics outside of an argued list
@@ -22,6 +23,7 @@ mod context;
 mod habits;
 mod irreversible;
 mod layers;
+mod memory;
 mod modules;
 mod profiles;
 mod purity;

@@ -133,6 +133,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/start.rs",
     "actors/mvcc/src/actor.rs",
     "actors/mvcc/src/actor/",
+    "actors/mvcc/src/index_gauge.rs",
     "actors/mvcc/src/connection.rs",
     "actors/mvcc/src/engine/checkpoint.rs",
     "actors/mvcc/src/engine/checkpoint_scrub.rs",

@@ -12,9 +12,9 @@
 use crate::scheduler::Scheduler;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use rusd_messages::Reply;
 use rusd_messages::auth::{HashPassword, Login, Password};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::{Overload, Reply};
 use rusd_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError};
 use rusd_state::auth::Auth;
@@ -284,7 +284,7 @@ impl Core {
             Some(Job::Hash(request)) => request.reply,
             Some(Job::Login(attempt)) => attempt.login.reply,
         };
-        self.answer(displaced, Err(EtcdError::TooManyRequests));
+        self.answer(displaced, Err(Overload::Logins.refuse()));
     }
 
     /// Returns the attempt if the verified hash is still the user's, and otherwise begins the next one. A token that is
@@ -306,7 +306,7 @@ impl Core {
             _ if !attempt.login.reply.is_wanted() => {}
             TokenKind::None => self.answer(attempt.login.reply, Err(EtcdError::AuthFailed)),
             TokenKind::Simple { .. } if self.proposed.len() >= PROPOSED_MAX => {
-                self.answer(attempt.login.reply, Err(EtcdError::TooManyRequests));
+                self.answer(attempt.login.reply, Err(Overload::Logins.refuse()));
             }
             TokenKind::Simple { .. } => self.propose(id, attempt, secret),
             TokenKind::Signed => self.effects.extend([

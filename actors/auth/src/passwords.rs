@@ -6,7 +6,7 @@ use crate::workers::{Work, spawn_workers};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rusd_messages::auth::{Password, Source};
-use rusd_messages::{Pending, Port, Reply};
+use rusd_messages::{Overload, Pending, Port, Reply};
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -44,7 +44,7 @@ impl Passwords {
     fn ask(&self, source: Source, task: Task) -> Pending<Outcome> {
         let (reply, pending) = Reply::channel();
         if let Some(displaced) = self.0.scheduler.lock().push(source, Work { task, reply }) {
-            displaced.reply.send(Err(EtcdError::TooManyRequests));
+            displaced.reply.send(Err(Overload::Logins.refuse()));
         }
         start_next(&self.0);
         pending

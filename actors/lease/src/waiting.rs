@@ -1,7 +1,7 @@
 //! Renewals whose answer depends on an entry of the log that is not applied yet: the lease is expired and on its way
 //! out, or a checkpoint has to be taken back first.
 
-use rusd_messages::{LeaseId, Reply};
+use rusd_messages::{LeaseId, Overload, Reply};
 use rusd_proto::EtcdError;
 use std::collections::HashMap;
 
@@ -22,7 +22,7 @@ impl Waiting {
     /// Lets a renewal wait, or refuses it at once.
     pub(crate) fn wait(&mut self, id: LeaseId, answer: Answer) {
         if self.count >= WAITING_MAX {
-            answer.send(Err(EtcdError::TooManyRequests));
+            answer.send(Err(Overload::Renewals.refuse()));
             return;
         }
         self.count += 1;

@@ -33,6 +33,7 @@ mod memory;
 pub mod metrics;
 pub mod mvcc;
 pub mod operations;
+mod overload;
 pub mod participation;
 pub mod peers;
 mod proposer;
@@ -52,7 +53,10 @@ pub use cells::raft_status::RaftStatus;
 pub use clock::Clock;
 pub use common::{Role, RoleChanged, Stop, Tick};
 pub use fatal::{Fatal, fatal};
-pub use memory::MemoryLimit;
+pub use memory::{
+    BackgroundBudget, ClientBudget, MemoryBudget, MemoryLimit, RaftBudget, StoreBudget,
+};
+pub use overload::Overload;
 pub use proposer::Proposer;
 pub use renewer::{Renewer, Renewing};
 pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};

@@ -111,7 +111,7 @@ impl Proposer {
         self.port
             .tell_with(proposal, bytes)
             .map_err(|refused| match refused {
-                crate::Refused::Full(_) => EtcdError::TooManyRequests,
+                crate::Refused::Full(_) => crate::Overload::Proposals.refuse(),
                 crate::Refused::Closed(_) => EtcdError::Stopped,
             })
     }

@@ -54,6 +54,7 @@ impl Handler<Connect> for Mvcc {
     fn handle(&mut self, connect: Connect, _: &mut Context<Self>) {
         self.connected = Some(connect);
         self.drive(Core::restored);
+        self.measure_index(0);
         if let Some(persisted) = self.persisted_early.take() {
             self.persisted(persisted);
         }

@@ -2,6 +2,7 @@
 
 use crate::core::{Core, Effect};
 use crate::engine::{EngineWriter, Install, StateSwitched, Work};
+use crate::index_gauge::IndexGauge;
 use crate::readers::compaction_hash::CompactionHasher;
 use crate::start::Links;
 use rusd_messages::lease::LeasesChanged;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 /// Hands a started actor what it works with.
 pub(crate) struct Connect {
     pub(crate) core: Core,
+    pub(crate) index: IndexGauge,
     pub(crate) links: Links,
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,

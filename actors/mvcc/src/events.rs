@@ -1,7 +1,7 @@
 //! From changes of the store to events of a watch, each encoded once however many watch it.
 
 use bytes::Bytes;
-use rusd_messages::{MemoryLimit, watch};
+use rusd_messages::watch;
 use rusd_state::kv::events::encode;
 use rusd_storage::{At, Change, ChangeKind, ReadAt};
 
@@ -15,11 +15,6 @@ pub fn event(change: &Change, previous: Option<Bytes>) -> watch::Event {
         encoded: encode(change, None),
         encoded_with_previous: previous.map(|previous| encode(change, Some(previous))),
     }
-}
-
-/// The most that the events of one revision, or of one batch of entries, may hold in memory.
-pub(crate) fn bytes_max(memory: MemoryLimit) -> usize {
-    memory.share(32).min(1 << 30)
 }
 
 /// About how much memory the event of a change will hold. It reads no record.

@@ -23,6 +23,7 @@ mod connection;
 pub mod core;
 pub mod engine;
 pub mod events;
+mod index_gauge;
 pub mod metrics;
 pub mod offline;
 pub mod readers;

@@ -4,6 +4,7 @@ use crate::actor::Mvcc;
 use crate::connection::Connect;
 use crate::core::{Core, published};
 use crate::engine::{EngineReplaced, EngineSetup, EngineWriter, Install};
+use crate::index_gauge::IndexGauge;
 use crate::metrics;
 use crate::readers::compaction_hash::CompactionHasher;
 use actix::{Actor, Addr, ArbiterHandle};
@@ -20,13 +21,12 @@ use rusd_messages::reader::Read;
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
 use rusd_messages::{
-    Clock, Index, LiveLeases, MemoryLimit, Moment, Port, Published, RaftStatus, Stop, Tick,
+    Clock, Index, LiveLeases, MemoryBudget, Moment, Port, Published, RaftStatus, Stop, Tick,
 };
 use rusd_state::StateMachine;
 use rusd_state::auth::AuthViews;
 use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
-use rusd_storage::mvcc::BULK_KEYS_MIN;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +190,7 @@ pub fn start_with(
     metrics::init();
     machine
         .store_mut()
-        .enable_bulk_deletes(MemoryLimit::of_process().scale_buffer(BULK_KEYS_MIN as usize) as u64);
+        .enable_bulk_deletes(MemoryBudget::of_process().store.bulk_delete_keys as u64);
     let (sender, receiver) = watch::channel(machine.applied().0);
     let publications = Publications {
         views: machine.views(),
@@ -250,7 +250,8 @@ impl Started {
         self.address.do_send(Connect {
             core: Core::new(self.machine, live_leases, links.demand.clone())
                 .sharing_tokens(self.publications.tokens)
-                .within(MemoryLimit::of_process()),
+                .budgeted(MemoryBudget::of_process()),
+            index: IndexGauge::new(MemoryBudget::of_process()),
             status,
             links,
             writer: self.writer,

@@ -19,14 +19,14 @@
 //! one is done.
 
 use rusd_messages::reader::{Read, ReaderId};
-use rusd_messages::{Delivery, MemoryLimit};
+use rusd_messages::{Delivery, MemoryBudget, MemoryLimit};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
 /// Reads of one connection that may wait or be under way. More are refused.
 pub const READS_PER_CONNECTION_MAX: usize = 1024;
 /// What replies in the making may hold together before large ones wait for each other.
-pub const HELD_BYTES_MAX: u64 = 256 << 20;
+pub const HELD_BYTES_MAX: u64 = MemoryBudget::AMPLE.clients.reads as u64;
 /// Reads that hold less never wait for memory.
 pub const SMALL_BYTES: u64 = 1 << 20;
 
@@ -91,13 +91,17 @@ impl<R> Default for Turns<R> {
 impl<R> Turns<R> {
     /// Without reads, for a process with this limit.
     pub fn within(memory: MemoryLimit) -> Self {
+        Self::budgeted(&MemoryBudget::of(memory))
+    }
+
+    pub(crate) fn budgeted(budget: &MemoryBudget) -> Self {
         Self {
             clients: VecDeque::new(),
             readers: HashMap::new(),
             reads: HashMap::new(),
             paused: VecDeque::new(),
             held_bytes: 0,
-            held_bytes_max: memory.scale(HELD_BYTES_MAX),
+            held_bytes_max: budget.clients.reads as u64,
             large_running: 0,
         }
     }

@@ -1,6 +1,9 @@
 //! Every bound of this crate, with the reason for its value.
 
-use rusd_messages::MemoryLimit;
+use rusd_messages::{MemoryBudget, RaftBudget};
+
+/// The bounds that shrink under a memory limit are shown here at their full size.
+const AMPLE: RaftBudget = MemoryBudget::AMPLE.raft;
 
 /// How far the commit index may run ahead of the applied one before proposals are turned down (G-11).
 pub const APPLY_GAP_MAX: u64 = 5_000;
@@ -12,14 +15,14 @@ pub const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
 pub const WAITING_MAX: usize = 16_384;
 
 /// Bytes of proposals that may be held back while a write is in flight or no leader is known.
-pub const HELD_BYTES_MAX: usize = 128 << 20;
+pub const HELD_BYTES_MAX: usize = AMPLE.held;
 
 /// Bytes that may be in the log without being committed, so that a leader without a quorum does not fill its memory.
-pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+pub const UNCOMMITTED_BYTES_MAX: usize = AMPLE.uncommitted;
 
 /// One append batch, which becomes one record of the log. Large enough to amortise the sync, small enough that
 /// a segment stays near its target size. A single larger entry passes alone.
-pub const WRITE_BATCH_BYTES_MAX: usize = 8 << 20;
+pub const WRITE_BATCH_BYTES_MAX: usize = AMPLE.write_batch;
 
 /// Entries of one append batch.
 pub const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
@@ -28,44 +31,41 @@ pub const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
 pub const APPLY_BATCH_ENTRIES_MAX: usize = 512;
 
 /// Bytes of one Apply batch. A single larger entry passes alone.
-pub const APPLY_BATCH_BYTES_MAX: usize = 4 << 20;
+pub const APPLY_BATCH_BYTES_MAX: usize = AMPLE.apply_batch;
 
 /// Entries handed to the state machine and not yet applied. Below [`APPLY_GAP_MAX`]: the gap is what callers
 /// see as an error, the credit is what bounds the queue.
 pub const APPLY_CREDIT_ENTRIES: usize = 2_048;
 
 /// Bytes handed to the state machine and not yet applied.
-pub const APPLY_CREDIT_BYTES: usize = 16 << 20;
+pub const APPLY_CREDIT_BYTES: usize = AMPLE.apply_credit;
 
 /// Committed entries taken from raft-rs and waiting for credit. Beyond this they stay in the log.
-pub const COMMITTED_QUEUE_BYTES_MAX: usize = 8 << 20;
+pub const COMMITTED_QUEUE_BYTES_MAX: usize = AMPLE.committed_queue;
 
 /// Bytes of entries that are on disk and applied, yet kept in memory: followers and term look-ups are served
 /// from them without touching a file.
-pub const TAIL_KEEP_BYTES: usize = 4 << 20;
+pub const TAIL_KEEP_BYTES: usize = AMPLE.tail_keep;
 
 /// The same while the state machine has yet to get them. A member whose state machine lags for long reads them again.
-pub const TAIL_UNAPPLIED_BYTES: usize = 64 << 20;
-
-/// Committed entries that a follower takes into its log ahead of its state machine. Their index is in memory.
-const UNAPPLIED_ENTRIES_MAX: usize = 1 << 18;
+pub const TAIL_UNAPPLIED_BYTES: usize = AMPLE.tail_unapplied;
 
 /// Entries that are kept for a member that is behind: ten seconds of full load. One that is further behind is sent a
 /// snapshot. Each takes 48 to 96 bytes of memory, and its own on disk.
-pub const LAG_ENTRIES_MAX: u64 = 1 << 19;
+pub const LAG_ENTRIES_MAX: u64 = AMPLE.lag_entries as u64;
 
 /// The same in bytes.
 pub const LAG_BYTES_MAX: u64 = 1 << 30;
 
 /// Entries that are kept while a snapshot is on its way to a member, which goes on behind it: a minute of full load.
 /// Should that take longer, it needs another one.
-pub const SENDING_ENTRIES_MAX: u64 = 1 << 22;
+pub const SENDING_ENTRIES_MAX: u64 = AMPLE.sending_entries as u64;
 
 /// The same in bytes.
 pub const SENDING_BYTES_MAX: u64 = 4 << 30;
 
 /// Entries that are retained for a backup that is behind. Beyond that, it starts again from a base snapshot.
-pub const BACKUP_ENTRIES_MAX: u64 = 1 << 20;
+pub const BACKUP_ENTRIES_MAX: u64 = AMPLE.backup_entries as u64;
 
 /// The same in bytes.
 pub const BACKUP_BYTES_MAX: u64 = 1 << 30;
@@ -120,7 +120,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Messages of entries to another member that may be unacknowledged: 32 MiB in all. One that comes back from far behind
 /// would else be sent whatever it lacks, at once. While the window is full, what is proposed shares messages.
-pub const INFLIGHT_MESSAGES_MAX: usize = 32;
+pub const INFLIGHT_MESSAGES_MAX: usize = AMPLE.inflight_messages;
 
 /// So many heartbeats are answered by a follower with a full window, of which it acknowledges nothing, before it is
 /// sent no more than the first message again.
@@ -149,7 +149,7 @@ pub const PURGE_THRESHOLD_BYTES: u64 = 64 << 20;
 pub const PROPOSE_QUEUE: usize = 16_384;
 
 /// Bytes of proposals in the mailbox, for the same reason.
-pub const PROPOSE_QUEUE_BYTES: usize = 64 << 20;
+pub const PROPOSE_QUEUE_BYTES: usize = AMPLE.propose_queue;
 
 /// Reads in the mailbox.
 pub const READ_INDEX_QUEUE: usize = 16_384;
@@ -166,7 +166,7 @@ pub const FORWARDED_CHANGES_MAX: usize = 64;
 /// Messages of other members in the mailbox. Their bytes are bounded for each connection.
 pub const STEP_QUEUE: usize = 16_384;
 
-/// The bounds that shrink under a memory limit. Each has the name of its constant.
+/// The bounds that shrink under a memory limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scaled {
     pub(crate) held_bytes: usize,
@@ -185,32 +185,27 @@ pub(crate) struct Scaled {
 }
 
 impl Scaled {
-    pub(crate) fn new(memory: MemoryLimit) -> Self {
-        let bytes = |full| memory.scale_usize(full).max(WRITE_BATCH_BYTES_MAX);
-        // With fewer, a short absence under load would cost a snapshot.
-        let lag_entries_min = (LAG_ENTRIES_MAX / 4).min(memory.share(2 << 10) as u64);
-        let lag_entries = memory.scale(LAG_ENTRIES_MAX).max(lag_entries_min);
+    pub(crate) fn new(budget: &RaftBudget) -> Self {
         Self {
-            held_bytes: bytes(HELD_BYTES_MAX),
-            uncommitted_bytes: bytes(UNCOMMITTED_BYTES_MAX),
-            tail_unapplied_bytes: memory.scale_usize(TAIL_UNAPPLIED_BYTES),
-            write_batch_bytes: memory.scale_buffer(WRITE_BATCH_BYTES_MAX),
-            apply_batch_bytes: memory.scale_buffer(APPLY_BATCH_BYTES_MAX),
-            apply_credit_bytes: memory.scale_buffer(APPLY_CREDIT_BYTES),
-            committed_queue_bytes: memory.scale_buffer(COMMITTED_QUEUE_BYTES_MAX),
-            tail_keep_bytes: memory.scale_buffer(TAIL_KEEP_BYTES),
-            inflight_messages: memory.scale_buffer(INFLIGHT_MESSAGES_MAX),
-            unapplied_entries: memory.scale_buffer(UNAPPLIED_ENTRIES_MAX),
-
-            lag_entries,
-            sending_entries: memory.scale(SENDING_ENTRIES_MAX).max(2 * lag_entries),
-            backup_entries: memory.scale(BACKUP_ENTRIES_MAX).max(2 * lag_entries),
+            held_bytes: budget.held,
+            uncommitted_bytes: budget.uncommitted,
+            tail_unapplied_bytes: budget.tail_unapplied,
+            write_batch_bytes: budget.write_batch,
+            apply_batch_bytes: budget.apply_batch,
+            apply_credit_bytes: budget.apply_credit,
+            committed_queue_bytes: budget.committed_queue,
+            tail_keep_bytes: budget.tail_keep,
+            inflight_messages: budget.inflight_messages,
+            unapplied_entries: budget.unapplied_entries,
+            lag_entries: budget.lag_entries as u64,
+            sending_entries: budget.sending_entries as u64,
+            backup_entries: budget.backup_entries as u64,
         }
     }
 }
 
 impl Default for Scaled {
     fn default() -> Self {
-        Self::new(MemoryLimit::NONE)
+        Self::new(&AMPLE)
     }
 }

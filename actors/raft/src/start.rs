@@ -30,7 +30,7 @@ use rusd_messages::raft::{
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
 use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, MemoryLimit, Port, RoleChanged, Stop, Tick};
+use rusd_messages::{Clock, MemoryBudget, Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
 /// The neighbours that Raft sends to.
@@ -191,7 +191,7 @@ pub fn start(
     config: RaftConfig,
 ) -> std::io::Result<Started> {
     metrics::init();
-    core.limit_memory(MemoryLimit::of_process());
+    core.keep_within(MemoryBudget::of_process());
     writer.status = Some(core.status.clone());
     let (thread_writer, status) = (writer.another(), core.status.clone());
     let deferring = Deferring::default();
@@ -207,7 +207,7 @@ pub fn start(
         propose: Port::with_bytes(
             "raft_propose",
             limits::PROPOSE_QUEUE,
-            MemoryLimit::of_process().scale_buffer(limits::PROPOSE_QUEUE_BYTES),
+            MemoryBudget::of_process().raft.propose_queue,
             &address,
         ),
         propose_change: Port::new("raft_propose_change", limits::CONTROL_QUEUE, &address),

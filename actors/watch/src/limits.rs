@@ -1,5 +1,6 @@
 //! The bounds of the hub, each with the reason for its value.
 
+use rusd_messages::MemoryBudget;
 use rusd_messages::watch::SinkLimits;
 
 /// Distinct revisions in one response (W-12).
@@ -9,12 +10,12 @@ pub const BATCH_REVISIONS: usize = 1000;
 pub const APART_REVISIONS: usize = 8;
 /// Bytes of events that are matched and sent together. One response holds at most this and one revision more:
 /// small enough for the 4 MiB at which many clients refuse a message, large enough that its own cost vanishes.
-pub const BATCH_BYTES: usize = 1 << 20;
+pub const BATCH_BYTES: usize = MemoryBudget::AMPLE.store.watch_batch;
 /// Bytes of a page of history: what one response can hold.
 pub const PAGE_BYTES: usize = BATCH_BYTES;
 /// Bytes of recent revisions that are kept while anybody watches, unless `--watch-ring-bytes` says otherwise: a second
 /// of heavy writing.
-pub const RING_BYTES: usize = 8 << 20;
+pub const RING_BYTES: usize = MemoryBudget::AMPLE.store.watch_ring;
 /// Recent revisions that are kept, so that small ones do not make the ring long.
 pub const RING_REVISIONS: usize = 16 * 1024;
 /// Pages taken from the ring before other messages get their turn.
@@ -31,7 +32,7 @@ pub const SINK: SinkLimits = SinkLimits {
 
 /// What all watches may take: each its own part, and each distinct range its keys. Room for a million watches; a client
 /// that asks for one more is told `too many requests`.
-pub const WATCHES_BYTES: usize = 256 << 20;
+pub const WATCHES_BYTES: usize = MemoryBudget::AMPLE.clients.watches;
 /// What a watch takes, about, with its places in maps and queues. One that compaction has ended and its client has not
 /// cancelled counts as much.
 pub const WATCH_BYTES: usize = 256;
@@ -39,10 +40,6 @@ pub const WATCH_BYTES: usize = 256;
 /// Batches of revisions that wait for the hub. Beyond this the state machine says only how far it is, and the
 /// hub reads history.
 pub const COMMITTED_QUEUE: usize = 64;
-/// The bytes of their events.
-pub(crate) const COMMITTED_QUEUE_BYTES: usize = 64 << 20;
-/// The events in the queues of all streams may hold the memory limit divided by this.
-pub(crate) const QUEUED_EVENTS_DIVISOR: u64 = 16;
 /// Streams that wait to be opened; a client finding it full is told `too many requests`.
 pub const OPEN_QUEUE: usize = 4096;
 /// Requests of streams. Never the bound in force: each stream has its credits ([`SINK`]).

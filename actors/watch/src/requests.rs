@@ -4,6 +4,7 @@ use crate::hub::Hub;
 use crate::range::Range;
 use crate::stream::NO_WATCH;
 use crate::watcher::{State, Watcher};
+use rusd_messages::Overload;
 use rusd_messages::watch::{Content, Response, Seen, StreamId, StreamRequest, WatchRefusal};
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 
@@ -65,6 +66,7 @@ impl Hub {
         let range =
             Range::from_wire(&request.key, &request.range_end).ok_or(WatchRefusal::EmptyRange)?;
         if !self.has_room(range.key_bytes()) {
+            Overload::Watches.count();
             return Err(WatchRefusal::TooMany);
         }
         let id = self.streams[stream].assign_id(request.watch_id);

@@ -4,14 +4,13 @@ use crate::actor::{Connect, Connected, Watch};
 use crate::hub::{Hub, HubConfig};
 use crate::{limits, metrics};
 use actix::{Actor, Addr, ArbiterHandle};
-use rusd_messages::MemoryLimit;
 use rusd_messages::reader::History;
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::watch::{
     CloseStream, Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, SinkReady,
     WakeThrough, WatchDemand,
 };
-use rusd_messages::{Port, Stop, Tick};
+use rusd_messages::{MemoryBudget, Port, Stop, Tick};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +70,7 @@ impl Ports {
             committed: Port::with_bytes(
                 "watch_committed",
                 limits::COMMITTED_QUEUE,
-                MemoryLimit::of_process().scale_usize(limits::COMMITTED_QUEUE_BYTES),
+                MemoryBudget::of_process().store.watch_queue,
                 address,
             ),
             lagged: Port::new("watch_lagged", limits::NEWS_QUEUE, address),
@@ -118,15 +117,15 @@ pub fn start(arbiter: &ArbiterHandle, config: WatchConfig) -> Started {
     } = config;
     let interval = progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX / 4);
-    let memory = MemoryLimit::of_process();
+    let budget = MemoryBudget::of_process();
     let mut hub = Hub::new(HubConfig {
-        ring_bytes: memory.scale_buffer(ring_bytes),
-        batch_bytes: memory.scale_buffer(limits::BATCH_BYTES),
-        page_bytes: memory.scale_buffer(limits::PAGE_BYTES),
-        watches_bytes: memory.scale_usize(limits::WATCHES_BYTES),
+        ring_bytes: budget.watch_ring(ring_bytes),
+        batch_bytes: budget.store.watch_batch,
+        page_bytes: budget.store.watch_batch,
+        watches_bytes: budget.clients.watches,
         ..HubConfig::new(interval_ms.min(u64::MAX / 4), random.hash_one(0_u64))
     });
-    hub.limit_queued_events(memory.share(limits::QUEUED_EVENTS_DIVISOR));
+    hub.limit_queued_events(budget.clients.queued_events);
     let demand = Arc::<WatchDemand>::default();
     let shown = demand.clone();
     let address = Watch::start_in_arbiter(arbiter, move |_| Watch::new(hub, demand, random));

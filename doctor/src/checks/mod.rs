@@ -10,6 +10,7 @@ mod files;
 mod membership;
 mod peer_urls;
 mod peers;
+mod refusals;
 mod requests;
 mod resources;
 mod settings;

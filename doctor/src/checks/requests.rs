@@ -1,6 +1,6 @@
 //! What makes requests fail on a member that has a quorum: its limits, the policies, and any other error.
 
-use super::{Findings, Observed, names};
+use super::{Findings, Observed, names, refusals};
 use crate::observed::Member;
 use crate::recent::Counts;
 use crate::report::Level;
@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 
 /// A prefix quota or the connection limit is reported from this use on.
 const NEARLY_FULL_PERCENT: u8 = 90;
+/// The key index is reported from this share of its memory budget on.
+const INDEX_PERCENT: f64 = 80.0;
 /// A method is reported if both the share and the number of its failed calls reach these.
 const ERRORS_PERCENT: u64 = 10;
 const ERRORS_MIN: u64 = 5;
@@ -20,11 +22,11 @@ fn recent<'a>(cluster: &'a Observed<'_>, member: &Member) -> Option<&'a Counts> 
     cluster.details(member)?.recent.as_ref()
 }
 
-fn period(seconds: f64) -> String {
+pub(super) fn period(seconds: f64) -> String {
     format!("in the last {:.0} s", seconds.max(1.0))
 }
 
-fn counted(count: u64, noun: &str) -> String {
+pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -64,6 +66,27 @@ fn conclude(
     }
 }
 
+/// Warns before the key index outgrows its part of the memory limit.
+fn index(member: &Member, found: &mut Findings) {
+    let values = ["bytes", "budget_bytes", "free_keys"]
+        .map(|it| gauge(member, &format!("rusd_memory_index_{it}")));
+    if let [Some(used), Some(budget), Some(keys)] = values
+        && budget > 0.0
+        && used * 100.0 >= budget * INDEX_PERCENT
+    {
+        let (name, used, budget) = (member.name(), bytes(used as i64), bytes(budget as i64));
+        let room = match keys as u64 {
+            0 => "Further keys use the memory that is meant for load".to_owned(),
+            keys => format!("It has room for about {}", counted(keys, "more key")),
+        };
+        found.add(
+            Level::Warning,
+            format!("The key index of {name} takes {used}, and its memory budget is {budget}. {room}."),
+            "Delete keys and compact the history, or raise the container's memory limit and --memory-limit.",
+        );
+    }
+}
+
 pub fn memory(cluster: &Observed<'_>, found: &mut Findings) {
     let remedy = "Reduce the load, or delete keys and compact the history. Or restart the member with a higher memory \
                   limit.";
@@ -86,7 +109,10 @@ pub fn memory(cluster: &Observed<'_>, found: &mut Findings) {
                 remedy,
             );
         }
-        if let Some(requests) = rejected(cluster, member, "memory", "request") {
+        index(member, found);
+        if let Some(recent) = recent(cluster, member).filter(|it| it.has_refusals()) {
+            refusals::report(&name, recent, true, found);
+        } else if let Some(requests) = rejected(cluster, member, "memory", "request") {
             found.add(
                 Level::Warning,
                 format!("For lack of memory, {name} rejected {requests}."),
@@ -238,7 +264,9 @@ pub fn errors(cluster: &Observed<'_>, found: &mut Findings) {
                 "Resolve the other findings first. The clients' logs have the full errors.",
             );
         }
-        if let Some(writes) = rejected(cluster, member, "queue", "write") {
+        if recent.has_refusals() {
+            refusals::report(&name, recent, false, found);
+        } else if let Some(writes) = rejected(cluster, member, "queue", "write") {
             found.add(
                 Level::Warning,
                 format!("{name} is overloaded: it rejected {writes}."),

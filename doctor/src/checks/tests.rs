@@ -260,6 +260,8 @@ type Case = (
     &'static str,
 );
 
+const FULL_INDEX: &str = "rusd_memory_index_bytes 800\nrusd_memory_index_budget_bytes 1000\nrusd_memory_index_free_keys 2";
+
 #[rustfmt::skip]
 const CASES: &[Case] = &[
     (|c| stop(c, 3), Blocker, "health", "m3 is unreachable", "nny"),
@@ -273,6 +275,10 @@ const CASES: &[Case] = &[
     (|c| set_metric(c, r#"rusd_write_refusals_total{reason="memory"} 3"#), Warning, "memory", "3 requests", "yyy"),
     (|c| set_metric(c, r#"rusd_write_refusals_total{reason="queue"} 3"#), Warning, "errors", "overloaded", "yyy"),
     (|c| set_metric(c, "rusd_message_memory_evictions_total 2"), Warning, "memory", "2 stalled clients", "yyy"),
+    (|c| set_metric(c, r#"rusd_refusals_total{reason="calls"} 3"#), Warning, "memory", "were open (calls)", "yyy"),
+    (|c| set_metric(c, r#"rusd_refusals_total{reason="logins"} 3"#), Warning, "errors", "hashed (logins)", "yyy"),
+    (|c| set_metric(c, r#"rusd_refusals_total{reason="new"} 1"#), Warning, "errors", "rejected 1 request", "yyy"),
+    (|c| set_metric(c, FULL_INDEX), Warning, "memory", "about 2 more keys", "yyy"),
     (|c| set_metric(c, "rusd_client_connections 90"), Warning, "connections", "m2 has 90", "yyy"),
     (|c| set_metric(c, "rusd_client_connection_limit_reached_total 2"), Warning, "connections", "2 times", "yyy"),
     (|c| set_metric(c, r#"rusd_disk_free_bytes{part="storage"} 800"#), Warning, "space", "nearly full", "yyy"),

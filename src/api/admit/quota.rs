@@ -59,7 +59,7 @@ impl Quota<'_> {
         }
         let limit = self.consensus().limits().request_timeout / 2;
         let waited = tokio::time::timeout(limit, disk.wait(cost_bytes)).await;
-        waited.map_err(|_| EtcdError::TooManyRequests)
+        waited.map_err(|_| rusd_messages::Overload::DiskSpace.refuse())
     }
 
     /// Raises an alarm of this member. Returns when it is raised, so that whoever is told of the condition finds the

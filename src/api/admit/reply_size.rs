@@ -4,7 +4,7 @@ use super::write::Kind;
 use crate::api::Api;
 use crate::listen::memory::SMALL_BYTES;
 use crate::process::MemoryUse;
-use rusd_messages::Seldom;
+use rusd_messages::{Overload, Seldom};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::footprint::Footprint;
@@ -107,7 +107,7 @@ fn check_rewrite(bytes: u64) -> Result<(), EtcdError> {
             "rejected a transaction that copies too much with ignore_value. Split it, or raise the memory limit"
         );
     }
-    Err(EtcdError::TooManyRequests)
+    Err(Overload::ResponseSize.refuse())
 }
 
 /// Rejects a response of `bytes` that needs `needed_bytes` more memory, unless the process can afford that.
@@ -131,5 +131,5 @@ pub(crate) fn check_reply(bytes: u64, needed_bytes: u64) -> Result<(), EtcdError
              raise the limit"
         );
     }
-    Err(EtcdError::TooManyRequests)
+    Err(Overload::ResponseSize.refuse())
 }

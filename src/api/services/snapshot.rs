@@ -9,8 +9,8 @@ use crate::api::services::maintenance::Maintenance;
 use crate::api::{Answers, Api, Caller, Rpc, durations};
 use bytes::Bytes;
 use rusd_backup::{BackupError, Checksum, Export};
-use rusd_messages::Reply;
 use rusd_messages::mvcc::PinState;
+use rusd_messages::{Overload, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Api {
     ) -> Result<Answers<Blobs>, EtcdError> {
         self.streaming(Rpc::Snapshot, caller, async {
             let place = self.snapshots.0.clone().try_acquire_owned();
-            let place = place.map_err(|_| EtcdError::TooManyRequests)?;
+            let place = place.map_err(|_| Overload::Snapshots.refuse())?;
             let (context, caller) = (self.context.clone(), caller.clone());
             let export = Maintenance::of(&context).export().await?;
             let (blobs, stream) = mpsc::channel(BLOBS_AHEAD);

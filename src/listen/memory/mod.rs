@@ -13,20 +13,20 @@
 //! connection has its part, so that one client alone does not shut out others. Several can: one that moves nothing
 //! while others wait for what it holds is disconnected ([`Share::stalled`]).
 //!
-//! The constants here are the bounds of a process with ample memory. They shrink with its [`MemoryLimit`].
+//! The sizes of the pools come from the [`MemoryBudget`].
 
 mod pool;
 mod receiving;
 mod sending;
 
 pub use pool::{Full, Held};
-pub(crate) use pool::{count_evicted_stream, count_refused_reply};
+pub(crate) use pool::{count_evicted_stream, count_refused_reply, had_large_message};
 pub use receiving::Receiving;
 pub use sending::{Reserved, Sending};
 
 use crate::process::{MemoryUse, Pressure};
 use pool::{Limits, Part, Pool};
-use rusd_messages::MemoryLimit;
+use rusd_messages::{ClientBudget, MemoryBudget, Overload};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -34,39 +34,52 @@ use tokio::sync::Notify;
 
 /// What is not counted: a frame of HTTP/2.
 pub const SMALL_BYTES: usize = 16 * 1024;
+/// A connection may hold this fraction of a pool.
+const PART_DIVISOR: usize = 4;
+
 /// Messages of requests. Those that wait are in the windows of their streams: their number times that has to stay well
 /// below the window of the connection, or those that have memory could not go on.
-const REQUESTS: Limits = Limits {
-    bytes: 512 << 20,
-    part_bytes: 128 << 20,
-    part_waiting: 1536,
-    // Their windows hold as much as the pool.
-    waiting: 8192,
-    always_bytes: 4 << 20,
-};
-/// Replies.
-const REPLIES: Limits = Limits {
-    bytes: 1 << 30,
-    part_bytes: 256 << 20,
-    part_waiting: 100_000,
-    // They hold nothing yet, and open calls are bounded.
-    waiting: usize::MAX,
-    always_bytes: 4 << 20,
-};
+const fn requests(budget: &ClientBudget) -> Limits {
+    Limits {
+        bytes: budget.requests,
+        part_bytes: budget.requests / PART_DIVISOR,
+        part_waiting: 1536,
+        waiting: budget.requests_waiting,
+        always_bytes: 4 << 20,
+        reason: Overload::RequestMemory,
+    }
+}
+
+const fn replies(budget: &ClientBudget) -> Limits {
+    Limits {
+        bytes: budget.responses,
+        part_bytes: budget.responses / PART_DIVISOR,
+        part_waiting: 100_000,
+        // They hold nothing yet, and open calls are bounded.
+        waiting: usize::MAX,
+        always_bytes: 4 << 20,
+        reason: Overload::ResponseMemory,
+    }
+}
+
 /// Messages of streams. They have a pool of their own, so that watchers that do not read delay no reply.
-const STREAMS: Limits = Limits {
-    bytes: 512 << 20,
-    part_bytes: 128 << 20,
-    always_bytes: 10 << 20,
-    ..REPLIES
-};
+const fn streams(budget: &ClientBudget) -> Limits {
+    Limits {
+        bytes: budget.streams,
+        part_bytes: budget.streams / PART_DIVISOR,
+        always_bytes: 10 << 20,
+        ..replies(budget)
+    }
+}
+
 /// Read buffers of WebSockets. A buffer never shrinks, so in another pool it would block its connection's messages.
-const SOCKETS: Limits = Limits {
-    bytes: 256 << 20,
-    ..REQUESTS
-};
-/// Calls that are open, on all connections: what a call itself takes is some kilobytes.
-const CALLS_MAX: usize = 100_000;
+const fn sockets(budget: &ClientBudget) -> Limits {
+    Limits {
+        bytes: budget.websockets,
+        ..requests(budget)
+    }
+}
+
 /// A connection with fewer open calls may exceed that bound by an eighth, so that a flood cannot shut it out.
 const FEW_CALLS: usize = 8;
 /// How long a call waits for memory. Longer than it takes to find out who stalls.
@@ -89,19 +102,19 @@ pub struct Memory {
 
 impl Default for Memory {
     fn default() -> Self {
-        Self::within(MemoryLimit::of_process())
+        Self::within(&MemoryBudget::of_process().clients)
     }
 }
 
 impl Memory {
-    fn within(memory: MemoryLimit) -> Self {
+    fn within(budget: &ClientBudget) -> Self {
         Self {
-            requests: Pool::new("requests", REQUESTS.within(memory)),
-            replies: Pool::new("replies", REPLIES.within(memory)),
-            streams: Pool::new("streams", STREAMS.within(memory)),
-            sockets: Pool::new("websockets", SOCKETS.within(memory)),
+            requests: Pool::new("requests", requests(budget)),
+            replies: Pool::new("replies", replies(budget)),
+            streams: Pool::new("streams", streams(budget)),
+            sockets: Pool::new("websockets", sockets(budget)),
             calls: AtomicUsize::new(0),
-            calls_max: memory.scale_usize(CALLS_MAX),
+            calls_max: budget.calls,
         }
     }
 
@@ -291,6 +304,9 @@ mod tests {
     use tokio::time::Instant;
 
     const MIB: usize = 1 << 20;
+    const CALLS_MAX: usize = MemoryBudget::AMPLE.clients.calls;
+    const REQUESTS: Limits = requests(&MemoryBudget::AMPLE.clients);
+    const REPLIES: Limits = replies(&MemoryBudget::AMPLE.clients);
 
     fn frames(
         frames: Vec<Bytes>,
@@ -319,7 +335,8 @@ mod tests {
 
     #[tokio::test]
     async fn p6_a_flood_of_calls_leaves_some_for_other_connections() {
-        let memory = Arc::new(Memory::within(MemoryLimit::of_bytes(256 << 20)));
+        let budget = MemoryBudget::of(rusd_messages::MemoryLimit::of_bytes(256 << 20));
+        let memory = Arc::new(Memory::within(&budget.clients));
         let open_all = || {
             let share = memory.share();
             std::iter::from_fn(|| share.call().ok()).collect::<Vec<_>>()

@@ -2,9 +2,9 @@
 
 use crate::process::{MemoryUse, Pressure};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
-use rusd_messages::MemoryLimit;
 use rusd_messages::metrics::{counters, gauges};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use rusd_messages::{Clock, Overload};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -43,6 +43,16 @@ const SPARE_INTERVAL: Duration = Duration::from_millis(2);
 /// It looks this many times. Then it passes, and its request is rejected if it still does not fit.
 const SPARE_LOOKS: usize = 500;
 
+/// The copies of a large message in the log, the engine and the hub may outlive it by this long.
+const LARGE_LINGERS_MS: u64 = 5_000;
+static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
+static LARGE_UNTIL_MS: AtomicU64 = AtomicU64::new(0);
+
+/// Whether a large message was admitted so recently that it may still take memory.
+pub(crate) fn had_large_message() -> bool {
+    CLOCK.now_ms() < LARGE_UNTIL_MS.load(Ordering::Relaxed)
+}
+
 /// Counts a response that was rejected for its size, outside of the pool.
 pub(crate) fn count_refused_reply() {
     REFUSALS.with_label_values(&["replies"]).inc();
@@ -66,19 +76,8 @@ pub struct Limits {
     pub waiting: usize,
     /// While the pool holds no more than this, it admits a message without spare memory. Pressure lowers it.
     pub always_bytes: usize,
-}
-
-impl Limits {
-    /// These bounds, for a process with this limit.
-    pub fn within(self, memory: MemoryLimit) -> Self {
-        Self {
-            bytes: memory.scale_usize(self.bytes),
-            part_bytes: memory.scale_usize(self.part_bytes),
-            part_waiting: self.part_waiting,
-            always_bytes: self.always_bytes,
-            waiting: memory.scale_usize(self.waiting),
-        }
-    }
+    /// What its refusals count as.
+    pub reason: Overload,
 }
 
 /// All memory of a kind.
@@ -270,6 +269,7 @@ impl Part {
     /// Counts a refusal.
     pub fn refuse<T>(&self) -> Result<T, Full> {
         self.whole.refusals.inc();
+        self.whole.limits.reason.count();
         Err(Full)
     }
 
@@ -280,6 +280,7 @@ impl Part {
 
     fn held(&self, bytes: usize, units: [OwnedSemaphorePermit; 2]) -> Held {
         let bytes = bytes.min(u32::MAX as usize);
+        LARGE_UNTIL_MS.store(CLOCK.now_ms() + LARGE_LINGERS_MS, Ordering::Relaxed);
         self.whole.held.add(bytes as i64);
         self.whole.held_bytes.fetch_add(bytes, Ordering::Relaxed);
         Held {
@@ -318,6 +319,7 @@ mod tests {
                 part_waiting: 1,
                 waiting: 100,
                 always_bytes: 0,
+                reason: Overload::RequestMemory,
             },
         )
     }

@@ -2,13 +2,14 @@
 
 use crate::process::MemoryUse;
 use rusd_archive::{ArchiveError, Guard};
+use rusd_messages::MemoryBudget;
 use rusd_storage::engine::Volume;
-use rusd_storage::{ReadAt, Views};
+use rusd_storage::{KeyRange, ReadAt, ReadView, Views};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a replay may allocate between two calls of its guard: a pack, and a segment before and after decoding.
-const STEP_BYTES: u64 = 32 << 20;
+/// What a lease takes to know one of its keys, apart from the key.
+const LEASED_KEY_BYTES: u64 = 64;
 
 /// Fails before the disk is so full that the checkpoint or the log would have to give way.
 pub(super) fn disk(dir: PathBuf) -> Guard {
@@ -46,11 +47,18 @@ pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
     }
 }
 
-/// Fails before the member would have to slow down writes.
-pub(super) fn memory() -> Guard {
-    Arc::new(|| match MemoryUse::now() {
-        memory if memory.spare_bytes() < STEP_BYTES => Err(ArchiveError::local(format!(
-            "a replay does not fit in memory: the member uses {} of {} bytes",
+/// Fails before the member would have to slow down writes. It fails from the start if a second key index like that of
+/// `live` does not fit.
+pub(super) fn memory(live: &ReadView) -> Guard {
+    let step_bytes = MemoryBudget::of_process().background.restore_step as u64;
+    let (index, leased_keys) = (live.index_memory(), live.size(&KeyRange::all()).leased_keys);
+    let needed_bytes =
+        step_bytes + index.bytes + leased_keys * (index.bytes_per_key + LEASED_KEY_BYTES);
+    let fits = needed_bytes <= MemoryUse::now().spare_bytes();
+    Arc::new(move || match MemoryUse::now() {
+        memory if !fits || memory.spare_bytes() < step_bytes => Err(ArchiveError::local(format!(
+            "a replay does not fit in memory: it needs about {needed_bytes} bytes, and the member uses {} of {}. \
+             Raise the memory limit, or run `rusdutl backup verify` elsewhere",
             memory.used_bytes, memory.limit_bytes
         ))),
         _ => Ok(()),

@@ -278,7 +278,7 @@ impl Member for LiveMember {
 
     fn surroundings(&self) -> Surroundings {
         let mut around = Surroundings::default();
-        around.memory = rusd_messages::MemoryLimit::of_process();
+        around.memory = rusd_messages::MemoryBudget::of_process().limit;
         around.last_index = self.log.last_index().map_or(0, |index| index.0);
         around.committed = self.status.committed().0;
         let waits = [&self.status.ticked, &self.status.writing];
@@ -317,7 +317,7 @@ impl Member for LiveMember {
     }
 
     fn memory_guard(&self) -> Guard {
-        guards::memory()
+        guards::memory(&self.publications.views.load())
     }
 
     fn check_archive_space(&self, bytes: u64) -> Result<()> {

@@ -8,7 +8,7 @@ use rusd_doctor::facts::PeerFault;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Member, Refusal, View};
 use rusd_messages::cells::capabilities::Capability;
-use rusd_messages::{MemberId, Reply};
+use rusd_messages::{MemberId, Overload, Reply};
 use rusd_proto::conf_change::Change;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::rusdpb::{MembershipIntent, MembershipStatus, ResizeRequest};
@@ -175,7 +175,7 @@ impl Steering for Membership {
             };
             self.actor
                 .tell(asked)
-                .map_err(|_| EtcdError::TooManyRequests)?;
+                .map_err(|_| Overload::Mailbox.refuse())?;
             let (names, intent) =
                 plan.await
                     .map_err(|_| EtcdError::Stopped)?

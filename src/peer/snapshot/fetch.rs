@@ -304,8 +304,11 @@ impl Pages {
     }
 
     /// Stages the last page and verifies the whole state.
-    pub(super) async fn finish(mut self) -> Result<StateMachine, FetchError> {
+    pub(super) async fn finish(
+        mut self,
+        has_room: impl Fn(u64) -> bool + Send + 'static,
+    ) -> Result<StateMachine, FetchError> {
         let write = self.write()?;
-        blocking(move || write()?.finish(MvccOptions::default())).await
+        blocking(move || write()?.finish_within(MvccOptions::default(), &has_room)).await
     }
 }

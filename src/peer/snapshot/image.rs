@@ -15,6 +15,7 @@ use rusd_state::snapshot::COUNT_MAX;
 use rusd_state::{StateError, StateMachine};
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{Engine, check_room};
+use rusd_storage::mvcc::IndexRoom;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -132,9 +133,10 @@ pub(super) fn stage(
     file: &File,
     engine: Arc<dyn Engine>,
     origin: &Origin,
+    has_room: IndexRoom<'_>,
 ) -> Result<StateMachine, FetchError> {
     let image = Image::open(file)?.without_policies();
-    let mut machine = image.load(engine, MvccOptions::default(), &|_| {})?;
+    let mut machine = image.load_within(engine, MvccOptions::default(), &|_| {}, has_room)?;
     origin.complete(&mut machine).map_err(BackupError::from)?;
     let (index, term) = machine.applied();
     if index.0.max(term.0) > COUNT_MAX || term.0 == 0 {

@@ -29,6 +29,7 @@ mod pins;
 mod push;
 mod receive;
 mod rescue;
+mod room;
 mod send;
 
 pub(crate) use handle::Handle;

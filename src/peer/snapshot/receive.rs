@@ -4,6 +4,7 @@ use super::fetch::{FetchError, First, Pages, Source, blocking, present};
 use super::file::FilePages;
 use super::handle::{Handle, Worker, ask, try_ask};
 use super::image::{self, Arriving, Origin};
+use super::room;
 use crate::peer::dial::DialError;
 use crate::peer::handshake::{self, Refusal, refusal};
 use crate::peer::metrics::{self, SNAPSHOT_APPLYING, SNAPSHOT_LACKS_SPACE, Transfer};
@@ -22,7 +23,7 @@ use rusd_messages::{Index, MemberId, Port, RaftStatus, Term};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
 use rusd_state::members::write_incarnations;
-use rusd_state::snapshot::open_imported;
+use rusd_state::snapshot::open_imported_within;
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{EngineDir, Rewrite, WriteBatch};
 use std::fs::File;
@@ -235,7 +236,11 @@ impl Incoming {
     async fn stage_last(&mut self) -> Result<StateMachine, FetchError> {
         let machine = match self.file.take() {
             Some(file) => self.open_file(file).await,
-            None => present(self.pages.take())?.finish().await,
+            None => {
+                present(self.pages.take())?
+                    .finish(room::beside(&self.receiver.raft))
+                    .await
+            }
         };
         let distrusts_files = &self.receiver.running.distrusts_files;
         machine.inspect(|_| distrusts_files.store(false, Ordering::Relaxed))
@@ -244,7 +249,9 @@ impl Incoming {
     async fn open_file(&mut self, file: FilePages) -> Result<StateMachine, FetchError> {
         let (staged, last) = file.finish().await?;
         let engine = self.staged.insert(staged).engine().clone();
-        blocking(move || open_imported(engine, &last, MvccOptions::default())).await
+        let has_room = room::beside(&self.receiver.raft);
+        blocking(move || open_imported_within(engine, &last, MvccOptions::default(), &has_room))
+            .await
     }
 
     async fn stage_image(&mut self) -> Result<StateMachine, FetchError> {
@@ -253,9 +260,10 @@ impl Incoming {
         let published = &self.receiver.peers.shared().published;
         write_incarnations(&published.load().incarnations, &mut known);
         let engine = self.begin_staging().await?.engine().clone();
+        let has_room = room::beside(&self.receiver.raft);
         blocking(move || {
             engine.write(&known)?;
-            let machine = image::stage(&file, engine, &origin)?;
+            let machine = image::stage(&file, engine, &origin, &has_room)?;
             image::check(&machine, told).map(|()| machine)
         })
         .await
@@ -300,6 +308,7 @@ impl Worker for Incoming {
             Step::Install => {
                 let machine = Box::new(present(self.machine.take())?);
                 let staged = present(self.staged.take())?;
+                let has_index = machine.store().has_index();
                 SNAPSHOT_APPLYING.set(1);
                 let install = |reply| InstallState {
                     staged,
@@ -307,6 +316,9 @@ impl Worker for Incoming {
                     reply,
                 };
                 ask(&self.receiver.install, install).await?;
+                if !has_index {
+                    blocking(room::restart).await?;
+                }
             }
             Step::ResetLog => {
                 let installed = |reply| SnapshotInstalled { reply };

@@ -123,7 +123,7 @@ impl Rescuing<'_> {
             origin
                 .learners
                 .extend(conf.iter().flat_map(|it| &it.learners));
-            let machine = image::stage(&file, engine, &origin)?;
+            let machine = image::stage(&file, engine, &origin, &|_| true)?;
             // etcd 3.5's table of members can be stale, and this image comes without the v2 store.
             if let Some(conf) = conf {
                 let (index, term) = machine.applied();
@@ -155,7 +155,7 @@ impl Worker for Rescuing<'_> {
         match step {
             Step::StageAndFetch => return present(self.pages.as_mut())?.stage_and_fetch().await,
             Step::Refetch => return Ok(present(self.pages.as_mut())?.refetch().await),
-            Step::StageLast => drop(present(self.pages.take())?.finish().await?),
+            Step::StageLast => drop(present(self.pages.take())?.finish(|_| true).await?),
             Step::StageImage => self.stage_image().await?,
             Step::Replace => Damaged::replace(present(self.replacement.take())?)?,
             Step::Discard => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rusd_storage::engine::{Engine, FileImage, Tally};
+use rusd_storage::mvcc::IndexRoom;
 use rusd_storage::{MvccOptions, MvccStore, StorageResult};
 
 use super::{Pin, StagingError, install, sums};
@@ -89,9 +90,19 @@ pub fn open_imported(
     last: &FilePage,
     options: MvccOptions,
 ) -> Result<StateMachine, StagingError> {
+    open_imported_within(engine, last, options, &|_| true)
+}
+
+/// As [`open_imported`], with [`MvccStore::open_indexed_within`].
+pub fn open_imported_within(
+    engine: Arc<dyn Engine>,
+    last: &FilePage,
+    options: MvccOptions,
+    has_room: IndexRoom<'_>,
+) -> Result<StateMachine, StagingError> {
     let sum = engine.tally().unwrap_or_default().sum;
     // The file comes without an index, so this reads all records, compares them with the tally, and stores an index.
-    let store = MvccStore::open_indexed(engine, options)?;
+    let store = MvccStore::open_indexed_within(engine, options, has_room)?;
     install(store, Some(last.index), &last.sums, TALLY, |_| {
         Ok(sum.to_string())
     })

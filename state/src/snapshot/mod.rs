@@ -17,12 +17,12 @@ use bytes::Bytes;
 use rusd_proto::ids::{Index, MemberId};
 use rusd_storage::engine::{Engine, EngineError, Tree};
 pub use rusd_storage::mvcc::Cursor;
-use rusd_storage::mvcc::Snapshot;
+use rusd_storage::mvcc::{IndexRoom, Snapshot};
 use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, StorageResult};
 use thiserror::Error;
 
 use self::file::PinnedFile;
-pub use self::file::{FilePage, open_imported};
+pub use self::file::{FilePage, open_imported, open_imported_within};
 use crate::{Digest, StateError, StateMachine};
 
 /// Bytes after which what is staged is made durable, so that an engine need not keep them in memory.
@@ -56,12 +56,13 @@ pub struct Page {
 
 /// The one sum that every sender tells. Of the others, those are compared that both sides know.
 const HASH_KV: &str = "HashKV";
+const KEYS: &str = "keys";
 
 /// `content` is the name and the value of a sum over all records.
 fn sums(content: (&str, String), keys: u64, digest: &Digest) -> BTreeMap<String, String> {
     let mut sums = digest.by_name();
     sums.insert(content.0.to_owned(), content.1);
-    sums.insert("keys".to_owned(), keys.to_string());
+    sums.insert(KEYS.to_owned(), keys.to_string());
     sums
 }
 
@@ -215,9 +216,21 @@ impl Staging {
 
     /// All pages are there: opens and verifies the state, marks it as installed, and makes it durable.
     pub fn finish(self, options: MvccOptions) -> Result<StateMachine, StagingError> {
-        let store = MvccStore::open(self.engine, options)?;
-        let hash =
-            |machine: &StateMachine| Ok(machine.views().hash_kv(At::Newest)?.hash.to_string());
+        self.finish_within(options, &|_| true)
+    }
+
+    /// As [`finish`](Self::finish), with [`MvccStore::open_within`]. HashKV and the number of keys need the index. If
+    /// that was given up, the checks of the records and of the engine's tally stand alone.
+    pub fn finish_within(
+        self,
+        options: MvccOptions,
+        has_room: IndexRoom<'_>,
+    ) -> Result<StateMachine, StagingError> {
+        let store = MvccStore::open_within(self.engine, options, has_room)?;
+        let hash = |machine: &StateMachine| match machine.store().has_index() {
+            true => Ok(machine.views().hash_kv(At::Newest)?.hash.to_string()),
+            false => Ok(String::new()),
+        };
         install(store, self.index, &self.sums, HASH_KV, hash)
     }
 }
@@ -241,7 +254,10 @@ fn install(
     store.mark_installed()?;
     let machine = StateMachine::open(store)?;
     let digest = machine.digest_at(machine.applied().0).unwrap_or_default();
-    for (part, found) in sums((name, content(&machine)?), machine.sizes().keys, &digest) {
+    let mut found = sums((name, content(&machine)?), machine.sizes().keys, &digest);
+    found
+        .retain(|part, _| machine.store().has_index() || ![HASH_KV, KEYS].contains(&part.as_str()));
+    for (part, found) in found {
         if let Some(told) = told.get(&part).filter(|told| **told != found) {
             let told = told.clone();
             return Err(StagingError::Differs { part, told, found });

@@ -369,6 +369,11 @@ impl Shared {
 }
 
 impl IndexView {
+    /// The estimated bytes of the tree, and its keys, alive or not.
+    pub(crate) fn estimate(&self) -> (u64, u64) {
+        self.tree.estimate()
+    }
+
     /// The key, if alive at `at`.
     pub fn get(&self, key: &[u8], at: impl Into<At>) -> Option<KeyMeta> {
         let at = at.into();

@@ -7,6 +7,7 @@
 
 mod build;
 mod check;
+mod memory;
 mod sizes;
 
 use std::ops::{Bound, ControlFlow};

@@ -34,6 +34,7 @@ mod hash;
 mod history;
 mod indexed;
 mod kept_hashes;
+mod memory;
 mod meta;
 mod opened;
 mod page;
@@ -65,6 +66,7 @@ pub use hash::Hashing;
 pub use history::HistoryPage;
 pub use indexed::LeasedKeys;
 pub use kept_hashes::HashKv;
+pub use memory::{IndexMemory, IndexRoom};
 pub use meta::stored_position;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
@@ -223,6 +225,7 @@ pub struct MvccStore {
     bulk_keys_min: u64,
     /// From the stored index, until they are taken.
     leased_keys: Option<LeasedKeys>,
+    has_index: bool,
 }
 
 /// A batch that somebody is writing.
@@ -241,21 +244,14 @@ impl MvccStore {
 
     /// Opens the store that `engine` holds (an empty engine is an empty store) and rebuilds the key index.
     pub fn open(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
-        let opened = Opened::read(engine.as_ref(), &options, false)?;
-        Ok(Self::of(engine, options, opened))
+        Self::open_within(engine, options, &|_| true)
     }
 
     /// As [`open`](Self::open), but loads the key index from the engine's [`IndexFiles`](crate::engine::IndexFiles),
     /// and reads no records. Damage to a record then shows when it is read, or in a [`Scrub`]. Without a usable index
     /// it reads all records, and stores the index if the engine is large.
     pub fn open_indexed(engine: Arc<dyn Engine>, options: MvccOptions) -> StorageResult<Self> {
-        let (opened, leased_keys) = match indexed::load(engine.as_ref(), &options)? {
-            Some((opened, leased_keys)) => (opened, Some(leased_keys)),
-            None => (Opened::read(engine.as_ref(), &options, true)?, None),
-        };
-        let mut store = Self::of(engine, options, opened);
-        store.leased_keys = leased_keys;
-        Ok(store)
+        Self::open_indexed_within(engine, options, &|_| true)
     }
 
     fn of(engine: Arc<dyn Engine>, options: MvccOptions, opened: Opened) -> Self {
@@ -300,7 +296,9 @@ impl MvccStore {
             taken_bytes: 0,
             key_buffer: BytesMut::with_capacity(KEY_BUFFER_BYTES),
             bulk_keys_min: u64::MAX,
-            leased_keys: None,
+            // Without an index, nobody is to collect them from the records.
+            leased_keys: (!opened.has_index).then(Vec::new),
+            has_index: opened.has_index,
         };
         store.publish();
         store

@@ -14,7 +14,7 @@ use rusd_proto::ids::Revision;
 
 use super::meta::{self, Meta};
 use super::removal::Removal;
-use super::{COUNT_MAX, FIRST_REVISION, MvccOptions, NEVER_COMPACTED, shared};
+use super::{COUNT_MAX, FIRST_REVISION, IndexRoom, MvccOptions, NEVER_COMPACTED, shared};
 use crate::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 use crate::error::{StorageError, StorageResult};
 use crate::index::{KeyIndex, Removed};
@@ -26,6 +26,10 @@ use crate::revision::RecordRevision;
 const OPEN_LOG_RECORDS: u64 = 1_000_000;
 /// How many records of an unfinished batch are removed in one write.
 const DISCARDED_RECORDS: usize = 4096;
+/// The index grows by about so much between two questions about memory.
+const ROOM_STEP_BYTES: u64 = 1 << 20;
+/// What a record takes in the index, apart from its key.
+const SLOT_BYTES: u64 = 64;
 /// Beyond every key: their first byte is the prefix of a tree, an ASCII letter.
 const END: &[u8] = &[0xff];
 
@@ -33,6 +37,10 @@ const END: &[u8] = &[0xff];
 pub(super) struct Opened {
     pub(super) meta: Meta,
     pub(super) index: KeyIndex,
+    /// False once `index` was given up, and left empty.
+    pub(super) has_index: bool,
+    /// About what `index` takes.
+    index_bytes: u64,
     pub(super) removal: Removal,
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
@@ -140,6 +148,8 @@ impl Opened {
         Ok(Self {
             meta,
             index: KeyIndex::with_births(options.births_max),
+            has_index: true,
+            index_bytes: 0,
             revision: meta.revision.max(compacted).max(FIRST_REVISION),
             compacted,
             removal: Removal::default(),
@@ -157,13 +167,14 @@ impl Opened {
         engine: &dyn Engine,
         options: &MvccOptions,
         stores_index: bool,
+        has_room: IndexRoom<'_>,
     ) -> StorageResult<Self> {
         let mut opened = Self::empty(engine, options)?;
         let files = engine.index_files().filter(|_| stores_index);
         let files = files.zip(engine.tally());
         let mut stored = files.and_then(|(files, tally)| files.rebuild(&tally));
         let mut found = Tally::default();
-        let mut result = Ok(());
+        let (mut result, mut asked_bytes) = (Ok(()), 0);
         engine.scan(b"", END, Direction::Forward, &mut |key, value| {
             found.add(key, value);
             if key.starts_with(&[Tree::KvRev.prefix()]) {
@@ -171,6 +182,13 @@ impl Opened {
             }
             if result.is_err() {
                 return ControlFlow::Break(());
+            }
+            if opened.index_bytes >= asked_bytes + ROOM_STEP_BYTES {
+                asked_bytes = opened.index_bytes;
+                if !has_room(asked_bytes) {
+                    opened.index = KeyIndex::with_births(options.births_max);
+                    opened.has_index = false;
+                }
             }
             if let Some(stored) = &mut stored {
                 stored.add(key, value, &found);
@@ -217,7 +235,7 @@ impl Opened {
     }
 
     pub(super) fn log(&self, message: &str) {
-        if self.records > 0 {
+        if self.records > 0 && self.has_index {
             tracing::info!(
                 revision = self.revision.0,
                 compacted_revision = self.compacted.0,
@@ -251,14 +269,17 @@ impl Opened {
         self.follow(revision)?;
         let (name, is_leased) = (&value[fields.key], fields.lease != 0);
         match self.released(revision, alive.is_none(), value.len()) {
+            _ if !self.has_index => {}
             Some(record) if self.index.lacks(name) => self.removal.postpone_one(record),
-            _ => self
-                .index
-                .restore_record(name, revision, alive, value.len(), is_leased),
+            _ => {
+                self.index
+                    .restore_record(name, revision, alive, value.len(), is_leased);
+                self.index_bytes += SLOT_BYTES + name.len() as u64;
+            }
         }
         self.logical_bytes += (key.len() + value.len()) as u64;
         self.records += 1;
-        if self.records.is_multiple_of(OPEN_LOG_RECORDS) {
+        if self.records.is_multiple_of(OPEN_LOG_RECORDS) && self.has_index {
             tracing::info!(
                 records = self.records,
                 revision = revision.main.0,

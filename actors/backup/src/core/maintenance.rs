@@ -5,7 +5,7 @@ use crate::brief::Facts;
 use crate::job::{Head, Job, Maintained};
 use rusd_archive::plan::{MERGE_INTERVALS, Policy};
 use rusd_archive::{Catalog, Claim, Intent, Inventory, Piece, Result};
-use rusd_messages::MemoryLimit;
+use rusd_messages::{MemoryBudget, MemoryLimit};
 use tracing::info;
 
 /// The longest pause between two runs.
@@ -17,8 +17,6 @@ const PIECES_MAX: usize = 8;
 const CREDIT_BYTES: u64 = 512 << 10;
 /// Larger objects are read back only after their upload, and by a proof.
 const CREDIT_BYTES_MAX: u64 = 32 << 20;
-/// A pack takes at most this fraction of the memory limit. A merge holds it twice.
-const PACK_DIVISOR: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct Maintenance {
@@ -218,7 +216,7 @@ impl Core {
         self.maintenance.begun_ms = self.now_ms;
         let expiry_ms = self.clock.expiry_ms(self.now_ms, retention_ms);
         let expiry_ms = expiry_ms.min(kept_ms.saturating_add(retention_ms));
-        let pack_bytes = self.maintenance.memory.share(PACK_DIVISOR) as u64;
+        let pack_bytes = MemoryBudget::of(self.maintenance.memory).background.pack as u64;
         let mut plan = inventory.plan(&policy, time_ms, expiry_ms, pack_bytes);
         let spent = self
             .maintenance

@@ -15,14 +15,12 @@ use rusd_archive::{
     Anchor, ArchiveError, Claim, Guard, Inventory, Kind, LogObject, Note, Objects, Provenance,
     Recipients, Remark, Result, Tip, base,
 };
+use rusd_messages::MemoryBudget;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The bounds of a segment before compression. A larger entry is a segment by itself.
-const SEGMENT_BYTES_MAX: u64 = 8 << 20;
+/// The entries of one segment.
 const SEGMENT_ENTRIES_MAX: u64 = 1 << 16;
-/// A segment takes at most this fraction of the memory limit. An upload holds it up to four times.
-const SEGMENT_DIVISOR: u64 = 64;
 
 /// The member that is backed up. Only `sample`, `surroundings` and `hold` are called on the actor's thread, and must
 /// not block.
@@ -207,9 +205,10 @@ impl Worker<'_> {
         }
     }
 
+    /// The size of a segment before compression. A larger entry is a segment by itself.
     fn segment_bytes_max(&self) -> u64 {
         let memory = self.member.surroundings().memory;
-        SEGMENT_BYTES_MAX.min(memory.share(SEGMENT_DIVISOR) as u64)
+        MemoryBudget::of(memory).background.segment as u64
     }
 
     fn check_running(&self) -> Result<()> {

@@ -10,6 +10,7 @@ pub struct ApplyLoad {
     bytes: AtomicU64,
     is_engine_behind: AtomicBool,
     unwritten_bytes: AtomicU64,
+    index_bytes: AtomicU64,
     /// The value of `bytes` from which `waiter` is woken.
     wake_at_bytes: AtomicU64,
     waiter: Mutex<Option<flume::Sender<()>>>,
@@ -39,6 +40,16 @@ impl ApplyLoad {
     /// Publishes them.
     pub fn set_unwritten_bytes(&self, bytes: usize) {
         self.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The estimated memory of the key index.
+    pub fn index_bytes(&self) -> u64 {
+        self.index_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Publishes that estimate.
+    pub fn set_index_bytes(&self, bytes: u64) {
+        self.index_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Counts a group of entries.

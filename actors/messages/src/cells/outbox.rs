@@ -13,17 +13,13 @@
 //!   entries     appends                               appends    /
 //! ```
 
-use crate::{MemberId, MemoryLimit};
+use crate::{MemberId, MemoryBudget};
 use prost::Message as _;
 use rusd_proto::raftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::{Context, Poll, Waker};
-
-/// What waits in one lane at most, in bytes as encoded. Raft itself bounds the entries that are in flight to a member;
-/// this is for members that do not read.
-const LANE_BYTES_MAX: [usize; LANES] = [1 << 20, 4 << 20, 64 << 20, 64 << 20];
 
 /// What Raft's thread writes to a connection itself at most. Encoding and encrypting more is left to the link's task.
 const FLUSH_BYTES_MAX: usize = 64 << 10;
@@ -97,7 +93,7 @@ impl Queue {
         let lane = Lane::of(&message) as usize;
         let bytes = message.encoded_len();
         // One that is larger than the lane passes alone.
-        let bytes_max = || MemoryLimit::of_process().scale_buffer(LANE_BYTES_MAX[lane]);
+        let bytes_max = || MemoryBudget::of_process().raft.lanes[lane];
         if self.bytes[lane] > 0 && self.bytes[lane] + bytes > bytes_max() {
             return false;
         }
@@ -404,7 +400,7 @@ mod tests {
     fn a_full_lane_refuses_and_the_others_go_on() {
         let outbox = Outbox::default();
         outbox.open(THERE);
-        let half = LANE_BYTES_MAX[Lane::Entries as usize] / 2 + 1;
+        let half = MemoryBudget::AMPLE.raft.lanes[Lane::Entries as usize] / 2 + 1;
         let append = || vec![with_bytes(MessageType::MsgApp, half)];
         assert!(outbox.post(append()).is_empty());
         assert_eq!(outbox.post(append()), BTreeSet::from([THERE]));

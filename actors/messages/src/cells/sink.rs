@@ -32,14 +32,12 @@ pub struct SinkLimits {
     pub requests: usize,
 }
 
-/// What the streams of clients that do not read may hold back together, as long as each may hold [`LEAST_BYTES`].
-const ALL_BYTES: usize = 256 << 20;
 /// Enough for a client that reads.
 const LEAST_BYTES: usize = 64 << 10;
 
 /// The part of one stream among so many in what all may hold; never more than `most_bytes`.
 pub fn part_of_one(most_bytes: usize, streams: usize) -> usize {
-    let all_bytes = crate::MemoryLimit::of_process().scale_usize(ALL_BYTES);
+    let all_bytes = crate::MemoryBudget::of_process().clients.unread_events;
     let part = (all_bytes / streams.max(1)).max(LEAST_BYTES);
     part.min(most_bytes)
 }

@@ -108,7 +108,7 @@ impl<T> Reply<Result<T, EtcdError>> {
         if others.len() < WAITING_MAX {
             others.push(self);
         } else {
-            self.send(Err(EtcdError::TooManyRequests));
+            self.send(Err(crate::Overload::Mailbox.refuse()));
         }
     }
 }

@@ -5,6 +5,16 @@ use actix::Context;
 use rusd_messages::Moment;
 use rusd_messages::ticker::{Ticker, Ticking};
 
+impl Mvcc {
+    pub(super) fn measure_index(&mut self, now_ms: u64) {
+        if let Some(connected) = &mut self.connected
+            && let Some(bytes) = connected.index.measure(&self.views.peek(), now_ms)
+        {
+            connected.status.apply_load.set_index_bytes(bytes);
+        }
+    }
+}
+
 impl Ticking for Mvcc {
     fn ticker(&mut self) -> &mut Ticker {
         &mut self.ticker
@@ -13,6 +23,7 @@ impl Ticking for Mvcc {
     fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
         self.ticked.set(Some(now_ms));
         self.drive(|core, effects| core.tick(now_ms, effects));
+        self.measure_index(now_ms);
     }
 
     fn next_tick_ms(&self) -> Option<u64> {

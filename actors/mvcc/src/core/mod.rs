@@ -43,12 +43,14 @@ use rusd_messages::members::{AlarmChange, MembersChanged};
 use rusd_messages::mvcc::{CommittedEntry, Digest, EntryKind, LEASE_KEYS_MAX};
 use rusd_messages::raft::{Applied as Credits, ConfApplied};
 use rusd_messages::watch::{Committed, Compacted, Event, Lagged, RevisionEvents, WatchDemand};
-use rusd_messages::{Index, LeaseId, LiveLeases, MemoryLimit, Published, Reply, fatal};
+use rusd_messages::{
+    Index, LeaseId, LiveLeases, MemoryBudget, MemoryLimit, Published, Reply, fatal,
+};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::{Applied, Effect as Change, Entry, StateMachine};
 use rusd_storage::engine::Engine;
-use rusd_storage::{MvccOptions, ReadAt, SealedBatch};
+use rusd_storage::{ReadAt, SealedBatch};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -70,7 +72,8 @@ pub struct Core {
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
     unwritten_bytes_max: usize,
-    memory: MemoryLimit,
+    events_bytes_max: usize,
+    response_bytes_max: usize,
     /// The newest revision with a bulk delete, or 0.
     bulk_revision: i64,
     /// The engine is being replaced, and must get nothing of this state.
@@ -95,7 +98,8 @@ impl Core {
             physical_compactions: Vec::new(),
             withheld_through: None,
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
-            memory: MemoryLimit::NONE,
+            events_bytes_max: MemoryBudget::AMPLE.store.events,
+            response_bytes_max: MemoryBudget::AMPLE.clients.write_response,
             bulk_revision: 0,
             is_frozen: false,
         }
@@ -103,12 +107,18 @@ impl Core {
 
     /// Shrinks the engine's backlog, the recent records and the events of a batch for a process with this limit.
     #[must_use]
-    pub fn within(mut self, memory: MemoryLimit) -> Self {
-        let ring_bytes = memory.scale_buffer(MvccOptions::default().ring_bytes);
-        self.machine.store_mut().limit_ring(ring_bytes);
+    pub fn within(self, memory: MemoryLimit) -> Self {
+        self.budgeted(&MemoryBudget::of(memory))
+    }
+
+    pub(crate) fn budgeted(mut self, budget: &MemoryBudget) -> Self {
+        self.machine
+            .store_mut()
+            .limit_ring(budget.store.record_ring);
         Self {
-            unwritten_bytes_max: memory.scale_buffer(UNWRITTEN_BYTES_MAX),
-            memory,
+            unwritten_bytes_max: budget.store.unwritten,
+            events_bytes_max: budget.store.events,
+            response_bytes_max: budget.clients.write_response,
             ..self
         }
     }
@@ -253,9 +263,13 @@ impl Core {
                         reply.wait_with(&mut self.physical_compactions);
                     }
                     (Some(reply), Ok(answer), Some(unread)) => {
-                        outbox
-                            .unread
-                            .push(unread::read(index, reply, answer, unread, self.memory));
+                        outbox.unread.push(unread::read(
+                            index,
+                            reply,
+                            answer,
+                            unread,
+                            self.response_bytes_max,
+                        ));
                     }
                     (Some(reply), result, _) => outbox.replies.push((reply, result)),
                     (None, _, _) => {}
@@ -331,7 +345,7 @@ impl Core {
             let all_bytes = (!is_too_many)
                 .then(|| outbox.event_bytes + applied.changes.iter().map(bytes).sum::<usize>());
             // Events that would take too long or too much memory are left to the reader of history.
-            match all_bytes.filter(|bytes| *bytes <= events::bytes_max(self.memory)) {
+            match all_bytes.filter(|bytes| *bytes <= self.events_bytes_max) {
                 Some(bytes) => outbox.event_bytes = bytes,
                 // Watchers of other keys stay synced. The hub knows only the latest span.
                 None if outbox.bulk.is_empty() => {

@@ -2,7 +2,7 @@
 //! while everybody waits.
 
 use rusd_messages::reader::{Read, ReaderId, Slice};
-use rusd_messages::{Index, MemoryLimit, Reply, fatal};
+use rusd_messages::{Index, Reply, fatal};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError};
 use rusd_state::kv::unread::Unread;
 use rusd_storage::Budget;
@@ -16,7 +16,7 @@ pub(super) fn read(
     mut reply: Reply<ApplyResult>,
     mut answer: ApplyReply,
     mut unread: Unread,
-    memory: MemoryLimit,
+    bytes_max: usize,
 ) -> Read {
     reply.end_turn();
     let reader = ReaderId(OF_ENTRIES | index.0);
@@ -24,7 +24,7 @@ pub(super) fn read(
         match unread.step(&mut answer, &Budget::of_ns(budget_ns)) {
             Ok(true) => Slice::Done(Ok(std::mem::replace(&mut answer, ApplyReply::Done))),
             // The estimate before the proposal was too low. This error does not claim that the write has failed.
-            Ok(false) if unread.held_bytes() > memory.share(4) as u64 => {
+            Ok(false) if unread.held_bytes() > bytes_max as u64 => {
                 Slice::Done(Err(EtcdError::Timeout))
             }
             Ok(false) => Slice::More {

@@ -40,14 +40,14 @@
 //!
 //! This file is the rule; [`core`](super::core) follows it.
 
-use rusd_messages::{Index, MemoryLimit};
+use rusd_messages::{Index, MemoryBudget};
 use rusd_storage::Sizes;
 use std::time::Duration;
 
 /// Bytes of log that may be kept whatever the size of the store.
 pub const KEPT_BYTES_MIN: u64 = 128 << 20;
 /// Entries of log that may be kept whatever the number of records in the store.
-pub const KEPT_ENTRIES_MIN: u64 = 1 << 18;
+pub const KEPT_ENTRIES_MIN: u64 = MemoryBudget::AMPLE.raft.checkpoint_entries as u64;
 /// The kept log may also be the store's size divided by this.
 const KEPT_DIVISOR: u64 = 32;
 /// How old the last one is at least when a quarter of the log above is reason enough for another.
@@ -165,9 +165,9 @@ impl Schedule {
         }
     }
 
-    /// Keeps fewer entries in a process with this limit, because their index is in memory.
-    pub(crate) fn within(self, memory: MemoryLimit) -> Self {
-        let kept_entries_min = memory.scale_buffer(KEPT_ENTRIES_MIN as usize) as u64;
+    /// Keeps fewer entries in a process with this budget, because their index is in memory.
+    pub(crate) fn within(self, budget: &MemoryBudget) -> Self {
+        let kept_entries_min = budget.raft.checkpoint_entries as u64;
         Self {
             kept_entries_min,
             ..self

@@ -32,6 +32,10 @@ impl Writer {
         };
         self.engine = self.engines.engine();
         self.core.installed(Progress::of(&machine));
+        if !machine.store().has_index() {
+            // It cannot serve. The state machine stays frozen with its old state, until the process starts again.
+            return reply.send(());
+        }
         let (last_read, readers) = flume::bounded::<Infallible>(0);
         let thread = std::thread::Builder::new().name("engine-retire".to_owned());
         // Without a thread, the next start removes it.

@@ -34,7 +34,7 @@ use crate::core::batching::BATCHES_OUT_MAX;
 use persist::Persister;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, MemoryLimit, Port, RaftStatus, Reply};
+use rusd_messages::{Index, MemoryBudget, Port, RaftStatus, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::StateMachine;
 use rusd_state::snapshot::{Pin, Pinning};
@@ -211,7 +211,7 @@ impl EngineWriter {
                 if lacks_parts { Duration::MAX } else { age },
             )
         });
-        let schedule = Schedule::new(checkpoints, found, 0).within(MemoryLimit::of_process());
+        let schedule = Schedule::new(checkpoints, found, 0).within(MemoryBudget::of_process());
         let mut core = Core::new(persist, schedule, progress);
         if !auto_defragment {
             core.defragment_only_on_request();

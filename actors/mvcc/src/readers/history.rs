@@ -6,7 +6,7 @@ use rusd_messages::reader::History;
 use rusd_messages::watch::{
     Event, HistoryError, HistoryPage, HistoryRevisions, RevisionEvents, WatchDemand,
 };
-use rusd_messages::{Delivery, MemoryLimit, Port, fatal};
+use rusd_messages::{Delivery, MemoryBudget, Port, fatal};
 use rusd_proto::ids::Revision;
 use rusd_state::kv::events::previous_of_all;
 use rusd_storage::engine::EngineError;
@@ -64,7 +64,7 @@ fn history_of(
 ) -> Option<Result<HistoryRevisions, HistoryError>> {
     let view = views.load_for_watches();
     // Only a hub that names its keys knows what to do with an oversized revision.
-    let bytes_max = keys.map_or(usize::MAX, |_| events::bytes_max(MemoryLimit::of_process()));
+    let bytes_max = keys.map_or(usize::MAX, |_| MemoryBudget::of_process().store.events);
     match history_page(&view, request, keys, bytes_max) {
         Ok(page) => Some(Ok(page)),
         // A view that compaction has overtaken cannot read what it promised; neither can a newer one.

@@ -21,8 +21,7 @@ pub use priority::lower_priority;
 
 use crate::turns::Turns;
 use rusd_messages::reader::Read;
-use rusd_messages::{Delivery, MemoryLimit, Port};
-use rusd_proto::EtcdError;
+use rusd_messages::{Delivery, MemoryBudget, Overload, Port};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -35,7 +34,7 @@ const SLICE_NS: u64 = 1_000_000;
 /// Starts so many readers. An error if the operating system gives no thread.
 pub fn spawn_readers(threads: usize) -> io::Result<Port<Read>> {
     let (port, queue) = Port::<Read>::to_thread("reader", READS_MAX);
-    let turns = Arc::new(Mutex::new(Turns::within(MemoryLimit::of_process())));
+    let turns = Arc::new(Mutex::new(Turns::budgeted(MemoryBudget::of_process())));
     for n in 0..threads {
         let (queue, turns) = (queue.clone(), turns.clone());
         std::thread::Builder::new()
@@ -78,7 +77,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn add(turns: &mut Turns<Delivery<Read>>, read: Delivery<Read>) {
     if let Err(refused) = turns.add(read) {
-        refused.open().refuse(EtcdError::TooManyRequests);
+        refused.open().refuse(Overload::Reads.refuse());
     }
 }
 

@@ -71,7 +71,9 @@ use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
     EnginePersisted, IsInSync, Propose, ProposeChange, ReadIndex, TransferLeader,
 };
-use rusd_messages::{Index, MemberId, MemoryLimit, RaftStatus, Reply, RoleChanged, Term};
+use rusd_messages::{
+    Index, MemberId, MemoryBudget, MemoryLimit, Overload, RaftStatus, Reply, RoleChanged, Term,
+};
 use rusd_proto::{EtcdError, RequestKind};
 use snapshot::Install;
 use std::sync::Arc;
@@ -231,7 +233,11 @@ impl Core {
 
     /// Shrinks the bounds on proposals, batches, cached entries and the retained log for a process with this limit.
     pub fn limit_memory(&mut self, memory: MemoryLimit) {
-        self.bounds = limits::Scaled::new(memory);
+        self.keep_within(&MemoryBudget::of(memory));
+    }
+
+    pub(crate) fn keep_within(&mut self, budget: &MemoryBudget) {
+        self.bounds = limits::Scaled::new(&budget.raft);
         self.kept_log.bounds = self.bounds;
         self.applying.bounds = self.bounds;
         self.gate.limit_inflight(self.bounds.inflight_messages);
@@ -254,7 +260,7 @@ impl Core {
         if self.is_leaving() {
             proposal.reply.send(Err(EtcdError::Stopped));
         } else if self.proposals.waiting() >= limits::WAITING_MAX {
-            proposal.reply.send(Err(EtcdError::TooManyRequests));
+            proposal.reply.send(Err(Overload::Proposals.refuse()));
         } else {
             self.proposals.add_change(proposal, self.now_ms);
         }
@@ -287,10 +293,12 @@ impl Core {
             return Some(EtcdError::Stopped);
         }
         let gap = self.gate.committed().0.saturating_sub(self.applied.0);
-        let too_many = gap > limits::APPLY_GAP_MAX && !self.has_priority(proposal, gap)
-            || self.proposals.waiting() >= limits::WAITING_MAX
+        if gap > limits::APPLY_GAP_MAX && !self.has_priority(proposal, gap) {
+            return Some(Overload::ApplyBacklog.refuse());
+        }
+        let too_many = self.proposals.waiting() >= limits::WAITING_MAX
             || self.proposals.held_bytes() >= self.bounds.held_bytes;
-        too_many.then_some(EtcdError::TooManyRequests)
+        too_many.then(|| Overload::Proposals.refuse())
     }
 
     fn has_priority(&self, proposal: &Propose, gap: u64) -> bool {

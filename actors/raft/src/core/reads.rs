@@ -6,7 +6,7 @@
 //! say late to one attempt does not confirm the next. An answer to any attempt will do.
 
 use crate::limits;
-use rusd_messages::{Index, MemberId, Reply};
+use rusd_messages::{Index, MemberId, Overload, Reply};
 use rusd_proto::EtcdError;
 use std::ops::RangeInclusive;
 
@@ -64,7 +64,7 @@ impl Reads {
     pub(super) fn add(&mut self, reply: ReadReply, now_ms: u64) {
         let waiting = self.next.len() + self.round.as_ref().map_or(0, |round| round.waiting.len());
         if waiting >= limits::READS_WAITING_MAX {
-            reply.send(Err(EtcdError::TooManyRequests));
+            reply.send(Err(Overload::Reads.refuse()));
             return;
         }
         self.next.push(Waiting {

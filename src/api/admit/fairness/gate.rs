@@ -5,19 +5,17 @@ use super::metrics::METRICS;
 use super::rations::Rations;
 use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::api::ClientKey;
+use crate::listen::memory::had_large_message;
 use crate::process::Pressure;
-use rusd_messages::{MemoryLimit, RaftStatus};
+use rusd_messages::{MemoryBudget, Overload, RaftStatus};
 use rusd_proto::EtcdError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The bounds of a member with ample memory. The places are three quarters of the open calls.
-const BOUNDS: Bounds = Bounds {
-    window_max: 32 << 20,
-    places: 75_000,
-};
+/// Under pressure that large messages cause, waiting writes get a turn while less than this is in flight.
+const SMALL_WINDOW_COST: u64 = 64 << 10;
 /// While writes wait, the scheduler gets the time this often. An idle or uncontended member has no timer.
 const TICK: Duration = Duration::from_millis(5);
 
@@ -39,10 +37,10 @@ pub(in crate::api) struct Gate {
 }
 
 impl Gate {
-    pub(in crate::api) fn new(raft: Arc<RaftStatus>, memory: MemoryLimit) -> Arc<Self> {
+    pub(in crate::api) fn new(raft: Arc<RaftStatus>, memory: &MemoryBudget) -> Arc<Self> {
         let scheduler = Scheduler::new(Bounds {
-            window_max: memory.scale(BOUNDS.window_max),
-            places: memory.scale(BOUNDS.places),
+            window_max: memory.clients.write_window as u64,
+            places: memory.clients.write_places as u64,
         });
         METRICS.publish(scheduler.status());
         Arc::new(Self {
@@ -73,14 +71,14 @@ impl Gate {
         members: usize,
     ) -> Result<Pass<'_>, EtcdError> {
         let arrived_us = self.now_us();
-        let pressure = self.rations.refresh();
+        let pressure = self.review_memory();
         if weight.grows
             && !self
                 .rations
                 .admits(pressure, key.connection, weight.cost, arrived_us)
         {
             METRICS.refused_by_memory.inc();
-            return Err(EtcdError::TooManyRequests);
+            return Err(Overload::WriteMemory.refuse());
         }
         let mut waiter = {
             let mut state = self.lock();
@@ -93,7 +91,7 @@ impl Gate {
             let (sender, turn) = oneshot::channel();
             if state.scheduler.enqueue(key, weight.cost, sender).is_err() {
                 METRICS.refused_by_queue.inc();
-                return Err(EtcdError::TooManyRequests);
+                return Err(Overload::WriteQueue.refuse());
             }
             let is_ticking = std::mem::replace(&mut state.is_ticking, true);
             self.give_turns(state);
@@ -106,6 +104,16 @@ impl Gate {
         let waited_us = self.now_us().saturating_sub(arrived_us);
         METRICS.waited.observe(waited_us as f64 / 1e6);
         Ok(self.pass(ticket))
+    }
+
+    /// Reads the memory use, and what causes any pressure.
+    fn review_memory(&self) -> Pressure {
+        let pressure = self.rations.refresh();
+        if pressure > Pressure::None {
+            let index_bytes = self.raft.apply_load.index_bytes();
+            self.rations.attribute(index_bytes, had_large_message());
+        }
+        pressure
     }
 
     fn pass(&self, ticket: Ticket) -> Pass<'_> {
@@ -136,10 +144,17 @@ impl Gate {
         }
     }
 
-    /// Under the lowest memory pressure, waiting writes go one at a time.
+    /// Under the lowest memory pressure, waiting writes go one at a time. If large messages cause the pressure, that
+    /// applies to large writes only, and up to the last level.
     fn holds_queue(&self, state: &State) -> bool {
-        self.is_held(Pressure::None)
-            && (state.scheduler.status().in_flight > 0 || self.is_held(Pressure::Slowed))
+        if !self.is_held(Pressure::None) {
+            return false;
+        }
+        let in_flight = state.scheduler.status().in_flight;
+        match self.rations.is_transient() {
+            true => in_flight >= SMALL_WINDOW_COST || self.is_held(Pressure::Full),
+            false => in_flight > 0 || self.is_held(Pressure::Slowed),
+        }
     }
 
     fn is_held(&self, tolerated: Pressure) -> bool {
@@ -168,7 +183,7 @@ impl Ticker {
         while let Some(gate) = self.0.clone() {
             tokio::time::sleep(TICK).await;
             let now_us = gate.now_us();
-            gate.rations.refresh();
+            gate.review_memory();
             let mut state = gate.lock();
             state.scheduler.tick(now_us);
             let status = state.scheduler.status();
@@ -245,6 +260,7 @@ mod tests {
     use super::*;
     use crate::api::{ClientId, ConnectionId};
     use futures_util::FutureExt;
+    use rusd_messages::MemoryLimit;
 
     const KEY: ClientKey = ClientKey {
         client: ClientId(1),
@@ -258,7 +274,7 @@ mod tests {
     };
 
     fn gate(memory: MemoryLimit) -> Arc<Gate> {
-        Gate::new(Arc::default(), memory)
+        Gate::new(Arc::default(), &MemoryBudget::of(memory))
     }
 
     #[tokio::test(start_paused = true)]

@@ -30,6 +30,7 @@ use crate::api::consensus::Consensus;
 use crate::api::proposal::Proposal;
 use crate::api::{Api, Caller, ClientKey};
 use metrics::METRICS;
+use rusd_messages::Overload;
 use rusd_proto::EtcdError;
 
 impl Api {
@@ -75,7 +76,7 @@ impl Api {
             let wait_max = consensus.limits().request_timeout / 2;
             let Ok(turns) = tokio::time::timeout(wait_max, turns).await else {
                 METRICS.refused_by_queue.inc();
-                return Err(EtcdError::TooManyRequests);
+                return Err(Overload::WriteQueue.refuse());
             };
             let (turn, pass) = turns?;
             let answer = consensus.propose_for(who, request, turn).await;

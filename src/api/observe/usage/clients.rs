@@ -36,6 +36,19 @@ impl Api {
         })
         .await
     }
+
+    /// The client with the most recent rejections, as `rusdctl top` names it.
+    pub(in crate::api) async fn most_rejected_client(&self) -> Option<String> {
+        let report = self.usage.report(|meter| {
+            let (now, _) = meter.window();
+            let clients = meter.by_client().into_iter();
+            clients
+                .map(|(client, sum)| (sum.account.recent(now).rejections, client))
+                .max()
+        });
+        let (rejections, client) = report.await.ok()??;
+        (rejections > 0).then(|| format!("{} {:?}", client.kind, client.name))
+    }
 }
 
 /// All rows of one client.

@@ -97,7 +97,11 @@ impl Api {
         let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
         let totals = self.policies.add_rejections(totals);
         let mut details = setup.examine_directories().await;
-        details.recent = Some(window.recent(self.insight.created.elapsed(), &totals));
+        let mut recent = window.recent(self.insight.created.elapsed(), &totals);
+        if recent.has_refusals() {
+            recent = recent.with_rejected_client(self.most_rejected_client().await);
+        }
+        details.recent = Some(recent);
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();

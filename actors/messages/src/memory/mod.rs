@@ -1,13 +1,17 @@
 //! The memory limit of the process, from which the bounds of pools and queues follow.
 
+mod budget;
+
+pub use budget::{BackgroundBudget, ClientBudget, MemoryBudget, RaftBudget, StoreBudget};
+
 use std::sync::OnceLock;
 
-/// With this much memory, every bound has its full size. All full sizes together are about three quarters of it.
+/// With this much memory, every bound has its full size.
 const AMPLE_BYTES: u64 = 4 << 30;
 
-static OF_PROCESS: OnceLock<MemoryLimit> = OnceLock::new();
+static OF_PROCESS: OnceLock<MemoryBudget> = OnceLock::new();
 
-/// How much memory the process may use. Shells read it with [`MemoryLimit::of_process`] and pass it to their cores.
+/// How much memory the process may use. Only [`MemoryBudget`] derives bounds from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryLimit(Option<u64>);
 
@@ -24,12 +28,15 @@ impl MemoryLimit {
 
     /// The limit that was installed, if any.
     pub fn of_process() -> Self {
-        OF_PROCESS.get().copied().unwrap_or_default()
+        match OF_PROCESS.get() {
+            Some(budget) => budget.limit,
+            None => Self::NONE,
+        }
     }
 
     /// Makes this the limit of the process, unless it has one. Call it before the actors start.
     pub fn install(self) {
-        OF_PROCESS.get_or_init(|| self);
+        OF_PROCESS.get_or_init(|| MemoryBudget::of(self));
     }
 
     /// The limit, if it is known.
@@ -38,29 +45,34 @@ impl MemoryLimit {
     }
 
     /// Shrinks a bound in proportion to the limit. `full` is its size with 4 GiB or more.
-    pub fn scale(self, full: u64) -> u64 {
-        let bytes = self.0.unwrap_or(AMPLE_BYTES);
-        let mebibytes = bytes.clamp(Self::BYTES_MIN, AMPLE_BYTES) >> 20;
-        full.saturating_mul(mebibytes) / (AMPLE_BYTES >> 20)
+    pub const fn scale(self, full: u64) -> u64 {
+        let bytes = match self.0 {
+            Some(..Self::BYTES_MIN) => Self::BYTES_MIN,
+            Some(bytes @ ..AMPLE_BYTES) => bytes,
+            _ => AMPLE_BYTES,
+        };
+        full.saturating_mul(bytes >> 20) / (AMPLE_BYTES >> 20)
     }
 
     /// As [`scale`](Self::scale).
-    pub fn scale_usize(self, full: usize) -> usize {
-        usize::try_from(self.scale(full as u64)).unwrap_or(full)
+    pub const fn scale_usize(self, full: usize) -> usize {
+        self.scale(full as u64) as usize
     }
 
     /// Shrinks a batch, a window or a cache. These keep their `full` size down to 1 GiB, and have an eighth of it at
     /// the smallest limit.
-    pub fn scale_buffer(self, full: usize) -> usize {
-        self.scale_usize(full.saturating_mul(4)).min(full)
+    pub const fn scale_buffer(self, full: usize) -> usize {
+        let scaled = self.scale_usize(full.saturating_mul(4));
+        if scaled < full { scaled } else { full }
     }
 
     /// The limit divided by `divisor`. Unbounded if no limit is known.
-    pub fn share(self, divisor: u64) -> usize {
-        let share = self.0.map(|bytes| bytes.max(Self::BYTES_MIN) / divisor);
-        share
-            .and_then(|it| it.try_into().ok())
-            .unwrap_or(usize::MAX)
+    pub const fn share(self, divisor: u64) -> usize {
+        match self.0 {
+            Some(..Self::BYTES_MIN) => (Self::BYTES_MIN / divisor) as usize,
+            Some(bytes) if bytes / divisor < usize::MAX as u64 => (bytes / divisor) as usize,
+            _ => usize::MAX,
+        }
     }
 }
 

@@ -1,0 +1,69 @@
+//! Bounds come from `MemoryBudget`, and `too many requests` from `Overload`.
+
+use crate::tree::{Source, Violation};
+use crate::{assert_only, sources};
+
+/// The owners of the limit, and the programs that are no member.
+const OWNERS: &[&str] = &[
+    "actors/messages/src/memory/",
+    "src/process/",
+    "crates/proxy/",
+    "fuzz/",
+];
+
+const SCALING: &[&str] = &[
+    "MemoryLimit :: of_process",
+    ". scale (",
+    ". scale_usize (",
+    ". scale_buffer (",
+    "limit . share (",
+];
+const REFUSING: &[&str] = &[
+    "Err (EtcdError :: TooManyRequests)",
+    "=> EtcdError :: TooManyRequests",
+];
+
+fn uses(source: &Source, phrases: &[&str]) -> Vec<Violation> {
+    if source.is_test() || OWNERS.iter().any(|it| source.path.starts_with(it)) {
+        return Vec::new();
+    }
+    let text = source.product().to_string();
+    let found = phrases.iter().filter(|it| text.contains(**it));
+    found
+        .map(|it| source.at(1, format!("uses `{it}`")))
+        .collect()
+}
+
+fn all(phrases: &[&str]) -> Vec<Violation> {
+    sources().iter().flat_map(|it| uses(it, phrases)).collect()
+}
+
+#[test]
+fn only_the_budget_derives_bounds_from_the_memory_limit() {
+    assert_only(&all(SCALING), []);
+}
+
+#[test]
+fn a_new_refusal_is_counted() {
+    // The first only recognizes one. The pool has counted that of the second.
+    let known = [
+        "actors/lease/src/actor.rs",
+        "src/listen/memory/receiving.rs",
+    ];
+    let mut found = all(REFUSING);
+    found.retain(|it| !known.contains(&&*it.path));
+    assert_only(&found, []);
+}
+
+#[test]
+fn a_private_bound_and_an_uncounted_refusal_are_reported() {
+    let found = |text, phrases| uses(&Source::new("src/x.rs", text), phrases).len();
+    assert_eq!(
+        found("fn f() { MemoryLimit::of_process().scale(7) }", SCALING),
+        2
+    );
+    assert_eq!(
+        found("fn f() { Err(EtcdError::TooManyRequests) }", REFUSING),
+        1
+    );
+}
