@@ -23,7 +23,7 @@ const OF_LOAD: &[[&str; 3]] = &[
     ["write_queue", "writes waited too long for their turn", "Slow the client down with `rusdctl limit set`"],
     ["disk_space", "writes waited too long for disk space", "Compact the history, or enlarge the volume of --data-dir"],
     ["apply_backlog", "it applies entries too slowly", "Give it more CPU, or limit writes with `rusdctl limit set`"],
-    ["proposals", "too many proposals waited for a quorum", "Check the members' disks and links, or `rusdctl limit set`"],
+    ["proposals", "too many proposals waited for a quorum", "Check disks and links, or use `rusdctl limit set`"],
     ["reads", "too many reads waited", "Slow the client down with `rusdctl limit set`"],
     ["logins", "too many passwords waited to be hashed", "Have clients reuse their tokens, or lower --bcrypt-cost"],
     ["renewals", "too many lease renewals waited", "Renew less often, with a longer TTL"],

@@ -260,7 +260,8 @@ type Case = (
     &'static str,
 );
 
-const FULL_INDEX: &str = "rusd_memory_index_bytes 800\nrusd_memory_index_budget_bytes 1000\nrusd_memory_index_free_keys 2";
+const FULL_INDEX: &str = "rusd_memory_index_bytes 800\nrusd_memory_index_budget_bytes 1000\n\
+    rusd_memory_index_free_keys 2";
 
 #[rustfmt::skip]
 const CASES: &[Case] = &[
