@@ -59,7 +59,7 @@ impl Quota<'_> {
         }
         let limit = self.consensus().limits().request_timeout / 2;
         let waited = tokio::time::timeout(limit, disk.wait(cost_bytes)).await;
-        match waited.map_err(|_| EtcdError::TooManyRequests)? {
+        match waited.map_err(|_| rusd_messages::Overload::DiskSpace.refuse())? {
             Ok(admitted) => Ok(Some(admitted)),
             Err(Refusal::Alarm) => Ok(None),
             Err(Refusal::NoQuorum) => Err(EtcdError::NoSpace),
