@@ -36,6 +36,8 @@ pub struct Details {
     pub peer_faults: Vec<(String, PeerFault)>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
+    /// The machine that it runs on, from its variable `NODE_NAME`.
+    pub node: Option<String>,
     /// None also without `--auto-membership`.
     pub membership: Option<rusd_proto::rusdpb::MembershipStatus>,
     /// Why its client URL has failed, if another member was then asked to examine it and has responded.

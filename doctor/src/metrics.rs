@@ -98,6 +98,12 @@ impl Histogram {
         Self(self.0.iter().zip(before).map(added).collect())
     }
 
+    /// Whether its p99 may rest on one outlier: it has under 100 observations, and most are within the limit.
+    pub(crate) fn is_too_small_for(&self, limit: f64) -> bool {
+        let count = self.0.last().map_or(0.0, |it| it.1);
+        count < 5.0 || count < 100.0 && self.quantile(0.5).is_some_and(|it| it <= limit)
+    }
+
     /// A quantile above 0, interpolated within its bucket. None if there is no observation.
     pub fn quantile(&self, quantile: f64) -> Option<f64> {
         let rank = quantile * self.0.last().filter(|last| last.1 > 0.0)?.1;

@@ -66,7 +66,10 @@ impl Counts {
                 sample.value as u64,
             );
             add(&mut counts.calls, method, count);
-            if !NO_ERRORS.contains(&code) {
+            // A client that has a password finds out this way that authentication is disabled.
+            if !NO_ERRORS.contains(&code)
+                && (method, code) != ("Authenticate", "FailedPrecondition")
+            {
                 add(&mut counts.errors, &format!("{method} {code}"), count);
             }
         }

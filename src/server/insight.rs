@@ -67,6 +67,7 @@ pub(super) fn setup(parts: &Parts, origins: &Origins, settings: Compared) -> Set
         certificates: [client, files("peer", &tls.peer, &[&listen.peer_urls])].concat(),
         command_line: crate::http::metrics::command_line(),
         settings,
+        node: std::env::var("NODE_NAME").ok().filter(|it| !it.is_empty()),
         data_dir: parts.data_dir.clone(),
         wal_dir: parts.wal_dir.clone(),
         peer_listeners: listen.peer_urls.iter().cloned().collect(),

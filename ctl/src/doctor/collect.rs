@@ -57,7 +57,8 @@ pub async fn cluster(
         let exposure = known.and_then(|it| it.exposures.get(&listed.id).copied());
         let mut seen = member::observe(client, listed, found, exposure).await;
         if known.is_none() {
-            seen.chains = certificates(client, &seen.member, found).await;
+            let chains = certificates(client, &seen, found).await;
+            seen.chains.extend(chains);
         }
         seen
     });
@@ -225,8 +226,8 @@ async fn member_list(client: &Client, seeds: &[Contact], cluster: &mut Cluster) 
 }
 
 /// The certificates of a member's ports.
-async fn certificates(client: &Client, member: &Member, found: &Result<Contact>) -> Vec<Chain> {
-    let mut chains = Vec::new();
+async fn certificates(client: &Client, seen: &Seen, found: &Result<Contact>) -> Vec<Chain> {
+    let (member, mut chains) = (&seen.member, Vec::new());
     let mut add = |port: &str, certificates| {
         let place = format!("the {port} port of {}", member.name());
         chains.push(Chain {
@@ -235,7 +236,12 @@ async fn certificates(client: &Client, member: &Member, found: &Result<Contact>)
             certificates,
         });
     };
-    let mut ports = vec![("peer", &member.listed.peer_ur_ls)];
+    // A member logs a handshake on its peer port as a rejected connection.
+    let mut ports = Vec::from_iter(
+        seen.chains
+            .is_empty()
+            .then_some(("peer", &member.listed.peer_ur_ls)),
+    );
     match found {
         Ok(contact) if contact.connection.url.tls => {
             add("client", contact.connection.certificates())

@@ -15,6 +15,7 @@ use rusd_proto::rusdpb::diagnosis_client::DiagnosisClient;
 pub struct Seen {
     pub member: Member,
     pub details: Details,
+    /// At first only the peer certificate, if the member reports it.
     pub chains: Vec<Chain>,
     /// Whether it examines its peers for this user.
     pub can_relay: bool,
@@ -63,7 +64,7 @@ pub async fn observe(
     found: &Result<Contact>,
     exposure: Option<Exposure>,
 ) -> Seen {
-    let (mut details, mut can_relay) = (Details::default(), false);
+    let (mut details, mut chains, mut can_relay) = (Details::default(), Vec::new(), false);
     let probe = async {
         let contact = found.as_ref().map_err(String::clone)?;
         let to = &contact.connection;
@@ -72,8 +73,9 @@ pub async fn observe(
             examine(client, to, &listed),
         )
         .await;
-        if let Some(Ok((own, _, reported))) = own {
-            (details, can_relay) = (reported, true);
+        if let Some(Ok((own, files, reported))) = own {
+            (details, chains, can_relay) = (reported, files, true);
+            chains.retain(|it| it.has_leaf && it.place.starts_with("the peer "));
             // A member at its connection limit accepts no further connection for `/metrics`.
             probe.metrics = probe.metrics.or(own.metrics);
             probe.exposure = probe.exposure.or(own.exposure);
@@ -90,7 +92,7 @@ pub async fn observe(
     Seen {
         member: Member { listed, probe },
         details,
-        chains: Vec::new(),
+        chains,
         can_relay,
     }
 }

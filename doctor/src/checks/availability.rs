@@ -1,6 +1,6 @@
 //! Reachability, health, the quorum, and whether a member can be restarted.
 
-use super::{Findings, Observed, names, sickness};
+use super::{Findings, Groups, Observed, names, sickness};
 use crate::observed::{Member, Observer};
 use crate::report::{Finding, Level};
 
@@ -135,6 +135,26 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
     found.otherwise_ok("Every member is healthy.");
 }
 
+/// Reports each node with more healthy voters than may fail.
+fn shared_nodes(cluster: &Observed<'_>, margin: usize, found: &mut Findings) {
+    let node = |it: &Member| {
+        let votes = it.is_healthy() && !it.listed.is_learner;
+        cluster.details(it)?.node.clone().filter(|_| votes)
+    };
+    for (node, voters) in Groups::by(cluster, node).0 {
+        if voters.len() > margin {
+            found.add(
+                Level::Warning,
+                format!(
+                    "The voters {} share the node {node}. Its failure stops the cluster.",
+                    names(voters)
+                ),
+                "Move a member to another node. If its volume is local, replace the volume too.",
+            );
+        }
+    }
+}
+
 pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
     let (voters, quorum) = (cluster.voters().count(), cluster.quorum());
     let healthy = cluster.voters().filter(|it| it.is_healthy()).count();
@@ -186,7 +206,10 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
             ),
             "Repair the sick members before any maintenance. See docs/health.md.",
         ),
-        Some(_) => found.ok(format!("{counts} {} can fail.", healthy.saturating_sub(quorum))),
+        Some(margin) => {
+            shared_nodes(cluster, margin, found);
+            found.otherwise_ok(format!("{counts} {} can fail.", healthy.saturating_sub(quorum)));
+        }
     }
     if !cluster.list_is_current {
         let message = "No quorum confirmed the member list, so it may be stale.";

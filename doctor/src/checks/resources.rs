@@ -1,7 +1,7 @@
 //! Quota headroom, latency and certificate expiry.
 
 use super::{Findings, Observed, names};
-use crate::observed::{Cluster, MALFORMED_CERTIFICATE, Observer, TLS_RELOAD_FAILING};
+use crate::observed::{Cluster, MALFORMED_CERTIFICATE, Member, Observer, TLS_RELOAD_FAILING};
 use crate::report::Level;
 use crate::units::{bytes, millis};
 
@@ -70,16 +70,25 @@ pub fn disk(cluster: &Observed<'_>, found: &mut Findings) {
                 continue;
             }
         };
-        let mut latencies = vec![("WAL fsync", member.fsync_p99(), FSYNC_SECONDS_MAX)];
+        let mut latencies = vec![(
+            "WAL fsync",
+            "etcd_disk_wal_fsync_duration_seconds",
+            FSYNC_SECONDS_MAX,
+        )];
         // rusd's writes do not wait for its storage engine to sync.
         if member.kind() != Some("rusd") {
-            let commit = metrics.p99("etcd_disk_backend_commit_duration_seconds", |_| true);
+            let commit = "etcd_disk_backend_commit_duration_seconds";
             latencies.push(("backend commit", commit, COMMIT_SECONDS_MAX));
         }
-        for (what, p99, limit) in latencies {
-            match p99 {
+        for (what, metric, limit) in latencies {
+            let histogram = metrics.histogram(metric, |_| true);
+            match histogram.quantile(0.99) {
                 None => {
                     let message = format!("{name} has not measured a {what} yet.");
+                    found.add(Level::Unchecked, message, "Run again after some writes.");
+                }
+                Some(p99) if p99 > limit && histogram.is_too_small_for(limit) => {
+                    let message = format!("{name} has too few samples for a {what} p99.");
                     found.add(Level::Unchecked, message, "Run again after some writes.");
                 }
                 Some(p99) if p99 > limit => found.add(
@@ -99,6 +108,24 @@ pub fn disk(cluster: &Observed<'_>, found: &mut Findings) {
         "The WAL fsync p99 is at most {}.",
         millis(FSYNC_SECONDS_MAX)
     ));
+}
+
+/// Whether enough samples show a slow round trip to some peer.
+fn has_slow_peer(cluster: &Observed<'_>, member: &Member) -> bool {
+    let is_slow = |peer: &Member| {
+        let (id, name) = (
+            format!("{:x}", peer.listed.id),
+            "etcd_network_peer_round_trip_time_seconds",
+        );
+        let histogram = member
+            .metrics()?
+            .histogram(name, |it| it.label("To") == Some(&id));
+        Some(
+            histogram.quantile(0.99)? > ROUND_TRIP_SECONDS_MAX
+                && !histogram.is_too_small_for(ROUND_TRIP_SECONDS_MAX),
+        )
+    };
+    cluster.members.iter().any(|it| is_slow(it) == Some(true))
 }
 
 pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
@@ -126,6 +153,11 @@ pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
         match cluster.round_trip_p99(member) {
             None if member.metrics().is_none() => unknown.push(member),
             None => unmeasured.push(member),
+            Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX && !has_slow_peer(cluster, member) => found.add(
+                Level::Unchecked,
+                format!("{name} has too few samples for a peer round trip p99."),
+                "Run again later.",
+            ),
             Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX => found.add(
                 Level::Warning,
                 format!("The peer round trip p99 of {name} is {}.", millis(p99)),

@@ -1,3 +1,5 @@
+mod routine;
+
 use crate::facts::{Details, DetailsById, PeerFault, QuotaUse};
 use crate::metrics::Metrics;
 use crate::observed::{Chain, Cluster, Expiry, Exposure, Hash, Hashes, Member, Probe};

@@ -33,6 +33,8 @@ pub(crate) struct Setup {
     pub(crate) command_line: Vec<String>,
     /// The values in effect, by the name of their flag.
     pub(crate) settings: BTreeMap<String, String>,
+    /// The machine that it runs on.
+    pub(crate) node: Option<String>,
     pub(crate) peer_listeners: Vec<EtcdUrl>,
     pub(crate) data_dir: PathBuf,
     pub(crate) wal_dir: Option<PathBuf>,
@@ -103,6 +105,7 @@ impl Api {
         details.peer_faults = peers.peer_faults();
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);
+        details.node.clone_from(&setup.node);
         let exposure = Some(setup.exposure).filter(|_| !self.context.auth_enabled());
         let probe = Probe {
             endpoint: String::new(),
