@@ -76,6 +76,7 @@ pub fn command() -> Command {
             crate::top::command(),
             crate::policy::quota::command(),
             crate::policy::limit::command(),
+            crate::chart::command(),
             Command::new("completion")
                 .about("Prints shell completions")
                 .arg(shell),

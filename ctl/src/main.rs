@@ -1,9 +1,11 @@
-//! `rusdctl`: commands for running rusd, etcd and mixed clusters. It uses only their public client API.
+//! `rusdctl`: commands for running rusd, etcd and mixed clusters. It uses only their public client API,
+//! and for the Helm chart that of Kubernetes.
 
 #![forbid(unsafe_code)]
 
 mod backup;
 mod bench;
+mod chart;
 mod cli;
 mod client;
 mod console;
@@ -54,6 +56,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         }
         Some(("backup", args)) => output = block_on(backup::run(args))?.into(),
         Some(("resize", args)) => output = block_on(resize::run(args))?.into(),
+        Some(("chart", args)) => output = chart::run(args)?.into(),
         Some(("bench", args)) => (output, status) = bench::run(args)?,
         Some(("enable-auth", args)) => {
             output = block_on(enable_auth::run(&cli::Settings::of(args)?, args))?.into()

@@ -202,8 +202,6 @@ impl Resize<'_> {
 /// Returns the output.
 pub async fn run(args: &ArgMatches) -> Result<String> {
     let settings = Settings::of(args)?;
-    // An unreadable certificate is not worth a retry.
-    let base = Client::new(&settings)?;
     let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
     let request = ResizeRequest {
         size: args.get_one("N").copied().unwrap_or_default(),
@@ -215,6 +213,33 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
             .collect(),
     };
     let wait = args.get_one::<String>("wait").map_or("all", String::as_str);
+    pursue(&settings, request, wait, timeout).await
+}
+
+/// As `--wait=removals`, for exactly these members.
+pub(crate) async fn until_removed(
+    settings: &Settings,
+    members: Vec<String>,
+    timeout: Duration,
+) -> Result<String> {
+    let size = members.len().try_into().unwrap_or(u32::MAX);
+    pursue(
+        settings,
+        ResizeRequest { size, members },
+        "removals",
+        timeout,
+    )
+    .await
+}
+
+async fn pursue(
+    settings: &Settings,
+    request: ResizeRequest,
+    wait: &str,
+    timeout: Duration,
+) -> Result<String> {
+    // An unreadable certificate is not worth a retry.
+    let base = Client::new(settings)?;
     let mut resize = Resize {
         request,
         wait,

@@ -459,6 +459,7 @@ const ROOMS: &[Room] = &[
             "rusd-x509",
         ],
         foreign: &[
+            "base64",
             "bytes",
             "clap",
             "clap_complete",
@@ -475,6 +476,7 @@ const ROOMS: &[Room] = &[
             "unicode-width",
             "prost-reflect",
             "rand",
+            "rcgen",
             "rustls",
             "serde",
             "serde_json",
