@@ -25,6 +25,17 @@ static SCRAPES_UNDER_WAY: LazyLock<IntGauge> = LazyLock::new(|| {
     )
 });
 
+static WAITING: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "rusd_member_waiting",
+        "1 while this member waits for its cluster. /readyz has the reason.",
+    )
+});
+
+pub(super) fn show_waiting(is_waiting: bool) {
+    WAITING.set(is_waiting.into());
+}
+
 /// Registers the counters of scrapes at zero.
 pub fn init() {
     LazyLock::force(&SCRAPES_UNDER_WAY);

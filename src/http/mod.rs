@@ -181,6 +181,9 @@ impl Http {
                 .insert(ALLOW, HeaderValue::from_static("GET"));
             return refusal;
         }
+        if path == "/metrics" {
+            metrics::show_waiting(context.is_none() && self.waiting.is_some());
+        }
         match path {
             "/health" => health::health(context, &query).await,
             "/metrics" => match self.api.get() {

@@ -144,9 +144,9 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	response := h.Need(http.Get(m.ClientURL + "/metrics"))(t)
 	defer response.Body.Close()
 	scrape := string(h.Need(io.ReadAll(response.Body))(t))
-	rules := h.Need(os.ReadFile(filepath.Join(h.Root(), "packaging", "prometheus", "rusd-alerts.yaml")))(t)
+	rules := h.Need(os.ReadFile(filepath.Join(h.Root(), "packaging", "helm", "files", "alerts.yaml")))(t)
 	names := regexp.MustCompile(`rusd_\w+`).FindAllString(string(rules), -1)
-	equal(t, "metrics in the alert rules", len(names), 19)
+	equal(t, "metrics in the alert rules", len(names), 27)
 	for _, name := range names {
 		equal(t, name, strings.Contains(scrape, "\n"+name), true)
 	}
