@@ -6,6 +6,7 @@
 #
 # The tests need root, a build of rusd and scripts/go-tools.sh. RUSD_TEST_HELM_TOOLS names another directory with helm,
 # kubectl, kube-apiserver, kube-controller-manager and docker-compose. The exit status is 3 if there are no tools.
+# Without -short, the tests also need the git history, helm3 and promtool. The last comes from Debian's package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,6 +21,19 @@ if [[ -z ${RUSD_TEST_HELM_TOOLS:-} ]] && ! grep -qsxF "${packages[*]}" "$prefix/
     echo "${packages[*]}" >"$prefix/installed"
 fi
 [[ $1 == test ]] || exit 0
+
+if [[ -z ${RUSD_TEST_HELM_TOOLS:-} && " $* " != *" -short "* ]]; then
+    if [[ ! -x $prefix/bin/helm3 ]]; then
+        micromamba create --yes --quiet --prefix "$prefix/helm3" --override-channels --channel conda-forge kubernetes-helm=3.19.0
+        ln -s ../helm3/bin/helm "$prefix/bin/helm3"
+    fi
+    if [[ ! -x $prefix/bin/promtool ]]; then
+        # Installing the package would start a server. Before Debian 13, promtool has no package of its own.
+        mkdir -p "$prefix/debian"
+        (cd "$prefix/debian" && { apt-get download promtool 2>/dev/null || apt-get download prometheus; } && dpkg -x ./*.deb .)
+        ln -s ../debian/usr/bin/promtool "$prefix/bin/promtool"
+    fi
+fi
 
 export RUSD_TEST_HELM_TOOLS=${RUSD_TEST_HELM_TOOLS:-$prefix/bin}
 # The tests mostly wait, so more of them run at once than there are cores.

@@ -24,10 +24,10 @@ finish() {
         rm -r "$scratch"
     fi
 }
-deploy() { helm upgrade --install rusd packaging/helm --set image.tag=kind --set replicas="$1" --wait; }
+deploy() { helm upgrade --install rusd packaging/helm --set image.tag=kind --set replicas="$1" --wait "${@:2}"; }
 etcdctl() { kubectl exec rusd-0 -- etcdctl "$@"; }
 check() { # number of members
-    kubectl rollout status statefulset/rusd --timeout 5m
+    kubectl wait statefulset/rusd --for jsonpath='{.status.readyReplicas}'="$1" --timeout 5m
     helm test rusd --logs
     [[ $(etcdctl member list | wc -l) -eq $1 && $(etcdctl get greeting --print-value-only) == hello ]] ||
         { echo "the cluster does not have $1 members and the key" >&2 && exit 1; }
@@ -52,6 +52,26 @@ echo "=== lose a volume"
 kubectl delete pvc/data-rusd-1 pod/rusd-1
 kubectl wait pod/rusd-1 --for create --timeout 5m
 kubectl wait pod/rusd-1 --for condition=Ready --timeout 5m
+check 3
+
+echo "=== upgrade while a member is down"
+node=$(kubectl get pod rusd-0 --output jsonpath='{.spec.nodeName}')
+# The local volume keeps the pod on the cordoned node.
+kubectl drain "$node" --ignore-daemonsets --delete-emptydir-data --pod-selector app.kubernetes.io/name=rusd
+others=$(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}')
+if deploy 3 --set autoCompaction.retention=1h,hooks.timeoutSeconds=20; then echo "the upgrade has passed" >&2 && exit 1; fi
+[[ $(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}') == "$others" ]] ||
+    { echo "the upgrade has stopped a second member" >&2 && exit 1; }
+kubectl uncordon "$node"
+deploy 3 --set autoCompaction.retention=1h
+check 3
+
+echo "=== export in maintenance"
+deploy 3 --set 'maintenance.members={1}'
+kubectl exec rusd-1 -- rusdutl snapshot export /var/lib/etcd/data /tmp/export.db
+kubectl exec rusd-1 -- rusdctl chart read /tmp/export.db | kubectl exec --stdin rusd-0 -- rusdctl chart write /tmp/copy.db
+kubectl exec rusd-0 -- rusdutl snapshot status /tmp/copy.db
+deploy 3
 check 3
 
 echo "=== grow, shrink and roll back"

@@ -7,8 +7,19 @@ image:
   repository: rusd
   # Empty: the chart's appVersion.
   tag: ""
+  # sha256:..., which then decides instead of the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# A parent chart may also set:
+#   global.imageRegistry, which replaces the registry in image.repository
+#   global.imagePullSecrets, which adds names or {name: ...}
+#   global.storageClass, or else global.defaultStorageClass. "-" is the class "".
+
+# For every object and pod. Selectors and claim templates do not get them.
+commonLabels: {}
+commonAnnotations: {}
 
 # rusd sizes its caches and queues from the memory limit.
 resources:
@@ -18,17 +29,19 @@ resources:
   limits:
     memory: 1Gi
 
-# These cannot change after the installation.
+# These cannot change after the installation. README.md shows how to enlarge the volumes.
 persistence:
   size: 8Gi
-  # Empty: the default class.
+  # Empty: the class of the installed StatefulSet, or else the global one, or else the cluster's default.
   storageClass: ""
+  # Argo CD cannot see the installed class. Set this there if the chart 1.0.0 has ignored a global class.
+  ignoreGlobalClass: false
   # The claims are named CLAIMNAME-NAME-0 and so on.
   claimName: data
   # The data directory, relative to the root of the volume.
   directory: data
 
-# Without existingSecret or issuerRef, the chart generates a CA and certificates for ten years, and keeps them.
+# Without existingSecret or issuerRef, a hook generates a CA and certificates for ten years. They outlive the release.
 peerTLS:
   # This cannot change after the installation.
   enabled: true
@@ -103,9 +116,36 @@ extraArgs: []
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# Further containers of each member's pod.
+initContainers: []
+sidecars: []
+
+# These replace initialDelaySeconds, periodSeconds, timeoutSeconds, successThreshold or failureThreshold.
+startupProbe: {}
+livenessProbe: {}
+readinessProbe: {}
+# How long a pod that is deleted still serves, while its endpoint is withdrawn. It needs Kubernetes 1.30.
+stopDelaySeconds: 5
+
+# README.md has the runbooks that use these.
+maintenance:
+  # The ordinals of the pods that run with their volume, but without a member.
+  members: []
+  # The one member that is not listed removes all others. This cannot be undone.
+  forceNewCluster: false
+
+# Only members can reach the peer port. Ports that are not named here are closed.
+networkPolicy:
+  enabled: true
+  # Who can reach the client port, such as [{podSelector: {matchLabels: {app: web}}}]. Empty: everyone.
+  clients: []
+  # Likewise for the port of metrics and probes.
+  scrapers: []
+  # Further rules, such as for the ports of sidecars.
+  extraIngress: []
 
 hooks:
-  # Keep it below the --timeout of helm, so that no hook continues after helm has given up.
+  # For a resize, and for each pod of a rollout. Keep it below the --timeout of helm.
   timeoutSeconds: 240
   podAnnotations: {}
   resources:
@@ -123,7 +163,8 @@ serviceAccount:
 podDisruptionBudget:
   enabled: true
 
-# preferred: members may share a node if they must. required: never. affinity.podAntiAffinity replaces this rule.
+# preferred: members may share a node if they must. required: never. Both prefer different zones.
+# affinity.podAntiAffinity replaces these rules.
 spreadOverNodes: preferred
 affinity: {}
 topologySpreadConstraints: []

@@ -55,6 +55,9 @@
 {{- if .Values.adoptEtcdData }}
 - --adopt-etcd-data
 {{- end }}
+{{- if (.Values.maintenance).forceNewCluster }}
+- --force-new-cluster
+{{- end }}
 {{- range .Values.extraArgs }}
 - {{ quote . }}
 {{- end }}

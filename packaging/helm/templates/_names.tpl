@@ -40,15 +40,28 @@ app.kubernetes.io/name: {{ include "rusd.app" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* Takes the context and a name. It ends with the labels, so that the caller can add some. */}}
+{{- define "rusd.labels" -}}
+{{- $own := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service -}}
+{{ merge $own (include "rusd.selector" . | fromYaml) (.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
+{{/* Takes the context as "top", a "name", and optionally "labels" and "annotations". */}}
 {{- define "rusd.metadata" -}}
-{{- $top := first . -}}
-name: {{ last . | quote }}
-namespace: {{ $top.Release.Namespace | quote }}
-labels:
-  {{- include "rusd.selector" $top | nindent 2 }}
-  app.kubernetes.io/version: {{ $top.Chart.AppVersion | quote }}
-  app.kubernetes.io/managed-by: {{ $top.Release.Service }}
+name: {{ quote .name }}
+namespace: {{ .top.Release.Namespace | quote }}
+labels: {{- merge dict (.labels | default dict) (include "rusd.labels" .top | fromYaml) | toYaml | nindent 2 }}
+{{- with merge dict (.annotations | default dict) (.top.Values.commonAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The names of the pods in maintenance, separated by commas. */}}
+{{- define "rusd.maintenance" -}}
+{{- $names := list }}
+{{- range (.Values.maintenance).members }}
+  {{- $names = append $names (printf "%s-%d" (include "rusd.name" $) (int .)) }}
+{{- end }}
+{{- $names | uniq | sortAlpha | join "," }}
 {{- end }}
 
 {{- define "rusd.rootSecret" -}}

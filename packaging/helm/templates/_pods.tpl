@@ -1,10 +1,14 @@
 {{/* The fields that the pods of members and of hooks share. */}}
 {{- define "rusd.pod" -}}
-automountServiceAccountToken: false
-{{- /* A Service named rusd or etcd would add variables that look like settings. */}}
+{{- /* A Service named rusd or etcd would add variables that look like settings. */ -}}
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- $pullSecrets := list }}
+{{- range concat ((.Values.global).imagePullSecrets | default list) (.Values.imagePullSecrets | default list) }}
+  {{- $pullSecrets = append $pullSecrets (kindIs "string" . | ternary (dict "name" .) .) }}
+{{- end }}
+{{- $fields := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $field, $value := set $fields "imagePullSecrets" (uniq $pullSecrets) }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
 {{- end }}
@@ -12,7 +16,12 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- end }}
 
 {{- define "rusd.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- $repository := .Values.image.repository }}
+{{- with (.Values.global).imageRegistry }}
+  {{- /* The first part of a repository is a registry only if it looks like a host. */}}
+  {{- $repository = print (trimSuffix "/" .) "/" (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") }}
+{{- end -}}
+image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 terminationMessagePolicy: FallbackToLogsOnError
@@ -30,30 +39,39 @@ ETCDCTL_KEY: /etc/rusd/client/tls.key
 {{- end }}
 
 {{/* The Services and the disruption budget must not select the pods of hooks. */}}
+{{- define "rusd.hookSelector" -}}
+app.kubernetes.io/name: {{ printf "%s-hook" (include "rusd.app" .) | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "rusd.hookLabels" -}}
-{{- $own := dict "app.kubernetes.io/name" (printf "%s-hook" (include "rusd.app" .)) "app.kubernetes.io/instance" .Release.Name -}}
-{{ merge $own .Values.podLabels | toYaml }}
+{{ merge (include "rusd.hookSelector" . | fromYaml) .Values.podLabels (.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
+{{- define "rusd.hookAnnotations" -}}
+{{ merge dict .Values.hooks.podAnnotations (.Values.commonAnnotations | default dict) | toJson }}
 {{- end }}
 
 {{/*
-The spec of a pod that runs rusdctl. Takes the context and the arguments.
+The spec of a pod that runs rusdctl with "args".
 
 Before an upgrade or a rollback, the cluster still has the TLS and auth settings of another revision. So the pod reads
 how to connect from the installed ConfigMap, and takes whichever Secrets exist. rusdctl ignores the user while
-authentication is disabled.
+authentication is disabled. A pod that is "strict" runs later, and waits for what its own revision has.
 */}}
 {{- define "rusd.rusdctl" -}}
-{{- $top := first . -}}
+{{- $top := .top -}}
 {{ include "rusd.pod" $top }}
 restartPolicy: Never
 containers:
   - name: rusdctl
     {{- include "rusd.container" $top | nindent 4 }}
     command: [rusdctl]
-    args: {{ rest . | toStrings | toJson }}
+    args: {{ toJson .args }}
     envFrom:
       - configMapRef:
           name: {{ include "rusd.name" $top }}-client
+          optional: {{ not .strict }}
     env:
       - name: ROOT_PASSWORD
         valueFrom:
@@ -61,7 +79,7 @@ containers:
             name: {{ include "rusd.rootSecret" $top | quote }}
             key: {{ $top.Values.auth.passwordKey | quote }}
             {{- /* Without the Secret, the reference below would stay as it is, and become the password. */}}
-            optional: {{ ne (index . 1) "enable-auth" }}
+            optional: {{ not (and .strict $top.Values.auth.enabled) }}
       - name: ETCDCTL_USER
         value: root:$(ROOT_PASSWORD)
     resources: {{- toYaml $top.Values.hooks.resources | nindent 6 }}
@@ -69,28 +87,48 @@ containers:
       - {name: client, mountPath: /etc/rusd/client, readOnly: true}
 volumes:
   - name: client
-    secret: {secretName: {{ include "rusd.clientSecret" $top | quote }}, defaultMode: 0440, optional: true}
+    secret:
+      secretName: {{ include "rusd.clientSecret" $top | quote }}
+      defaultMode: 0440
+      optional: {{ not (and .strict $top.Values.clientTLS.enabled) }}
 {{- end }}
 
-{{/* A hook that runs rusdctl, which retries by itself. A failed Job stays, for its log. */}}
+{{/* A hook that runs `rusdctl chart`, which retries by itself. A failed Job stays, for its log. */}}
 {{- define "rusd.job" -}}
-{{- $hooks := .top.Values.hooks -}}
+{{- $name := printf "%s-%s" (include "rusd.name" .top) .name -}}
 apiVersion: batch/v1
 kind: Job
-metadata:
-  {{- include "rusd.metadata" (list .top (printf "%s-%s" (include "rusd.name" .top) .name)) | nindent 2 }}
-  annotations:
-    helm.sh/hook: {{ join "," .events }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+metadata: {{- include "rusd.metadata" (dict "top" .top "name" $name "annotations" .annotations) | nindent 2 }}
 spec:
   backoffLimit: 0
-  {{- /* A pod that cannot start now must not run after helm has given up. */}}
-  activeDeadlineSeconds: {{ add $hooks.timeoutSeconds 30 }}
+  {{- /* A pod that cannot start now must not run at any later time. */}}
+  activeDeadlineSeconds: {{ add .seconds 30 }}
   template:
     metadata:
       labels: {{- include "rusd.hookLabels" .top | nindent 8 }}
-      annotations: {{ toJson $hooks.podAnnotations }}
+      annotations: {{ include "rusd.hookAnnotations" .top }}
     spec:
-      {{- $timeout := printf "--timeout=%ds" (int $hooks.timeoutSeconds) }}
-      {{- include "rusd.rusdctl" (concat (list .top) .args (list $timeout)) | nindent 6 }}
+      serviceAccountName: {{ $name }}
+      automountServiceAccountToken: true
+      {{- $args := concat (list "chart") .args (list (printf "--timeout=%ds" (int .top.Values.hooks.timeoutSeconds))) }}
+      {{- include "rusd.rusdctl" (dict "top" .top "args" $args "strict" .strict) | nindent 6 }}
+{{- end }}
+
+{{/* The service account of a hook, with its "rules". Also takes what rusd.metadata takes. */}}
+{{- define "rusd.account" }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- include "rusd.metadata" . | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- include "rusd.metadata" . | nindent 2 }}
+rules: {{- toYaml .rules | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{- include "rusd.metadata" . | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }}}
+subjects: [{kind: ServiceAccount, name: {{ .name }}, namespace: {{ .top.Release.Namespace | quote }}}]
 {{- end }}

@@ -1,68 +1,44 @@
-{{/* A Secret that outlives the release, as the volumes do. */}}
-{{- define "rusd.keptSecret" }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  {{- include "rusd.metadata" (list .top .name) | nindent 2 }}
-  annotations:
-    helm.sh/resource-policy: keep
-    {{- with .names }}
-    rusd/names: {{ quote . }}
-    {{- end }}
-type: {{ hasKey .data "tls.crt" | ternary "kubernetes.io/tls" "Opaque" }}
-data: {{- toYaml .data | nindent 2 }}
-{{- end }}
+{{/* The certificates of each kind of TLS, as JSON: the name of the CA, the values, and what to issue. */}}
+{{- define "rusd.certificates" -}}
+{{- $name := include "rusd.name" . }}
+{{- $domain := include "rusd.domain" . }}
+{{- /* With a wildcard, a resize needs no new certificate. */}}
+{{- $wildcard := print "*." $domain }}
+{{- $peer := dict "secret" (print $name "-peer-tls") "commonName" (print $name "-peer") "names" (list $domain $wildcard) "addresses" list }}
 
-{{/* A Secret with a random value, which is generated once. */}}
-{{- define "rusd.randomSecret" }}
-{{- $data := (lookup "v1" "Secret" .top.Release.Namespace .name).data | default (dict .key (randAlphaNum 32 | b64enc)) }}
-{{- include "rusd.keptSecret" (dict "top" .top "name" .name "data" $data) }}
-{{- end }}
+{{- $service := print $name "." .Release.Namespace }}
+{{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) $wildcard "localhost" }}
+{{- $names = concat $names .Values.clientTLS.extraNames }}
+{{- $server := dict "secret" (print $name "-server-tls") "commonName" (print $name "-server") "names" $names "addresses" (list "127.0.0.1") }}
+{{- $client := dict "secret" (print $name "-client-tls") "commonName" (print $name "-client") "names" list "addresses" list }}
 
-{{/* A CA and its certificates. A certificate is issued again if its Secret is gone, or its names or its CA have changed. */}}
-{{- define "rusd.generatedCertificates" }}
-{{- $namespace := .top.Release.Namespace }}
-{{- $ca := (lookup "v1" "Secret" $namespace .ca).data }}
-{{- if not $ca }}
-  {{- $new := genCA .ca 3650 }}
-  {{- $ca = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
-{{- end }}
-{{- include "rusd.keptSecret" (dict "top" .top "name" .ca "data" $ca) }}
-{{- range .certificates }}
-  {{- $old := lookup "v1" "Secret" $namespace .secret }}
-  {{- $data := $old.data | default dict }}
-  {{- $names := join "," .names }}
-  {{- if or (ne (get $data "ca.crt") (get $ca "tls.crt")) (ne $names (dig "metadata" "annotations" "rusd/names" "" $old)) }}
-    {{- $new := genSignedCert .commonName .addresses .names 3650 (buildCustomCert (get $ca "tls.crt") (get $ca "tls.key")) }}
-    {{- $data = dict "ca.crt" (get $ca "tls.crt") "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
+{{- $needed := list }}
+{{- $peers := dict "secret" (print $name "-peer-ca") "tls" .Values.peerTLS "certificates" (list $peer) }}
+{{- $clients := dict "secret" (print $name "-client-ca") "tls" .Values.clientTLS "certificates" (list $server $client) }}
+{{- range list $peers $clients }}
+  {{- if and .tls.enabled (not .tls.existingSecret) }}
+    {{- $needed = append $needed . }}
   {{- end }}
-  {{- include "rusd.keptSecret" (dict "top" $.top "name" .secret "data" $data "names" $names) }}
 {{- end }}
-{{- end }}
-
-{{- define "rusd.requestedCertificates" }}
-{{- range .certificates }}
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata: {{- include "rusd.metadata" (list $.top .secret) | nindent 2 }}
-spec:
-  secretName: {{ .secret }}
-  commonName: {{ .commonName }}
-  {{- with .names }}
-  dnsNames: {{ toJson . }}
-  {{- end }}
-  {{- with .addresses }}
-  ipAddresses: {{ toJson . }}
-  {{- end }}
-  usages: [digital signature, key encipherment, server auth, client auth]
-  issuerRef: {{ toJson $.tls.issuerRef }}
-{{- end }}
+{{- toJson $needed }}
 {{- end }}
 
-{{- define "rusd.certificates" }}
-{{- if and .tls.enabled (not .tls.existingSecret) }}
-{{- include (empty .tls.issuerRef | ternary "rusd.generatedCertificates" "rusd.requestedCertificates") . }}
+{{/* What `rusdctl chart prepare` creates, as JSON. No rendering has a secret, so two renderings are equal. */}}
+{{- define "rusd.generatedSecrets" -}}
+{{- $authorities := list }}
+{{- range include "rusd.certificates" . | fromJsonArray }}
+  {{- if not .tls.issuerRef }}
+    {{- $authorities = append $authorities (omit . "tls") }}
+  {{- end }}
 {{- end }}
+{{- $random := list }}
+{{- if not (or .Values.peerTLS.enabled .Values.peerTLS.existingTokenSecret) }}
+  {{- $random = append $random (dict "secret" (print (include "rusd.name" .) "-token") "key" "token") }}
+{{- end }}
+{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
+  {{- $random = append $random (dict "secret" (include "rusd.rootSecret" .) "key" .Values.auth.passwordKey) }}
+{{- end }}
+{{- /* Argo CD takes an object with the label "instance" for its own. */}}
+{{- $labels := omit (include "rusd.labels" . | fromYaml) "app.kubernetes.io/instance" "app.kubernetes.io/version" }}
+{{- dict "authorities" $authorities "random" $random "labels" $labels "annotations" (.Values.commonAnnotations | default dict) | toJson }}
 {{- end }}

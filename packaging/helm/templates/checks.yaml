@@ -15,6 +15,15 @@
 {{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.existingClaim .Values.extraVolumeMounts)) }}
   {{- fail (printf "backup.url %s needs a volume that all members share: set backup.existingClaim" .Values.backup.url) }}
 {{- end }}
+{{- $idle := include "rusd.maintenance" . | splitList "," | compact }}
+{{- range $idle }}
+  {{- if not (include "rusd.members" $ | splitList "," | has .) }}
+    {{- fail (printf "maintenance.members names %s, but replicas is %d: count from 0" . (int $.Values.replicas)) }}
+  {{- end }}
+{{- end }}
+{{- if and (.Values.maintenance).forceNewCluster (or (not $idle) (ne (add1 (len $idle)) (int64 .Values.replicas))) }}
+  {{- fail "maintenance.forceNewCluster is for one of several members: put all others into maintenance.members" }}
+{{- end }}
 
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
 {{- if $installed }}

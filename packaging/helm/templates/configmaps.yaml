@@ -8,15 +8,13 @@
 # The list is not in the pod template, so that a resize restarts no pod.
 apiVersion: v1
 kind: ConfigMap
-metadata: {{- include "rusd.metadata" (list . (print $name "-members")) | nindent 2 }}
-  annotations:
-    rusd/directory: {{ .Values.persistence.directory | quote }}
+metadata: {{- include "rusd.metadata" (dict "top" . "name" (print $name "-members") "annotations" (dict "rusd/directory" .Values.persistence.directory)) | nindent 2 }}
 data:
   RUSD_INITIAL_CLUSTER: {{ join "," $peers | quote }}
 ---
 apiVersion: v1
 kind: ConfigMap
-metadata: {{- include "rusd.metadata" (list . (print $name "-client")) | nindent 2 }}
+metadata: {{- include "rusd.metadata" (dict "top" . "name" (print $name "-client")) | nindent 2 }}
 data:
   ETCDCTL_ENDPOINTS: {{ join "," $endpoints | quote }}
   {{- include "rusd.clientVariables" . | nindent 2 }}

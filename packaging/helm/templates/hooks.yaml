@@ -1,26 +1,54 @@
+{{- /*
+What a hook does depends on the cluster, so the hook finds that out when it runs. Argo CD renders without a cluster, and
+Helm replays the stored hooks in a rollback.
+*/}}
 {{- $name := include "rusd.name" . }}
-{{- $replicas := int .Values.replicas }}
+{{- $timeout := int .Values.hooks.timeoutSeconds }}
+{{- $pods := list }}
+{{- /* An upgrade with fewer replicas looks at the pod after the last. */}}
+{{- range until (add1 .Values.replicas | int) }}
+  {{- $pods = append $pods (printf "%s-%d" $name .) }}
+{{- end }}
+{{- $cleanUp := "before-hook-creation,hook-succeeded" }}
 
-{{- /* Helm replays the stored hooks in a rollback, so that event cannot depend on the state of the cluster. */}}
-{{- $events := list "pre-rollback" }}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
-  {{- $installed := .data.RUSD_INITIAL_CLUSTER | splitList "," | len }}
-  {{- $status := (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name).status | default dict }}
-  {{- $settled := eq (get $status "currentRevision") (get $status "updateRevision") }}
-  {{- /* An upgrade may be the repair of a cluster that is down, or of a stuck rollout. Only a shrink waits for those. */}}
-  {{- if or (lt $replicas $installed) (and $status.readyReplicas (or $settled (gt $replicas $installed))) }}
-    {{- $events = append $events "pre-upgrade" }}
-  {{- else if gt $replicas $installed }}
-    {{- $events = append $events "post-upgrade" }}
+{{- $secrets := include "rusd.generatedSecrets" . }}
+{{- $wanted := fromJson $secrets }}
+{{- $secretNames := list }}
+{{- range concat $wanted.random $wanted.authorities }}
+  {{- $secretNames = append $secretNames .secret }}
+  {{- range .certificates }}
+    {{- $secretNames = append $secretNames .secret }}
   {{- end }}
 {{- end }}
-{{- /* The pods of new members do not exist yet, so the hook waits only for removals. */}}
-{{- $resize := list "resize" $replicas (print "--members=" (include "rusd.members" .)) "--wait=removals" -}}
-{{ include "rusd.job" (dict "top" . "name" "resize" "events" $events "args" $resize) }}
-{{- if .Values.auth.enabled }}
----
-{{ include "rusd.job" (dict "top" . "name" "auth" "events" (list "post-install" "post-upgrade" "post-rollback") "args" (list "enable-auth")) }}
+
+{{- $before := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-delete-policy" $cleanUp }}
+{{- $rules := list
+  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" (list $name) "verbs" (list "get" "patch"))
+  (dict "apiGroups" (list "") "resources" (list "pods") "resourceNames" (list (last $pods)) "verbs" (list "get")) }}
+{{- with $secretNames }}
+  {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets") "resourceNames" . "verbs" (list "get" "patch")) }}
+  {{- /* Kubernetes cannot limit this verb to names. */}}
+  {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets") "verbs" (list "create")) }}
 {{- end }}
+{{- $first := merge (dict "helm.sh/hook-weight" "-1") $before }}
+{{- include "rusd.account" (dict "top" . "name" (print $name "-prepare") "rules" $rules "annotations" $first) }}
+---
+{{- /* Kubernetes expands $(NAME) in arguments. */}}
+{{- $args := list "prepare" $name (printf "--replicas=%d" (int .Values.replicas)) (print "--secrets=" $secrets | replace "$" "$$") }}
+{{ include "rusd.job" (dict "top" . "name" "prepare" "annotations" $before "args" $args "seconds" $timeout) }}
+
+{{- $rules = list
+  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" (list $name) "verbs" (list "get"))
+  (dict "apiGroups" (list "") "resources" (list "pods") "resourceNames" (initial $pods) "verbs" (list "get" "delete")) }}
+{{- include "rusd.account" (dict "top" . "name" (print $name "-rollout") "rules" $rules) }}
+---
+{{- /* Argo CD runs PostSync hooks only once all pods are healthy, but this hook may be what repairs them. */}}
+{{- $after := dict "helm.sh/hook" "post-install,post-upgrade,post-rollback" "helm.sh/hook-delete-policy" $cleanUp
+  "argocd.argoproj.io/hook" "Sync" "argocd.argoproj.io/hook-delete-policy" "BeforeHookCreation,HookSucceeded" }}
+{{- $args = list "roll-out" $name (.Values.auth.enabled | ternary "--enable-auth" "") | compact }}
+{{- /* The timeout applies to each pod, to the resize and to authentication. */}}
+{{- $seconds := mul $timeout (add .Values.replicas 3) }}
+{{ include "rusd.job" (dict "top" . "name" "rollout" "annotations" $after "args" $args "seconds" $seconds "strict" true) }}
 ---
 apiVersion: v1
 kind: Pod
@@ -28,5 +56,7 @@ metadata:
   name: {{ $name }}-doctor
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "rusd.hookLabels" . | nindent 4 }}
-  annotations: {{- merge (dict "helm.sh/hook" "test") .Values.hooks.podAnnotations | toYaml | nindent 4 }}
-spec: {{- include "rusd.rusdctl" (list . "doctor" "--dial-timeout=10s" "--command-timeout=60s") | nindent 2 }}
+  annotations: {{ merge (dict "helm.sh/hook" "test") (include "rusd.hookAnnotations" . | fromJson) | toJson }}
+spec:
+  automountServiceAccountToken: false
+  {{- include "rusd.rusdctl" (dict "top" . "args" (list "doctor" "--dial-timeout=10s" "--command-timeout=60s") "strict" true) | nindent 2 }}

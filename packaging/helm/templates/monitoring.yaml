@@ -8,8 +8,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  {{- include "rusd.metadata" (list . $name) | nindent 2 }}
-  {{- with $monitoring.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "rusd.metadata" (dict "top" . "name" $name "labels" $monitoring.serviceMonitor.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "rusd.selector" . | nindent 6 }}
@@ -22,7 +21,7 @@ spec:
 {{- end }}
 
 {{- if $monitoring.alerts.enabled }}
-{{- $groups := (.Files.Get "files/alerts.yaml" | fromYaml).groups | required "files/alerts.yaml has no rules: check it out as a symbolic link" }}
+{{- $groups := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
 {{- /* Where the job is known, the rules select it. Two releases then raise no alert twice. */}}
 {{- if $monitoring.serviceMonitor.enabled }}
   {{- range $groups }}
@@ -35,8 +34,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "rusd.metadata" (list . $name) | nindent 2 }}
-  {{- with $monitoring.alerts.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "rusd.metadata" (dict "top" . "name" $name "labels" $monitoring.alerts.labels) | nindent 2 }}
 spec:
   groups: {{- toYaml $groups | nindent 4 }}
 {{- end }}
@@ -50,8 +48,7 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "rusd.metadata" (list . (print $name "-dashboard")) | nindent 2 }}
-  {{- with $monitoring.dashboard.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "rusd.metadata" (dict "top" . "name" (print $name "-dashboard") "labels" $monitoring.dashboard.labels) | nindent 2 }}
 data:
   {{ .Release.Namespace }}-{{ $name }}.json: {{ toJson $dashboard | quote }}
 {{- end }}

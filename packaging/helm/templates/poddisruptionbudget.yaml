@@ -1,7 +1,7 @@
 {{- if .Values.podDisruptionBudget.enabled -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {{- include "rusd.metadata" (list . (include "rusd.name" .)) | nindent 2 }}
+metadata: {{- include "rusd.metadata" (dict "top" . "name" (include "rusd.name" .)) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

@@ -2,5 +2,4 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "rusd.metadata" (list . (include "rusd.name" .)) | nindent 2 }}
-  annotations: {{ toJson .Values.serviceAccount.annotations }}
+  {{- include "rusd.metadata" (dict "top" . "name" (include "rusd.name" .) "annotations" .Values.serviceAccount.annotations) | nindent 2 }}

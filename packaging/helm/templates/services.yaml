@@ -1,8 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "rusd.metadata" (list . (include "rusd.name" .)) | nindent 2 }}
-  annotations: {{ toJson .Values.service.annotations }}
+  {{- include "rusd.metadata" (dict "top" . "name" (include "rusd.name" .) "annotations" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "rusd.selector" . | nindent 4 }}
@@ -11,7 +10,7 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {{- include "rusd.metadata" (list . (include "rusd.headless" .)) | nindent 2 }}
+metadata: {{- include "rusd.metadata" (dict "top" . "name" (include "rusd.headless" .)) | nindent 2 }}
 spec:
   clusterIP: None
   # Members must find each other before any is ready.

@@ -14,40 +14,81 @@
   {{- $_ := set $secrets "age" . }}
 {{- end }}
 
-{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+{{- $node := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+{{- $zone := merge (dict "topologyKey" "topology.kubernetes.io/zone") $node }}
+{{- $preferred := list (dict "weight" 50 "podAffinityTerm" $zone) }}
+{{- $spread := dict }}
 {{- if eq .Values.spreadOverNodes "preferred" }}
-  {{- $term = dict "weight" 100 "podAffinityTerm" $term }}
+  {{- $preferred = prepend $preferred (dict "weight" 100 "podAffinityTerm" $node) }}
+{{- else }}
+  {{- $_ := set $spread "requiredDuringSchedulingIgnoredDuringExecution" (list $node) }}
 {{- end }}
-{{- $spread := dict (print .Values.spreadOverNodes "DuringSchedulingIgnoredDuringExecution") (list $term) }}
-{{- $affinity := set (deepCopy .Values.affinity) "podAntiAffinity" (.Values.affinity.podAntiAffinity | default $spread) -}}
+{{- $_ := set $spread "preferredDuringSchedulingIgnoredDuringExecution" $preferred }}
+{{- $affinity := set (deepCopy .Values.affinity) "podAntiAffinity" (.Values.affinity.podAntiAffinity | default $spread) }}
+
+{{- $maintenance := include "rusd.maintenance" . }}
+{{- $annotations := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "tmp" }}
+{{- $annotations = merge dict .Values.podAnnotations (.Values.commonAnnotations | default dict) $annotations }}
+{{- with $maintenance }}
+  {{- $_ := set $annotations "rusd/maintenance" . }}
+{{- end }}
+{{- if (.Values.maintenance).forceNewCluster }}
+  {{- $_ := set $annotations "rusd/force-new-cluster" "true" }}
+{{- end }}
+
+{{- /* Converting or repairing a large data directory may take an hour. */}}
+{{- $probes := dict
+  "startupProbe" (dict "periodSeconds" 2 "timeoutSeconds" 5 "failureThreshold" 1800)
+  "livenessProbe" (dict "periodSeconds" 10 "timeoutSeconds" 10 "failureThreshold" 8)
+  "readinessProbe" (dict "periodSeconds" 2 "timeoutSeconds" 5 "failureThreshold" 3) }}
+{{- $stopDelay := hasKey .Values "stopDelaySeconds" | ternary .Values.stopDelaySeconds 5 | int }}
+
+{{- $class := .Values.persistence.storageClass }}
+{{- if not (or $class .Values.persistence.ignoreGlobalClass) }}
+  {{- $class = coalesce (.Values.global).storageClass (.Values.global).defaultStorageClass }}
+  {{- /* A claim template cannot change, and the chart 1.0.0 has ignored the global class. */}}
+  {{- range ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).volumeClaimTemplates }}
+    {{- $class = hasKey .spec "storageClassName" | ternary (.spec.storageClassName | default "-") "" }}
+  {{- end }}
+{{- end -}}
 
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{- include "rusd.metadata" (list . $name) | nindent 2 }}
+metadata: {{- include "rusd.metadata" (dict "top" . "name" $name) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "rusd.headless" . }}
   # No member is ready until the others have started.
   podManagementPolicy: Parallel
+  # A rolling update would stop a second member while one is down. So the hook "rollout" replaces the pods.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge dict $selector .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      labels: {{- merge dict $selector .Values.podLabels (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
+      annotations: {{- toYaml $annotations | nindent 8 }}
     spec:
       {{- include "rusd.pod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ add 30 $stopDelay }}
       affinity: {{- toYaml $affinity | nindent 8 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: rusd
           {{- include "rusd.container" . | nindent 10 }}
+          {{- if $maintenance }}
+          command: [rusdctl, chart, idle, "--pod=$(POD_NAME)", "--pods={{ $maintenance }}", "--", rusd]
+          {{- else }}
           command: [rusd]
+          {{- end }}
           args: {{- include "rusd.flags" . | nindent 12 }}
           envFrom:
             - configMapRef: {name: {{ $name }}-members}
@@ -58,6 +99,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
             - name: MEMORY_LIMIT
               valueFrom:
                 resourceFieldRef: {resource: limits.memory, divisor: "1"}
@@ -83,22 +127,17 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          # Converting or repairing a large data directory may take an hour.
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 1800
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 10
-            timeoutSeconds: 10
-            failureThreshold: 8
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 3
+          {{- range $probe, $defaults := $probes }}
+          {{ $probe }}:
+            httpGet: {path: {{ eq $probe "readinessProbe" | ternary "/readyz" "/livez" }}, port: metrics}
+            {{- merge dict (get $.Values $probe | default dict) $defaults | toYaml | nindent 12 }}
+          {{- end }}
+          {{- if and $stopDelay (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+          # The member serves until every node has withdrawn its endpoint, so its clients reconnect to another.
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ $stopDelay }}}
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: {{ .Values.persistence.claimName }}, mountPath: /var/lib/etcd}
@@ -112,6 +151,9 @@ spec:
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
+        {{- range .Values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- range $directory, $secret := $secrets }}
@@ -132,8 +174,8 @@ spec:
         name: {{ .Values.persistence.claimName }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        {{- with $class }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
           requests:

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +22,8 @@ var (
 	running sync.Map
 	// incidents has the last crash, failed liveness probe or ignored SIGTERM in each namespace.
 	incidents sync.Map
+	// unschedulable has the paths of the pods that no node takes.
+	unschedulable sync.Map
 )
 
 func startKubelet() {
@@ -50,6 +54,8 @@ type worker struct {
 	pod
 	box sandbox
 	log io.WriteCloser
+	// runs is false between the restarts of the container.
+	runs bool
 }
 
 func (w *worker) note(what ...any) {
@@ -88,6 +94,9 @@ func (w *worker) run(ctx context.Context) {
 	// A pod without its claim is not scheduled.
 	binding := object{"metadata": object{"name": w.Metadata.Name, "uid": w.Metadata.UID}, "target": object{"name": "node"}}
 	repeat(ctx, func() bool {
+		if _, held := unschedulable.Load(w.path()); held {
+			return false
+		}
 		var err error
 		w.box.Mounts, err = w.mounts()
 		return w.succeeded(err) && w.succeeded(api("POST", w.path()+"/binding", binding, nil))
@@ -117,12 +126,17 @@ func (w *worker) runContainer(ctx context.Context, c container) bool {
 	must(cmd.Start())
 	running.Store(w.path(), w.box)
 	defer running.Delete(w.path())
+	// For the substitute of kubectl exec.
+	description := filepath.Join(directory("exec", w.Metadata.Namespace), w.Metadata.Name)
+	must(os.WriteFile(description, []byte(cmd.Args[1]), 0o644))
+	defer os.Remove(description)
 
 	alive, markExit := context.WithCancel(context.Background())
 	go func() {
 		w.succeeded(cmd.Wait())
 		markExit()
 	}()
+	w.runs = true
 	w.report("Running", false)
 	w.runProbes(c, func() bool { return ctx.Err() == nil && alive.Err() == nil })
 	_ = cmd.Process.Signal(syscall.SIGTERM)
@@ -132,6 +146,7 @@ func (w *worker) runContainer(ctx context.Context, c container) bool {
 	})
 	<-alive.Done()
 	kill.Stop()
+	w.runs = false
 
 	switch {
 	case ctx.Err() == nil && w.Spec.RestartPolicy == "Always":
@@ -152,7 +167,16 @@ func (w *worker) report(phase string, ready bool) {
 	if ready {
 		condition["status"] = "True"
 	}
+	state := object{"waiting": object{}}
+	if w.runs {
+		state = object{"running": object{}}
+	}
 	status := object{"phase": phase, "podIP": w.box.IP, "conditions": []object{condition}}
+	if phase == "Running" {
+		status["containerStatuses"] = []object{{"name": w.Spec.Containers[0].Name, "state": state}}
+	} else {
+		status["containerStatuses"] = nil
+	}
 	w.succeeded(api("PATCH", w.path()+"/status", object{"metadata": object{"uid": w.Metadata.UID}, "status": status}, nil))
 }
 

@@ -54,7 +54,7 @@ func TestTurnOnAuthAndClientTLS(t *testing.T) {
 	r.run(r.deploy(fmt.Sprint("--wait --set extraArgs={--bcrypt-cost=4},replicas=", before)))
 	r.check(before)
 	r.run(r.deploy(fmt.Sprint("--wait --set auth.enabled=true,clientTLS.enabled=true,clientTLS.clientCertAuth=true,replicas=", after)))
-	r.login = []string{"--user=root:" + r.secret("rusd-root", "password")}
+	r.logIn()
 	r.check(after)
 	_, err := output(r.member(0).command("etcdctl", "--dial-timeout=1m", "--command-timeout=1m", "get", "key1", "--consistency=s"))
 	r.failsWith(err, "permission denied")
@@ -111,11 +111,11 @@ func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
 	members := r.check(3)
 	incidents.Delete(r.namespace)
 
-	r.run(takeoverScript() + " --wait=hookOnly --set persistence.directory=wrong")
+	r.refuses(takeoverScript()+" --set persistence.directory=wrong,hooks.timeoutSeconds=10", "etcd-rollout")
 	r.awaitWaiting(2)
-	correction := r.deploy("--set persistence.directory=data")
+	correction := r.deploy("--set persistence.directory=data,hooks.timeoutSeconds=240")
 	r.refuses(correction, "delete the ConfigMap etcd-members")
-	r.run("kubectl delete configmap etcd-members; " + correction + "; kubectl delete pod etcd-2 --ignore-not-found")
+	r.run("kubectl delete configmap etcd-members; " + correction)
 	r.equal("the members", r.check(3), members)
 }
 
@@ -125,51 +125,43 @@ func TestRepairAClusterThatIsDown(t *testing.T) {
 	r.run(r.deploy("--wait"))
 	members := r.check(3)
 	const deletePods = "kubectl delete pods --selector app.kubernetes.io/name=rusd"
-	for _, repair := range []string{r.deploy("--set-json extraArgs=[]"), "helm rollback rusd 1 --no-hooks"} {
-		r.run(r.deploy("--set extraArgs={--no-such-flag}"))
+	for _, repair := range []string{r.deploy("--set-json extraArgs=[]"), "helm rollback rusd 1"} {
+		r.run(r.deploy("--no-hooks --set extraArgs={--no-such-flag}"))
 		r.run(deletePods)
 		r.awaitPods(3, 0)
 		r.refuses(r.deploy("--set replicas=1,hooks.timeoutSeconds=1"), "pre-upgrade hooks failed")
 		r.awaitPods(3, 0)
 		r.run(repair)
-		r.run(deletePods)
 		incidents.Delete(r.namespace)
 		r.equal("the members", r.check(3), members)
 	}
 
 	// Too few replicas on the kept volumes are no quorum.
 	r.uninstall()
-	r.run(r.deploy("--set replicas=1"))
+	r.refuses(r.deploy("--set replicas=1,hooks.timeoutSeconds=5"), "rusd-rollout")
 	r.awaitWaiting(0)
 	r.refuses("helm test rusd", "rusd-doctor")
-	r.run(r.deploy("--wait --set replicas=3"))
+	r.run(r.deploy("--wait --set replicas=3,hooks.timeoutSeconds=240"))
 	r.equal("the members", r.check(3), members)
 }
 
 func TestRestoreAfterAllVolumesAreLost(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "restore")
-	claim := object{"accessModes": []string{"ReadWriteMany"}, "resources": object{"requests": object{"storage": "1Gi"}}}
-	h.Check(t, api("POST", core(r.namespace, "persistentvolumeclaims", ""), object{"metadata": object{"name": "archive"}, "spec": claim}, nil))
-	const values = "--set backup.url=file:///backup,backup.existingClaim=archive,backup.interval=100ms,autoCompaction.retention=1h"
-	r.run(r.deploy(values + " --wait"))
+	r.createArchive()
+	r.run(r.deploy(secure + backup))
+	r.logIn()
 	r.check(3)
-	r.await(func() error {
-		text, err := output(r.member(0).command("rusdutl", "backup", "get", "file:///backup", "key1"))
-		if !strings.Contains(text, "value") {
-			return fmt.Errorf("the key is not in the backup: %v", err)
-		}
-		return err
-	})
-	r.uninstall()
-	r.run("kubectl delete pvc data-rusd-{0,1,2}")
-
-	r.run(r.deploy(values))
+	r.awaitBackup()
+	r.run("kubectl delete pvc/data-rusd-{0,1,2} pod/rusd-{0,1,2}")
 	for i := range 3 {
 		r.awaitWaiting(i)
 	}
-	r.run(r.deploy("--set backup.restoreIfEmpty=true"))
-	r.run("kubectl delete pods --selector app.kubernetes.io/name=rusd")
+	if _, metrics := get(r.member(0).IP, 2381, "/metrics", timeout); !strings.Contains(metrics, "\nrusd_member_waiting 1\n") {
+		t.Errorf("no metric shows that the member waits:\n%s", metrics)
+	}
+	r.run(r.deploy("--wait --set backup.restoreIfEmpty=true"))
+	r.isReady(3)
 	r.check(3)
 }
 
@@ -185,7 +177,6 @@ func TestOwnSecretsAndRenewal(t *testing.T) {
 		data[key] = h.Need(os.ReadFile(path))(t)
 	}
 	h.Check(t, api("POST", core(r.namespace, "secrets", ""), object{"metadata": object{"name": "own"}, "data": data}, nil))
-	// Without --wait, the hook starts before the cluster.
 	r.run(r.deploy("--set clientTLS.enabled=true,clientTLS.existingSecret=own,auth.enabled=true,auth.existingSecret=own,auth.passwordKey=word"))
 	r.login = []string{"--user=root:" + password}
 	members, ca := r.check(3), r.secret("rusd-peer-tls", "ca.crt")

@@ -27,6 +27,8 @@ func TestManifestsAreValid(t *testing.T) {
 		"replicaCount=5":                                        "replicaCount",
 		"resources.limits.memory=null":                          "memory",
 		"persistence.directory=../x":                            "directory",
+		"maintenance.members={3}":                               "count from 0",
+		"maintenance.forceNewCluster=true":                      "put all others",
 		"backup.restoreIfEmpty=true":                            "set backup.url",
 		"backup.url=file:///backup":                             "set backup.existingClaim",
 		"clientTLS.clientCertAuth=true":                         "set clientTLS.enabled",
@@ -40,11 +42,20 @@ func TestManifestsAreValid(t *testing.T) {
 func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	r := newRelease(t, "names")
 	rendered := r.run("helm template rusd packaging/helm" + allValues)
-	for _, want := range []string{"retention=10000000\n", `{job="etcd/names/rusd",mode="enforce"}`, "secretName: rusd-server-tls\n"} {
+	for _, want := range []string{"retention=10000000\n", `{job="etcd/names/rusd",mode="enforce"}`, "secretName: rusd-server-tls\n",
+		`"mirror.example.com/team/rusd:`, "@sha256:0123", `imagePullSecrets: [{"name":"mirror"},{"name":"registry"}]`,
+		`storageClassName: "fast"`, "periodSeconds: 7\n", `"name":"beside"`, "name: first\n", `{"app":"web"}}}]`,
+		"topologyKey: topology.kubernetes.io/zone\n", "sleep: {seconds: 5}\n"} {
 		if !strings.Contains(rendered, want) {
 			t.Errorf("the manifests lack %q", want)
 		}
 	}
+	if _, claims, _ := strings.Cut(rendered, "volumeClaimTemplates:"); strings.Contains(strings.Split(claims, "---")[0], "owner") {
+		t.Error("the claim template has a common label")
+	}
+	r.equal("the symbolic links", r.run("find packaging/helm -type l"), "")
+	const generated = "helm template rusd packaging/helm " + secure
+	r.equal("a second rendering", r.run(generated), r.run(generated))
 	help := r.run(h.SubjectBin() + " --help")
 	for _, flag := range regexp.MustCompile(`- "?(--[-a-z]+)`).FindAllStringSubmatch(rendered, -1) {
 		if !regexp.MustCompile(flag[1] + `[^-a-z]`).MatchString(help) {
@@ -62,4 +73,18 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestAlertRules(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "alerts")
+	r.run("promtool test rules tests/go/helm/testdata/alerts.yaml")
+	// The chart adds the job to each selector.
+	rules := file(nil)
+	r.run("helm template rusd packaging/helm --set monitoring.alerts.enabled=true,monitoring.serviceMonitor.enabled=true" +
+		` --show-only templates/monitoring.yaml | sed -n '/^  groups:/,/^---/s/^  //p' >` + rules)
+	count := r.run("grep -c alert: packaging/helm/files/alerts.yaml")
+	if checked := r.run("promtool check rules " + rules); !strings.Contains(checked, " "+count+" rules found") {
+		t.Fatalf("want %s rules, got %s", count, checked)
+	}
 }

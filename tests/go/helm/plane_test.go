@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -50,7 +51,9 @@ func planeArchive() string { return "file://" + directory("store", "archive") }
 
 func startControlPlane() {
 	apiCA = h.NewAuthority(scratchFiles{}, "kubernetes")
-	serving, roots := apiCA.Issue(scratchFiles{}, "apiserver"), x509.NewCertPool()
+	serving, roots := apiCA.Issue(scratchFiles{}, "apiserver", func(c *h.Certificate) {
+		c.IPAddresses = append(c.IPAddresses, net.ParseIP(nodeIP))
+	}), x509.NewCertPool()
 	roots.AddCert(apiCA.Certificate)
 	apiClient = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
 
@@ -69,7 +72,7 @@ func startControlPlane() {
 	}
 	daemon(filepath.Join(tools, "kube-apiserver"), "--etcd-servers="+etcd,
 		"--etcd-servers-overrides=/configmaps#"+rusd+",apps/deployments#"+rusd,
-		"--bind-address=127.0.0.1", "--advertise-address="+nodeIP, "--service-cluster-ip-range=10.96.0.0/16",
+		"--authorization-mode=RBAC", "--advertise-address="+nodeIP, "--service-cluster-ip-range=10.96.0.0/16",
 		"--tls-cert-file="+serving.CertFile, "--tls-private-key-file="+serving.KeyFile,
 		"--service-account-key-file="+serving.CertFile, "--service-account-signing-key-file="+serving.KeyFile,
 		"--service-account-issuer="+apiURL, "--enable-priority-and-fairness=false",

@@ -16,11 +16,11 @@ import (
 type pod struct {
 	Metadata metadata
 	Spec     struct {
-		RestartPolicy                 string
-		TerminationGracePeriodSeconds int
-		SecurityContext               struct{ RunAsUser, RunAsGroup, FSGroup int }
-		Containers                    []container
-		Volumes                       []volume
+		RestartPolicy, ServiceAccountName string
+		TerminationGracePeriodSeconds     int
+		SecurityContext                   struct{ RunAsUser, RunAsGroup, FSGroup int }
+		Containers                        []container
+		Volumes                           []volume
 	}
 }
 
@@ -62,6 +62,8 @@ type volume struct {
 		DefaultMode os.FileMode
 		Optional    bool
 	}
+	// Projected is the service account.
+	Projected *struct{}
 }
 
 func (p pod) path() string { return core(p.Metadata.Namespace, "pods", p.Metadata.Name) }
@@ -88,6 +90,7 @@ func expand(text string, env map[string]string) string {
 
 func (p pod) environment() (map[string]string, error) {
 	c, namespace, env := p.Spec.Containers[0], p.Metadata.Namespace, map[string]string{}
+	env["KUBERNETES_SERVICE_HOST"], env["KUBERNETES_SERVICE_PORT"] = nodeIP, "6443"
 	for _, from := range c.EnvFrom {
 		var data map[string][]byte
 		var err error
@@ -95,6 +98,9 @@ func (p pod) environment() (map[string]string, error) {
 			data, err = readSecret(namespace, *from.SecretRef)
 		} else {
 			err = api("GET", core(namespace, "configmaps", from.ConfigMapRef.Name), nil, &struct{ Data map[string]string }{env})
+			if err != nil && from.ConfigMapRef.Optional && strings.Contains(err.Error(), "404 Not Found") {
+				err = nil
+			}
 		}
 		if err != nil {
 			return nil, err
@@ -109,6 +115,8 @@ func (p pod) environment() (map[string]string, error) {
 			env[v.Name] = expand(v.Value, env)
 		case from.FieldRef.FieldPath == "metadata.name":
 			env[v.Name] = p.Metadata.Name
+		case from.FieldRef.FieldPath == "spec.nodeName":
+			env[v.Name] = "node"
 		case from.ResourceFieldRef.Resource == "limits.memory":
 			env[v.Name] = fmt.Sprint(h.Must(strconv.Atoi(strings.TrimSuffix(c.Resources.Limits.Memory, "Gi"))) << 30)
 		default:
@@ -134,6 +142,16 @@ func (p pod) provide(v volume) (string, error) {
 			return "", fmt.Errorf("the claim of %s is gone: %v", v.Name, err)
 		}
 		dir = filepath.Dir(directory("volumes", claim.Metadata.UID, "lost+found"))
+	case v.Projected != nil:
+		var issued struct{ Status struct{ Token string } }
+		account := core(p.Metadata.Namespace, "serviceaccounts", p.Spec.ServiceAccountName)
+		if err := api("POST", account+"/token", object{}, &issued); err != nil {
+			return "", err
+		}
+		ca := string(h.Must(os.ReadFile(apiCA.CertFile)))
+		for name, content := range map[string]string{"token": issued.Status.Token, "namespace": p.Metadata.Namespace, "ca.crt": ca} {
+			must(os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
+		}
 	case v.Secret != nil:
 		data, err := readSecret(p.Metadata.Namespace, reference{Name: v.Secret.SecretName, Optional: v.Secret.Optional})
 		if err != nil {

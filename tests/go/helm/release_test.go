@@ -15,6 +15,8 @@ import (
 type release struct {
 	*testing.T
 	name, namespace, kubeconfig string
+	// helm is the program that the scripts call as helm.
+	helm string
 	// login has the flags of etcdctl once authentication is enabled.
 	login []string
 	// written counts the keys that the cluster has acknowledged.
@@ -26,7 +28,7 @@ func newRelease(t *testing.T, namespace string) *release {
 		t.Skip("run scripts/helm.sh test")
 	}
 	t.Parallel()
-	r := &release{T: t, name: "rusd", namespace: namespace, kubeconfig: kubeconfig(namespace)}
+	r := &release{T: t, name: "rusd", helm: "helm", namespace: namespace, kubeconfig: kubeconfig(namespace)}
 	labels := object{"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
 	h.Check(t, api("POST", "/api/v1/namespaces", object{"metadata": object{"name": namespace, "labels": labels}}, nil))
 	r.await(func() error { return api("GET", core(namespace, "serviceaccounts", "default"), nil, nil) })
@@ -48,10 +50,21 @@ func onlyInLongForm(t *testing.T) {
 	}
 }
 
+// functions select the version of Helm, and replace `kubectl exec [--stdin] POD -- COMMAND`, which needs a real kubelet.
+const functions = `helm() { command "$HELM" "$@"; }
+kubectl() {
+	[[ $1 == exec ]] || { command kubectl "$@"; return; }
+	local input=/dev/null
+	[[ $2 != --stdin ]] || { input=/dev/stdin; shift; }
+	unshare --mount --pid --fork bash -c 'exec -a ` + containerInit + ` "$@"' - "$SELF" "$(<"$PODS/$2")" "${@:4}" <"$input"
+}
+`
+
 func (r *release) try(script string) (string, error) {
 	r.Helper()
 	r.Log(time.Now().UTC().Format(time.TimeOnly), script)
-	return shell(script, "KUBECONFIG="+r.kubeconfig)
+	return shell(functions+script, "KUBECONFIG="+r.kubeconfig, "HELM="+r.helm, "SELF="+h.Must(os.Executable()),
+		"PODS="+directory("exec", r.namespace))
 }
 
 func (r *release) run(script string) string {

@@ -35,3 +35,16 @@ tolerations: [{key: storage, operator: Exists}]
 priorityClassName: system-cluster-critical
 podLabels: {team: "1"}
 podAnnotations: {note: "a: b"}
+global: {imageRegistry: mirror.example.com, imagePullSecrets: [mirror, {name: registry}], defaultStorageClass: slow}
+image: {repository: "old.example.com:5000/team/rusd", digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
+commonLabels: {owner: storage}
+commonAnnotations: {contact: "$(POD_NAME)"}
+readinessProbe: {periodSeconds: 7}
+networkPolicy:
+  clients: [{podSelector: {matchLabels: {app: web}}}]
+  extraIngress: [{ports: [{port: 9000}]}]
+initContainers:
+  - name: first
+    image: first
+    securityContext: &restricted {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+sidecars: [{name: beside, image: beside, securityContext: *restricted}]
