@@ -64,7 +64,7 @@ func TestRunbooksWithSnapshots(t *testing.T) {
 	// A new release has neither the volumes nor the CAs.
 	r.uninstall()
 	r.run("kubectl delete pvc data-rusd-{0,1,2}; kubectl delete secret rusd-{peer,client}-{ca,tls} rusd-server-tls")
-	r.run(r.deploy(secure + " --set auth.existingSecret=rusd-root,maintenance.members={0,1,2}"))
+	r.run(r.deploy(secure + " --set 'auth.existingSecret=rusd-root,maintenance.members={0,1,2}'"))
 	r.runbook("Start from a snapshot file", 0)
 	r.written--
 	r.check(3)
