@@ -113,7 +113,9 @@ func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
 
 	r.refuses(takeoverScript()+" --set persistence.directory=wrong,hooks.timeoutSeconds=10", "etcd-rollout")
 	r.awaitWaiting(2)
-	correction := r.deploy("--set persistence.directory=data,hooks.timeoutSeconds=240")
+	// After a failed upgrade, --reuse-values would take the values of the old chart.
+	_, flags, _ := strings.Cut(takeoverScript(), "helm upgrade")
+	correction := "IMAGE=rusd; helm upgrade" + flags
 	r.refuses(correction, "delete the ConfigMap etcd-members")
 	r.run("kubectl delete configmap etcd-members; " + correction)
 	r.equal("the members", r.check(3), members)
