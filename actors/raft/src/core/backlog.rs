@@ -28,7 +28,7 @@ impl Core {
     /// Whether a full disk keeps this member from leading. Call it once per heartbeat. When the pause begins, it fails
     /// the requests in flight, because this member would not see their outcome.
     pub(super) fn disk_is_full(&mut self) -> bool {
-        let is_paused = self.status.vitals.appends_paused.get();
+        let is_paused = self.status.vitals.appends_paused.get() && !self.is_sole_voter();
         if !std::mem::replace(&mut self.was_paused, is_paused) && is_paused {
             self.proposals.fail_all(&EtcdError::Timeout);
             self.reads.fail_all(&EtcdError::Unhealthy);
