@@ -21,6 +21,24 @@ fn fullest(member: &Member) -> Option<(f64, f64)> {
     volumes.min_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)))
 }
 
+fn report_full(name: &str, amounts: &str, is_paused: bool, found: &mut Findings) {
+    if is_paused {
+        found.add(
+            Level::Blocker,
+            format!("The disk of {name} is full, so it takes no entries and refuses requests: {amounts}."),
+            "Free space or enlarge the volume. The member then resumes by itself. If its data directory has \
+             `membership/replaced`, that may be deleted.",
+        );
+    } else {
+        found.add(
+            Level::Blocker,
+            format!("The data of {name} does not fit on its disk, so writes are refused: {amounts}."),
+            "Free space, enlarge the volume, or delete keys, compact and defragment. If NOSPACE is raised, then \
+             run `etcdctl alarm disarm`. If its data directory has `membership/replaced`, that may be deleted.",
+        );
+    }
+}
+
 pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
     let (mut least, mut unknown) = (None::<f64>, Vec::new());
     for (member, _) in cluster.reachable() {
@@ -32,20 +50,8 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
         least = Some(least.map_or(free, |least| least.min(free)));
         let is_set = |name| metrics.value(name).is_some_and(|value| value > 0.0);
         let amounts = format!("{} of {} are free", bytes(free as i64), bytes(size as i64));
-        if is_set("rusd_disk_log_paused") {
-            found.add(
-                Level::Blocker,
-                format!("The disk of {name} is full, so it takes no entries and refuses requests: {amounts}."),
-                "Free space or enlarge the volume. The member then resumes by itself. If its data directory has \
-                 `membership/replaced`, that may be deleted.",
-            );
-        } else if is_set("rusd_disk_full") {
-            found.add(
-                Level::Blocker,
-                format!("The data of {name} does not fit on its disk, so writes are refused: {amounts}."),
-                "Free space, enlarge the volume, or delete keys, compact and defragment. If NOSPACE is raised, then run \
-                 `etcdctl alarm disarm`. If its data directory has `membership/replaced`, that may be deleted.",
-            );
+        if is_set("rusd_disk_full") || is_set("rusd_disk_log_paused") {
+            report_full(&name, &amounts, is_set("rusd_disk_log_paused"), found);
         } else if is_set("rusd_disk_short") {
             found.add(
                 Level::Warning,

@@ -111,7 +111,7 @@ impl Volume {
     }
 }
 
-/// Whether this process is the host's root, on ext2, ext3 or ext4. The root of a user namespace gets no reserved blocks.
+/// Whether this process is the host's root, on ext2, ext3 or ext4. A user namespace's root gets no reserved blocks.
 #[cfg(target_os = "linux")]
 fn may_use_reserved_blocks(path: &Path, stats: &fs2::FsStats) -> bool {
     use std::os::unix::fs::MetadataExt;
