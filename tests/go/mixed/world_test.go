@@ -143,13 +143,15 @@ func (w *world) partition(m *h.Member) func() {
 	return func() { w.network.Plug(m) }
 }
 
-// fillDisk writes until the member has ended for want of space. Among rusd members it may pause its log instead.
+// fillDisk writes until the member has ended for want of space. It may stop following instead: among rusd members
+// it pauses its log, and one that has fallen behind refuses the leader's snapshot.
 func (w *world) fillDisk(m *h.Member) func() {
 	const reason = "o space left"
 	before, hasPaused := w.logged(m, reason), false
 	// Up to 64 MB have to pass through a member, which may be a debug build on a busy machine.
 	h.Check(w.t, h.Until(4*h.Patience, func() error {
-		if hasPaused = m.HasPausedLog(); hasPaused || !m.Alive() {
+		hasPaused = m.HasPausedLog() || strings.Contains(m.Metrics(), "\nrusd_snapshot_lacks_space 1")
+		if hasPaused || !m.Alive() {
 			return nil
 		}
 		w.volumes[m].Fill()
