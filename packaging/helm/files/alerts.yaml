@@ -138,7 +138,7 @@ groups:
           severity: critical
         annotations:
           summary: The data of a member does not fit on its disk.
-          description: 'Writes are refused because the disk of {{ $labels.instance }} is full.'
+          description: 'The disk of {{ $labels.instance }} is full. Writes are refused unless a quorum has room.'
       - alert: rusdCheckpointMissing
         expr: rusd_checkpoint_missing > 0
         for: 15m
