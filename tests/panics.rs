@@ -25,7 +25,15 @@ fn the_process_that_ends() {
     install_panic_hook();
     let ends = move || match how.as_str() {
         "fatal" => rusd_messages::fatal("writing the log in /data", &"no space left"),
-        "caught" => {
+        "beside" => {
+            rusd::process::storage_is_open();
+            let other = || std::thread::spawn(|| panic!("a bug of ours")).join();
+            drop(rusd_storage::engine::caught(other));
+        }
+        "caught" | "verified" => {
+            if how == "verified" {
+                rusd::process::storage_is_open();
+            }
             let caught: Result<(), String> =
                 rusd_storage::engine::caught(|| panic!("a damaged file's"));
             assert!(caught.is_err());
@@ -71,4 +79,11 @@ fn a_panic_while_the_storage_opens_says_nothing() {
     let (output, lines) = end("caught");
     assert!(output.status.success(), "{lines:?}");
     assert_eq!(lines, Vec::<String>::new());
+}
+
+#[test]
+fn a_running_member_catches_a_panic_only_on_the_thread_that_verifies_its_storage() {
+    let (output, lines) = end("verified");
+    assert!(output.status.success(), "{lines:?}");
+    assert_eq!(end("beside").0.status.signal(), Some(libc::SIGABRT));
 }

@@ -20,7 +20,7 @@ const LAST_WORDS: &str = "exiting; a restart recovers from the data on disk";
 
 static STORAGE_IS_OPEN: AtomicBool = AtomicBool::new(false);
 
-/// From here on only new, empty engines are opened, which no damage makes panic: every panic ends the process.
+/// From here on, the server has other work in flight. Only the thread that opens an engine may still catch its panic.
 pub fn storage_is_open() {
     STORAGE_IS_OPEN.store(true, Ordering::Release);
 }
@@ -44,7 +44,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
         std::process::exit(1);
     }
     let storage_opens = rusd_storage::engine::opening() && !STORAGE_IS_OPEN.load(Ordering::Acquire);
-    if storage_opens {
+    if storage_opens || rusd_storage::engine::catches_here() {
         return;
     }
     only_the_first_passes();

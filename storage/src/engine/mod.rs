@@ -81,7 +81,7 @@ pub use index_files::{IndexFiles, IndexPolicy};
 pub use inspected::Inspected;
 pub use memory::{Faults, Memory};
 pub use misses::{WaitHook, missed_recently, set_wait_hook, without_waiting};
-pub use opening::{caught, opening};
+pub use opening::{catches_here, caught, opening};
 pub use packed::Packed;
 pub use small_file::{Copies, SmallFile};
 use tallied::{Counted, Tallied};

@@ -6,16 +6,23 @@
 //! [`opening`] before it aborts.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// How many engines are opening their directory.
 static OPENING: AtomicUsize = AtomicUsize::new(0);
 
+thread_local! {
+    /// The depth of this thread's calls of [`caught`].
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+}
+
 struct Guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
+        DEPTH.set(DEPTH.get() - 1);
         OPENING.fetch_sub(1, Ordering::SeqCst);
     }
 }
@@ -26,10 +33,16 @@ pub fn opening() -> bool {
     OPENING.load(Ordering::SeqCst) > 0
 }
 
+/// Whether [`caught`] would catch a panic of this thread.
+pub fn catches_here() -> bool {
+    DEPTH.get() > 0
+}
+
 /// Runs what opens an engine, or reads through one for the first time; a panic
 /// becomes its message.
 pub fn caught<T>(open: impl FnOnce() -> T) -> Result<T, String> {
     OPENING.fetch_add(1, Ordering::SeqCst);
+    DEPTH.set(DEPTH.get() + 1);
     let _guard = Guard;
     catch_unwind(AssertUnwindSafe(open)).map_err(|panic| message(&*panic))
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use super::check_entry;
 use crate::engine::{
-    Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions, Inspected, Tally,
+    Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions, Inspected, Tally, caught,
     check_checkpoint_room,
 };
 use crate::error::StorageResult;
@@ -26,6 +26,7 @@ pub fn verify_files(engines: &EngineDir, is_persisted: bool) -> StorageResult<()
         total_bytes,
         "verifying the storage before its checkpoint or Raft log is deleted"
     );
+    let damaged = |reason: &str| EngineError::rebuild(live.name(), &engines.engine_dir(), reason);
     let verified = reopen(engines).map_err(Into::into).and_then(|reopened| {
         let engine = reopened.as_ref().map_or(&live, Inspected::engine);
         let expected = if is_persisted {
@@ -33,12 +34,15 @@ pub fn verify_files(engines: &EngineDir, is_persisted: bool) -> StorageResult<()
         } else {
             engine.tally()
         };
-        let found = read_all(&**engine)?;
-        if expected.is_none_or(|it| it == found) {
-            return Ok(());
-        }
-        let reason = "its files do not hold the records that were written";
-        StorageResult::Err(EngineError::rebuild(live.name(), &engines.engine_dir(), reason).into())
+        let reason = match caught(|| read_all(&**engine)) {
+            Ok(Ok(found)) if expected.is_none_or(|it| it == found) => return Ok(()),
+            Ok(Ok(_)) => "its files do not hold the records that were written".to_owned(),
+            Ok(Err(error)) => return Err(error),
+            Err(panic) => panic,
+        };
+        // A damaged engine may panic again when it is closed.
+        reopened.into_iter().for_each(Inspected::forget);
+        StorageResult::Err(damaged(&reason).into())
     });
     if let (Err(error), Some(index)) = (&verified, live.index_files())
         && error.is_damage()
