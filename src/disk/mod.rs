@@ -367,7 +367,8 @@ fn begin(
         log.begin_incarnation(rusd_state::policy::Support::OWN.mark(rand::random()))?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);
-        if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0)?)) {
+        let room = Volume::of(&data_dir.log).map_or(0, space::purge_bytes_max);
+        if let Err(error) = durable.and_then(|()| Ok(log.shed_within(applied.0, room)?)) {
             warn!(%error, "the disk is full, and the Raft log could not be truncated");
         }
     }

@@ -131,6 +131,11 @@ pub(crate) fn is_too_full_to_replay(volume: Volume) -> bool {
     volume.free_bytes < volume.reserve_bytes()
 }
 
+/// What a purge of the log on this volume may copy.
+pub(crate) fn purge_bytes_max(volume: Volume) -> u64 {
+    volume.free_bytes / 4
+}
+
 /// The log's volume, unless it is that of the storage. Directories on one device can have different project quotas.
 pub(crate) fn log_volume(storage: Volume, log: Volume, is_same_device: bool) -> Option<Volume> {
     let is_shared = is_same_device
@@ -314,7 +319,7 @@ impl Space {
             retained_bytes_max: log.floor_bytes().min(log.free_bytes / 8),
             unpersisted_bytes_max: usage.unpersisted_bytes_max(),
             wants_persist: usage.unpersisted_bytes > usage.unpersisted_bytes_max() / 2,
-            purge_bytes_max: usage.log.unwrap_or(usage.storage).free_bytes / 4,
+            purge_bytes_max: purge_bytes_max(usage.log.unwrap_or(usage.storage)),
         }
     }
 }

@@ -40,7 +40,7 @@ impl Core {
     /// Whether more entries could fill the disk before the engine has persisted these. The leader sends them again.
     /// Only committed entries count, because the others may need a further append to commit.
     fn outruns_engine(&self) -> bool {
-        let bytes = self.unpersisted.bytes_through(self.gate.committed());
+        let bytes = (self.kept_log.sizes).unpersisted_through(self.gate.committed());
         (self.status.unpersisted_bytes_max()).is_some_and(|bytes_max| bytes > bytes_max)
     }
 

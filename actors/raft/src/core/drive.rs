@@ -241,8 +241,7 @@ impl Core {
     fn count_appended(&mut self, entries: &[Entry]) -> usize {
         let bytes = entries.iter().map(size_of).sum();
         if let Some((first, last)) = entries.first().zip(entries.last()) {
-            self.kept_log.wrote(first.index, bytes);
-            (self.unpersisted).appended(Index(first.index), Index(last.index), bytes);
+            (self.kept_log.sizes).appended(Index(first.index), Index(last.index), bytes);
         }
         bytes
     }
@@ -335,7 +334,8 @@ impl Core {
         self.status.set_committed(self.gate.committed());
         self.status.set_applied(self.applied);
         self.status.applying.set(self.applying.since_ms());
-        self.status.set_unpersisted_bytes(self.unpersisted.bytes());
+        self.status
+            .set_unpersisted_bytes(self.kept_log.sizes.unpersisted());
 
         let (is_leader, membership) = (self.gate.leads(), self.gate.membership());
         if is_leader && self.led_term != Some(term) && self.gate.has_applied_in_term() {

@@ -1,20 +1,14 @@
 //! How far the log may be cut, as far as other members and the backup go.
 
+use super::log_sizes::LogSizes;
 use crate::limits;
 use rusd_messages::{Index, MemberId};
-use std::collections::{BTreeMap, VecDeque};
-
-/// Bytes between two marks.
-const STEP_BYTES: u64 = 1 << 20;
+use std::collections::BTreeMap;
 
 /// What others still need of the log, and how large it has become.
 #[derive(Default)]
 pub(super) struct KeptLog {
-    /// Bytes written since the start.
-    written: u64,
-    /// Now and then, an entry and what was written before it. At most the first has more than the largest bound behind
-    /// it.
-    marks: VecDeque<(u64, u64)>,
+    pub(super) sizes: LogSizes,
     /// Members that are sent a snapshot, or have got one and yet to go on from it.
     awaited: BTreeMap<MemberId, Awaited>,
     pub(super) bounds: limits::Scaled,
@@ -29,39 +23,16 @@ struct Awaited {
 }
 
 impl KeptLog {
-    /// Entries from `first` on were written.
-    pub(super) fn wrote(&mut self, first: u64, bytes: usize) {
-        while self.marks.back().is_some_and(|(index, _)| *index >= first) {
-            self.marks.pop_back();
-        }
-        let newest = self.marks.back();
-        if newest.is_none_or(|(_, before)| self.written - before >= STEP_BYTES) {
-            self.marks.push_back((first, self.written));
-        }
-        self.written += bytes as u64;
-        let needless = self.beyond(limits::SENDING_BYTES_MAX).saturating_sub(1);
-        self.marks.drain(..needless);
-    }
-
-    /// How many marks have more than so many bytes behind them.
-    fn beyond(&self, bytes: u64) -> usize {
-        self.marks
-            .partition_point(|(_, before)| self.written - before > bytes)
-    }
-
     /// The entry behind which there are about so many entries and bytes at most.
     fn bound(&self, last: Index, entries: u64, bytes: u64) -> u64 {
-        let mark = self.beyond(bytes).checked_sub(1);
-        let by_bytes = mark.and_then(|at| self.marks.get(at));
-        let by_bytes = by_bytes.map_or(0, |(index, _)| *index);
+        let by_bytes = self.sizes.beyond(bytes).map_or(0, |it| it.0);
         by_bytes.max(last.0.saturating_sub(entries))
     }
 
     /// The entry behind which there are at most about `bytes`. The size of entries from before the start is unknown, so
     /// none of them is behind it.
     pub(super) fn within(&self, last: Index, bytes: u64) -> u64 {
-        let mark = self.marks.get(self.beyond(bytes));
-        mark.map_or(last.0, |(index, _)| index.saturating_sub(1))
+        self.sizes.within(bytes).unwrap_or(last).0
     }
 
     /// The entry through which the log may be truncated if the backup needs the entries after `hold`.
@@ -144,7 +115,7 @@ mod tests {
         let large = 1 << 20;
         let written = |entries| {
             let mut log = KeptLog::default();
-            (1..=entries).for_each(|index| log.wrote(index, large));
+            (1..=entries).for_each(|index| log.sizes.appended(Index(index), Index(index), large));
             log
         };
         for (is_sent, entries_max, bytes_max) in [
@@ -165,9 +136,9 @@ mod tests {
     fn a_short_disk_keeps_only_the_newest_bytes() {
         let mut log = KeptLog::default();
         assert_eq!(log.within(Index(100), 4 << 20), 100);
-        (101..=102).for_each(|index| log.wrote(index, 1 << 20));
+        (101..=102).for_each(|index| log.sizes.appended(Index(index), Index(index), 1 << 20));
         assert_eq!(log.within(Index(102), 4 << 20), 100);
-        (103..=120).for_each(|index| log.wrote(index, 1 << 20));
+        (103..=120).for_each(|index| log.sizes.appended(Index(index), Index(index), 1 << 20));
         assert_eq!(log.within(Index(120), 4 << 20), 116);
     }
 
@@ -181,7 +152,8 @@ mod tests {
             limits::BACKUP_ENTRIES_MAX
         );
         let megabytes = limits::BACKUP_BYTES_MAX >> 20;
-        (1..=2 * megabytes).for_each(|index| log.wrote(index, 1 << 20));
+        (1..=2 * megabytes)
+            .for_each(|index| log.sizes.appended(Index(index), Index(index), 1 << 20));
         assert!(log.held(Index(2 * megabytes), Index(7)).abs_diff(megabytes) <= 2);
     }
 

@@ -45,6 +45,7 @@ mod drive;
 mod forwarded;
 mod handover;
 mod kept_log;
+mod log_sizes;
 mod lost;
 mod participation;
 mod proposals;
@@ -53,7 +54,6 @@ mod reads;
 mod slow_disk;
 mod snapshot;
 mod timing;
-mod unpersisted;
 mod waiting;
 
 use crate::gate::{Gate, Refusal, Standing};
@@ -138,7 +138,6 @@ pub struct Core {
     removal_ready: ReadyNumber,
     truncate: Option<Truncated>,
     kept_log: KeptLog,
-    unpersisted: unpersisted::Unpersisted,
     truncate_since_ms: u64,
     applied: Index,
     /// Where the log ended at start: entries up to here were acknowledged by an earlier process.
@@ -214,7 +213,6 @@ impl Core {
             removal_ready: ReadyNumber::default(),
             truncate: None,
             kept_log: KeptLog::default(),
-            unpersisted: unpersisted::Unpersisted::default(),
             truncate_since_ms: 0,
             applied,
             replay_through: Index(last),
@@ -483,7 +481,7 @@ impl Core {
     /// The engine has made something durable: the log is truncated through what is not needed any more. It is needed
     /// from the checkpoint on, to rebuild a damaged engine, and for a while by members that are a little behind.
     pub fn engine_persisted(&mut self, persisted: EnginePersisted) {
-        self.unpersisted.persisted(persisted.applied);
+        self.kept_log.sizes.persisted(persisted.applied);
         let applied = persisted.applied.0.min(self.applied.0);
         let needed = persisted
             .checkpoint
@@ -513,6 +511,7 @@ impl Core {
             Ok(term) => {
                 let truncated = Truncated { index, term };
                 self.gate.mut_log().truncate(truncated);
+                self.kept_log.sizes.truncated(Index(index));
                 self.truncate_since_ms = self.now_ms;
                 self.truncate = Some(truncated);
             }

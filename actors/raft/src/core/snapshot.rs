@@ -88,7 +88,7 @@ impl Core {
                 self.persisted_through = self.newest_ready;
                 self.applied = Index(after.index);
                 self.acknowledged = self.applied;
-                self.unpersisted = Default::default();
+                self.kept_log.sizes = Default::default();
                 self.applying = Applying::new(self.applied, self.bounds);
                 self.applying.handed_term = Term(after.term);
                 self.proposals.forget_copies();

@@ -5,6 +5,11 @@ use super::{Append, Log, LogError, Truncated};
 impl Log {
     /// Removes the entries through `applied`, which the storage must hold durably.
     pub fn shed(&mut self, applied: u64) -> Result<(), LogError> {
+        self.shed_within(applied, 0)
+    }
+
+    /// As [`shed`](Self::shed). To free more segments, it may copy up to `copy_bytes_max` of the remaining entries.
+    pub fn shed_within(&mut self, applied: u64, copy_bytes_max: u64) -> Result<(), LogError> {
         let index = applied.min(self.vote.commit);
         let term = self.term(index)?.filter(|_| index > self.truncated.index);
         if let Some(term) = term {
@@ -16,9 +21,7 @@ impl Log {
             self.load()?;
         }
         let writer = self.writer();
-        // The disk monitor does not run yet.
-        let free_bytes = fs2::available_space(&writer.dir).unwrap_or(0);
-        match writer.entries_fit(free_bytes / 4) {
+        match writer.entries_fit(copy_bytes_max) {
             true => writer.purge(),
             // The replay needs the space more. The truncation after it purges.
             false => Ok(()),
