@@ -17,7 +17,7 @@ use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_storage::Views;
-use rusd_storage::engine::{EngineDir, EngineKind, Volume};
+use rusd_storage::engine::{EngineDir, EngineKind, OnFull, Volume};
 use std::error::Error;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -107,7 +107,14 @@ struct Monitor {
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
     connections: Arc<Connections>,
+    on_full: OnFull,
     last: Option<Plan>,
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.status.vitals.space.release(false);
+    }
 }
 
 impl DiskMonitor {
@@ -120,7 +127,10 @@ impl DiskMonitor {
     ) -> io::Result<Self> {
         let (budget, requests) = DiskBudget::new();
         let budget = Arc::new(budget);
+        let status = actors.status.clone();
+        status.vitals.space.wake_on_block(budget.waker());
         let mut monitor = Monitor {
+            on_full: Arc::new(move |write| status.vitals.space.repeat(write)),
             space: Space::new(log.segment_bytes),
             clock: actors.clock,
             engines: engines.clone(),
@@ -235,11 +245,14 @@ impl Monitor {
             Ok(usage) => usage,
             Err(error) => return self.failed(&error),
         };
+        // A snapshot or a defragmentation may have replaced the engine.
+        self.engines.engine().on_full(&self.on_full);
         let peers = self.peers();
         let spending = Spending {
             left_before,
             in_flight_bytes,
             left: self.budget.left_bytes(),
+            is_blocked: self.status.vitals.space.is_blocked(),
         };
         let plan = (self.space).plan(self.clock.now_ms(), &usage, spending, peers);
         (self.budget).grant(plan.granted_bytes, plan.refusal, plan.verdict.has_room);
@@ -276,6 +289,7 @@ impl Monitor {
         status.set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
         (vitals.appends_paused).set(plan.is_some_and(|it| it.pauses_appends));
         (vitals.short_of_space).set(plan.is_some_and(|it| it.lacks_room));
+        (vitals.space).release(plan.is_some_and(|it| it.waits_for_space));
     }
 
     fn limit_housekeeping(&mut self, verdict: Verdict, is_wanted: bool) {

@@ -187,13 +187,13 @@ impl Default for RaftConfig {
 pub fn start(
     arbiter: &ArbiterHandle,
     mut core: Core,
-    mut writer: LogWriter,
+    writer: LogWriter,
     config: RaftConfig,
 ) -> std::io::Result<Started> {
     metrics::init();
     core.keep_within(MemoryBudget::of_process());
-    writer.status = Some(core.status.clone());
-    let (thread_writer, status) = (writer.another(), core.status.clone());
+    writer.attach(core.status.clone());
+    let thread_writer = writer.another();
     let deferring = Deferring::default();
     let running = Running {
         core,
@@ -202,7 +202,7 @@ pub fn start(
     };
     let address = Raft::start_in_arbiter(arbiter, move |_| Raft::new(running, config));
     let persisted = Port::new("raft_persisted", limits::CONTROL_QUEUE, &address);
-    let thread = WriterThread::start_with(thread_writer, persisted, Some(status))?;
+    let thread = WriterThread::start(thread_writer, persisted)?;
     let ports = Ports {
         propose: Port::with_bytes(
             "raft_propose",

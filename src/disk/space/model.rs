@@ -84,6 +84,7 @@ impl Member {
             left_before: self.left,
             in_flight_bytes: 0,
             left: self.left,
+            is_blocked: false,
         };
         let plan = self.space.plan(now_ms, &usage, spending, peers);
         assert!(!(peers.all_report && plan.raises_alarm));

@@ -44,6 +44,8 @@ pub(crate) struct Spending {
     pub(crate) in_flight_bytes: u64,
     /// What is left after it.
     pub(crate) left: i64,
+    /// A write to the log or the engine has found no space, whatever the file system reports.
+    pub(crate) is_blocked: bool,
 }
 
 /// Why writes that add data are refused.
@@ -65,6 +67,8 @@ pub(crate) struct Plan {
     pub(crate) lacks_room: bool,
     /// The log takes no entries, and this member does not lead.
     pub(crate) pauses_appends: bool,
+    /// A write that finds no space waits for it. Otherwise it ends the process.
+    pub(crate) waits_for_space: bool,
     pub(crate) refusal: Option<Refusal>,
     /// The new budget.
     pub(crate) granted_bytes: i64,
@@ -113,7 +117,7 @@ impl Space {
         });
         // Nobody could replace a sole voter, so it never pauses.
         let may_pause = peers.all_report && (peers.voters > 0 || !peers.is_voter);
-        let is_exhausted = may_pause && usage.is_exhausted();
+        let is_exhausted = may_pause && (usage.is_exhausted() || spending.is_blocked);
         let refused_ms = peers.snapshot_refused_ms.filter(|_| may_pause);
         let lacks_room = verdict.is_full
             || refused_ms.is_some_and(|it| now_ms < it + REFUSED_SNAPSHOT_MS)
@@ -151,6 +155,7 @@ impl Space {
             verdict,
             lacks_room,
             pauses_appends,
+            waits_for_space: may_pause,
             refusal,
             granted_bytes,
             raises_alarm: refusal == Some(Refusal::Alarm)

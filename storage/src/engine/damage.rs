@@ -80,6 +80,10 @@ impl<E: Engine> Engine for Marking<E> {
         self.inner.index_files()
     }
 
+    fn on_full(&self, repeat: &super::OnFull) {
+        self.inner.on_full(repeat);
+    }
+
     fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
         self.noted(self.inner.file_image())
     }

@@ -62,8 +62,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-#[cfg(target_os = "linux")]
 pub use self::sled::sync_log;
+#[cfg(target_os = "linux")]
+pub use ::store::block::OnFull;
 pub(crate) use batch::Deferred;
 pub use batch::{Op, WriteBatch};
 use damage::Marking;
@@ -254,6 +255,9 @@ pub trait Engine: Send + Sync + 'static {
     fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
         Ok(None)
     }
+
+    /// Lets writes wait when the disk is full. An engine that cannot wait ignores this, and its writes fail.
+    fn on_full(&self, _repeat: &OnFull) {}
 
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;

@@ -199,6 +199,10 @@ impl<E: Engine> Engine for Tallied<E> {
         self.index.as_ref()
     }
 
+    fn on_full(&self, repeat: &super::OnFull) {
+        self.inner.on_full(repeat);
+    }
+
     fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
         self.store_loaded(&mut self.counted.lock())?;
         self.inner.file_image()

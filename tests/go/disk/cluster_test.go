@@ -17,8 +17,8 @@ import (
 )
 
 // TestFullDiskInCluster takes away all free space of a follower, then of the
-// leader. That member pauses its log, or ends and says why if a write meets the
-// full disk first. The others go on, and with space again it has what they have.
+// leader. That member pauses its log, also if a write meets the full disk
+// first. The others continue, and with space again it has what they have.
 func TestFullDiskInCluster(t *testing.T) {
 	namespace.Run(t, 0, fullDiskInCluster)
 }
@@ -41,18 +41,19 @@ func fullDiskInCluster(t *testing.T) {
 	for _, leader := range []*harness.Member{other, victim} {
 		harness.Check(t, harness.Until(harness.Patience, func() error { return c.Lead(leader) }))
 		exhaust(t, v, other.Server, victim.Server)
+		v.Fill()
 		put(t, other, "after", harness.Patience)
 		noAlarms(t, other)
-		// A paused member can still end, when its engine writes what it had applied.
-		if victim.Alive() {
-			victim.Kill()
-		} else {
-			endedOf(t, victim.Server, v.Dir, "no space", "free space")
+		if !victim.Alive() {
+			t.Fatalf("the full member has exited\n%s", victim.LogTail(20))
 		}
 		v.Resize(v.Used() + large)
-		harness.Check(t, victim.Restart())
 		awaitSame(t, victim, other)
 	}
+	// The repeated writes have left sound files.
+	victim.Kill()
+	harness.Check(t, victim.Restart())
+	awaitSame(t, victim, other)
 }
 
 // TestOneFullDiskStopsNoWrites fills the small disk of a leader. It hands over, pauses its log, refuses its own

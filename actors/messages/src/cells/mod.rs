@@ -29,6 +29,7 @@ pub mod published;
 pub mod raft_status;
 pub mod simple_tokens;
 pub mod sink;
+pub mod space_wait;
 pub mod synced_log;
 pub mod vitals;
 pub mod watch_demand;

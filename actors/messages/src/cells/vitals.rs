@@ -1,6 +1,7 @@
 //! The facts about this member's health that several threads share. Each has one writer.
 
 use super::moment::Moment;
+use super::space_wait::SpaceWait;
 use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,6 +72,8 @@ pub struct Vitals {
     pub short_of_space: Flag,
     /// The log takes no entries, to protect the disk's reserve. The disk monitor writes it.
     pub appends_paused: Flag,
+    /// Where the writers of the log and the engine wait for space.
+    pub space: SpaceWait,
     /// When the last snapshot was refused, if that was for lack of disk space. The transport writes it.
     pub snapshot_refused: Moment,
     /// The entries that wait for the disk have reached their bound. Raft writes it.

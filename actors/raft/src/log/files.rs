@@ -16,14 +16,14 @@ use super::LogError;
 use super::segment::{self, SEGMENT_HEADER_BYTES};
 use super::verify::Segment;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
-use rusd_messages::fatal;
+use rusd_messages::{RaftStatus, fatal};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Cursor, Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 type EngineHandle = <DefaultFileSystem as FileSystem>::Handle;
 type EngineReader = <DefaultFileSystem as FileSystem>::Reader;
@@ -37,6 +37,20 @@ pub(crate) struct LogFiles {
     is_read_only: bool,
     /// By file name.
     verified: BTreeMap<OsString, Known>,
+    pub(super) member: Member,
+}
+
+/// The running member that the log belongs to. Without one, a write that lacks space fails at once.
+#[derive(Clone, Default)]
+pub(super) struct Member(pub(super) Arc<OnceLock<Arc<RaftStatus>>>);
+
+impl Member {
+    fn with_space<T>(&self, mut write: impl FnMut() -> Result<T>) -> Result<T> {
+        match self.0.get() {
+            Some(status) => status.vitals.space.repeat(|| numbered(write())),
+            None => numbered(write()),
+        }
+    }
 }
 
 /// A verified segment.
@@ -66,6 +80,7 @@ pub(crate) struct LogFileReader {
 /// The end of a file of the log.
 pub(crate) struct LogFileWriter {
     writer: EngineWriter,
+    member: Member,
 }
 
 impl LogFiles {
@@ -82,6 +97,7 @@ impl LogFiles {
         };
         Self {
             is_read_only: false,
+            member: Member::default(),
             verified: segments.iter().filter_map(known).collect(),
         }
     }
@@ -132,7 +148,8 @@ impl FileSystem for LogFiles {
 
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
         self.check_all_opened()?;
-        LogFile::new(path.as_ref(), DefaultFileSystem.create(&path))
+        let file = self.member.with_space(|| DefaultFileSystem.create(&path));
+        LogFile::new(path.as_ref(), file)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
@@ -176,7 +193,8 @@ impl FileSystem for LogFiles {
     fn new_writer(&self, handle: Arc<LogFile>) -> Result<LogFileWriter> {
         self.check_all_opened()?;
         let writer = DefaultFileSystem.new_writer(handle.file.clone())?;
-        Ok(LogFileWriter { writer })
+        let member = self.member.clone();
+        Ok(LogFileWriter { writer, member })
     }
 }
 
@@ -231,7 +249,8 @@ impl Seek for LogFileReader {
 
 impl Write for LogFileWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        numbered(self.writer.write(bytes))
+        // A failed write leaves the position unchanged.
+        self.member.with_space(|| self.writer.write(bytes))
     }
 
     fn flush(&mut self) -> Result<()> {

@@ -126,6 +126,7 @@ pub struct Bootstrap {
 /// An open log, before it is split into the parts that the core and the writer use.
 pub struct Log {
     engine: Arc<Engine>,
+    member: files::Member,
     config: LogConfig,
     identity: Option<Identity>,
     vote: Vote,
@@ -165,12 +166,15 @@ impl Log {
             source,
         })?;
         drop(lock);
-        let engine = open_engine(&config, &dir, files::LogFiles::writable(&segments))?;
+        let files = files::LogFiles::writable(&segments);
+        let member = files.member.clone();
+        let engine = open_engine(&config, &dir, files)?;
         sync_dir(&dir)?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
-        let log = Self::load_from(engine, config, &segments)?;
+        let mut log = Self::load_from(engine, config, &segments)?;
+        log.member = member;
         for segment in segments.iter().filter(|it| it.needs_repair()) {
             segment.repair(&dir)?;
         }
@@ -187,6 +191,7 @@ impl Log {
         unfinished.try_for_each(Segment::confirm)?;
         let mut log = Self {
             engine: Arc::new(engine),
+            member: files::Member::default(),
             config,
             identity: None,
             vote: Vote::default(),
@@ -378,7 +383,7 @@ impl Log {
 
     /// The part that writes.
     pub fn writer(&self) -> LogWriter {
-        LogWriter::new(self.engine.clone(), &self.config)
+        LogWriter::new(self.engine.clone(), self.member.clone(), &self.config)
     }
 
     /// The part that Raft reads. The writers must be dropped too before the log is closed.

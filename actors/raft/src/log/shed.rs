@@ -5,7 +5,8 @@ use super::{Append, Log, LogError, Truncated};
 impl Log {
     /// Removes the entries through `applied`, which the storage must hold durably.
     pub fn shed(&mut self, applied: u64) -> Result<(), LogError> {
-        self.shed_within(applied, 0)
+        let free_bytes = fs2::available_space(&self.config.dir).unwrap_or(0);
+        self.shed_within(applied, free_bytes / 4)
     }
 
     /// As [`shed`](Self::shed). To free more segments, it may copy up to `copy_bytes_max` of the remaining entries.

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use super::brief_wait::BriefWait;
+use super::files::Member;
 use super::purge::Purger;
 use super::state::{self, Conf, Serial, Truncated, Vote};
 use super::{Engine, LogConfig, LogError, REGION, RaftEntry};
@@ -110,8 +111,7 @@ pub struct LogWriter {
     pub(super) dir: PathBuf,
     fsync: bool,
     batch: LogBatch,
-    /// Takes the durations of syncs.
-    pub(crate) status: Option<Arc<RaftStatus>>,
+    member: Member,
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -124,15 +124,20 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(engine: Arc<Engine>, config: &LogConfig) -> Self {
+    pub(super) fn new(engine: Arc<Engine>, member: Member, config: &LogConfig) -> Self {
         metrics::init();
         Self {
             engine,
             dir: config.dir.clone(),
             fsync: config.fsync,
-            status: None,
+            member,
             batch: LogBatch::default(),
         }
+    }
+
+    /// Reports the durations of syncs to a running member, and lets writes wait for its disk monitor.
+    pub(crate) fn attach(&self, status: Arc<RaftStatus>) {
+        self.member.0.get_or_init(|| status);
     }
 
     /// Writes a batch, and syncs it if it must be. A sync that fails ends the process on the spot.
@@ -193,7 +198,7 @@ impl LogWriter {
         metrics::WAL_WRITE_SECONDS.observe(started.elapsed().as_secs_f64());
         if !synced.is_zero() {
             metrics::WAL_FSYNC_SECONDS.observe(synced.as_secs_f64());
-            if let Some(status) = &self.status {
+            if let Some(status) = self.member.0.get() {
                 status.vitals.syncs.add(synced, bytes);
             }
         }
@@ -214,7 +219,7 @@ impl LogWriter {
             engine: self.engine.clone(),
             dir: self.dir.clone(),
             fsync: self.fsync,
-            status: self.status.clone(),
+            member: self.member.clone(),
             batch: LogBatch::default(),
         }
     }
@@ -249,19 +254,10 @@ pub struct WriterThread {
 
 impl WriterThread {
     /// Starts it. Each batch is answered at `persisted`.
-    pub fn start(writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
-        Self::start_with(writer, persisted, None)
-    }
-
-    /// The same. `status` says when the disk is short of space.
-    pub(crate) fn start_with(
-        mut writer: LogWriter,
-        persisted: Port<Persisted>,
-        status: Option<Arc<RaftStatus>>,
-    ) -> std::io::Result<Self> {
+    pub fn start(mut writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
         // Room for one: the core has one write in flight.
         let (appends, queue) = flume::bounded::<Append>(1);
-        let purger = Purger::start(writer.another(), status)?;
+        let purger = Purger::start(writer.another(), writer.member.0.get().cloned())?;
         let brief = Arc::<BriefWait>::default();
         let waiter = brief.clone();
         let thread = std::thread::Builder::new()

@@ -256,6 +256,7 @@ impl Committer<'_> {
         // 1. The new pages, where neither the old generation nor a snapshot has any.
         self.free.begin_commit(leases);
         let mut output = Output::new(self.device, cache, &mut self.free, old.meta.generation + 1);
+        output.on_full = self.shared.on_full.get();
         let (mut meta, stop) = match build(self.shared, &old, origin, plan, &mut output).await {
             Ok(built) => built,
             Err(error) => return output.settle().await.and(Err(error)),

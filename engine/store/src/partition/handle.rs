@@ -7,6 +7,7 @@ use super::shared::Shared;
 use super::snapshot::View;
 use super::{Accounting, Recovery, Snapshot, Stats};
 
+use crate::block::OnFull;
 use crate::error::{Error, Result};
 use crate::mailbox::Reply;
 use crate::page::PageId;
@@ -164,6 +165,12 @@ impl Handle {
     /// lost or used twice. Commits wait meanwhile.
     pub async fn check(&self) -> Result<Accounting> {
         self.shared().jobs.ask(Job::Check).await
+    }
+
+    /// Lets a commit wait when the file cannot grow. Only the first call counts. The partition's thread blocks
+    /// meanwhile, so the device must resize without that thread, as a file does.
+    pub fn on_full(&self, repeat: &OnFull) {
+        self.shared().on_full.get_or_init(|| repeat.clone());
     }
 
     /// Sizes and counters.

@@ -12,7 +12,7 @@ use super::committer::Job;
 use super::open::Opened;
 use super::record::Record;
 use super::{PartitionConfig, Recovery, Stats};
-use crate::block::DeviceKind;
+use crate::block::{DeviceKind, OnFull};
 use crate::cache::Cache;
 use crate::error::{Error, Result};
 use crate::executor::Notify;
@@ -74,6 +74,7 @@ pub(super) struct Shared {
     pub counters: Counters,
     /// How closing went. It stays empty if the partition ends in another way.
     pub closed: OnceLock<Result<()>>,
+    pub on_full: OnceLock<OnFull>,
     backend: DeviceKind,
     gate: Mutex<Gate>,
     layers: RwLock<Arc<Layers>>,
@@ -97,6 +98,7 @@ impl Shared {
             leases,
             jobs: Mailbox::new(),
             closed: OnceLock::new(),
+            on_full: OnceLock::new(),
             counters: Counters {
                 device_pages: opened.device.pages().into(),
                 ..Counters::default()

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use crate::block::{BlockDevice, Buffer, GATHER_MAX, Io, PAGE_BYTES};
+use crate::block::{BlockDevice, Buffer, GATHER_MAX, Io, OnFull, PAGE_BYTES};
 use crate::cache::{Access, Cache, Frame, Wanted};
 use crate::error::Result;
 use crate::executor::yield_now;
@@ -33,6 +33,7 @@ const STEPS_PER_TURN: usize = 64;
 
 pub(crate) struct Output<'a> {
     device: &'a dyn BlockDevice,
+    pub on_full: Option<&'a OnFull>,
     cache: &'a Cache,
     free: &'a mut FreeList,
     generation: u64,
@@ -64,6 +65,7 @@ impl<'a> Output<'a> {
     ) -> Self {
         Self {
             device,
+            on_full: None,
             cache,
             free,
             generation,
@@ -248,7 +250,10 @@ impl<'a> Output<'a> {
         if pages > self.device.pages() {
             match self.device.resize(ample).await {
                 Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
-                    self.device.resize(pages).await?
+                    match self.on_full {
+                        Some(repeat) => repeat(&mut || crate::wait(self.device.resize(pages)))?,
+                        None => self.device.resize(pages).await?,
+                    }
                 }
                 outcome => outcome?,
             }

@@ -190,6 +190,10 @@ impl Engine for Store {
         NAME
     }
 
+    fn on_full(&self, repeat: &super::OnFull) {
+        self.partition.on_full(repeat);
+    }
+
     fn file_image(&self) -> Result<Option<Box<dyn FileImage>>, EngineError> {
         self.image()
     }
