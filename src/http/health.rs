@@ -9,7 +9,7 @@ use rusd_messages::metrics::{counter, counters, gauges};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use std::fmt::Write;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 /// How long the linearizable check waits for an election: less than the second that probes usually allow.
@@ -208,26 +208,39 @@ impl Probe {
     }
 }
 
-/// Says why a member with `--auto-membership` does not serve yet. A restart would not help it.
-#[derive(Clone)]
-pub(crate) struct Waiting(pub(crate) std::sync::Arc<dyn Fn() -> String + Send + Sync>);
+/// Why a member has not joined yet, if a restart would not help it.
+#[derive(Clone, Default)]
+pub(crate) struct Waiting {
+    /// With `--auto-membership`.
+    pub(crate) membership: Option<Arc<dyn Fn() -> String + Send + Sync>>,
+    /// Set if the disk was full after the start. Joining needs an entry in the log.
+    pub(crate) full: Arc<OnceLock<Arc<Context>>>,
+}
 
 impl std::fmt::Debug for Waiting {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0())
+        f.debug_tuple("Waiting").field(&self.reason()).finish()
     }
 }
 
 impl Waiting {
-    pub(super) fn answer(&self, probe: Probe) -> Response<Body> {
-        let reason = rusd_proto::text::printable(&self.0());
-        not_sniffed(match probe.kind {
+    pub(super) fn reason(&self) -> Option<String> {
+        match (self.full.get().map(|it| follows_log(it)), &self.membership) {
+            (Some(Err(cause)), _) => Some(cause.to_owned()),
+            (_, Some(membership)) => Some(rusd_proto::text::printable(&membership())),
+            (full, None) => full.map(|_| "catching up after a full disk".to_owned()),
+        }
+    }
+
+    pub(super) fn answer(&self, probe: Probe) -> Option<Response<Body>> {
+        let reason = self.reason()?;
+        Some(not_sniffed(match probe.kind {
             "livez" => text(StatusCode::OK, "ok\n"),
             _ => text(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("[-]membership failed: {reason}\n"),
             ),
-        })
+        }))
     }
 }
 

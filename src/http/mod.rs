@@ -59,7 +59,7 @@ pub struct Http {
     origins: Arc<Origins>,
     has_gateway: bool,
     has_console: bool,
-    waiting: Option<health::Waiting>,
+    waiting: health::Waiting,
 }
 
 /// As HTTP/2 counts them (RFC 9113, 6.5.2).
@@ -81,7 +81,7 @@ impl Http {
             origins,
             has_gateway: false,
             has_console: false,
-            waiting: None,
+            waiting: health::Waiting::default(),
         }
     }
 
@@ -98,7 +98,7 @@ impl Http {
     }
 
     /// Until the member has joined, it is alive and `/readyz` says why it waits.
-    pub(crate) fn with_waiting(self, waiting: Option<health::Waiting>) -> Self {
+    pub(crate) fn with_waiting(self, waiting: health::Waiting) -> Self {
         Self { waiting, ..self }
     }
 
@@ -182,7 +182,7 @@ impl Http {
             return refusal;
         }
         if path == "/metrics" {
-            metrics::show_waiting(context.is_none() && self.waiting.is_some());
+            metrics::show_waiting(context.is_none() && self.waiting.reason().is_some());
         }
         match path {
             "/health" => health::health(context, &query).await,
@@ -199,8 +199,8 @@ impl Http {
             "/version" if self.surface == Surface::Client => json(StatusCode::OK, version(context)),
             "/debug/vars" if self.surface == Surface::Client => metrics::vars(),
             _ => match Probe::at(path) {
-                Some(probe) => match self.waiting.as_ref().filter(|_| context.is_none()) {
-                    Some(waiting) => waiting.answer(probe),
+                Some(probe) => match context.map_or_else(|| self.waiting.answer(probe), |_| None) {
+                    Some(answer) => answer,
                     None => health::probe(context, probe, &query).await,
                 },
                 None => self

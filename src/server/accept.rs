@@ -127,6 +127,11 @@ impl Server {
         for listener in listeners.peer.drain(..) {
             self.accept_peers(listener, Some(membership.clone()));
         }
+        self.accept_probes(listeners, http);
+    }
+
+    /// Answers probes at the client URLs. Other connections wait.
+    pub(super) fn accept_probes(&mut self, listeners: &mut Listeners, http: &Http) {
         self.client_reserve.hold_clients(true);
         self.accept_clients(listeners, http);
     }

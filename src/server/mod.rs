@@ -27,7 +27,7 @@ use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::Endpoints;
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use std::io;
@@ -130,9 +130,7 @@ async fn serve(
     let connector = tls.connector.with_local_address(parts.local_address);
     let launch = locked.start(&connector)?;
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
-    let waiting = membership
-        .clone()
-        .map(|it| Waiting(Arc::new(move || it.waiting())));
+    let waiting = waiting(membership.clone());
     let http =
         |surface| Http::new(joined.clone(), surface, origins.clone()).with_waiting(waiting.clone());
     // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
@@ -163,10 +161,16 @@ async fn serve(
     // Others may have to be heard before this member has joined them.
     server.serve_peers(&mut listeners, node.peers());
     end.removed = node.removed();
+    let context = node.context();
+    let when_full = async {
+        context.raft.vitals.appends_paused.raised().await;
+        waiting.full.get_or_init(move || context);
+        server.accept_probes(&mut listeners, &http);
+    };
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
     let ended = tokio::select! {
         ended = end.comes() => ended?,
-        ready = ready(&mut node, membership.as_deref()) => {
+        ready = ready(&mut node, membership.as_deref(), when_full) => {
             ready?;
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
             let _set_once = joined.set(node.api());
@@ -180,9 +184,23 @@ async fn serve(
     Ok(ended)
 }
 
+fn waiting(membership: Option<Arc<Membership>>) -> Waiting {
+    Waiting {
+        membership: membership.map(|it| Arc::new(move || it.waiting()) as _),
+        ..Waiting::default()
+    }
+}
+
 /// With `--auto-membership`, a learner serves no clients, which would only get errors from it.
-async fn ready(node: &mut Node, membership: Option<&Membership>) -> Result<(), ServeError> {
-    node.joined().await?;
+async fn ready(
+    node: &mut Node,
+    membership: Option<&Membership>,
+    meanwhile: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    tokio::select! {
+        joined = node.joined() => joined?,
+        () = meanwhile.then(|()| std::future::pending()) => {}
+    }
     OptionFuture::from(membership.map(Membership::serves)).await;
     node.peers().peers.vetting().begin_serving();
     Ok(())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,7 +95,14 @@ func TestOneFullDiskStopsNoWrites(t *testing.T) {
 			t.Fatal("a voter is removed although the quorum needs its space")
 		}
 		harness.Check(t, victim.Terminate(endTimeout))
+		v.Resize(v.Used() + mib)
 		harness.Check(t, victim.Relaunch())
+		awaitPause()
+		for path, wanted := range map[string]string{"/livez": "ok", "/readyz": "full_disk"} {
+			if body := victim.Page(path); !strings.Contains(body, wanted) {
+				t.Errorf("%s after a start on the full disk: %q", path, body)
+			}
+		}
 		put(t, other, "after", harness.Patience)
 		v.Resize(512 * mib)
 		awaitSame(t, victim, other)

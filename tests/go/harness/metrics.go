@@ -8,9 +8,12 @@ import (
 )
 
 // Metrics returns the text of /metrics of a server without TLS. It is empty if the server does not respond.
-func (s *Server) Metrics() string {
+func (s *Server) Metrics() string { return s.Page("/metrics") }
+
+// Page returns the body at any path, whatever its status.
+func (s *Server) Page(path string) string {
 	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	scraped, err := client.Get("http://" + s.Addr + "/metrics")
+	scraped, err := client.Get("http://" + s.Addr + path)
 	if err != nil {
 		return ""
 	}
