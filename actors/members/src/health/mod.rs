@@ -181,6 +181,9 @@ impl Health {
             .max(running_ms.filter(|it| *it >= ROUND_MS / 2))
             // A disk that cannot keep up is as bad as one that hangs.
             .max(facts.is_overrun.then_some(ROUND_MS));
+        // A starved process also waits to run during its syncs. Only a long one then says something about the disk.
+        let is_starved = self.scheduling.is_worse_than(best(|it| it.delay_ms));
+        let sync_ms = sync_ms.filter(|it| !is_starved || *it > ROUND_MS);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
         self.placement.end_round(facts.raft.committed);
     }

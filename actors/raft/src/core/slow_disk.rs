@@ -167,19 +167,21 @@ impl Core {
                 && committed > self.gate.persisted_through()
         };
         let has_too_many = self.newest_ready.0 - self.persisted_through.0 > UNSYNCED_READIES_MAX;
-        let is_overrun = self.is_disk_slow() && (is_behind || has_too_many);
+        // One quick write does not end it, or a member that is catching up would flap.
+        let is_overrun = (overrun.get() || self.is_disk_slow()) && (is_behind || has_too_many);
         if !overrun.set(is_overrun) {
             return;
         }
         if is_overrun {
             tracing::warn!(
                 write_ms = self.write_ms(),
-                "the Raft log's disk is too slow to follow the cluster; refusing requests and ending watches"
+                "writes to the Raft log are too slow to follow the cluster; refusing requests and ending watches. \
+                 Check the disk and the CPU limit"
             );
             self.proposals.fail_all(&EtcdError::Timeout);
             self.reads.fail_all(&EtcdError::Unhealthy);
         } else {
-            tracing::info!("the Raft log's disk has caught up; serving requests again");
+            tracing::info!("the Raft log has caught up; serving requests again");
         }
     }
 }

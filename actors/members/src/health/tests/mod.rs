@@ -72,6 +72,19 @@ fn a_sick_leader_hands_over_once_and_its_priority_counts_again_after_recovery() 
 }
 
 #[test]
+fn a_starved_member_blames_its_disk_only_for_syncs_that_its_pauses_cannot_explain() {
+    for (sync_ms, blamed) in [(200, vec![]), (20_000, vec![1])] {
+        for mut world in worlds(&[0; 3]) {
+            world.members[1].faults.throttle_ms = 300;
+            world.members[1].faults.sync_ms = sync_ms;
+            world.run(15);
+            assert_eq!(world.sick(Cause::Starved), [1]);
+            assert_eq!(world.sick(Cause::SlowDisk), blamed);
+        }
+    }
+}
+
+#[test]
 fn rare_writes_reveal_a_slow_disk_and_its_recovery() {
     for mut world in worlds(&[0; 3]) {
         (world.write_ms, world.members[0].faults.sync_ms) = (10_000, 200);
