@@ -10,6 +10,7 @@
 #   scripts/bench.sh isolation       a quiet client beside floods, on three members; -memory-limit 256 limits each to 256 MiB
 #                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
+#   scripts/bench.sh pods            pods of 15 kB and their compaction, on one member and on three (ten minutes)
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
@@ -39,6 +40,9 @@ if [[ "${1:-}" == backup || "${1:-}" == isolation ]]; then
 fi
 if [[ "${1:-}" == usage || "${1:-}" == proxy ]]; then
     exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
+fi
+if [[ "${1:-}" == pods ]]; then
+    TMPDIR=$(realpath "$dir") exec target/go-bin/bench "$@"
 fi
 if [[ "${1:-}" == scale ]]; then
     exec target/go-bin/bench scale -dir "$dir" -table target/bench/scale.md -chart target/bench/scale.svg "${@:2}"

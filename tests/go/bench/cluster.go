@@ -111,6 +111,7 @@ func clusterRound(s *settings, sub subject, number, kills int, away time.Duratio
 		{"gaps", func() error { return c.gaps("SIGTERM of the leader: gap", 3, terminate) }},
 		{"gaps", func() error { return c.gaps("kill -9 of the leader: gap", kills, kill) }},
 		{"away", c.catchesUp},
+		{"idle", c.idleBesideDead},
 	} {
 		if err == nil && s.wants(step.part) {
 			err = step.do()

@@ -78,6 +78,20 @@ func (c *cluster) idle() error {
 	return nil
 }
 
+// idleBesideDead kills a follower for good, and measures the others without requests.
+func (c *cluster) idleBesideDead() error {
+	leader, err := c.Leader()
+	if err != nil {
+		return err
+	}
+	followers := c.others(leader)
+	followers[0].Kill()
+	time.Sleep(2 * settleFor)
+	cpu, _, err := idleCost([]*harness.Server{leader.Server, followers[1].Server}, idleFor)
+	c.add(measure{Name: "two idle members beside a dead one: CPU", Unit: "ms/s", Better: "less", Value: cpu})
+	return err
+}
+
 // rates measures the CPU of all members at fixed rates, with the clients spread over them.
 func (c *cluster) rates() error {
 	s, servers := c.settings, c.servers()

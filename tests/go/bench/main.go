@@ -10,6 +10,7 @@
 //	bench membership replaces, resizes and restarts members that have --auto-membership
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
+//	bench pods      writes and compacts pods of 15 kB
 //	bench cost      counts instructions and allocations per request, against a budget
 //	bench train     runs the load for profile-guided optimization
 //	bench load      runs one load on a server that is already there
@@ -32,7 +33,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|membership|backup|scale|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|membership|backup|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -55,6 +56,8 @@ func main() {
 		err = backups(os.Args[2:])
 	case "scale":
 		err = scale(os.Args[2:])
+	case "pods":
+		err = pods(os.Args[2:])
 	case "cost":
 		err = cost(os.Args[2:])
 	case "usage":

@@ -118,11 +118,7 @@ func (r *recorder) add(m measure) {
 func fillKeys(addr string, n, size int) (*result, error) {
 	var counter atomic.Int64
 	l := load{addr: addr, clients: 256, duration: time.Hour, count: int64(n), make: func(int) operation { return newFill(size, &counter) }}
-	res, err := l.run()
-	if err == nil && res.errors > 0 {
-		err = fmt.Errorf("%d puts failed, the first with %s", res.errors, res.first)
-	}
-	return res, err
+	return withoutFailures(l.run())
 }
 
 // round measures everything on one subject, on a fresh data directory.

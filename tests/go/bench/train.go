@@ -40,8 +40,8 @@ var trainingClusters = []trainingCluster{
 	{members: 1, engine: "sled", weight: 1},
 }
 
-// train runs the load from which scripts/dist.sh takes its profile. It shares no load with the benchmarks, so they
-// measure what was not trained. It counts requests instead of seconds, so a slow host gives a similar profile.
+// train runs the load from which scripts/dist.sh takes its profile. It shares no load with the benchmarks, and its pods
+// have other seeds. It counts requests instead of seconds, so a slow host gives a similar profile.
 func train(args []string) error {
 	fs := flag.NewFlagSet("train", flag.ExitOnError)
 	rounds := fs.Int("rounds", 12, "objects that each client creates, times the weight of the cluster")
@@ -204,6 +204,9 @@ func (c *trainer) object(namespace string, round int, lease clientv3.LeaseID, ra
 	key, noise := name(round), make([]byte, 16<<(round%7))
 	random.Read(noise)
 	value := hex.EncodeToString(noise) + strings.Repeat(`"f:spec":{},`, len(noise)/4)
+	if strings.HasPrefix(namespace, "/registry/pods/") {
+		value = string(newWorkload(rand.New(random)).pod(nil, round, round%podVersions))
+	}
 	var revision int64
 	guarded := func(op clientv3.Op) {
 		unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", revision)

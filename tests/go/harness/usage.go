@@ -63,6 +63,16 @@ func RSS(pid int) (now, peak int64, err error) {
 	return now, peak, nil
 }
 
+// WrittenBytes is what a process has sent to the block layer, or has dirtied in the page cache.
+func WrittenBytes(pid int) (bytes int64, err error) {
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
+	if err == nil {
+		_, rest, _ := strings.Cut(string(data), "\nwrite_bytes:")
+		_, err = fmt.Sscan(rest, &bytes)
+	}
+	return bytes, err
+}
+
 // DiskUse is what the files of a directory occupy.
 func DiskUse(dir string) (int64, error) {
 	total := int64(0)

@@ -1,0 +1,199 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"rusd/tests/harness"
+)
+
+const podClients = 32
+
+// podCase is one cluster, and what is written to it.
+type podCase struct {
+	name    string
+	members int
+	// isEncrypted replaces each value by random bytes, as an encrypting API server writes.
+	isEncrypted bool
+}
+
+type podRun struct {
+	podCase
+	workloads []workload
+	pods      int
+	settle    time.Duration
+}
+
+// pods measures the cost of large objects that are rewritten with small changes, and of their compaction.
+func pods(args []string) error {
+	fs := flag.NewFlagSet("pods", flag.ExitOnError)
+	count := fs.Int("pods", 20_000, "pods, each in four versions")
+	kinds := fs.Int("workloads", 5_000, "workloads that the pods belong to")
+	settle := fs.Duration("settle", 30*time.Second, "from the compaction to the measurement of the disk; 0 leaves the compaction out")
+	rounds := fs.Int("rounds", 1, "alternate rounds; medians are reported")
+	only := fs.String("only", "", "regular expression of the cases: one member, three members, encrypted")
+	before := fs.String("before", "", "another build of rusd, measured beside this one")
+	withEtcd := fs.Bool("etcd", true, "compare with etcd")
+	fs.Parse(args)
+	wanted, err := regexp.Compile(*only)
+	cases := slices.DeleteFunc([]podCase{{"one member", 1, false}, {"three members", 3, false}, {"encrypted", 1, true}},
+		func(c podCase) bool { return err != nil || !wanted.MatchString(c.name) })
+	if len(cases) == 0 || min(*count, *kinds, *rounds) < 1 {
+		return errors.New("nothing to measure: -only must match a case, and -pods, -workloads and -rounds must be positive")
+	}
+	var subjects []subject
+	if *withEtcd {
+		subjects = append(subjects, subject{name: "etcd", bin: harness.EtcdBin()})
+	}
+	if *before != "" {
+		subjects = append(subjects, subject{name: "before", bin: *before})
+	}
+	subjects = append(subjects, subject{name: "rusd", bin: harness.SubjectBin()})
+	workloads, rnd, rep := make([]workload, *kinds), rand.New(rand.NewPCG(1, 1)), newReport()
+	for i := range workloads {
+		workloads[i] = newWorkload(rnd)
+	}
+	for round := 1; round <= *rounds; round++ {
+		for _, c := range cases {
+			for _, sub := range subjects {
+				r := &recorder{subject: sub.name, round: round, settings: &settings{keys: 1000, valueSize: 256}}
+				if err := (podRun{c, workloads, *count, *settle}).run(r, sub.bin); err != nil {
+					return fmt.Errorf("%s, %s: %w", c.name, sub.name, err)
+				}
+				rep.add(sub.name, r.measures)
+			}
+		}
+	}
+	conditions := fmt.Sprintf("%s. %d clients write %d pods of %d workloads, in %d versions each. Figures are sums over the members, and medians of %d rounds.",
+		machine(), podClients, *count, *kinds, podVersions, *rounds)
+	fmt.Println("\n" + rep.markdown(conditions, ""))
+	return nil
+}
+
+// podWriter writes the versions of one pod after another.
+type podWriter struct {
+	podRun
+	numbers      *atomic.Int64
+	noise        *rand.ChaCha8
+	number, sent int
+	value, body  []byte
+}
+
+func (w *podWriter) next(*rand.Rand) (string, []byte) {
+	version := w.sent % podVersions
+	if w.sent++; version == 0 {
+		w.number = int(w.numbers.Add(1))
+	}
+	w.value = w.workloads[w.number%len(w.workloads)].pod(w.value, w.number, version)
+	if w.isEncrypted {
+		w.noise.Read(w.value)
+	}
+	w.body = w.body[:0]
+	for i, field := range [][]byte{fmt.Appendf(nil, "/registry/pods/default/%08x", uint32(w.number)*2654435761), w.value} {
+		w.body = protowire.AppendBytes(protowire.AppendTag(w.body, protowire.Number(i+1), protowire.BytesType), field)
+	}
+	return pathPut, w.body
+}
+
+func (w *podWriter) done(int) {}
+
+// podUsage is what all members have used so far.
+type podUsage struct {
+	cpu           time.Duration
+	disk, written int64
+}
+
+func (c *cluster) podUsage() (sum podUsage, err error) {
+	for _, m := range c.Members {
+		cpu, errCPU := harness.CPU(m.Pid())
+		disk, errDisk := harness.DiskUse(m.DataDir())
+		written, errWritten := harness.WrittenBytes(m.Pid())
+		sum, err = podUsage{sum.cpu + cpu, sum.disk + disk, sum.written + written}, first(err, errCPU, errDisk, errWritten)
+	}
+	return sum, err
+}
+
+// withoutFailures turns failed requests into an error.
+func withoutFailures(res *result, err error) (*result, error) {
+	if err == nil && res.errors > 0 {
+		err = fmt.Errorf("%d puts failed, the first with %s", res.errors, res.first)
+	}
+	return res, err
+}
+
+func (p podRun) run(r *recorder, bin string) error {
+	kind := harness.Options{Bin: bin, Flags: []string{"--quota-backend-bytes=8589934592"}}
+	members, err := harness.StartCluster(slices.Repeat([]harness.Options{kind}, p.members))
+	if err != nil {
+		return err
+	}
+	defer members.Close()
+	c := &cluster{recorder: r, Cluster: members}
+	add := func(name, unit, better string, value float64) {
+		r.add(measure{Name: p.name + ": " + name, Unit: unit, Better: better, Value: value})
+	}
+	var numbers atomic.Int64
+	l := load{addr: addrsOf(c.Members), clients: podClients, duration: time.Hour, count: int64(p.pods * podVersions)}
+	l.make = func(client int) operation {
+		return &podWriter{podRun: p, numbers: &numbers, noise: rand.NewChaCha8([32]byte{byte(client)})}
+	}
+	res, err := withoutFailures(l.run())
+	// The work that the writes have left behind counts too.
+	time.Sleep(settleFor)
+	used, errUsed := c.podUsage()
+	if err := first(err, errUsed); err != nil {
+		return err
+	}
+	add("puts", "ops/s", "more", res.rate())
+	add("CPU", "µs/op", "less", 1000*ms(used.cpu)/float64(l.count))
+	add("written to the disk", "MB", "less", float64(used.written)/1e6)
+	add("disk with the history", "MB", "less", float64(used.disk)/1e6)
+	if p.settle == 0 {
+		return nil
+	}
+	took, lost, err := c.compactUnderLoad()
+	if err != nil {
+		return err
+	}
+	time.Sleep(p.settle)
+	used, err = c.podUsage()
+	add("compaction", "s", "less", took.Seconds())
+	add("rate that other writers keep meanwhile", "%", "more", 100*(1-lost))
+	add("disk after the compaction", "MB", "less", float64(used.disk)/1e6)
+	return err
+}
+
+// compactUnderLoad compacts beside small puts, and returns the share of their rate that this costs. It then compacts
+// those puts too.
+func (c *cluster) compactUnderLoad() (took time.Duration, lost float64, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), joinPatience)
+	defer cancel()
+	client := pb.NewKVClient(c.Members[0].Conn)
+	// The result compacts to the revision of now.
+	compaction := func() func() error {
+		newest, err := client.Range(ctx, &pb.RangeRequest{Key: key(0)})
+		return func() error {
+			if err == nil {
+				_, err = client.Compact(ctx, &pb.CompactionRequest{Revision: newest.Header.Revision, Physical: true})
+			}
+			return err
+		}
+	}
+	ofPods := compaction()
+	alone, errAlone := withoutFailures(c.loaded(func() error { time.Sleep(settleFor); return nil }))
+	beside, errBeside := withoutFailures(c.loaded(ofPods))
+	if err := first(errAlone, errBeside); err != nil {
+		return 0, 0, err
+	}
+	return beside.elapsed, 1 - beside.rate()/alone.rate(), compaction()()
+}
