@@ -106,7 +106,7 @@ impl MvccStore {
             self.removal
                 .collect(records, self.index.garbage_since() > floor);
         }
-        let removed = self.removal.take(max_records);
+        let removed = self.removal.take(max_records, self.logical_bytes);
         for record in &removed {
             let (key, length) = record.revision.engine_key(record.tombstone);
             self.logical_bytes = self
@@ -117,6 +117,7 @@ impl MvccStore {
             let largest = &mut self.pending.largest_removed_bytes;
             *largest = record.record_bytes.max(*largest);
         }
+        self.removal.stepped(self.logical_bytes);
         let left_since = self.index.garbage_since();
         let removed_all_found = self.removal.is_empty() && !self.removal.has_due(floor);
         let finished = removed_all_found && floor == self.compacted && left_since > self.compacted;

@@ -26,6 +26,9 @@ use rusd_proto::ids::Revision;
 const COLLECTED_MAX: usize = 1 << 21;
 /// One step removes no more records than have so many bytes, and one: the engine reads each that it deletes.
 const STEP_BYTES_MAX: u64 = 8 << 20;
+/// While clients write, a step removes so many bytes and twice what they have written since the last one. It then gives
+/// way to them, and still keeps up.
+const BUSY_STEP_BYTES: u64 = 512 << 10;
 /// Records found in one step for each that may be removed in one: finding costs that much less.
 pub(super) const SWEPT_PER_REMOVED: usize = 4;
 /// One step collects so many of the tombstones that a start has postponed.
@@ -35,6 +38,8 @@ const POSTPONED_TOGETHER: usize = 4096;
 pub(super) struct Removal {
     collected: BTreeSet<Removed>,
     draining: bool,
+    /// The store's logical size after the last step, while more is to be removed.
+    size_after_step: Option<u64>,
     /// Released tombstones of one revision, as the sweeps found them.
     postponed: Vec<Vec<Removed>>,
 }
@@ -88,14 +93,18 @@ impl Removal {
         self.draining = found_all || self.collected.len() >= COLLECTED_MAX;
     }
 
-    /// The oldest records, while draining.
-    pub(super) fn take(&mut self, max: usize) -> Vec<Removed> {
+    /// The oldest records, while draining. `size` is the store's logical size.
+    pub(super) fn take(&mut self, max: usize, size: u64) -> Vec<Removed> {
         if !self.draining {
             return Vec::new();
         }
+        let bytes_max = match size.saturating_sub(self.size_after_step.unwrap_or(size)) {
+            0 => STEP_BYTES_MAX,
+            written => STEP_BYTES_MAX.min(BUSY_STEP_BYTES + 2 * written),
+        };
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while taken.len() < max
-            && bytes < STEP_BYTES_MAX
+            && bytes < bytes_max
             && let Some(record) = self.collected.pop_first()
         {
             bytes += u64::from(record.record_bytes);
@@ -103,6 +112,11 @@ impl Removal {
         }
         self.draining = !self.collected.is_empty();
         taken
+    }
+
+    /// A step has left the store with this logical size.
+    pub(super) fn stepped(&mut self, size: u64) {
+        self.size_after_step = self.draining.then_some(size);
     }
 }
 
@@ -129,12 +143,12 @@ mod tests {
     fn records_leave_in_order_once_all_are_found() {
         let mut removal = Removal::default();
         removal.collect(records([9, 4]), false);
-        assert!(removal.is_sweeping() && removal.take(5).is_empty());
+        assert!(removal.is_sweeping() && removal.take(5, 0).is_empty());
         removal.collect(records([7, 2]), true);
         assert!(!removal.is_sweeping());
-        assert_eq!(removal.take(3), records([2, 4, 7]));
+        assert_eq!(removal.take(3, 0), records([2, 4, 7]));
         assert!(!removal.is_sweeping() && !removal.is_empty());
-        assert_eq!(removal.take(3), records([9]));
+        assert_eq!(removal.take(3, 0), records([9]));
         assert!(removal.is_sweeping() && removal.is_empty());
     }
 
@@ -145,7 +159,22 @@ mod tests {
             .iter_mut()
             .for_each(|record| record.record_bytes = 1 << 20);
         removal.collect(large, true);
-        assert_eq!([removal.take(1000).len(), removal.take(1000).len()], [8, 2]);
+        assert_eq!(
+            [removal.take(1000, 0).len(), removal.take(1000, 0).len()],
+            [8, 2]
+        );
+    }
+
+    #[test]
+    fn removal_gives_way_to_writes_and_outpaces_them() {
+        let (mut removal, mut pods) = (Removal::default(), records(0..2000));
+        pods.iter_mut().for_each(|it| it.record_bytes = 16 << 10);
+        removal.collect(pods, true);
+        let removed = [1, 100 << 14, 0].map(|written| {
+            removal.stepped(1 << 30);
+            removal.take(1000, (1 << 30) + written).len()
+        });
+        assert_eq!(removed, [33, 232, 512]);
     }
 
     #[test]
