@@ -66,6 +66,7 @@ pub struct Remote {
     streams: Mutex<usize>,
     /// Whether a stream was established since the last refused connection.
     was_connected: AtomicBool,
+    absence: redial::Absence,
     /// Connections between two questions.
     idle: Mutex<Vec<dial::Connection>>,
 }
@@ -78,6 +79,7 @@ impl<'a> Open<'a> {
     fn new(remote: &'a Remote, headers: &HeaderMap) -> Self {
         let mut streams = remote.streams();
         *streams += 1;
+        remote.absence.end();
         remote.was_connected.store(true, Ordering::Relaxed);
         let capabilities = handshake::capabilities(headers);
         if remote.shared.connections.announce(remote.id, capabilities) {
@@ -202,6 +204,7 @@ impl Remote {
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
             was_connected: AtomicBool::new(false),
+            absence: redial::Absence::default(),
             idle: Mutex::default(),
         }
     }
@@ -218,10 +221,12 @@ impl Remote {
     /// It is at these URLs now. Connections that hold stay.
     pub fn is_at(&self, urls: Vec<EtcdUrl>) {
         *self.urls.lock().unwrap_or_else(PoisonError::into_inner) = urls;
+        self.absence.end();
     }
 
     /// Whether the word of a caller counts as this member's.
     pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        self.absence.end();
         let urls = self
             .urls
             .lock()
@@ -330,15 +335,16 @@ impl Remote {
             let from = self.id.to_string();
             metrics::RECEIVED_FAILURES.with_label_values(&[&from]).inc();
             tokio::time::sleep(*pause.insert(redial::pause(pause, began.elapsed()))).await;
+            self.absence.wait().await;
         }
     }
 
     /// Tells Raft that the peer's process seems to have died. It is told once, because a firewall can refuse for ever.
     fn report_refusal(&self, end: &StreamEnd) {
-        if matches!(end, StreamEnd::Dial(error) if error.is_refused())
-            && *self.streams() == 0
-            && self.was_connected.swap(false, Ordering::Relaxed)
-        {
+        let is_gone =
+            matches!(end, StreamEnd::Dial(error) if error.is_refused()) && *self.streams() == 0;
+        self.absence.dialled(is_gone);
+        if is_gone && self.was_connected.swap(false, Ordering::Relaxed) {
             self.shared.connections.note_refusal(self.id);
             self.tell(PeerReport::Unreachable(self.id));
         }
@@ -566,6 +572,10 @@ impl Remote {
     async fn send_requests(self: Arc<Self>, mut reader: LinkReader) {
         let mut under_way = JoinSet::new();
         while let Some(message) = reader.next().await {
+            if self.absence.holds() {
+                metrics::send_failed(self.id);
+                continue;
+            }
             while under_way.len() >= REQUESTS_MAX {
                 under_way.join_next().await;
             }
