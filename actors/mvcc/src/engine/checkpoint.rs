@@ -219,6 +219,11 @@ impl Schedule {
         self.is_enabled && !self.has_company
     }
 
+    /// Most of the data is gone. A new checkpoint frees the space of the old one and of its log.
+    pub(super) fn outdate(&mut self) {
+        self.old_at_ms = 0;
+    }
+
     /// Entries of so many bytes were applied.
     pub fn applied(&mut self, log_bytes: u64) {
         self.kept_bytes += log_bytes;

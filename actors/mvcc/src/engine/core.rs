@@ -453,6 +453,7 @@ impl Core {
             return None;
         }
         self.shrinking.back_off();
+        self.checkpoints.outdate();
         let begin = self.begin(Purpose::Defragmentation, Vec::new());
         self.copying.as_mut()?.is_automatic = true;
         Some(begin)

@@ -12,6 +12,8 @@
 const FREED_BYTES_MIN: u64 = 64 << 20;
 /// How long the data must stay small before the first rewrite: two of Kubernetes' compaction periods.
 const WAIT_MS_MIN: u64 = 10 * 60 * 1000;
+/// The first wait if less than 30% of the peak is left. That rewrite is cheap for what it frees.
+const QUICK_WAIT_MS: u64 = 15 * 1000;
 /// The longest wait: a week.
 const WAIT_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The factor by which each automatic rewrite lengthens the wait.
@@ -81,6 +83,10 @@ impl Shrinking {
 
     /// When a rewrite is due, unless the size changes before.
     pub(super) fn due_at_ms(&self) -> Option<u64> {
-        Some(self.shrank?.0 + self.wait_ms?)
+        let wait_ms = match self.wait_ms? {
+            WAIT_MS_MIN if self.bytes < self.peak_bytes / 10 * 3 => QUICK_WAIT_MS,
+            wait_ms => wait_ms,
+        };
+        Some(self.shrank?.0 + wait_ms)
     }
 }
