@@ -18,11 +18,16 @@ use super::lz4::{self, Encoder};
 
 const PLAIN: u8 = 0;
 const DICTIONARIES_MAX: usize = 32;
+/// A sample has at least so many bytes.
 const SAMPLE_BYTES: usize = 16 << 10;
-/// How much of one value a sample takes.
-const SAMPLED_BYTES_MAX: usize = SAMPLE_BYTES / 4;
-/// The pause between two samples doubles up to this, so that a new engine soon has a dictionary.
-const PAUSE_BYTES_MAX: usize = 4 << 20;
+/// It also has so many values, if they fit.
+const SAMPLE_VALUES: usize = 4;
+/// LZ4 looks back no further.
+const SAMPLE_BYTES_MAX: usize = 64 << 10;
+/// The pause between two samples doubles up to so many times their size, so that a new engine soon has a dictionary.
+const PAUSE_SAMPLES_MAX: usize = 256;
+/// The first dictionaries need only a small gain. The other places are kept for other kinds of values.
+const DICTIONARIES_EASY: u8 = 8;
 /// Below this there is nothing to gain.
 const VALUE_BYTES_MIN: usize = 32;
 /// No block of LZ4 expands to more than so many times its length.
@@ -149,11 +154,13 @@ impl Compressor {
     fn completes_sample(&mut self, value: &[u8]) -> bool {
         self.pause_left_bytes = self.pause_left_bytes.saturating_sub(value.len());
         if self.pause_left_bytes == 0 {
-            let sampled = &value[..value.len().min(SAMPLED_BYTES_MAX)];
+            let room = SAMPLE_BYTES_MAX - self.sample_bytes;
+            let sampled = &value[..value.len().min(room).min(SAMPLE_BYTES_MAX / 2)];
             self.sample.push(sampled.to_vec());
             self.sample_bytes += sampled.len();
         }
-        self.sample_bytes >= SAMPLE_BYTES
+        self.sample_bytes >= SAMPLE_BYTES && self.sample.len() >= SAMPLE_VALUES
+            || self.sample_bytes == SAMPLE_BYTES_MAX
     }
 
     fn choose<E>(
@@ -163,8 +170,9 @@ impl Compressor {
     ) -> Result<(), E> {
         let sample = std::mem::take(&mut self.sample);
         let candidate = std::mem::replace(&mut self.sample_before, sample.concat());
-        self.sample_bytes = 0;
-        self.pause_bytes = (2 * self.pause_bytes).clamp(SAMPLE_BYTES, PAUSE_BYTES_MAX);
+        let sample_bytes = std::mem::take(&mut self.sample_bytes);
+        self.pause_bytes =
+            (2 * self.pause_bytes).clamp(SAMPLE_BYTES, PAUSE_SAMPLES_MAX * sample_bytes);
         self.pause_left_bytes = self.pause_bytes;
 
         let known =
@@ -174,7 +182,8 @@ impl Compressor {
         self.chosen = best;
         if let Some(number) = dictionaries.next_number() {
             let (bytes, new) = Prepared::new(number, &candidate).tried(&sample);
-            if bytes < best_bytes * 3 / 4 {
+            let eighths = if number <= DICTIONARIES_EASY { 7 } else { 6 };
+            if bytes < best_bytes * eighths / 8 {
                 keep(number, &candidate)?;
                 dictionaries.push(&candidate);
                 self.chosen = new;
@@ -219,6 +228,22 @@ mod tests {
             assert!(write(kind, &dictionaries, Ok(())) < 300);
         }
         assert_eq!(dictionaries.next_number(), Some(3));
+    }
+
+    #[test]
+    fn a_dictionary_covers_all_of_a_large_object() {
+        let (mut random, dictionaries) = (StdRng::seed_from_u64(1), Dictionaries::default());
+        let (mut compressor, mut stored) = (Compressor::default(), Vec::new());
+        let mut value: [u8; 20_000] = random.random();
+        for _ in 0..20 {
+            random.fill(&mut value[..1000]);
+            let keep = |_, _: &[u8]| Ok::<(), ()>(());
+            (compressor.compress(&value, &dictionaries, &mut stored, keep)).unwrap();
+            let mut expanded = Vec::new();
+            dictionaries.expand(&stored, &mut expanded).unwrap();
+            assert!(expanded == value);
+        }
+        assert!(stored.len() < 2000, "{}", stored.len());
     }
 
     #[test]

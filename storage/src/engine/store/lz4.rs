@@ -11,7 +11,7 @@ type State = *mut LZ4StreamEncode;
 // As in lz4.h of 1.10, which lz4-sys builds but does not declare in full.
 #[rustfmt::skip]
 unsafe extern "C" {
-    fn LZ4_loadDict(state: State, dictionary: *const u8, bytes: c_int) -> c_int;
+    fn LZ4_loadDictSlow(state: State, dictionary: *const u8, bytes: c_int) -> c_int;
     fn LZ4_resetStream_fast(state: State);
     fn LZ4_attach_dictionary(state: State, indexed: State);
     fn LZ4_compress_fast_continue(
@@ -59,7 +59,7 @@ impl Encoder {
     pub fn new(dictionary: &[u8]) -> Option<Self> {
         let (indexed, dictionary) = (Stream::new()?, dictionary.to_vec());
         // SAFETY: the state points into the vector from now on, which stays beside it and is never touched.
-        unsafe { LZ4_loadDict(indexed.0, dictionary.as_ptr(), length(&dictionary)?) };
+        unsafe { LZ4_loadDictSlow(indexed.0, dictionary.as_ptr(), length(&dictionary)?) };
         Some(Self {
             working: Stream::new()?,
             indexed,
