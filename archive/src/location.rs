@@ -156,7 +156,7 @@ impl Cloud {
     }
 
     #[cfg(feature = "s3")]
-    pub fn variable_prefix(self) -> &'static str {
+    pub(crate) fn variable_prefix(self) -> &'static str {
         match self {
             Self::S3 => "AWS_",
             Self::Azure => "AZURE_",
@@ -164,7 +164,7 @@ impl Cloud {
         }
     }
 
-    pub fn not_built(self) -> ArchiveError {
+    pub(crate) fn not_built(self) -> ArchiveError {
         ArchiveError::not_built(&format!("use {}:// URLs", self.scheme()), self.feature().0)
     }
 }

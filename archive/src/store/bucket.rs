@@ -70,7 +70,7 @@ impl Setup<'_> {
     }
 
     /// Keeps a credential out of errors. The client panics on one that does not fit into a header.
-    pub fn add_secret(&mut self, name: &str, value: Option<String>) -> Result<()> {
+    pub(crate) fn add_secret(&mut self, name: &str, value: Option<String>) -> Result<()> {
         if value
             .as_ref()
             .is_some_and(|it| !it.bytes().all(|it| it.is_ascii_graphic()))
@@ -84,7 +84,7 @@ impl Setup<'_> {
     }
 
     /// Without explicit credentials, each client would ask the metadata service of the instance or the container.
-    pub fn require_credentials(&self, is_explicit: bool) -> Result<()> {
+    pub(crate) fn require_credentials(&self, is_explicit: bool) -> Result<()> {
         if is_explicit || self.bucket.instance_credentials {
             return Ok(());
         }

@@ -23,8 +23,8 @@ pub const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 pub const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 pub const LOCK: &str = "/v3lockpb.Lock/Lock";
-pub const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
-pub const HEALTH: &str = "/grpc.health.v1.Health/Check";
+pub(crate) const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
+pub(crate) const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// Forwarded calls that are safe to repeat.
 pub const READS: [&str; 5] = [RANGE, RANGE_STREAM, TIME_TO_LIVE, LEASES, MEMBER_LIST];
 

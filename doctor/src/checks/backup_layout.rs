@@ -15,7 +15,7 @@ fn has_backup(member: &Member) -> bool {
     value(member, "rusd_backup_age_seconds").is_some()
 }
 
-pub fn shares_disk(member: &Member) -> bool {
+pub(crate) fn shares_disk(member: &Member) -> bool {
     value(member, "rusd_backup_on_data_disk") == Some(1.0)
 }
 
@@ -71,7 +71,7 @@ pub fn differences(cluster: &Observed<'_>, found: &mut Findings) {
     }
 }
 
-pub fn shared_disk(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn shared_disk(cluster: &Observed<'_>, found: &mut Findings) {
     let sharing = names(cluster.members.iter().filter(|it| shares_disk(it)));
     if !sharing.is_empty() {
         let message = format!(

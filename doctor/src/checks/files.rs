@@ -4,7 +4,7 @@ use super::{Findings, Observed};
 use crate::report::Level;
 use crate::tools;
 
-pub fn directories(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn directories(cluster: &Observed<'_>, found: &mut Findings) {
     for member in &cluster.members {
         let (name, details) = (member.name(), cluster.details(member));
         let by_path = || Some(tools::traces(&tools::data_dir(member)?, |_| false));

@@ -44,7 +44,7 @@ pub fn examine(path: &Path) -> io::Result<Option<fs::Metadata>> {
 }
 
 /// False only if the path is known to be absent.
-pub fn may_exist(path: &Path) -> bool {
+pub(crate) fn may_exist(path: &Path) -> bool {
     !matches!(examine(path), Ok(None))
 }
 

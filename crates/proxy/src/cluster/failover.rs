@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// The answers of all voters that can be reached. It fails if one of them does.
-    pub async fn ask_all<R: Message + Default>(
+    pub(crate) async fn ask_all<R: Message + Default>(
         &self,
         path: &'static str,
         caller: &Caller,
@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     /// Sends a request that is safe to repeat to further members, until a response begins.
-    pub async fn first_call(
+    pub(crate) async fn first_call(
         &self,
         path: &'static str,
         caller: &Caller,

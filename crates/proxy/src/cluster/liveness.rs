@@ -19,7 +19,7 @@ const LONE_SILENCE_MAX: Duration = Duration::from_secs(9);
 const CONNECTION_POLL: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    pub async fn leave_silent_members(self: Arc<Self>) {
+    pub(crate) async fn leave_silent_members(self: Arc<Self>) {
         loop {
             let all = self.members.read().clone();
             let busy = all.iter().filter(|it| it.has_calls());

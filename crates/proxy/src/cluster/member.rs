@@ -127,21 +127,21 @@ impl Member {
     }
 
     /// As [`connection`](Self::connection), but that of another thread will do.
-    pub fn any_connection(self: &Arc<Self>) -> Option<Arc<Connection>> {
+    pub(crate) fn any_connection(self: &Arc<Self>) -> Option<Arc<Connection>> {
         self.find(Connection::has_room)
             .or_else(|| self.connection())
     }
 
-    pub fn has_calls(&self) -> bool {
+    pub(crate) fn has_calls(&self) -> bool {
         self.find(|it| Arc::strong_count(it) > 1).is_some()
     }
 
-    pub fn is_unreachable(&self) -> bool {
+    pub(crate) fn is_unreachable(&self) -> bool {
         self.is_unreachable.load(Ordering::Relaxed)
     }
 
     /// Whether the member has sent a response since the last call of this.
-    pub fn take_heard(&self) -> bool {
+    pub(crate) fn take_heard(&self) -> bool {
         let mut is_heard = false;
         self.find(|it| {
             is_heard |= it.is_heard.swap(false, Ordering::Relaxed);

@@ -169,7 +169,7 @@ pub async fn within<T>(
         .unwrap_or_else(timed_out)
 }
 
-pub fn is_of_learner(error: &Status) -> bool {
+pub(crate) fn is_of_learner(error: &Status) -> bool {
     wire::is(error, EtcdError::LearnerUnsupported)
 }
 

@@ -23,7 +23,7 @@ impl Namespace {
     }
 
     /// Logs a warning if the lock or election of a request has a holder without the prefix.
-    pub async fn warn_of_twin(
+    pub(crate) async fn warn_of_twin(
         &self,
         cluster: &Cluster,
         caller: &Caller,

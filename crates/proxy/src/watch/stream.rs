@@ -296,7 +296,7 @@ impl Watch {
     }
 
     /// Shares an unanswered request that is younger than `patience`.
-    pub fn request_progress(&self, patience: Duration) {
+    pub(crate) fn request_progress(&self, patience: Duration) {
         let mut state = self.stream.lock();
         state.waiting.insert(self.id);
         if state.asked_at.is_none_or(|at| at.elapsed() >= patience) {
