@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Installs each x86-64 artifact of scripts/release.sh outside the checkout, and checks that it serves. The ARM64 server
 # of each artifact must be the same file, and pass the smoke test under QEMU. Needs root. Packages are installed in
-# namespaces and on overlays, so nothing is left on the machine.
+# namespaces and on overlays, so nothing is left on the machine. ARTIFACTS names another folder than target/artifacts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/targets.sh
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
-artifacts=$PWD/target/artifacts
+artifacts=$(realpath -m "${ARTIFACTS:-target/artifacts}")
 
 unpack() { # processor, directory
     mkdir -p "$2/archive"

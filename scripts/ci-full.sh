@@ -4,6 +4,7 @@
 #
 #   scripts/ci-full.sh            the steps that have not passed on this commit, one at a time
 #   scripts/ci-full.sh STEP...    these steps, even if they have passed; --help lists them
+#   scripts/ci-full.sh record     runs nothing: prints the results, or fails unless all steps have passed on this commit
 #
 # Each step builds what it needs. A result counts for a commit only if the working tree has no changes. To forget all
 # results, delete target/ci-full.
@@ -11,6 +12,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=$PWD/target/ci-full resume=1
 source scripts/ci-steps.sh
+
+# A step that these variables shorten, or point at other programs, must not count as passed.
+unset "${!RUSD_SWEEP_@}" "${!RUSD_EXPLORE_@}" "${!PROGRAMS_@}" RUSD_TEST_{CASES,ROUNDS,SERVER} DIFF_SEQUENCES PROFILE PGO
 
 # Several suites inject faults with LD_PRELOAD, which the static programs of scripts/dist.sh ignore.
 export RUSD_BIN=$PWD/target/release/rusd
@@ -20,11 +24,12 @@ step_release() {
     ls -l target/release/rusd
 }
 
-# The debug build has rusd-history, which checks the histories of the Go suites.
+# The debug build has rusd-history, which checks the histories of the Go suites. Naming a test gives the dependencies the
+# features that they have in the step build.
 prepare_go_suites() {
     step_go_tools
     step_release
-    step_build
+    cargo build --workspace --locked --bin rusd-history --test config_log
 }
 
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
@@ -65,10 +70,18 @@ step_go() {
     go -C tests/go test ./... -p 1 -count=1 -timeout 60m
 }
 
-step_sweep() {
+# The sweep has six parts, so that each can have a runner of its own.
+sweep() { # test, scenarios
     prepare_go_suites
-    RUSD_SWEEP_TRIALS=${RUSD_SWEEP_TRIALS:-all} go -C tests/go test ./sweep -count=1 -timeout 12h
+    RUSD_SWEEP_TRIALS=all RUSD_SWEEP_SCENARIOS=$2 go -C tests/go test ./sweep -run "^$1\$" -count=1 -timeout 12h
 }
+
+step_sweep_store_1() { sweep TestStore '^[a-q]'; }
+step_sweep_store_2() { sweep TestStore '^[^a-q]'; }
+step_sweep_redb_1() { sweep TestRedb '^[a-q]'; }
+step_sweep_redb_2() { sweep TestRedb '^[^a-q]'; }
+step_sweep_sled_1() { sweep TestSled '^[a-q]'; }
+step_sweep_sled_2() { sweep TestSled '^[^a-q]'; }
 
 step_store_soak() { scripts/store-soak.sh 120; }
 
@@ -86,8 +99,8 @@ step_analysis() { cargo clippy --locked --no-default-features -- -D warnings; }
 step_install() { scripts/check-install.sh; }
 
 step_packaging() {
-    scripts/release.sh
-    scripts/check-packaging.sh
+    scripts/release.sh trial
+    ARTIFACTS=target/artifacts-trial scripts/check-packaging.sh
 }
 
 step_arm64() {
@@ -96,12 +109,11 @@ step_arm64() {
 }
 
 step_helm() {
+    share_go_builds
     scripts/go-tools.sh
     step_release
     test_helm -short=false
 }
-
-step_macos() { scripts/platforms.sh macos; }
 
 step_musl() {
     command -v musl-gcc >/dev/null || apt_install musl-tools
@@ -115,7 +127,23 @@ step_kubernetes() {
     scripts/k8s.sh short
 }
 
-run_steps "
+print_record() {
+    local commit name seconds lacking=()
+    commit="$(clean_commit)"
+    [[ -n $commit ]] || { echo "$PWD has changes, or is not a git clone: results count only for a commit" >&2 && exit 1; }
+    for name; do
+        passed_on_this_commit "$name" || lacking+=("$name")
+    done
+    ((${#lacking[@]} == 0)) || { echo "these steps have not passed on $commit: ${lacking[*]}" >&2 && exit 1; }
+    printf 'scripts/ci-full.sh on commit %s\n\n%-8s %7s  %s\n' "$commit" result seconds step
+    for name; do
+        read -r _ seconds _ <"$logs/$name.result"
+        printf '%-8s %7d  %s\n' ok "$seconds" "$name"
+    done
+}
+
+steps=(
     tools! go-tools! build! release! dist request-cost test faults explore upgrade simulation go store-soak soak packaging
-    sweep arm64 install helm analysis macos musl kubernetes-build! kubernetes
-" "$@"
+    sweep-{store,redb,sled}-{1,2} arm64 install helm analysis musl kubernetes-build! kubernetes
+)
+if [[ $* == record ]]; then print_record "${steps[@]%!}"; else run_steps "${steps[*]}" "$@"; fi

@@ -47,10 +47,17 @@ apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
 }
 
+# With the settings of scripts/go-tools.sh, the Go suites reuse the packages that were compiled for etcd.
+share_go_builds() {
+    [[ ${GOFLAGS:-} == *-dwarf=false ]] || GOFLAGS="${GOFLAGS:-} -trimpath -gcflags=all=-dwarf=false"
+    export CGO_ENABLED=0 GOFLAGS
+}
+
 # What the Go suites need besides rusd.
 step_go_tools() {
     # The compiler is faster when it collects less garbage.
     export GOGC=400
+    share_go_builds
     scripts/go-tools.sh
     scripts/older-etcd.sh
     scripts/clients.sh

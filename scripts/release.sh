@@ -2,7 +2,10 @@
 # Makes everything that a user downloads, for x86-64 and ARM64, in target/artifacts. It publishes nothing.
 #
 #   scripts/release.sh [TAG]    with a tag, it first checks that the tag names this version
+#   scripts/release.sh trial    needs no record, and writes to target/artifacts-trial
 #   scripts/release.sh tools    only installs the tools
+#
+# Every step of scripts/ci-full.sh must have passed on this commit. That record is one of the artifacts.
 #
 # Runs as root on Debian for x86-64, with rustup, Go and micromamba. It needs no container engine. PROFILE and PGO are
 # those of scripts/dist.sh. PROGRAMS_AMD64 and PROGRAMS_ARM64 name directories that dist.sh has built elsewhere.
@@ -86,10 +89,15 @@ make_sbom() {
     syft scan "dir:$work/sbom" --quiet --source-name rusd --source-version "$version" --output "spdx-json=$new/rusd-$version.spdx.json"
 }
 
+record=
 case ${1:-v$version} in
     tools) install_tools; exit ;;
-    "v$version") ;;
-    *) fail "usage: $0 [tools|v$version]: '$1' is not the tag of the version in Cargo.toml" ;;
+    trial) out+=-trial ;;
+    "v$version")
+        [[ ${PROFILE:-dist} == dist ]] || fail "PROFILE is '$PROFILE': unset it, or run '$0 trial'"
+        record=$(scripts/ci-full.sh record) || fail "a release needs a full record: run scripts/ci-full.sh, or '$0 trial'"
+        ;;
+    *) fail "usage: $0 [tools|trial|v$version]: '$1' is not the tag of the version in Cargo.toml" ;;
 esac
 [[ $host_arch == amd64 ]] || fail "this host is $host_arch: run it on x86-64"
 grep -qxF "## $version" CHANGELOG.md || fail "CHANGELOG.md has no section '## $version': add it"
@@ -106,6 +114,9 @@ for arch in amd64 arm64; do
     programs[$arch]=$(realpath -e "${programs[$arch]:-$(scripts/dist.sh $arch)}")
     built=$("$(runnable $arch "${programs[$arch]}")/rusd" --version)
     [[ $built == *"linux/$arch"*"rusd Version: $version" ]] || fail "${programs[$arch]} is not $version for $arch: build it again"
+    built_from=$(sed -n 's/^Git SHA: //p' <<<"$built")
+    [[ -z $record || $(git rev-parse HEAD) == "${built_from:-unknown}"* ]] ||
+        fail "${programs[$arch]} is of commit '$built_from', not of the tested one: build it again"
     make_archive $arch
     scripts/deb.sh $arch "${programs[$arch]}" "$new"
     make_image $arch
@@ -114,6 +125,10 @@ join_images
 helm package packaging/helm --destination "$new"
 make_sbom
 cp "$work/licenses.txt" "$new/rusd-$version-licenses.txt"
+if [[ -n $record ]]; then
+    [[ $record == "$(scripts/ci-full.sh record)" ]] || fail "$PWD has changed during the build: run $0 again"
+    echo "$record" >"$new/rusd-$version-tests.txt"
+fi
 (cd "$new" && sha256sum rusd* >SHA256SUMS)
 mv "$new" "$out"
 rm -r "$work"

@@ -10,19 +10,15 @@ permissions:
 
 jobs:
   full:
-    uses: ./.github/workflows/script.yml
-    with:
-      # The whole sweep has a job of its own, because of the time limit.
-      command: RUSD_SWEEP_TRIALS=2 scripts/ci-full.sh
-      minutes: 360
-      logs: ci-full
+    uses: ./.github/workflows/full.yml
 
-  sweep:
+  # A release has no programs for macOS, so it does not wait for this.
+  macos:
     uses: ./.github/workflows/script.yml
     with:
-      command: scripts/ci-full.sh tools sweep || { mv target/ci-full target/sweep; false; }
-      minutes: 360
-      logs: sweep
+      command: bash .ci/run tools && scripts/platforms.sh macos
+      minutes: 120
+      logs: ci
 
   explorer:
     uses: ./.github/workflows/script.yml

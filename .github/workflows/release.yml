@@ -8,12 +8,17 @@ permissions:
   contents: read
 
 jobs:
+  full:
+    uses: ./.github/workflows/full.yml
+
   build:
+    needs: full
     uses: ./.github/workflows/script.yml
     with:
-      command: scripts/ci-full.sh tools && PGO=1 scripts/release.sh "$GITHUB_REF_NAME" && scripts/check-packaging.sh
+      command: bash .ci/run tools && PGO=1 scripts/release.sh "$GITHUB_REF_NAME" && scripts/check-packaging.sh
       minutes: 360
-      logs: ci-full
+      record: true
+      logs: ci
       result: artifacts
 
   draft:

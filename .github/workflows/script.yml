@@ -18,6 +18,14 @@ on:
         description: The folder of target that is kept after a success
         type: string
         default: ""
+      suffix:
+        description: Distinguishes the kept folders of the jobs of a matrix
+        type: string
+        default: ""
+      record:
+        description: Whether the command needs the results of full.yml
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -48,17 +56,23 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: actions/download-artifact@v4
+        if: inputs.record
+        with:
+          pattern: ci-full-*
+          merge-multiple: true
+          path: target/ci-full
       - run: ${{ inputs.command }}
       - uses: actions/upload-artifact@v4
         if: inputs.result != ''
         with:
-          name: ${{ inputs.result }}
+          name: ${{ inputs.result }}${{ inputs.suffix }}
           path: target/${{ inputs.result }}
           if-no-files-found: error
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: ${{ inputs.logs }}
+          name: failed-${{ github.run_attempt }}-${{ inputs.logs }}${{ inputs.suffix }}
           path: |
             target/${{ inputs.logs }}
             target/faults
