@@ -9,6 +9,7 @@
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! context  api::Context gains no field, and has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
+//! public   new items are pub only for other crates, and new types can grow
 //! size     lines of functions, files and shells; columns
 //! profiles the shipped build has none of the quick build's shortcuts
 //! habits   no stubs, no sleeping, no panics outside of an argued list
@@ -26,6 +27,7 @@ mod layers;
 mod memory;
 mod modules;
 mod profiles;
+mod public;
 mod purity;
 mod size;
 mod tree;
