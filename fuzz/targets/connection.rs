@@ -22,13 +22,17 @@ pub const TARGET: Target = Target {
 };
 
 /// The first byte of a part that the server sends; anything else comes from the client.
-const SERVER: u8 = b's';
-const CLIENT: u8 = b'c';
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const SERVER: u8 = b's';
+pub(super) const CLIENT: u8 = b'c';
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// So long that no test takes as long: every ping but the first comes too early.
 const MIN_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+/// A connection has timers; nobody waits for them here.
+pub(super) static RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| Builder::new_current_thread().enable_time().build().unwrap());
+
+pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     frame.extend([kind, flags]);
     frame.extend(stream.to_be_bytes());
@@ -73,21 +77,28 @@ fn corpus() -> Vec<Case> {
 
 /// One end of a connection: what is to be read, and what was written.
 #[derive(Debug, Default)]
-struct Wire {
-    incoming: Vec<u8>,
-    outgoing: Vec<u8>,
+pub(super) struct Wire {
+    pub(super) incoming: Vec<u8>,
+    pub(super) outgoing: Vec<u8>,
 }
 
 /// A wire that the test keeps a hand on while a connection owns it.
 #[derive(Clone, Debug)]
-struct Held {
+pub(super) struct Held {
     wire: Arc<Mutex<Wire>>,
     /// How many bytes pass at a time.
     at_once: usize,
 }
 
 impl Held {
-    fn wire(&self) -> MutexGuard<'_, Wire> {
+    pub(super) fn new(at_once: usize) -> Self {
+        Self {
+            wire: Arc::default(),
+            at_once,
+        }
+    }
+
+    pub(super) fn wire(&self) -> MutexGuard<'_, Wire> {
         self.wire.lock().unwrap()
     }
 }
@@ -128,17 +139,11 @@ impl AsyncWrite for Held {
 
 /// Lets the parts pass in pieces of at most `at_once`; the number of the part at which the connection is closed.
 fn pass(parts: &[Vec<u8>], at_once: usize) -> Option<usize> {
-    // A connection has timers; nobody waits for them here.
-    static RUNTIME: LazyLock<Runtime> =
-        LazyLock::new(|| Builder::new_current_thread().enable_time().build().unwrap());
     let _inside = RUNTIME.enter();
     let policy = KeepAlivePolicy {
         min_interval: MIN_INTERVAL,
     };
-    let held = Held {
-        wire: Arc::default(),
-        at_once,
-    };
+    let held = Held::new(at_once);
     let mut connection = PolicedIo::new(held.clone(), policy);
     for (number, part) in parts.iter().enumerate() {
         let open = match part.split_first() {

@@ -17,6 +17,7 @@
 //! | `configuration` | argv, environment, `rusd.toml`, etcd's YAML | a sound configuration or an error |
 //! | `connection` | what a client and the server send on a connection | unchanged; judged the same however it is cut |
 //! | `authority` | what a client sends on a connection | the same however it is cut; mended once, and left alone |
+//! | `window` | what a client sends, and the server's window updates | unchanged; valid updates; no window is lost |
 //! | `certificates` | certificates, bundles, revocation lists | nothing is vouched for that was not signed |
 //! | `peer_pages` | the state of another member | verified and staged, or refused |
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
@@ -72,6 +73,7 @@ pub mod peer_stream;
 pub mod requests;
 pub mod store;
 pub mod tokens;
+pub mod window;
 
 /// The parts of one input.
 pub type Case = Vec<Vec<u8>>;
@@ -98,7 +100,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 27] = [
+pub const ALL: [Target; 28] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -116,6 +118,7 @@ pub const ALL: [Target; 27] = [
     configuration::TARGET,
     connection::TARGET,
     authority::TARGET,
+    window::TARGET,
     certificates::TARGET,
     peer_pages::TARGET,
     peer_stream::TARGET,

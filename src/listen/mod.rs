@@ -21,6 +21,9 @@ mod window;
 pub(crate) use calls::own_task;
 pub(crate) use placement::Placement;
 pub use sequel::Sequel;
+// Only for the fuzz target.
+#[doc(hidden)]
+pub use window::WindowIo;
 
 use crate::net::{Peer, PeerAddress};
 use crate::tls::Stream;
@@ -48,7 +51,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
 use tracing::{debug, warn};
-use window::WindowIo;
 
 /// How long a client may take to send the head of an HTTP/1 request (V-12).
 const HTTP1_HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);

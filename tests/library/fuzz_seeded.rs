@@ -106,6 +106,7 @@ seeded! {
     configuration
     connection
     authority
+    window
     certificates
     peer_pages
     peer_stream

@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// See the module. It must be the wrapper next to `h2`, so that it sees an update as soon as that is written.
 #[derive(Debug)]
-pub(super) struct WindowIo<I> {
+pub struct WindowIo<I> {
     io: I,
     ledger: Ledger,
     /// The rest of the read in which a frame had to wait.
@@ -48,7 +48,7 @@ struct Pause {
 
 impl<I> WindowIo<I> {
     /// Wraps a fresh connection.
-    pub(super) fn new(io: I) -> Self {
+    pub fn new(io: I) -> Self {
         Self {
             io,
             ledger: Ledger::default(),
