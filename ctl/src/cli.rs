@@ -48,6 +48,10 @@ pub fn command() -> Command {
         .long("skip-hash")
         .action(ArgAction::SetTrue)
         .help("Do not compare the data. The comparison makes every member read all of its keys");
+    let all = Arg::new("all")
+        .long("all")
+        .action(ArgAction::SetTrue)
+        .help("On a terminal, also list the findings that are ok. A pipe, a file and JSON always get them");
     let shell = Arg::new("SHELL")
         .required(true)
         .value_parser(value_parser!(clap_complete::Shell));
@@ -65,7 +69,7 @@ pub fn command() -> Command {
                     "Checks every member, and reports which can be restarted now. Changes nothing",
                 )
                 .after_help(NOTES)
-                .arg(skip_hash),
+                .args([skip_hash, all]),
             crate::bench::command(),
             crate::enable_auth::command(),
             crate::console::command(),

@@ -21,7 +21,7 @@ mod usage;
 
 use clap::ArgMatches;
 use rusd_doctor::metrics;
-use std::io::{ErrorKind, Write, stdout};
+use std::io::{ErrorKind, IsTerminal, Write, stdout};
 use std::process::ExitCode;
 use usage::block_on;
 
@@ -45,9 +45,10 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("doctor", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             let (report, cluster) = doctor::run(&settings, args.get_flag("skip-hash"))?;
+            let lists_ok = args.get_flag("all") || !stdout().is_terminal();
             output = match settings.json {
                 true => text::json(&report)?,
-                false => doctor::tables(&report, &cluster),
+                false => doctor::tables(&report, &cluster, lists_ok),
             }
             .into_bytes();
             if report.blocked {

@@ -5,8 +5,8 @@ use rusd_doctor::observed::Cluster;
 use rusd_doctor::report::{Level, MemberReport, Report};
 use rusd_doctor::units::quota_text;
 
-/// The report for people.
-pub fn tables(report: &Report, cluster: &Cluster) -> String {
+/// The report for people. Without `lists_ok`, findings that are ok are only counted, and neighbors share a remedy.
+pub fn tables(report: &Report, cluster: &Cluster, lists_ok: bool) -> String {
     let mut sections = Vec::new();
     if !report.members.is_empty() {
         let titles = [
@@ -38,24 +38,35 @@ pub fn tables(report: &Report, cluster: &Cluster) -> String {
         }
     }
     let mut findings = vec![["LEVEL", "CHECK", "FINDING"].map(String::from)];
-    for finding in &report.findings {
+    let all = report.findings.iter();
+    let listed = Vec::from_iter(all.filter(|it| lists_ok || it.level != Level::Ok));
+    for (at, finding) in listed.iter().enumerate() {
         let level = finding.level.name();
         findings.push([level, finding.check.into(), finding.message.clone()]);
-        if let Some(remedy) = &finding.remedy {
+        let next_remedy = listed.get(at + 1).and_then(|it| it.remedy.as_ref());
+        if let Some(remedy) = &finding.remedy
+            && (lists_ok || next_remedy != Some(remedy))
+        {
             findings.push([String::new(), String::new(), format!("Remedy: {remedy}")]);
         }
     }
-    let [blockers, warnings, unchecked] =
-        [Level::Blocker, Level::Warning, Level::Unchecked].map(|level| {
+    let [blockers, warnings, unchecked, ok] =
+        [Level::Blocker, Level::Warning, Level::Unchecked, Level::Ok].map(|level| {
             report
                 .findings
                 .iter()
                 .filter(|it| it.level == level)
                 .count()
         });
-    sections.push(text::table(&findings));
+    if lists_ok || findings.len() > 1 {
+        sections.push(text::table(&findings));
+    }
+    let omitted = match lists_ok || ok == 0 {
+        true => String::new(),
+        false => format!(" Ok: {ok} (--all lists them)."),
+    };
     sections.push(format!(
-        "Blockers: {blockers}. Warnings: {warnings}. Unchecked: {unchecked}.\n"
+        "Blockers: {blockers}. Warnings: {warnings}. Unchecked: {unchecked}.{omitted}\n"
     ));
     sections.join("\n")
 }

@@ -1,0 +1,27 @@
+package ctl
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"rusd/tests/harness"
+)
+
+func TestDoctorOmitsOkFindingsOnlyOnATerminal(t *testing.T) {
+	needRusdctl(t)
+	cluster := harness.Need(harness.StartCluster([]harness.Options{{Bin: harness.SubjectBin()}}))(t)
+	defer cluster.Close()
+	for suffix, listsOk := range map[string]bool{"": false, "--all": true, "| cat": true, "-w json": true} {
+		command := `"$PROGRAM" doctor --dial-timeout=30s --command-timeout=30s ` + suffix
+		cmd := exec.Command("script", "--quiet", "--return", "--command", command, "/dev/null")
+		cmd.Env = append(harness.CleanEnv(), "SHELL=/bin/sh", "PROGRAM="+harness.RusdctlBin(),
+			"ETCDCTL_ENDPOINTS="+cluster.Members[0].ClientURL)
+		output, err := cmd.CombinedOutput()
+		has := func(text string) bool { return strings.Contains(string(output), text) }
+		// The open gateway is a warning, which every form shows.
+		if err != nil || has("No alarm") != listsOk || has("--all lists them") == listsOk || !has("exposure") {
+			t.Errorf("doctor %s: %v\n%s", suffix, err, output)
+		}
+	}
+}
