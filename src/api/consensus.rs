@@ -54,7 +54,7 @@ impl Consensus<'_> {
         });
     }
 
-    /// Returns once the newest view is at least as new as every write acknowledged before the call (P3).
+    /// Returns once the newest view is at least as new as every write acknowledged before the call.
     pub(super) async fn linearize(self) -> Result<(), EtcdError> {
         if self.raft().reads_are_local() {
             return Ok(());

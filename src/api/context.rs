@@ -197,7 +197,7 @@ impl Context {
         Consensus::of(self).complete(header);
     }
 
-    /// Returns once the newest view is at least as new as every write acknowledged before the call (P3).
+    /// Returns once the newest view is at least as new as every write acknowledged before the call.
     pub async fn linearize(&self) -> Result<(), EtcdError> {
         Consensus::of(self).linearize().await
     }

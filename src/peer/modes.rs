@@ -12,12 +12,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const NO_MODES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "this cluster's log needs the apply rules of an older etcd patch, which rusd release d290ad7 lacks: upgrade \
+    "this cluster's log needs the apply rules of an older etcd patch, which an early rusd 0.1.0 lacks: upgrade \
      that member",
 );
 pub(super) const UNAWARE_MEMBER: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "a member runs rusd release d290ad7, which lacks the apply rules of this etcd patch: upgrade that member, or run \
+    "a member runs an early rusd 0.1.0, which lacks the apply rules of this etcd patch: upgrade that member, or run \
      the newest etcd patch",
 );
 

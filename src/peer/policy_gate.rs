@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 const NO_POLICIES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas or rate limits, which etcd and rusd release d290ad7 lack: run a newer rusd on \
+    "this cluster has quotas or rate limits, which etcd and an early rusd 0.1.0 lack: run a newer rusd on \
      that member, or remove them with `rusdctl quota delete` and `rusdctl limit delete`",
 );
 const NO_HISTORY_BOUNDS: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas with a bound on history, which rusd release 2ff4538 lacks: run a newer rusd on \
+    "this cluster has quotas with a bound on history, which rusd 0.1.0 lacks: run a newer rusd on \
      that member, or repeat `rusdctl quota set` without --max-history-bytes",
 );
 

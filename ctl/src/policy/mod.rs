@@ -93,7 +93,7 @@ async fn call_at<Q, T>(
     let mut service = Service::new(to.channel.clone());
     let explain = |status: Status| match status.code() {
         Code::Unimplemented => Status::unimplemented(
-            "it runs etcd or rusd release d290ad7, which have no quotas and limits",
+            "it runs etcd or an early rusd 0.1.0, which have no quotas and limits",
         ),
         _ => status,
     };

@@ -174,7 +174,7 @@ async fn send_set(
     }
     match service.history.quota_set(request).await {
         Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "the member runs etcd, or rusd release 2ff4538 or older: upgrade it, or omit --max-history-bytes",
+            "the member runs etcd or rusd 0.1.0: upgrade it, or omit --max-history-bytes",
         )),
         response => response,
     }

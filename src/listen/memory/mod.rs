@@ -1,4 +1,4 @@
-//! Memory that messages hold on their way from and to clients (promise P6).
+//! Memory that messages hold on their way from and to clients.
 //!
 //! HTTP/2 bounds what a client may send on a stream before somebody reads it, and not how much of a message a server
 //! collects, how many streams there are, or how long a reply waits for a client that does not read. So:

@@ -1,4 +1,4 @@
-//! HashKV, equal to etcd's at equal revision and compacted revision (P8).
+//! HashKV, equal to etcd's at equal revision and compacted revision.
 //!
 //! etcd hashes its `key` bucket: CRC-32C over the bucket's name and then, in order of revision, over each record's key
 //! (see [`RecordRevision::wire_key`]) and stored value, up to the revision asked

@@ -285,8 +285,8 @@ func TestPoliciesSurviveSnapshotsAndBackups(t *testing.T) {
 func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 	t.Parallel()
 	for reason, binary := range map[string]string{
-		"runs etcd":                 h.EtcdBin(),
-		"runs rusd release d290ad7": os.Getenv("RUSD_TEST_RELEASE_D290AD7"),
+		"runs etcd":                h.EtcdBin(),
+		"runs an early rusd 0.1.0": os.Getenv("RUSD_TEST_RELEASE_D290AD7"),
 	} {
 		t.Run(reason, func(t *testing.T) {
 			if binary == "" {

@@ -27,8 +27,8 @@ impl Program {
                 Some("is not connected, and its support is unknown: start it or remove it")
             }
             Self::Etcd => Some("runs etcd: replace it with rusd"),
-            Self::Rusd(Support::Nothing) => Some("runs rusd release d290ad7 or older: upgrade it"),
-            Self::Rusd(_) => Some("runs rusd release 2ff4538: upgrade it"),
+            Self::Rusd(Support::Nothing) => Some("runs an early rusd 0.1.0: upgrade it"),
+            Self::Rusd(_) => Some("runs rusd 0.1.0: upgrade it"),
         }
     }
 }
