@@ -15,7 +15,6 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 # Each page, and the text between which its results are.
 PAGES = [
-    ("README.md", "\n## Performance\n", "\n!["),
     ("docs/performance.md", "\n## Three members at fixed rates\n", "\n## Where rusd is not faster\n"),
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
@@ -113,7 +112,7 @@ def main(outputs: list[str]) -> None:
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
     count = sum(publish(*page, found) for page in PAGES)
-    print(f"filled {count} tables; update the commit that each names")
+    print(f"filled {count} tables; update the commit that each names, and the figures that README.md quotes")
     sys.exit(count == 0)
 
 

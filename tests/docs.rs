@@ -24,7 +24,7 @@ fn pages() -> Vec<PathBuf> {
             .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
             .collect()
     };
-    ["", "docs", "docs/dev", "docs/flags"]
+    ["", "docs", "docs/dev", "docs/flags", "docs/reference"]
         .map(|dir| markdown(&root().join(dir)))
         .concat()
 }
