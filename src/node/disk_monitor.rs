@@ -17,7 +17,7 @@ use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_storage::Views;
-use rusd_storage::engine::{EngineDir, EngineKind, OnFull, Volume};
+use rusd_storage::engine::{EngineDir, EngineKind, Volume};
 use std::error::Error;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -107,7 +107,6 @@ struct Monitor {
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
     connections: Arc<Connections>,
-    on_full: OnFull,
     last: Option<Plan>,
 }
 
@@ -129,8 +128,8 @@ impl DiskMonitor {
         let budget = Arc::new(budget);
         let status = actors.status.clone();
         status.vitals.space.wake_on_block(budget.waker());
+        engines.on_full(Arc::new(move |write| status.vitals.space.repeat(write)));
         let mut monitor = Monitor {
-            on_full: Arc::new(move |write| status.vitals.space.repeat(write)),
             space: Space::new(log.segment_bytes),
             clock: actors.clock,
             engines: engines.clone(),
@@ -245,8 +244,6 @@ impl Monitor {
             Ok(usage) => usage,
             Err(error) => return self.failed(&error),
         };
-        // A snapshot or a defragmentation may have replaced the engine.
-        self.engines.engine().on_full(&self.on_full);
         let peers = self.peers();
         let spending = Spending {
             left_before,

@@ -27,7 +27,8 @@ fn report_full(name: &str, amounts: &str, is_paused: bool, found: &mut Findings)
             Level::Blocker,
             format!("The disk of {name} is full, so it takes no entries and refuses requests: {amounts}."),
             "Free space or enlarge the volume. The member then resumes by itself. If its data directory has \
-             `membership/replaced`, that may be deleted.",
+             `membership/replaced`, that may be deleted. If much is free, check the inodes and the user's quota. \
+             A snapshot that did not fit is offered again within 30 s.",
         );
     } else {
         found.add(

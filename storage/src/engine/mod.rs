@@ -62,8 +62,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use self::sled::sync_log;
 #[cfg(target_os = "linux")]
+pub use self::sled::sync_log;
 pub use ::store::block::OnFull;
 pub(crate) use batch::Deferred;
 pub use batch::{Op, WriteBatch};

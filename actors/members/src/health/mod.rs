@@ -183,7 +183,8 @@ impl Health {
             .max(facts.is_overrun.then_some(ROUND_MS));
         // A starved process also waits to run during its syncs. Only a long one then says something about the disk.
         let is_starved = self.scheduling.is_worse_than(best(|it| it.delay_ms));
-        let sync_ms = sync_ms.filter(|it| !is_starved || *it > ROUND_MS);
+        // A write that waits for space says nothing either.
+        let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !facts.is_short);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
         self.placement.end_round(facts.raft.committed);
     }

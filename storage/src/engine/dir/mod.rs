@@ -34,7 +34,7 @@ mod tests;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
@@ -60,6 +60,7 @@ pub struct EngineDir {
     base: PathBuf,
     options: EngineOptions,
     live: Mutex<Live>,
+    on_full: OnceLock<super::OnFull>,
     checkpoint: Mutex<Option<Checkpoint>>,
     /// The checkpoint's file and its list, when they were written or first seen.
     stamps: Mutex<[Option<Stamp>; 2]>,
@@ -210,6 +211,7 @@ impl EngineDir {
         Ok(Self {
             base: base.to_owned(),
             options: options.clone(),
+            on_full: OnceLock::new(),
             live: Mutex::new(live),
             checkpoint: Mutex::new(checkpoint),
             stamps: Mutex::new(stamps.unwrap_or_default()),
@@ -351,6 +353,11 @@ impl EngineDir {
         check_room(&self.base, used_bytes.min(logical_bytes))
     }
 
+    /// Lets the live engine, and a switch to another one, wait when the disk is full. Only the first call counts.
+    pub fn on_full(&self, repeat: super::OnFull) {
+        self.engine().on_full(self.on_full.get_or_init(|| repeat));
+    }
+
     /// A fresh, empty engine beside the live one.
     pub fn begin_rewrite(&self) -> Result<Rewrite, EngineError> {
         self.begin_rewrite_as(&self.options)
@@ -370,9 +377,25 @@ impl EngineDir {
     /// Makes a rewritten engine the live one: persists it, then replaces
     /// `CURRENT`. After power loss one of the two is live, whole.
     pub fn switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
+        let on_full = self.on_full.get();
+        on_full.inspect(|repeat| rewrite.engine.on_full(repeat));
         rewrite.engine.persist()?;
-        let mut live = self.live.lock();
-        current::write(&self.base, &rewrite.name)?;
+        // Readers of the live engine must not wait for space too, so each attempt takes the lock anew.
+        let name = || {
+            let live = self.live.lock();
+            current::write(&self.base, &rewrite.name).map(|()| live)
+        };
+        let mut named = name();
+        if let (Err(EngineError::Full { .. }), Some(repeat)) = (&named, on_full) {
+            let _also_in_named = repeat(&mut || {
+                named = name();
+                match named {
+                    Err(EngineError::Full { .. }) => Err(std::io::ErrorKind::StorageFull.into()),
+                    _ => Ok(()),
+                }
+            });
+        }
+        let mut live = named?;
         let old = std::mem::replace(
             &mut *live,
             Live {

@@ -358,3 +358,23 @@ fn a_replacement_is_not_live_before_the_switch_though_the_live_engine_is_gone() 
     unfinished.engine().close().unwrap();
     assert!(EngineDir::open(base.path(), &options).is_err_and(|error| error.is_rebuild()));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_switch_waits_for_space_and_leaves_the_live_engine_readable() {
+    let base = tempfile::tempdir().unwrap();
+    let options = EngineOptions::new(EngineKind::Store);
+    let dir = Arc::new(EngineDir::open(base.path(), &options).unwrap());
+    let (rewrite, old) = (dir.begin_rewrite().unwrap(), dir.engine_dir());
+    let (full, reader) = (base.path().join("CURRENT.tmp"), Arc::downgrade(&dir));
+    std::os::unix::fs::symlink("/dev/full", &full).unwrap();
+    dir.on_full(Arc::new(move |write| {
+        assert!(write().is_err());
+        assert_eq!(reader.upgrade().unwrap().engine_dir(), old);
+        std::fs::remove_file(&full)?;
+        write()
+    }));
+    let new = base.path().join(rewrite.name.to_string());
+    dir.switch(rewrite).unwrap().destroy().unwrap();
+    assert_eq!(dir.engine_dir(), new);
+}
