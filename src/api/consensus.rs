@@ -90,7 +90,8 @@ impl Consensus<'_> {
         }
     }
 
-    /// Fails while this member cannot follow the log. Clients retry this error at another endpoint.
+    /// Fails while this member cannot follow the log. Clients retry this error at another endpoint. The proxy also
+    /// retries a write, so a write must not get it after its proposal.
     pub(super) fn check_serving(self) -> Result<(), EtcdError> {
         match self.raft().vitals.can_serve() {
             true => Ok(()),

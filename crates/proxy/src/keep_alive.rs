@@ -87,13 +87,11 @@ impl KeepAlives {
     }
 
     async fn renew(self: Arc<Self>, key: Key) {
-        let request = LeaseKeepAliveRequest { id: key.0 };
+        let renewal = LeaseKeepAliveRequest { id: key.0 };
         while let Some(waiters) = self.take_waiters(&key) {
             metrics::RENEWALS_COALESCED.inc_by(waiters.len() as u64 - 1);
-            let response = self
-                .cluster
-                .ask(methods::KEEP_ALIVE, &key.1, &request)
-                .await;
+            let request = key.1.request(methods::KEEP_ALIVE, &renewal);
+            let response = self.cluster.ask(request).await;
             let response = response.map(|it: LeaseKeepAliveResponse| wire::encode(&it));
             for waiter in waiters {
                 let _gone = waiter.send(response.clone());

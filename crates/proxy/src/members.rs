@@ -3,6 +3,7 @@
 use crate::cluster::{Caller, has_tls};
 use crate::{Proxy, Registration, methods, wire};
 use bytes::Bytes;
+use prost::Message;
 use rusd_proto::mvccpb::KeyValue;
 use rusd_proto::{EtcdError, etcdserverpb as pb};
 use serde_json::{Value, json};
@@ -16,16 +17,22 @@ const REGISTER_PAUSE: Duration = Duration::from_secs(1);
 const PROXIES_MAX: i64 = 1000;
 
 impl Proxy {
+    /// Makes a call of the proxy itself: without credentials, at a member that has a leader.
+    pub(crate) async fn ask<R: Message + Default>(
+        &self,
+        path: &'static str,
+        message: &impl Message,
+    ) -> Result<R, Status> {
+        let request = Caller::default().with_leader().request(path, message);
+        self.cluster.ask(request).await
+    }
+
     pub(crate) async fn sync_endpoints(self: Arc<Self>) {
         let needs_tls = self.settings.endpoints.iter().all(|url| has_tls(url));
         let request = pb::MemberListRequest { linearizable: true };
-        let caller = Caller::default().with_leader();
         while let Some(interval) = self.settings.auto_sync {
             tokio::time::sleep(interval).await;
-            let list: pb::MemberListResponse = match self
-                .cluster
-                .ask(methods::MEMBER_LIST, &caller, &request)
-                .await
+            let list: pb::MemberListResponse = match self.ask(methods::MEMBER_LIST, &request).await
             {
                 Ok(list) => list,
                 Err(error) => {
@@ -70,13 +77,11 @@ impl Proxy {
 
     /// Writes the record that etcd's naming package reads, and renews its lease.
     async fn register(&self, registration: &Registration, url: &str) -> Result<Infallible, Status> {
-        let (cluster, caller) = (&self.cluster, Caller::default().with_leader());
         let grant = pb::LeaseGrantRequest {
             ttl: registration.ttl_seconds.into(),
             id: 0,
         };
-        let pb::LeaseGrantResponse { id, .. } =
-            cluster.ask(methods::GRANT, &caller, &grant).await?;
+        let pb::LeaseGrantResponse { id, .. } = self.ask(methods::GRANT, &grant).await?;
         let metadata = json!({ "name": self.settings.name }).to_string();
         let put = pb::PutRequest {
             key: self.own_key(format!("{}/{url}", registration.prefix)),
@@ -86,13 +91,13 @@ impl Proxy {
             lease: id,
             ..Default::default()
         };
-        let _: pb::PutResponse = cluster.ask(methods::PUT, &caller, &put).await?;
+        let _: pb::PutResponse = self.ask(methods::PUT, &put).await?;
         info!(url, "registered the proxy");
         loop {
             tokio::time::sleep(Duration::from_secs(registration.ttl_seconds.into()) / 3).await;
             let renewal = pb::LeaseKeepAliveRequest { id };
             let pb::LeaseKeepAliveResponse { ttl, .. } =
-                cluster.ask(methods::KEEP_ALIVE, &caller, &renewal).await?;
+                self.ask(methods::KEEP_ALIVE, &renewal).await?;
             if ttl <= 0 {
                 return Err(wire::status(EtcdError::LeaseNotFound));
             }
@@ -123,10 +128,8 @@ impl Proxy {
             ..Default::default()
         };
         loop {
-            let found: pb::RangeResponse = self
-                .cluster
-                .ask(methods::RANGE, &Caller::default(), &range)
-                .await?;
+            let request = Caller::default().request(methods::RANGE, &range);
+            let found: pb::RangeResponse = self.cluster.ask(request).await?;
             *self.proxies.lock() = pb::MemberListResponse {
                 header: found.header,
                 members: found.kvs.into_iter().filter_map(registered).collect(),

@@ -15,6 +15,7 @@ pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
 pub const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
+pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
@@ -27,6 +28,8 @@ pub const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
 pub const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// Forwarded calls that are safe to repeat.
 pub const READS: [&str; 5] = [RANGE, RANGE_STREAM, TIME_TO_LIVE, LEASES, MEMBER_LIST];
+/// Calls that are one proposal. A member with a slow or full disk refuses them before it proposes.
+pub const WRITES: [&str; 6] = [PUT, DELETE_RANGE, TXN, GRANT, REVOKE, COMPACT];
 
 struct Method {
     /// Type, service and name.

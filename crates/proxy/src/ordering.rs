@@ -1,14 +1,11 @@
 //! Keeps serializable reads from going back in time when they reach different members.
 
-use crate::cluster::{Call, Cluster};
+use crate::cluster::{Call, Cluster, Request};
 use crate::methods::{DELETE_RANGE, PUT, RANGE, RANGE_STREAM, TXN};
 use crate::wire;
 use bytes::Bytes;
-use http::HeaderMap;
-use http::uri::PathAndQuery;
-use rusd_proto::etcdserverpb::request_op::Request;
+use rusd_proto::etcdserverpb::request_op::Request::RequestRange;
 use rusd_proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tonic::Status;
 
@@ -19,20 +16,13 @@ struct AnyResponse {
     header: Option<ResponseHeader>,
 }
 
+#[derive(Default)]
 pub struct ReadOrder {
-    cluster: Arc<Cluster>,
     /// The highest revision in a response so far, or 0.
     newest: AtomicI64,
 }
 
 impl ReadOrder {
-    pub fn new(cluster: Arc<Cluster>) -> Self {
-        Self {
-            cluster,
-            newest: AtomicI64::new(0),
-        }
-    }
-
     pub fn covers(path: &str) -> bool {
         [RANGE, RANGE_STREAM, PUT, DELETE_RANGE, TXN].contains(&path)
     }
@@ -41,33 +31,26 @@ impl ReadOrder {
     /// too, because clients may have seen any revision before the proxy started.
     pub async fn call(
         &self,
-        path: PathAndQuery,
-        headers: HeaderMap,
-        mut request: Bytes,
+        cluster: &Cluster,
+        mut request: Request,
     ) -> Result<(Option<Bytes>, Call), Status> {
         // A stream has its revision in its last response, which is too late to repeat it.
-        let is_unary = path != RANGE_STREAM;
+        let is_unary = request.path != RANGE_STREAM;
         let floor = self.newest.load(Ordering::Relaxed);
-        let (path, headers) = (&path, &headers);
-        let attempt = |turn, request| async move {
-            let call = self
-                .cluster
-                .start(turn, path.clone(), headers.clone(), request);
-            let mut call = call.await?;
-            Ok::<_, Status>((call.message().await?, call))
-        };
-        if let Some(linearizable) = linearized(path.as_str(), &request)? {
-            for turn in self.cluster.turns().filter(|_| floor > 0 && is_unary) {
-                let started = attempt(turn, request.clone()).await?;
-                if self.observe(started.0.as_ref())? >= floor {
-                    return Ok(started);
+        if let Some(linearizable) = linearized(request.path.as_str(), &request.message)? {
+            for turn in cluster.turns().filter(|_| floor > 0 && is_unary) {
+                let mut call = cluster.forward_from(turn, &request).await?;
+                let first = call.message().await?;
+                if self.observe(first.as_ref())? >= floor {
+                    return Ok((first, call));
                 }
             }
-            request = linearizable;
+            request.message = linearizable;
         }
-        let started = attempt(self.cluster.turn(), request).await?;
-        self.observe(started.0.as_ref().filter(|_| is_unary))?;
-        Ok(started)
+        let mut call = cluster.forward(&request).await?;
+        let first = call.message().await?;
+        self.observe(first.as_ref().filter(|_| is_unary))?;
+        Ok((first, call))
     }
 
     fn observe(&self, response: Option<&Bytes>) -> Result<i64, Status> {
@@ -90,7 +73,7 @@ fn linearized(path: &str, request: &Bytes) -> Result<Option<Bytes>, Status> {
         TXN => {
             let mut txn: TxnRequest = wire::decode(request)?;
             let linearize = |op: &mut RequestOp| match &mut op.request {
-                Some(Request::RequestRange(range)) => std::mem::take(&mut range.serializable),
+                Some(RequestRange(range)) => std::mem::take(&mut range.serializable),
                 _ => false,
             };
             let is_serializable = txn

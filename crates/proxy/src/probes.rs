@@ -1,6 +1,6 @@
 //! The HTTP routes that ask the cluster: health, and the metrics of a member.
 
-use crate::cluster::{ATTEMPT_TIMEOUT, Caller, authority, within};
+use crate::cluster::{ATTEMPT_TIMEOUT, BoxError, authority, within};
 use crate::{Proxy, methods, watch};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
@@ -15,8 +15,6 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 const METRICS_BYTES_MAX: usize = 32 << 20;
 /// Scrapes of members that are in flight.
 static SCRAPES: Semaphore = Semaphore::const_new(4);
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 fn respond(
     status: StatusCode,
@@ -35,22 +33,17 @@ impl Proxy {
     /// Healthy if a member that has a leader answers a linearizable read, and a watch if `with_watch` is set. A demand
     /// for credentials counts as an answer.
     pub async fn health(&self, with_watch: bool) -> Response<Full<Bytes>> {
-        let caller = Caller::default().with_leader();
         let read = RangeRequest {
             key: self.own_key("health".into()),
             count_only: true,
             ..Default::default()
         };
         let probe = async {
-            let _: RangeResponse = self.cluster.ask(methods::RANGE, &caller, &read).await?;
-            match with_watch {
-                true => self
-                    .watches
-                    .observe(read.key.clone(), Bytes::new())
-                    .await
-                    .map(drop),
-                false => Ok(()),
+            let _: RangeResponse = self.ask(methods::RANGE, &read).await?;
+            if with_watch {
+                self.watches.observe(read.key.clone(), Bytes::new()).await?;
             }
+            Ok(())
         };
         let failure = within(HEALTH_TIMEOUT, probe)
             .await

@@ -1,18 +1,17 @@
 //! Routes gRPC calls. A call that needs no change is forwarded as bytes.
 
-use crate::cluster::{Caller, Cluster};
+use crate::cluster::{Caller, Cluster, Request};
 use crate::keep_alive::KeepAlives;
 use crate::methods::{self, Record};
-use crate::namespace::{Leases, Namespace};
+use crate::namespace::{Grants, Namespace};
 use crate::ordering::ReadOrder;
 use crate::reply::{self, Reply, Source};
 use crate::watch::Watches;
 use crate::wire::{self, Requests};
 use crate::{Dial, LockNames, Settings};
-use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, Request, Response};
+use http::{HeaderMap, HeaderName, Response};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use rusd_messages::MemoryLimit;
@@ -40,7 +39,7 @@ pub struct Proxy {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) namespace: Option<Namespace>,
     pub(crate) dial_http: Dial,
-    leases: Option<Leases>,
+    grants: Grants,
     order: Option<ReadOrder>,
     pub(crate) watches: Arc<Watches>,
     pub(crate) proxies: Mutex<MemberListResponse>,
@@ -73,10 +72,8 @@ impl Proxy {
             .scale_usize(REQUEST_BYTES_MAX)
             .max(2 * settings.send_bytes_max);
         let proxy = Arc::new(Self {
-            leases: namespace.clone().map(|it| Leases::new(it, cluster.clone())),
-            order: settings
-                .orders_reads
-                .then(|| ReadOrder::new(cluster.clone())),
+            grants: Grants::default(),
+            order: settings.orders_reads.then(ReadOrder::default),
             watches: Arc::new(Watches::new(
                 cluster.clone(),
                 namespace.clone(),
@@ -101,7 +98,7 @@ impl Proxy {
     /// Answers a gRPC call of the client at `remote`.
     pub async fn call(
         &self,
-        request: Request<Incoming>,
+        request: http::Request<Incoming>,
         remote: &(impl Display + Sync),
     ) -> Response<Reply> {
         let (mut head, body) = request.into_parts();
@@ -138,7 +135,7 @@ impl Proxy {
         requests: Requests,
     ) -> Result<Source, Status> {
         let caller = || Caller::of(&headers);
-        let request = match path.as_str() {
+        let message = match path.as_str() {
             methods::WATCH => return Ok(Source::Stream(self.watches.serve(caller(), requests))),
             methods::KEEP_ALIVE => {
                 return Ok(Source::Stream(self.keep_alives.serve(caller(), requests)));
@@ -152,70 +149,61 @@ impl Proxy {
         if let (methods::MEMBER_LIST, Some(url)) = (path.as_str(), &self.settings.advertised) {
             return Ok(Source::One(Some(wire::encode(&self.list_proxies(url)))));
         }
+        let request = Request {
+            path,
+            headers,
+            message,
+        };
         if self.namespace.is_some()
             || self.order.is_some()
             || self.settings.receive_bytes_max.is_some()
         {
-            return Box::pin(self.forward_messages(path, headers, request)).await;
+            return Box::pin(self.forward_messages(request)).await;
         }
-        let call = self
-            .cluster
-            .start(self.cluster.turn(), path, headers, request);
-        call.await.map(Source::Member)
+        self.cluster.forward(&request).await.map(Source::Member)
     }
 
     /// Forwards a call whose messages may have to be read or changed.
-    async fn forward_messages(
-        &self,
-        path: PathAndQuery,
-        headers: HeaderMap,
-        request: Bytes,
-    ) -> Result<Source, Status> {
-        if let (Some(leases), methods::GRANT | methods::REVOKE | methods::LEASES) =
-            (&self.leases, path.as_str())
-        {
-            return Ok(Source::One(Some(
-                Box::pin(leases.call(path, headers, request)).await?,
-            )));
+    async fn forward_messages(&self, mut request: Request) -> Result<Source, Status> {
+        let (cluster, mut outward) = (&self.cluster, None);
+        if let Some(namespace) = &self.namespace {
+            if let methods::GRANT | methods::REVOKE | methods::LEASES = request.path.as_str() {
+                let response = Box::pin(namespace.lease_call(cluster, &self.grants, &request));
+                return Ok(Source::One(Some(response.await?)));
+            }
+            if let methods::LOCK | methods::CAMPAIGN = request.path.as_str() {
+                Box::pin(namespace.warn_of_twin(cluster, &request)).await;
+            }
+            outward = Some((namespace.clone(), namespace.translate(&mut request)?));
         }
-        if let (Some(namespace), methods::LOCK | methods::CAMPAIGN) =
-            (&self.namespace, path.as_str())
-        {
-            Box::pin(namespace.warn_of_twin(&self.cluster, &Caller::of(&headers), &request)).await;
-        }
-        let (request, outward) = match &self.namespace {
-            Some(namespace) => namespace.translate(path.as_str(), request)?,
-            None => (request, Default::default()),
-        };
         let (first, call) = match &self.order {
-            Some(order) if ReadOrder::covers(path.as_str()) => {
-                Box::pin(order.call(path, headers, request)).await?
+            Some(order) if ReadOrder::covers(request.path.as_str()) => {
+                Box::pin(order.call(cluster, request)).await?
             }
-            _ => {
-                let call = self
-                    .cluster
-                    .start(self.cluster.turn(), path, headers, request);
-                (None, call.await?)
-            }
+            _ => (None, cluster.forward(&request).await?),
         };
         let rest = stream::try_unfold(call, |mut call| async move {
             Ok::<_, Status>(call.message().await?.map(|it| (it, call)))
         });
         let all = stream::iter(first.map(Ok)).chain(rest);
-        Ok(Source::Stream(
-            all.map(move |response| outward.apply(response?)).boxed(),
-        ))
+        let translated = all.map(move |response| match &outward {
+            Some((namespace, rewrite)) => rewrite(namespace, response?),
+            None => response,
+        });
+        Ok(Source::Stream(translated.boxed()))
     }
 
     /// Forwards each request of a stream as a call of its own.
     fn forward_each(&self, path: PathAndQuery, headers: HeaderMap, requests: Requests) -> Source {
         let cluster = self.cluster.clone();
-        let responses = requests.into_stream().and_then(move |request| {
-            let (cluster, path, headers) = (cluster.clone(), path.clone(), headers.clone());
-            async move {
-                let call = cluster.start(cluster.turn(), path, headers, request);
-                call.await?.only().await
-            }
+        let responses = requests.into_stream().and_then(move |message| {
+            let cluster = cluster.clone();
+            let request = Request {
+                path: path.clone(),
+                headers: headers.clone(),
+                message,
+            };
+            async move { cluster.forward(&request).await?.only().await }
         });
         Source::Stream(responses.boxed())
     }

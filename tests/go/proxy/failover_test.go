@@ -1,12 +1,20 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	h "rusd/tests/harness"
 )
@@ -136,4 +144,119 @@ func TestTheListOfProxiesOutlastsTheMembers(t *testing.T) {
 	await(t, "2", listed)
 	member.Kill()
 	equal(t, listed(), 2)
+}
+
+// failingMember starts a mock that answers every call with an error. It returns its address and its count of calls.
+func failingMember(t *testing.T, answer func(context.Context) error) (string, *atomic.Int64) {
+	listener, calls := h.Need(net.Listen("tcp", freeAddr()))(t), new(atomic.Int64)
+	mock := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, call grpc.ServerStream) error {
+		calls.Add(1)
+		return answer(call.Context())
+	}))
+	go mock.Serve(listener)
+	t.Cleanup(mock.Stop)
+	return listener.Addr().String(), calls
+}
+
+// besideAFailingMember starts a proxy, and waits until it uses both the member and such a mock.
+func besideAFailingMember(t *testing.T, member client, answer func(context.Context) error) client {
+	mock, calls := failingMember(t, answer)
+	proxy := start(t, "grpc-proxy", member.Addr+","+mock)
+	await(t, "true", func() any {
+		_, err := proxy.kv().Range(proxy.with("hasleader", "true").ctx, &pb.RangeRequest{Key: []byte("k")})
+		return err == nil && calls.Load() > 0
+	})
+	return proxy
+}
+
+func TestASickMemberIsSkippedUnlessItMayHaveWritten(t *testing.T) {
+	t.Parallel()
+	member, put := startMember(t, h.SubjectBin()), &pb.PutRequest{Key: []byte("k")}
+	proxy := besideAFailingMember(t, member, func(context.Context) error { return rpctypes.ErrGRPCUnhealthy })
+	for i := range int64(4) {
+		equal(t, proxy.put("k", ""), 2+i)
+	}
+
+	proxy = besideAFailingMember(t, member, func(context.Context) error { return rpctypes.ErrGRPCTimeout })
+	for range 4 {
+		h.Need(proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: put.Key}))(t)
+	}
+	await(t, rpctypes.ErrGRPCTimeout.Error(), func() any { return errorOf(proxy.kv().Put(proxy.ctx, put)) })
+}
+
+func TestAMemberWithoutALeaderIsAvoided(t *testing.T) {
+	t.Parallel()
+	proxy := besideAFailingMember(t, startMember(t, h.SubjectBin()), func(call context.Context) error {
+		if metadata.ValueFromIncomingContext(call, "hasleader") == nil {
+			<-call.Done()
+		}
+		return rpctypes.ErrGRPCNoLeader
+	})
+	h.Check(t, h.Until(h.Patience, func() (err error) {
+		ctx, cancel := context.WithTimeout(proxy.ctx, 2*time.Second)
+		defer cancel()
+		for i := 0; i < 4 && err == nil; i++ {
+			_, err = proxy.kv().Put(ctx, &pb.PutRequest{Key: []byte("k")})
+		}
+		return err
+	}))
+}
+
+func TestAWatchNeverContinuesOnAnotherCluster(t *testing.T) {
+	t.Parallel()
+	own, other := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())
+	toOwn, toOther := newLink(t, own.Addr), newLink(t, "")
+	proxy := start(t, "grpc-proxy", toOwn.addr+","+toOther.addr)
+	events := proxy.watch(prefix("/k/"))
+	other.put("/k/", "foreign")
+	toOther.cut(other.Addr)
+	// A reconnect takes two calls, which go to different endpoints. The reads vary which one is first.
+	await(t, "true", func() any {
+		toOwn.cut(own.Addr)
+		for range rand.N(4) {
+			proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k")})
+		}
+		time.Sleep(200 * time.Millisecond)
+		return strings.Contains(proxy.LogTail(20), "names two clusters")
+	})
+	contains(t, errorOf(events.Recv()), "the cluster was replaced")
+}
+
+func TestAnotherClusterAdmitsNobodyToAWatch(t *testing.T) {
+	t.Parallel()
+	own, other, toOther := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin()), newLink(t, "")
+	h.Connect(t, own.Server, "").EnableAuth(t)
+	proxy := start(t, "grpc-proxy", own.Addr+","+toOther.addr)
+	proxy.as("root").watch(prefix("/k/"))
+	toOther.cut(other.Addr)
+	read := func() any { return errorOf(proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k")})) == nil }
+	// The watcher's check comes after a call to each of the endpoints.
+	for _, isOfOther := range []string{"true", "false"} {
+		await(t, isOfOther, read)
+		contains(t, proxy.watch().create(prefix("/k/")), "user name is empty")
+	}
+}
+
+func TestWatchesDoNotAllReconnectAtOnce(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	link := newLink(t, member.Addr)
+	events := start(t, "grpc-proxy", link.addr).watch()
+	const keys = 300
+	for i := range keys {
+		equal(t, events.create(prefix(fmt.Sprint(i, "/"))), "")
+	}
+	var ended atomic.Int64
+	slow, calls := failingMember(t, func(call context.Context) error {
+		<-call.Done()
+		ended.Add(1)
+		return call.Err()
+	})
+	link.cut(slow)
+	await(t, "true", func() any { return calls.Load() > 100 })
+	time.Sleep(500 * time.Millisecond)
+	equal(t, calls.Load()-ended.Load() < keys, true)
+	link.cut(member.Addr)
+	member.awaitSeries("/metrics", watchesOnMember, keys)
+	events.expect(2, member.put("0/", ""))
 }

@@ -2,7 +2,8 @@
 
 use super::member::Connection;
 use super::{LOST, NO_CONNECTION};
-use crate::wire::Splitter;
+use crate::methods;
+use crate::wire::{self, Splitter};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use h2::client::ResponseFuture;
@@ -41,7 +42,7 @@ impl Caller {
         }
     }
 
-    pub fn headers(&self) -> HeaderMap {
+    pub fn request(&self, path: &'static str, message: &impl prost::Message) -> Request {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -51,8 +52,20 @@ impl Caller {
         if self.requires_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
         }
-        headers
+        Request {
+            path: PathAndQuery::from_static(path),
+            headers,
+            message: wire::encode(message),
+        }
     }
+}
+
+/// A call with its first message. Only a watch stream sends more.
+#[derive(Clone)]
+pub struct Request {
+    pub path: PathAndQuery,
+    pub headers: HeaderMap,
+    pub message: Bytes,
 }
 
 enum Receiving {
@@ -66,29 +79,32 @@ pub struct Call {
     connection: Arc<Connection>,
     sending: SendStream<Bytes>,
     receiving: Receiving,
-    /// The chunk that [`begin`](Self::begin) has read.
+    /// The chunk that [`start`](Self::start) has read.
     first: Option<Bytes>,
     splitter: Splitter,
     pub bytes_max: usize,
 }
 
 impl Call {
-    pub(super) fn open(
+    /// Sends the request, and waits for the first bytes of the responses.
+    pub(super) async fn start(
         connection: Arc<Connection>,
-        path: PathAndQuery,
-        headers: HeaderMap,
+        request: &Request,
         bytes_max: usize,
     ) -> Result<Self, Status> {
-        let opened = connection.open(path, headers);
+        let opened = connection.open(request);
         let (head, sending) = opened.ok_or_else(|| Status::unavailable(NO_CONNECTION))?;
-        Ok(Self {
+        let mut call = Self {
             connection,
             sending,
             receiving: Receiving::Head(head),
             first: None,
             splitter: Splitter::default(),
             bytes_max,
-        })
+        };
+        call.send(request.message.clone(), request.path != methods::WATCH);
+        call.first = call.chunk().await?;
+        Ok(call)
     }
 
     pub fn send(&mut self, message: Bytes, is_last: bool) {
@@ -133,12 +149,6 @@ impl Call {
         Poll::Ready(outcome(trailers.unwrap_or_default()).map(|()| None))
     }
 
-    /// Waits for the first bytes of the responses, and keeps them.
-    pub(super) async fn begin(&mut self) -> Result<(), Status> {
-        self.first = self.chunk().await?;
-        Ok(())
-    }
-
     /// The response of a unary call.
     pub async fn only(mut self) -> Result<Bytes, Status> {
         let response = self.message().await?;
@@ -155,11 +165,7 @@ impl Call {
     pub async fn message(&mut self) -> Result<Option<Bytes>, Status> {
         let max = self.bytes_max;
         loop {
-            if let Some(message) = self
-                .splitter
-                .pop(max)
-                .map_err(|length| too_large(length, max))?
-            {
+            if let Some(message) = self.splitter.pop(max).map_err(|it| too_large(it, max))? {
                 return Ok(Some(message));
             }
             match self.chunk().await? {
@@ -181,7 +187,7 @@ fn lost(error: h2::Error) -> Status {
         Some(h2::Reason::REFUSED_STREAM) if error.is_reset() => Status::unavailable(NO_CONNECTION),
         // etcd resets a call when its deadline passes.
         Some(h2::Reason::CANCEL) if error.is_reset() => {
-            crate::wire::status(rusd_proto::EtcdError::DeadlineExceeded)
+            wire::status(rusd_proto::EtcdError::DeadlineExceeded)
         }
         _ => Status::unavailable(format!("{LOST}: {error}")),
     }

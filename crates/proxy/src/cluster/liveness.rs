@@ -1,12 +1,13 @@
-//! Finds a member that has frozen, or whose host is lost. One probe covers all calls and watches on that member.
+//! Finds a member that has frozen, or has lost its host or its leader. One probe covers all calls and watches on it.
 
 use super::member::Member;
-use super::{Call, Caller, Cluster, LOST};
+use super::{Call, Caller, Cluster, LOST, NO_CONNECTION};
 use crate::{methods, wire};
 use futures_util::future::{join, join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
-use http::uri::PathAndQuery;
+use rusd_proto::EtcdError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +23,9 @@ impl Cluster {
     pub async fn leave_silent_members(self: Arc<Self>) {
         loop {
             let all = self.members.read().clone();
-            let busy = all.iter().filter(|it| it.has_calls());
+            let busy = all
+                .iter()
+                .filter(|it| it.has_calls() || it.is_leaderless.load(Relaxed));
             let interval = if all.len() > 1 {
                 INTERVAL
             } else {
@@ -52,19 +55,17 @@ async fn check(member: &Arc<Member>, all: &[Arc<Member>]) {
 
 /// Returns once the member has answered, with any status. An HTTP/2 ping would not do: members limit their rate.
 async fn probe(member: &Arc<Member>) {
+    let request = Caller::default()
+        .with_leader()
+        .request(methods::HEALTH, &());
     loop {
-        let path = PathAndQuery::from_static(methods::HEALTH);
-        if let Some(connection) = member.any_connection()
-            && let Ok(mut call) =
-                Call::open(connection, path, Caller::default().headers(), usize::MAX)
-        {
-            call.send(wire::encode(&()), true);
-            if !call
-                .only()
-                .await
-                .is_err_and(|it| it.message().starts_with(LOST))
-            {
-                return;
+        if let Some(connection) = member.any_connection() {
+            let call = Call::start(connection, &request, usize::MAX);
+            let error = async { call.await?.only().await }.await.err();
+            let text = error.as_ref().map_or("", |it| it.message());
+            if !text.starts_with(LOST) && text != NO_CONNECTION {
+                let is_leaderless = error.is_some_and(|it| wire::is(&it, EtcdError::NoLeader));
+                return member.is_leaderless.store(is_leaderless, Relaxed);
             }
         }
         sleep(CONNECTION_POLL).await;

@@ -2,13 +2,13 @@
 //!
 //! Each thread dials its own, so that a forwarded call wakes no other thread.
 
-use super::RETRY_PAUSE;
+use super::{BoxError, RETRY_PAUSE, Request};
 use crate::{Dial, Io, Pings};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Ping, PingPong, SendStream};
-use http::uri::{Authority, Parts, PathAndQuery, Scheme};
-use http::{HeaderMap, Method, Request, Uri};
+use http::uri::{Authority, Parts, Scheme};
+use http::{Method, Uri};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -28,7 +28,6 @@ const CONNECTION_WINDOW_BYTES: u32 = i32::MAX as u32;
 /// A member disconnects a client that pings too often. gRPC has the same minimum.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Driver = h2::client::Connection<Box<dyn Io>>;
 
 pub struct Dialer {
@@ -43,6 +42,8 @@ pub struct Member {
     dialer: Arc<Dialer>,
     lanes: [Mutex<Lane>; LANES],
     is_unreachable: AtomicBool,
+    /// Set while its probes find that it has no leader.
+    pub is_leaderless: AtomicBool,
 }
 
 #[derive(Default)]
@@ -65,19 +66,15 @@ pub struct Connection {
 
 impl Connection {
     /// None if the connection takes no more calls.
-    pub fn open(
-        &self,
-        path: PathAndQuery,
-        headers: HeaderMap,
-    ) -> Option<(ResponseFuture, SendStream<Bytes>)> {
+    pub fn open(&self, call: &Request) -> Option<(ResponseFuture, SendStream<Bytes>)> {
         let mut uri = Parts::default();
         uri.scheme = Some(self.scheme.clone());
         uri.authority = Some(self.authority.clone());
-        uri.path_and_query = Some(path);
-        let mut request = Request::new(());
+        uri.path_and_query = Some(call.path.clone());
+        let mut request = http::Request::new(());
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_parts(uri).ok()?;
-        *request.headers_mut() = headers;
+        *request.headers_mut() = call.headers.clone();
         let opened = self.sender.clone().send_request(request, false);
         opened.inspect_err(|_| self.retire()).ok()
     }
@@ -99,6 +96,7 @@ impl Member {
             dialer,
             lanes: std::array::from_fn(|_| Mutex::default()),
             is_unreachable: AtomicBool::new(false),
+            is_leaderless: AtomicBool::new(false),
         }
     }
 
@@ -157,6 +155,7 @@ impl Member {
             "closed the connections to a silent endpoint"
         );
         self.is_unreachable.store(true, Ordering::Relaxed);
+        self.is_leaderless.store(false, Ordering::Relaxed);
         for lane in &self.lanes {
             lane.lock()
                 .connections
@@ -168,10 +167,8 @@ impl Member {
     async fn connect(self: Arc<Self>, lane: usize) {
         let dialed = tokio::time::timeout(DIAL_TIMEOUT, self.handshake()).await;
         let dialed = dialed.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        match (
-            &dialed,
-            self.is_unreachable.swap(dialed.is_err(), Ordering::Relaxed),
-        ) {
+        let was_unreachable = self.is_unreachable.swap(dialed.is_err(), Ordering::Relaxed);
+        match (&dialed, was_unreachable) {
             (Err(error), false) => {
                 warn!(endpoint = self.url, %error, "cannot connect to an endpoint")
             }

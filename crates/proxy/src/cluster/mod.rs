@@ -5,12 +5,11 @@ mod failover;
 mod liveness;
 mod member;
 
-pub use call::{Call, Caller, too_large};
+pub use call::{Call, Caller, Request, too_large};
 pub use member::DIAL_TIMEOUT;
 
 use crate::{Dial, Settings, wire};
-use http::HeaderMap;
-use http::uri::{Authority, PathAndQuery};
+use http::uri::Authority;
 use member::{Connection, Dialer, Member};
 use parking_lot::{Mutex, RwLock};
 use rusd_proto::EtcdError;
@@ -26,6 +25,8 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd's client knows by this text that nothing was sent, and retries even a write.
 const NO_CONNECTION: &str = "there is no connection available";
 const LOST: &str = "the proxy lost its connection to a member";
+
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The attempts of one call. Each member gets at most one.
 struct Round {
@@ -105,15 +106,17 @@ impl Cluster {
         first..first + self.members.read().len()
     }
 
-    pub fn turn(&self) -> usize {
+    fn turn(&self) -> usize {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A connection to the next member that has one.
+    /// A connection to the next member that has one. Members without a leader come last.
     fn connection(&self, round: &Round) -> Option<Arc<Connection>> {
         let members = self.members.read();
-        let (bit, connection) = round
-            .untried(&members)
+        let has_leader = |(_, it): &(_, &Arc<Member>)| !it.is_leaderless.load(Ordering::Relaxed);
+        let preferred = round.untried(&members).filter(has_leader);
+        let (bit, connection) = preferred
+            .chain(round.untried(&members))
             .find_map(|(bit, member)| Some((bit, member.connection()?)))?;
         round.tried.fetch_or(bit, Ordering::Relaxed);
         Some(connection)
@@ -142,20 +145,14 @@ impl Cluster {
         })
     }
 
-    /// Starts a call, to which nothing has been sent yet.
-    async fn open(
-        &self,
-        round: &Round,
-        path: PathAndQuery,
-        headers: HeaderMap,
-    ) -> Result<Call, Status> {
+    /// Sends the request to the next member of the round. None if no member is left that can be reached.
+    async fn attempt(&self, round: &Round, request: &Request) -> Option<Result<Call, Status>> {
         let mut connection = self.connection(round);
         if connection.is_none() {
             let connected = tokio::time::timeout(DIAL_TIMEOUT, self.await_connection(round));
             connection = Box::pin(connected).await.unwrap_or_default();
         }
-        let connection = connection.ok_or_else(|| self.failure(round))?;
-        Call::open(connection, path, headers, self.receive_bytes_max)
+        Some(Call::start(connection?, request, self.receive_bytes_max).await)
     }
 }
 

@@ -1,9 +1,8 @@
 //! etcd's proxy leaves the names of locks and elections without the prefix. Beside it, a lock can have two holders.
 
 use super::Namespace;
-use crate::cluster::{Caller, Cluster};
+use crate::cluster::{Caller, Cluster, Request};
 use crate::{methods, wire};
-use bytes::Bytes;
 use rusd_messages::Seldom;
 use rusd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use rusd_proto::mvccpb::KeyValue;
@@ -17,21 +16,11 @@ const WARNING: &str = "a lock or election of this name is held outside --namespa
                        can get a second holder: give --namespace-locks=false to share it";
 
 impl Namespace {
-    /// Whether the key is that of a lock or an election without the prefix, held by this lease.
-    pub(super) fn is_bare_lock(&self, key: &[u8], lease: i64) -> bool {
-        self.has_bare_locks && key.ends_with(format!("/{lease:x}").as_bytes())
-    }
-
     /// Logs a warning if the lock or election of a request has a holder without the prefix.
-    pub async fn warn_of_twin(
-        &self,
-        cluster: &Cluster,
-        caller: &Caller,
-        request: &Bytes,
-    ) -> Option<()> {
+    pub async fn warn_of_twin(&self, cluster: &Cluster, request: &Request) -> Option<()> {
         static WARNED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
         // A campaign has its name in the same field.
-        let LockRequest { name, .. } = wire::decode(request)
+        let LockRequest { name, .. } = wire::decode(&request.message)
             .ok()
             .filter(|_| !self.has_bare_locks)?;
         let range = RangeRequest {
@@ -42,8 +31,8 @@ impl Namespace {
             serializable: true,
             ..Default::default()
         };
-        let found =
-            tokio::time::timeout(LOOKUP_TIMEOUT, cluster.ask(methods::RANGE, caller, &range));
+        let lookup = Caller::of(&request.headers).request(methods::RANGE, &range);
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, cluster.ask(lookup));
         let RangeResponse { kvs, .. } = found.await.ok()?.ok()?;
         let has_lease_id = |key: &[u8]| key.iter().skip(range.key.len()).all(u8::is_ascii_hexdigit);
         let mut records = kvs.into_iter().flat_map(wire::unmarshal::<KeyValue>);

@@ -4,8 +4,9 @@ mod leases;
 mod locks;
 mod messages;
 
-pub use leases::Leases;
+pub use leases::Grants;
 
+use crate::cluster::Request;
 use crate::{methods, wire};
 use bytes::{Buf, Bytes};
 use messages::{Inbound, Outbound};
@@ -16,7 +17,7 @@ use tonic::Status;
 
 /// Methods and services that neither read nor write keys. Any other that has no translation is refused.
 const WITHOUT_KEYS: [&str; 11] = [
-    "/etcdserverpb.KV/Compact",
+    methods::COMPACT,
     "/etcdserverpb.Maintenance/Alarm",
     "/etcdserverpb.Maintenance/Defragment",
     "/etcdserverpb.Maintenance/Downgrade",
@@ -37,19 +38,6 @@ pub struct Namespace {
 }
 
 type Rewrite = fn(&Namespace, Bytes) -> Result<Bytes, Status>;
-
-/// Translates the responses of one call. The default changes nothing.
-#[derive(Default)]
-pub struct Outward(Option<(Namespace, Rewrite)>);
-
-impl Outward {
-    pub fn apply(&self, response: Bytes) -> Result<Bytes, Status> {
-        match &self.0 {
-            Some((namespace, rewrite)) => rewrite(namespace, response),
-            None => Ok(response),
-        }
-    }
-}
 
 fn enter<M: Inbound>(namespace: &Namespace, request: Bytes) -> Result<Bytes, Status> {
     let mut request: M = wire::decode(&request)?;
@@ -77,7 +65,9 @@ impl Namespace {
         }
     }
 
-    pub fn translate(&self, path: &str, request: Bytes) -> Result<(Bytes, Outward), Status> {
+    /// Translates the request, and returns what translates its responses.
+    pub fn translate(&self, request: &mut Request) -> Result<Rewrite, Status> {
+        let path = request.path.as_str();
         let service = path.rsplit_once('/').unwrap_or_default().0;
         let (inward, outward): (Rewrite, Rewrite) = match path {
             methods::RANGE => (enter::<pb::RangeRequest>, leave::<pb::RangeResponse>),
@@ -113,10 +103,8 @@ impl Namespace {
                 )));
             }
         };
-        Ok((
-            inward(self, request)?,
-            Outward(Some((self.clone(), outward))),
-        ))
+        request.message = inward(self, std::mem::take(&mut request.message))?;
+        Ok(outward)
     }
 
     pub fn prepend(&self, name: &mut Bytes) {

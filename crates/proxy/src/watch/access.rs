@@ -2,14 +2,16 @@
 //! later ones by a transaction.
 
 use super::feed::Running;
-use super::upstream::Upstream;
+use super::stream::{Route, Watch};
+use super::subscribers::has_reached;
+use super::upstream::{Received, Upstream};
 use super::{Topic, Watches};
-use crate::cluster::{ATTEMPT_TIMEOUT, Caller, Cluster, RETRY_PAUSE, is_of_learner, within};
+use crate::cluster::{ATTEMPT_TIMEOUT, Caller, RETRY_PAUSE, is_of_learner, within};
 use crate::{methods, wire};
 use rusd_messages::watch::WatchRefusal;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::request_op::Request;
-use rusd_proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse};
+use rusd_proto::etcdserverpb::{self as pb, RangeRequest, RequestOp, ResponseHeader};
 use std::sync::Arc;
 use tonic::{Code, Status};
 
@@ -40,53 +42,6 @@ pub fn denial(error: &Status) -> Option<WatchRefusal> {
     found.map(|(_, refusal)| refusal)
 }
 
-/// A transaction that counts one key at `revision`. The whole range is in the branch that is not taken:
-/// a member checks the permission for it, and does not read it.
-///
-/// It is linearizable, unless `is_local`. Then every reachable member must permit it. The newest header is returned.
-pub(super) async fn check(
-    cluster: &Cluster,
-    topic: &Topic,
-    caller: &Caller,
-    revision: i64,
-    is_local: bool,
-) -> Result<ResponseHeader, Status> {
-    let branch = |range| {
-        vec![RequestOp {
-            request: Some(Request::RequestRange(range)),
-        }]
-    };
-    let first = RangeRequest {
-        key: topic.key.clone(),
-        count_only: true,
-        serializable: is_local,
-        ..Default::default()
-    };
-    let txn = TxnRequest {
-        compare: Vec::new(),
-        success: branch(RangeRequest {
-            revision,
-            ..first.clone()
-        }),
-        failure: branch(RangeRequest {
-            range_end: topic.range_end.clone(),
-            ..first
-        }),
-    };
-    let responses: Vec<TxnResponse> = match is_local {
-        true => cluster.ask_all(methods::TXN, caller, &txn).await?,
-        false => vec![
-            cluster
-                .ask(methods::TXN, &caller.with_leader(), &txn)
-                .await?,
-        ],
-    };
-    let headers = responses.iter().map(|it| it.header.unwrap_or_default());
-    headers
-        .max_by_key(|it| it.revision)
-        .ok_or_else(|| Status::unavailable("no voter can be reached"))
-}
-
 /// Whether the same call may succeed later.
 pub fn is_temporary(error: &Status) -> bool {
     matches!(
@@ -96,101 +51,144 @@ pub fn is_temporary(error: &Status) -> bool {
         || is_of_learner(error)
 }
 
-/// Starts the feed of a topic that has none. None if the member does not create the watch, for whatever reason.
-async fn start_feed(watches: &Arc<Watches>, topic: &Topic, caller: &Caller) -> Option<Verdict> {
-    let watch = watches.streams.shared(caller, topic.request(0));
-    let upstream = Upstream::open(watch, watches.namespace.clone(), 0)
-        .await
-        .ok()?;
-    let (header, mut upstream) = (upstream.header, Some(upstream));
-    let feed = Running::of(watches, topic, &mut upstream);
-    // A feed that another watcher has started meanwhile may hold revisions that are compacted by now.
-    upstream.is_none().then(|| Verdict {
-        header,
-        _feed: feed,
-        ..Verdict::default()
-    })
+/// One caller's calls to the cluster about one topic.
+#[derive(Clone, Copy)]
+pub(super) struct Access<'a> {
+    pub watches: &'a Arc<Watches>,
+    topic: &'a Topic,
+    caller: &'a Caller,
 }
 
-/// Waits for the cluster as long as the caller does, unless the caller requires a leader and there is none.
-pub(super) async fn admit(
-    watches: &Arc<Watches>,
-    topic: &Topic,
-    caller: &Caller,
-    start: i64,
-) -> Result<Verdict, Status> {
-    if start >= 0
-        && watches.feed(topic).is_none()
-        && let Some(verdict) = start_feed(watches, topic, caller).await
-    {
-        return Ok(verdict);
-    }
-    loop {
-        let mut answer = ask(watches, topic, caller, start, false).await;
-        if !caller.requires_leader
-            && answer
-                .as_ref()
-                .is_err_and(|it| it.code() == Code::Unavailable)
-        {
-            answer = ask(watches, topic, caller, start, true).await;
+impl<'a> Access<'a> {
+    pub fn new(watches: &'a Arc<Watches>, topic: &'a Topic, caller: &'a Caller) -> Self {
+        Self {
+            watches,
+            topic,
+            caller,
         }
-        let error = match answer {
-            Ok(verdict) => return Ok(verdict),
-            Err(error) => error,
+    }
+
+    pub fn watch(self, route: Route, start_revision: i64) -> Watch {
+        let request = pb::WatchCreateRequest {
+            key: self.topic.key.clone(),
+            range_end: self.topic.range_end.clone(),
+            prev_kv: self.topic.prev_kv,
+            filters: self.topic.filters.clone(),
+            start_revision,
+            progress_notify: true,
+            fragment: true,
+            watch_id: 0,
         };
-        if let refusal @ Some(_) = denial(&error) {
-            // An error has no header, but a refused watch has one.
-            let refused = watches.streams.own(caller, topic.request(0)).next().await;
-            let header = refused.ok().and_then(|it| it.header).unwrap_or_default();
-            return Ok(Verdict {
-                header,
-                refusal,
-                ..Verdict::default()
-            });
-        }
-        if !is_temporary(&error)
-            || (caller.requires_leader && wire::is(&error, EtcdError::NoLeader))
-        {
-            return Err(error);
-        }
-        tokio::time::sleep(5 * RETRY_PAUSE).await;
+        Watch::new(self.watches.stream(route, self.caller), request)
     }
-}
 
-async fn ask(
-    watches: &Watches,
-    topic: &Topic,
-    caller: &Caller,
-    start: i64,
-    is_local: bool,
-) -> Result<Verdict, Status> {
-    // Most watchers start just after the current revision, where nothing can be read yet.
-    let before = if start > 1 { start - 1 } else { start.max(0) };
-    let check = |revision| check(&watches.cluster, topic, caller, revision, is_local);
-    let mut verdict = Verdict {
-        is_local,
-        ..Verdict::default()
-    };
-    verdict.header = match check(before).await {
-        Err(error) if error.code() == Code::OutOfRange => {
-            if wire::is(&error, EtcdError::Compacted) && !topic.has_no_keys() {
-                // Only a watch is told the compacted revision.
-                let watch = watches.streams.own(caller, topic.request(before));
-                let mut watch = Upstream::open(watch, None, before).await?;
-                within(ATTEMPT_TIMEOUT, watch.receive()).await?;
-                verdict.compacted = watch.compacted.unwrap_or_default();
-            }
-            check(0).await?
+    /// A transaction that counts one key at `revision`. The whole range is in the branch that is not taken:
+    /// a member checks the permission for it, and does not read it.
+    ///
+    /// It is linearizable, unless `is_local`. Then every reachable member must permit it. Returns the newest header.
+    pub async fn check(self, revision: i64, is_local: bool) -> Result<ResponseHeader, Status> {
+        let branch = |revision, range_end| {
+            let request = Some(Request::RequestRange(RangeRequest {
+                key: self.topic.key.clone(),
+                range_end,
+                revision,
+                count_only: true,
+                serializable: is_local,
+                ..Default::default()
+            }));
+            vec![RequestOp { request }]
+        };
+        let txn = pb::TxnRequest {
+            compare: Vec::new(),
+            success: branch(revision, Default::default()),
+            failure: branch(0, self.topic.range_end.clone()),
+        };
+        let cluster = &self.watches.cluster;
+        let request = |caller: &Caller| caller.request(methods::TXN, &txn);
+        let responses: Vec<pb::TxnResponse> = match is_local {
+            true => cluster.ask_all(request(self.caller)).await?,
+            false => vec![cluster.ask(request(&self.caller.with_leader())).await?],
+        };
+        let headers = responses.iter().map(|it| it.header.unwrap_or_default());
+        headers
+            .max_by_key(|it| it.revision)
+            .ok_or_else(|| Status::unavailable("no voter can be reached"))
+    }
+
+    /// Starts the feed of a topic that has none. None if the member does not create the watch, for whatever reason.
+    async fn start_feed(self) -> Option<Verdict> {
+        let upstream = Upstream::open(self, Route::Shared, 0).await.ok()?;
+        let (header, mut upstream) = (upstream.header, Some(upstream));
+        let feed = Running::of(self.watches, self.topic, &mut upstream);
+        // A feed that another watcher has started meanwhile may hold revisions that are compacted by now.
+        upstream.is_none().then(|| Verdict {
+            header,
+            _feed: feed,
+            ..Verdict::default()
+        })
+    }
+
+    /// Waits for the cluster as long as the caller does, unless the caller requires a leader and there is none.
+    pub async fn admit(self, start: i64) -> Result<Verdict, Status> {
+        if start >= 0
+            && self.watches.feed(self.topic).is_none()
+            && let Some(verdict) = self.start_feed().await
+        {
+            return Ok(verdict);
         }
-        checked => checked?,
-    };
-    // Members that lack events of the feed may also lack a revocation that came before those.
-    let is_ahead =
-        |it: Arc<Running>| it.feed.subscribers.lock().hub.revision() > verdict.header.revision;
-    match is_local && watches.feed(topic).is_some_and(is_ahead) {
-        true => Err(Status::unavailable(
-            "the reachable members are behind the proxy",
-        )),
-        false => Ok(verdict),
+        let is_strict = self.caller.requires_leader;
+        loop {
+            let answer = match self.ask(start, false).await {
+                Err(error) if error.code() == Code::Unavailable && !is_strict => {
+                    self.ask(start, true).await
+                }
+                answer => answer,
+            };
+            let Err(error) = answer else { return answer };
+            if let refusal @ Some(_) = denial(&error) {
+                // An error has no header, but a refused watch has one.
+                let refused = self.watch(Route::Own, 0).next().await;
+                let header = refused.ok().and_then(|it| it.header).unwrap_or_default();
+                return Ok(Verdict {
+                    header,
+                    refusal,
+                    ..Verdict::default()
+                });
+            }
+            if !is_temporary(&error) || (is_strict && wire::is(&error, EtcdError::NoLeader)) {
+                return Err(error);
+            }
+            tokio::time::sleep(5 * RETRY_PAUSE).await;
+        }
+    }
+
+    async fn ask(self, start: i64, is_local: bool) -> Result<Verdict, Status> {
+        let known = self
+            .watches
+            .feed(self.topic)
+            .map(|it| it.feed.subscribers.lock().position());
+        // Most watchers start just after the current revision, where nothing can be read yet.
+        let before = if start > 1 { start - 1 } else { start.max(0) };
+        let mut verdict = Verdict {
+            is_local,
+            ..Verdict::default()
+        };
+        verdict.header = match self.check(before, is_local).await {
+            Err(error) if error.code() == Code::OutOfRange => {
+                if wire::is(&error, EtcdError::Compacted) && !self.topic.has_no_keys() {
+                    // Only a watch is told the compacted revision.
+                    let mut watch = Upstream::open(self, Route::Own, before).await?;
+                    if let Received::Compaction(at) =
+                        within(ATTEMPT_TIMEOUT, watch.receive()).await?
+                    {
+                        verdict.compacted = at;
+                    }
+                }
+                self.check(0, is_local).await?
+            }
+            checked => checked?,
+        };
+        // Members that lack events of the feed may also lack a revocation that came before those.
+        has_reached(verdict.header, known.flatten()).map(|()| verdict)
     }
 }

@@ -2,8 +2,9 @@
 
 use super::access;
 use super::feed::Feed;
-use super::follow::{PROGRESS_RETRY, credentials_lapsed};
-use super::upstream::Upstream;
+use super::follow::credentials_lapsed;
+use super::stream::Route;
+use super::upstream::{Received, Upstream};
 use crate::cluster::{RETRY_PAUSE, within};
 use rusd_messages::watch::{Event, HistoryError, HistoryRevisions};
 use rusd_watch::HistoryRequest;
@@ -33,7 +34,9 @@ pub async fn serve(feed: &Feed) -> Result<Infallible, Status> {
             }
             continue;
         };
+        let turn = feed.watches.history_reads.acquire().await;
         let page = Box::pin(within(PAGE_TIMEOUT, read(feed, request, &mut cursors))).await;
+        drop(turn);
         if page.is_err() {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -59,20 +62,12 @@ async fn read(feed: &Feed, request: HistoryRequest, cursors: &mut Cursors) -> Re
     let page = async {
         let mut upstream = match cursor.and_then(|at| cursors.remove(at)) {
             Some((_, upstream)) => upstream,
-            None => {
-                let (watches, start) = (&feed.watches, request.from_revision);
-                let watch = watches.streams.own(&caller, feed.topic.request(start));
-                Upstream::open(watch, watches.namespace.clone(), start).await?
-            }
+            None => Upstream::open(feed.access(&caller), Route::Own, request.from_revision).await?,
         };
-        if feed.subscribers.lock().cluster_id != Some(upstream.header.cluster_id) {
-            return Err(Status::unavailable("the member is of another cluster"));
-        }
+        feed.update(|it| it.accept(upstream.header, 0))?;
         let page = next_page(&mut upstream, request).await?;
-        if let Some(page) = page
-            .as_ref()
-            .ok()
-            .filter(|it| it.next_revision <= request.through_revision)
+        if let Ok(page) = &page
+            && page.next_revision <= request.through_revision
         {
             cursors.push_front((page.next_revision, upstream));
             cursors.truncate(CURSORS_MAX);
@@ -93,16 +88,10 @@ async fn read(feed: &Feed, request: HistoryRequest, cursors: &mut Cursors) -> Re
 }
 
 async fn next_page(upstream: &mut Upstream, request: HistoryRequest) -> Result<Page, Status> {
-    // Only progress can show that no more events follow.
-    let mut wait = Duration::from_millis(1);
     while upstream.through < request.from_revision {
-        if let Ok(received) = timeout(wait, upstream.receive()).await {
-            received?;
-        } else {
-            upstream.watch.request_progress(Duration::ZERO);
-            wait = PROGRESS_RETRY.min(2 * wait);
-        }
-        if let Some(compacted_revision) = upstream.compacted {
+        // Only progress can show that no more events follow.
+        upstream.watch.request_progress(request.from_revision);
+        if let Received::Compaction(compacted_revision) = upstream.receive().await? {
             return Ok(Err(HistoryError::Compacted { compacted_revision }));
         }
     }

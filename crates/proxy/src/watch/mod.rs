@@ -29,6 +29,7 @@ pub use access::denial;
 use crate::cluster::{Caller, Cluster};
 use crate::namespace::Namespace;
 use crate::wire::Requests;
+use access::Access;
 use bytes::Bytes;
 use feed::Running;
 use futures_util::stream::{BoxStream, StreamExt, try_unfold};
@@ -41,13 +42,15 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
-use stream::Streams;
+use stream::{Route, Stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 use upstream::Upstream;
 
 /// A member splits a response that exceeds its largest request by this much.
 const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
+/// Feeds that reconnect at a time, and feeds that read history. After a failure, all of them want to at once.
+const RECOVERIES_MAX: usize = 128;
 
 /// What watchers must have in common to share a watch. The keys are those in the cluster.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -81,19 +84,6 @@ impl Topic {
         topic
     }
 
-    fn request(&self, start_revision: i64) -> WatchCreateRequest {
-        WatchCreateRequest {
-            key: self.key.clone(),
-            range_end: self.range_end.clone(),
-            prev_kv: self.prev_kv,
-            filters: self.filters.clone(),
-            start_revision,
-            progress_notify: true,
-            fragment: true,
-            watch_id: 0,
-        }
-    }
-
     fn has_no_keys(&self) -> bool {
         !matches!(self.range_end[..], [] | [0]) && self.key >= self.range_end
     }
@@ -103,7 +93,9 @@ impl Topic {
 pub struct Watches {
     cluster: Arc<Cluster>,
     namespace: Option<Namespace>,
-    streams: Arc<Streams>,
+    streams: Mutex<HashMap<Caller, Weak<Stream>>>,
+    reconnects: Semaphore,
+    history_reads: Semaphore,
     /// When a feed last found no leader.
     leaderless_at: Mutex<Option<Instant>>,
     fragment_bytes: usize,
@@ -122,7 +114,9 @@ impl Watches {
     ) -> Self {
         let memory = MemoryLimit::of_process().scale_usize(2 * rusd_watch::limits::WATCHES_BYTES);
         Self {
-            streams: Streams::new(cluster.clone()),
+            streams: Mutex::default(),
+            reconnects: Semaphore::new(RECOVERIES_MAX),
+            history_reads: Semaphore::new(RECOVERIES_MAX),
             leaderless_at: Mutex::default(),
             cluster,
             namespace,
@@ -147,16 +141,18 @@ impl Watches {
     }
 
     /// Watches a range on a stream of its own, without credentials, at a member that has a leader.
-    pub async fn observe(&self, key: Bytes, range_end: Bytes) -> Result<Upstream, Status> {
+    pub async fn observe(
+        self: &Arc<Self>,
+        key: Bytes,
+        range_end: Bytes,
+    ) -> Result<Upstream, Status> {
         let topic = Topic {
             key,
             range_end,
             ..Topic::default()
         };
-        let watch = self
-            .streams
-            .own(&Caller::default().with_leader(), topic.request(0));
-        Upstream::open(watch, None, 0).await
+        let caller = Caller::default().with_leader();
+        Upstream::open(Access::new(self, &topic, &caller), Route::Own, 0).await
     }
 
     fn feed(&self, topic: &Topic) -> Option<Arc<Running>> {

@@ -1,6 +1,6 @@
 //! The watch stream of one client. It runs only while the client takes responses.
 
-use super::access::{self, Verdict};
+use super::access::{Access, Verdict};
 use super::feed::Subscription;
 use super::output::Output;
 use super::progress::Progress;
@@ -9,6 +9,7 @@ use super::{Topic, Watches};
 use crate::cluster::Caller;
 use crate::wire::{self, Requests};
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt, TryStreamExt};
 use rusd_messages::watch::{
     Content, Response, Seen, SinkReader, StreamId, StreamRequest, WatchRefusal,
@@ -70,39 +71,25 @@ pub struct Session {
 }
 
 async fn prepare(watches: Arc<Watches>, caller: Caller, message: Bytes) -> Result<Command, Status> {
-    Ok(
-        match wire::decode::<WatchRequest>(&message)?.request_union {
-            Some(RequestUnion::CreateRequest(request)) => {
-                let topic = Topic::of(&request, watches.namespace.as_ref());
-                let verdict = Box::pin(access::admit(
-                    &watches,
-                    &topic,
-                    &caller,
-                    request.start_revision,
-                ))
-                .await?;
-                Command::Create(Box::new((request, topic, verdict)))
-            }
-            Some(RequestUnion::CancelRequest(request)) => Command::Cancel(request.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => Command::Progress,
-            None => Command::Nothing,
-        },
-    )
+    let WatchRequest { request_union } = wire::decode(&message)?;
+    Ok(match request_union {
+        Some(RequestUnion::CreateRequest(request)) => {
+            let topic = Topic::of(&request, watches.namespace.as_ref());
+            let access = Access::new(&watches, &topic, &caller);
+            let verdict = Box::pin(access.admit(request.start_revision)).await?;
+            Command::Create(Box::new((request, topic, verdict)))
+        }
+        Some(RequestUnion::CancelRequest(request)) => Command::Cancel(request.watch_id),
+        Some(RequestUnion::ProgressRequest(_)) => Command::Progress,
+        None => Command::Nothing,
+    })
 }
 
 fn batches(id: StreamId, mut reader: SinkReader) -> BoxStream<'static, Batch> {
     let batches = stream::poll_fn(move |context| {
         let first = ready!(reader.poll_next(context));
-        let more = std::iter::from_fn(|| reader.try_next());
-        Poll::Ready(first.map(|first| {
-            (
-                id,
-                std::iter::once(first)
-                    .chain(more)
-                    .take(BATCH_RESPONSES)
-                    .collect(),
-            )
-        }))
+        let more = std::iter::from_fn(|| reader.try_next()).take(BATCH_RESPONSES - 1);
+        Poll::Ready(first.map(|first| (id, std::iter::once(first).chain(more).collect())))
     });
     batches.chain(stream::iter([(id, Vec::new())])).boxed()
 }
@@ -147,29 +134,18 @@ impl Session {
                 return Ok(chunk);
             }
             let hold_until = self.hold_until;
-            let held_too_long = async {
-                match hold_until {
-                    Some(deadline) => tokio::time::sleep_until(deadline).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let held_too_long = OptionFuture::from(hold_until.map(tokio::time::sleep_until));
             tokio::select! {
                 Some((id, batch)) = self.batches.next() => self.receive(id, batch)?,
                 Some(command) = self.commands.next(), if !self.is_creating => self.execute(command?),
-                () = held_too_long => self.progress.end_round(),
+                Some(()) = held_too_long => self.progress.end_round(),
             }
-            for subscription in self
-                .progress
-                .to_ask
-                .drain(..)
-                .filter_map(|id| self.subscriptions.get(&id))
-            {
-                subscription
-                    .feed()
-                    .subscribers
-                    .lock()
-                    .want_progress(subscription.id, self.progress.sent);
-                subscription.feed().progress.notify_one();
+            for id in self.progress.to_ask.drain(..) {
+                if let Some(feed) = self.subscriptions.get(&id).map(Subscription::feed) {
+                    let lowest = self.progress.sent;
+                    feed.subscribers.lock().progress_wanted.insert(id, lowest);
+                    feed.progress.notify_one();
+                }
             }
             self.hold_until = self
                 .progress
@@ -192,26 +168,19 @@ impl Session {
         }
         // The member and the term are not worth waiting for a delivery to others.
         if let Some(subscribers) = feed.subscribers.try_lock() {
-            self.header = subscribers.header;
+            self.header = subscribers.header.unwrap_or(self.header);
         }
-        for (response, _) in batch {
-            match (
-                &response.content,
-                self.ids_by_serial.get(&response.watch_id),
-            ) {
-                (Content::ProgressOfAll, _) => self.progress.reached(id, response.revision),
-                (Content::Created, Some(&watch_id)) => {
+        for (mut response, _) in batch {
+            if matches!(response.content, Content::ProgressOfAll) {
+                self.progress.reached(id, response.revision);
+            } else if let Some(watch_id) = self.ids_by_serial.get(&response.watch_id) {
+                response.watch_id = *watch_id;
+                if matches!(response.content, Content::Created) {
                     self.is_creating = false;
-                    self.confirm(Response {
-                        watch_id,
-                        ..response
-                    });
+                    self.confirm(response);
+                } else {
+                    self.progress.send(response);
                 }
-                (_, Some(&watch_id)) => self.progress.send(Response {
-                    watch_id,
-                    ..response
-                }),
-                (_, None) => {}
             }
         }
         Ok(())
@@ -284,10 +253,19 @@ impl Session {
         };
         let subscription = self.subscribe(topic).ok_or(WatchRefusal::TooMany)?;
         subscription.watchers += 1;
-        let local = verdict.is_local.then_some(verdict.header);
-        subscription
-            .feed()
-            .update(|it| it.create(subscription.id, create, local));
+        subscription.feed().update(|it| {
+            // Without a quorum the feed gets no events, so it reads them as history.
+            let is_history = verdict.is_local || it.header.is_none();
+            let through = if is_history {
+                verdict.header.revision
+            } else {
+                0
+            };
+            match it.accept(verdict.header, through) {
+                Ok(()) => it.hub.request(subscription.id, create),
+                Err(error) => it.evict(&error, |_, id, _| id == subscription.id),
+            }
+        });
         let watcher = Watcher {
             serial,
             subscription: subscription.id,
@@ -327,20 +305,14 @@ impl Session {
     }
 
     fn cancel(&mut self, watch_id: i64) {
-        let Some(Watcher {
-            serial,
-            subscription: id,
-            ..
-        }) = self.watchers.remove(&watch_id)
-        else {
+        let Some(watcher) = self.watchers.remove(&watch_id) else {
             return;
         };
+        let (id, serial) = (watcher.subscription, watcher.serial);
         self.ids_by_serial.remove(&serial);
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.feed().update(|it| {
-                it.hub
-                    .request(id, StreamRequest::Cancel { watch_id: serial })
-            });
+            let cancel = StreamRequest::Cancel { watch_id: serial };
+            subscription.feed().update(|it| it.hub.request(id, cancel));
             subscription.watchers -= 1;
             if subscription.watchers == 0 {
                 self.topics.remove(&subscription.feed().topic);

@@ -1,16 +1,19 @@
 //! A watch stream to a member. All feeds with the same credentials share one.
 
-use crate::cluster::{Call, Caller, Cluster, too_large};
+use super::Watches;
+use crate::cluster::{Caller, too_large};
 use crate::{methods, wire};
-use bytes::Bytes;
+use futures_util::future::{Fuse, FutureExt};
 use parking_lot::Mutex;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{self as pb, WatchResponse};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::sleep;
 use tonic::Status;
 
 /// All shared streams together are asked for progress this often. That keeps the revision to resume from ahead of
@@ -18,33 +21,40 @@ use tonic::Status;
 const POLL_INTERVAL: Duration = Duration::from_secs(7);
 /// One stream is asked at least this often.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(120);
+/// A request for progress is repeated this often while a watch waits.
+const PROGRESS_RETRY: Duration = Duration::from_millis(25);
 /// The responses that watches have not taken yet. Beyond this the stream is not read.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_BYTES_MIN: usize = 256;
 /// The watch ID of requested progress.
 pub const ALL: i64 = -1;
 
-type Stream = Mutex<State>;
+pub type Stream = Mutex<State>;
 type Queued = (
     Result<Box<WatchResponse>, Status>,
     Option<OwnedSemaphorePermit>,
 );
 
-pub struct Streams {
-    cluster: Arc<Cluster>,
-    shared: Mutex<HashMap<Caller, Weak<Stream>>>,
+/// The stream that a watch is created on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Route {
+    /// That of its credentials. Responses must be taken promptly. A member that is cut off from its leader ends it.
+    Shared,
+    /// A new one, which may be left unread. It needs a leader only if the caller does.
+    Own,
 }
 
-struct State {
+pub struct State {
     /// It is drained into the connection at once. A watch sends two requests, and those for progress are paced.
-    requests: mpsc::UnboundedSender<Bytes>,
+    requests: mpsc::UnboundedSender<pb::WatchRequest>,
     slots: HashMap<i64, Slot>,
     last_id: i64,
     /// A refusal has no watch ID, so confirmations are matched by their order.
     creating: VecDeque<i64>,
-    /// Watches that wait for progress. The others get it only when the stream ends, so an idle one costs nothing.
-    waiting: HashSet<i64>,
-    asked_at: Option<Instant>,
+    /// Watches that wait for progress, each with the lowest revision that it can use. The others get progress only when
+    /// the stream ends, so an idle one costs nothing.
+    waiting: HashMap<i64, i64>,
+    is_asking: bool,
     /// The numbers of requests for progress and of answers, and the header of the last answer.
     asked: u64,
     answered: u64,
@@ -74,14 +84,12 @@ impl Slot {
 impl State {
     fn send(&self, request: RequestUnion) {
         let request_union = Some(request);
-        let _failed = self
-            .requests
-            .send(wire::encode(&pb::WatchRequest { request_union }));
+        let _failed = self.requests.send(pb::WatchRequest { request_union });
     }
 
     /// The member ignores this while a watch of the stream is behind.
     fn ask(&mut self) {
-        (self.asked, self.asked_at) = (self.asked + 1, Some(Instant::now()));
+        (self.asked, self.is_asking) = (self.asked + 1, true);
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     }
 
@@ -124,10 +132,12 @@ impl State {
                 slot.created = Some((header.revision, self.answered));
             }
         } else if id == ALL {
-            (self.answered, self.progress, self.asked_at) = (self.answered + 1, header, None);
+            (self.answered, self.progress, self.is_asking) = (self.answered + 1, header, false);
             let waiting = std::mem::take(&mut self.waiting).into_iter();
-            self.waiting = waiting.filter(|id| !self.tell_progress(*id)).collect();
-            if !self.waiting.is_empty() {
+            let still_waits =
+                |&(id, lowest): &_| header.revision < lowest || !self.tell_progress(id);
+            self.waiting = waiting.filter(still_waits).collect();
+            if self.waiting.values().any(|it| *it <= header.revision) {
                 self.ask();
             }
         }
@@ -142,25 +152,16 @@ impl State {
     }
 }
 
-impl Streams {
-    pub fn new(cluster: Arc<Cluster>) -> Arc<Self> {
-        let shared = Mutex::default();
-        Arc::new(Self { cluster, shared })
-    }
-
-    /// Creates a watch on the stream of these credentials. Its responses must be taken promptly. A member that is cut
-    /// off from its leader ends the stream.
-    pub fn shared(self: &Arc<Self>, caller: &Caller, request: pb::WatchCreateRequest) -> Watch {
-        let (caller, mut shared) = (caller.with_leader(), self.shared.lock());
+impl Watches {
+    pub(super) fn stream(self: &Arc<Self>, route: Route, caller: &Caller) -> Arc<Stream> {
+        if route == Route::Own {
+            return self.start(caller.clone());
+        }
+        let (caller, mut shared) = (caller.with_leader(), self.streams.lock());
         let known = shared.entry(caller.clone()).or_default();
         let stream = known.upgrade().unwrap_or_else(|| self.start(caller));
         *known = Arc::downgrade(&stream);
-        Watch::new(stream, request)
-    }
-
-    /// Creates a watch on a stream of its own, which may be left unread. It needs a leader only if the caller does.
-    pub fn own(self: &Arc<Self>, caller: &Caller, request: pb::WatchCreateRequest) -> Watch {
-        Watch::new(self.start(caller.clone()), request)
+        stream
     }
 
     fn start(self: &Arc<Self>, caller: Caller) -> Arc<Stream> {
@@ -170,8 +171,8 @@ impl Streams {
             slots: HashMap::new(),
             last_id: 0,
             creating: VecDeque::new(),
-            waiting: HashSet::new(),
-            asked_at: None,
+            waiting: HashMap::new(),
+            is_asking: false,
             asked: 0,
             answered: 0,
             progress: pb::ResponseHeader::default(),
@@ -180,7 +181,7 @@ impl Streams {
         let (this, weak) = (self.clone(), Arc::downgrade(&stream));
         tokio::spawn(async move {
             let failure = this.run(&caller, &weak, outbox).await.err();
-            let mut shared = this.shared.lock();
+            let mut shared = this.streams.lock();
             if shared.get(&caller).is_some_and(|it| it.ptr_eq(&weak)) {
                 shared.remove(&caller);
             }
@@ -192,39 +193,38 @@ impl Streams {
         stream
     }
 
-    async fn connect(&self, caller: &Caller, first: &Bytes) -> Result<Call, Status> {
-        let (cluster, strict) = (&self.cluster, caller.with_leader());
-        match cluster
-            .first_call(methods::WATCH, &strict, first, false)
-            .await
-        {
-            Err(error) if wire::is(&error, EtcdError::NoLeader) && !caller.requires_leader => {
-                cluster
-                    .first_call(methods::WATCH, caller, first, false)
-                    .await
-            }
-            opened => opened,
-        }
-    }
-
     /// Ends with a failure, or when the last watch is gone.
     async fn run(
         &self,
         caller: &Caller,
         stream: &Weak<Stream>,
-        mut outbox: mpsc::UnboundedReceiver<Bytes>,
+        mut outbox: mpsc::UnboundedReceiver<pb::WatchRequest>,
     ) -> Result<(), Status> {
         let first = outbox.recv().await.unwrap_or_default();
-        let mut call = Box::pin(self.connect(caller, &first)).await?;
+        let open = |it: &Caller| self.cluster.first_call(it.request(methods::WATCH, &first));
+        let mut call = match open(&caller.with_leader()).await {
+            Err(error) if wire::is(&error, EtcdError::NoLeader) && !caller.requires_leader => {
+                open(caller).await?
+            }
+            opened => opened?,
+        };
         // A response that is too large must fail only its own watch.
         let max = std::mem::replace(&mut call.bytes_max, i32::MAX as usize);
         let room = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
-        let (mut poll, mut is_silent) = (std::pin::pin!(tokio::time::sleep(POLL_INTERVAL)), false);
+        let (mut poll, mut is_silent) = (pin!(sleep(POLL_INTERVAL)), false);
+        let mut retry = pin!(Fuse::terminated());
         loop {
             tokio::select! {
-                request = outbox.recv() => match request {
-                    Some(request) => call.send(request, false),
-                    None => return Ok(()),
+                request = outbox.recv() => {
+                    let Some(request) = request else { return Ok(()) };
+                    if let Some(RequestUnion::ProgressRequest(_)) = request.request_union {
+                        retry.set(sleep(PROGRESS_RETRY).fuse());
+                    }
+                    call.send(wire::encode(&request), false);
+                }
+                () = &mut retry => if let Some(stream) = stream.upgrade() {
+                    let mut state = stream.lock();
+                    if state.waiting.is_empty() { state.is_asking = false } else { state.ask() }
                 },
                 message = call.message() => {
                     let message = message?.ok_or_else(|| Status::unavailable("the member ended the watch stream"))?;
@@ -244,8 +244,8 @@ impl Streams {
                     }
                     let Some(stream) = stream.upgrade() else { return Ok(()) };
                     stream.lock().ask();
-                    let streams = self.shared.lock().len().max(1) as u32;
-                    poll.set(tokio::time::sleep(POLL_INTERVAL_MAX.min(POLL_INTERVAL * streams)));
+                    let streams = self.streams.lock().len().max(1) as u32;
+                    poll.set(sleep(POLL_INTERVAL_MAX.min(POLL_INTERVAL * streams)));
                 }
             }
         }
@@ -260,21 +260,19 @@ pub struct Watch {
 }
 
 impl Watch {
-    fn new(stream: Arc<Stream>, mut request: pb::WatchCreateRequest) -> Self {
+    pub fn new(stream: Arc<Stream>, mut request: pb::WatchCreateRequest) -> Self {
         let (queue, responses) = mpsc::channel(2 * QUEUED_BYTES_MAX / RESPONSE_BYTES_MIN);
         let mut state = stream.lock();
         state.last_id += 1;
         let (id, asked_before) = (state.last_id, state.asked);
         if state.failure.is_none() {
             request.watch_id = id;
-            state.slots.insert(
-                id,
-                Slot {
-                    queue,
-                    asked_before,
-                    created: None,
-                },
-            );
+            let slot = Slot {
+                queue,
+                asked_before,
+                created: None,
+            };
+            state.slots.insert(id, slot);
             state.creating.push_back(id);
             state.send(RequestUnion::CreateRequest(request));
         }
@@ -295,11 +293,11 @@ impl Watch {
         Err(failure.unwrap_or_else(|| Status::unavailable("the proxy fell behind its watch")))
     }
 
-    /// Shares an unanswered request that is younger than `patience`.
-    pub fn request_progress(&self, patience: Duration) {
+    /// Has the member asked until it reports progress through `lowest` at least. Concurrent requests are merged.
+    pub fn request_progress(&self, lowest: i64) {
         let mut state = self.stream.lock();
-        state.waiting.insert(self.id);
-        if state.asked_at.is_none_or(|at| at.elapsed() >= patience) {
+        state.waiting.insert(self.id, lowest);
+        if !state.is_asking {
             state.ask();
         }
     }

@@ -1,6 +1,7 @@
 //! One watch on the cluster, read as whole revisions.
 
-use super::stream::{ALL, Watch};
+use super::Access;
+use super::stream::{ALL, Route, Watch};
 use crate::cluster::{ATTEMPT_TIMEOUT, within};
 use crate::namespace::Namespace;
 use crate::wire;
@@ -18,10 +19,13 @@ pub const HUB_KEY: Bytes = Bytes::from_static(b"*");
 /// What a response was.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Received {
-    Events { bytes: usize },
+    Events {
+        bytes: usize,
+    },
     PeriodicProgress,
     RequestedProgress,
-    Compaction,
+    /// It has ended the watch.
+    Compaction(i64),
 }
 
 pub struct Upstream {
@@ -33,8 +37,6 @@ pub struct Upstream {
     pub revisions: VecDeque<RevisionEvents>,
     /// All events through this revision have been received.
     pub through: i64,
-    /// Set if compaction has ended the watch.
-    pub compacted: Option<i64>,
     /// The revision whose events may continue in the next fragment.
     partial: (i64, Vec<Event>),
 }
@@ -47,11 +49,8 @@ pub fn revision_of(event: &Bytes) -> Result<i64, Status> {
 
 impl Upstream {
     /// Waits for the confirmation. A refusal is an error with the member's reason.
-    pub async fn open(
-        mut watch: Watch,
-        namespace: Option<Namespace>,
-        start: i64,
-    ) -> Result<Self, Status> {
+    pub(super) async fn open(access: Access<'_>, route: Route, start: i64) -> Result<Self, Status> {
+        let mut watch = access.watch(route, start);
         let created = within(2 * ATTEMPT_TIMEOUT, watch.next()).await?;
         if created.canceled {
             return Err(Status::failed_precondition(created.cancel_reason));
@@ -64,11 +63,10 @@ impl Upstream {
         };
         Ok(Self {
             watch,
-            namespace,
+            namespace: access.watches.namespace.clone(),
             header,
             revisions: VecDeque::new(),
             through,
-            compacted: None,
             partial: (0, Vec::new()),
         })
     }
@@ -77,8 +75,7 @@ impl Upstream {
     pub async fn receive(&mut self) -> Result<Received, Status> {
         let response = self.watch.next().await?;
         if response.compact_revision > 0 {
-            self.compacted = Some(response.compact_revision);
-            return Ok(Received::Compaction);
+            return Ok(Received::Compaction(response.compact_revision));
         }
         if response.canceled {
             return Err(Status::unavailable(format!(
