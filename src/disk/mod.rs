@@ -87,13 +87,17 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Without `--engine-cache-bytes`, the cache is a share of the memory limit.
     fn engine_options(&self, kind: EngineKind) -> EngineOptions {
-        match (self.storage.cache_bytes, crate::process::memory_limit()) {
-            (Some(cache_bytes), _) => EngineOptions { kind, cache_bytes },
-            (None, Some(limit)) => EngineOptions::within(kind, limit),
-            (None, None) => EngineOptions::new(kind),
-        }
+        engine_options(&self.storage, kind)
+    }
+}
+
+/// Without `--engine-cache-bytes`, the cache is a share of the memory limit.
+pub(crate) fn engine_options(storage: &Storage, kind: EngineKind) -> EngineOptions {
+    match (storage.cache_bytes, crate::process::memory_limit()) {
+        (Some(cache_bytes), _) => EngineOptions { kind, cache_bytes },
+        (None, Some(limit)) => EngineOptions::within(kind, limit),
+        (None, None) => EngineOptions::new(kind),
     }
 }
 

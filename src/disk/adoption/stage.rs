@@ -94,9 +94,7 @@ impl Checked {
     fn engine_options(&self) -> Result<EngineOptions, Failure> {
         let storage = &self.settings.disk.storage;
         let kind = crate::disk::engine_kind(storage.engine, &self.places.db())?;
-        let mut options = EngineOptions::new(kind);
-        options.cache_bytes = storage.cache_bytes.unwrap_or(options.cache_bytes);
-        Ok(options)
+        Ok(self.settings.disk.engine_options(kind))
     }
 
     /// The content of `PARTIAL`.
