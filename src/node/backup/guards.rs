@@ -4,12 +4,9 @@ use crate::process::MemoryUse;
 use rusd_archive::{ArchiveError, Guard};
 use rusd_messages::MemoryBudget;
 use rusd_storage::engine::Volume;
-use rusd_storage::{KeyRange, ReadAt, ReadView, Views};
+use rusd_storage::{ReadAt, ReadView, Views};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// What a lease takes to know one of its keys, apart from the key.
-const LEASED_KEY_BYTES: u64 = 64;
 
 /// Fails before the disk is so full that the checkpoint or the log would have to give way.
 pub(super) fn disk(dir: PathBuf) -> Guard {
@@ -44,9 +41,7 @@ pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
 /// `live` does not fit.
 pub(super) fn memory(live: &ReadView) -> Guard {
     let step_bytes = MemoryBudget::of_process().background.restore_step as u64;
-    let (index, leased_keys) = (live.index_memory(), live.size(&KeyRange::all()).leased_keys);
-    let needed_bytes =
-        step_bytes + index.bytes + leased_keys * (index.bytes_per_key + LEASED_KEY_BYTES);
+    let needed_bytes = step_bytes + live.index_memory().bytes;
     let fits = needed_bytes <= MemoryUse::now().spare_bytes();
     Arc::new(move || match MemoryUse::now() {
         memory if !fits || memory.spare_bytes() < step_bytes => Err(ArchiveError::local(format!(

@@ -15,6 +15,7 @@ use rusd_state::StateMachine;
 use rusd_state::snapshot::{FilePage, Page, Staging, StagingError};
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{Engine, EngineError, check_room};
+use rusd_storage::mvcc::IndexBuild;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -306,7 +307,7 @@ impl Pages {
     /// Stages the last page and verifies the whole state.
     pub(super) async fn finish(
         mut self,
-        has_room: impl Fn(u64) -> bool + Send + 'static,
+        has_room: impl Fn(IndexBuild) -> bool + Send + 'static,
     ) -> Result<StateMachine, FetchError> {
         let write = self.write()?;
         blocking(move || write()?.finish_within(MvccOptions::default(), &has_room)).await

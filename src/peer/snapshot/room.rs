@@ -6,19 +6,20 @@
 use super::fetch::FetchError;
 use crate::process::{self, MemoryUse};
 use rusd_messages::RaftStatus;
+use rusd_storage::mvcc::IndexBuild;
 
 /// An index below this size is no reason to restart, whether it is the old or the new one.
 const SMALL_INDEX_BYTES: u64 = 8 << 20;
 
 /// For [`IndexRoom`](rusd_storage::mvcc::IndexRoom).
-pub(super) fn beside(raft: &RaftStatus) -> impl Fn(u64) -> bool + Send + use<> {
+pub(super) fn beside(raft: &RaftStatus) -> impl Fn(IndexBuild) -> bool + Send + use<> {
     let restart_helps =
         process::is_restartable() && raft.apply_load.index_bytes() >= SMALL_INDEX_BYTES;
-    // The margin is for the keys of leases, which are collected afterwards without asking.
-    move |built_bytes| {
+    // The margin is for the leases themselves, and for the census if the index is given up.
+    move |build: IndexBuild| {
         !restart_helps
-            || built_bytes < SMALL_INDEX_BYTES
-            || MemoryUse::now().spare_bytes() > built_bytes / 4
+            || build.built_bytes + build.lease_bytes < SMALL_INDEX_BYTES
+            || MemoryUse::now().spare_bytes() > build.lease_bytes + build.built_bytes / 4
     }
 }
 

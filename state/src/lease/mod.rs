@@ -376,9 +376,14 @@ impl Leases {
             return Err(failure);
         }
         if let Some(leased) = leased {
+            // The list is freed before the table is allocated, so a start takes no more memory than the member had.
             for (key, lease) in leased {
-                leases.attach(&key, lease);
+                if leases.contains(lease) {
+                    leases.keys.insert((lease, key));
+                }
             }
+            let attached = leases.keys.iter().map(|(lease, key)| (key.clone(), *lease));
+            leases.of_key = attached.collect();
         } else if !leases.is_empty() {
             leases.gather_attachments(engine)?;
         }

@@ -103,7 +103,7 @@ pub fn open_imported_within(
     let sum = engine.tally().unwrap_or_default().sum;
     // The file comes without an index, so this reads all records, compares them with the tally, and stores an index.
     let store = MvccStore::open_indexed_within(engine, options, has_room)?;
-    install(store, Some(last.index), &last.sums, TALLY, |_| {
+    install(store, Some(last.index), &last.sums, TALLY, |_, _| {
         Ok(sum.to_string())
     })
 }

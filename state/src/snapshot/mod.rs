@@ -17,7 +17,7 @@ use bytes::Bytes;
 use rusd_proto::ids::{Index, MemberId};
 use rusd_storage::engine::{Engine, EngineError, Tree};
 pub use rusd_storage::mvcc::Cursor;
-use rusd_storage::mvcc::{IndexRoom, Snapshot};
+use rusd_storage::mvcc::{Census, IndexRoom, Snapshot};
 use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, StorageResult};
 use thiserror::Error;
 
@@ -219,30 +219,29 @@ impl Staging {
         self.finish_within(options, &|_| true)
     }
 
-    /// As [`finish`](Self::finish), with [`MvccStore::open_within`]. HashKV and the number of keys need the index. If
-    /// that was given up, the checks of the records and of the engine's tally stand alone.
+    /// As [`finish`](Self::finish), with [`MvccStore::open_within`].
     pub fn finish_within(
         self,
         options: MvccOptions,
         has_room: IndexRoom<'_>,
     ) -> Result<StateMachine, StagingError> {
         let store = MvccStore::open_within(self.engine, options, has_room)?;
-        let hash = |machine: &StateMachine| match machine.store().has_index() {
-            true => Ok(machine.views().hash_kv(At::Newest)?.hash.to_string()),
-            false => Ok(String::new()),
+        let hash = |machine: &StateMachine, census: Option<Census>| match census {
+            None => Ok(machine.views().hash_kv(At::Newest)?.hash.to_string()),
+            Some(census) => Ok(census.hash.to_string()),
         };
         install(store, self.index, &self.sums, HASH_KV, hash)
     }
 }
 
 /// Compares a store with what its sender has `told`, marks it as installed, and makes it durable. `content` computes
-/// the sum over all records, which has this `name`.
+/// the sum over all records, which has this `name`. It gets a census if the store has no key index.
 fn install(
     store: MvccStore,
     index: Option<u64>,
     told: &BTreeMap<String, String>,
     name: &str,
-    content: impl FnOnce(&StateMachine) -> StorageResult<String>,
+    content: impl FnOnce(&StateMachine, Option<Census>) -> StorageResult<String>,
 ) -> Result<StateMachine, StagingError> {
     let applied = store.applied();
     if index != Some(applied.index)
@@ -254,10 +253,10 @@ fn install(
     store.mark_installed()?;
     let machine = StateMachine::open(store)?;
     let digest = machine.digest_at(machine.applied().0).unwrap_or_default();
-    let mut found = sums((name, content(&machine)?), machine.sizes().keys, &digest);
-    found
-        .retain(|part, _| machine.store().has_index() || ![HASH_KV, KEYS].contains(&part.as_str()));
-    for (part, found) in found {
+    let census = (!machine.store().has_index()).then(|| machine.store().census());
+    let census = census.transpose()?;
+    let keys = census.map_or(machine.sizes().keys, |census| census.keys);
+    for (part, found) in sums((name, content(&machine, census)?), keys, &digest) {
         if let Some(told) = told.get(&part).filter(|told| **told != found) {
             let told = told.clone();
             return Err(StagingError::Differs { part, told, found });

@@ -14,7 +14,7 @@ use rusd_proto::{ApplyResult, etcdserverpb::InternalRaftRequest};
 use rusd_state::snapshot::{Cursor, Staging};
 use rusd_state::{Effect, Entry, EntryKind};
 use rusd_storage::engine::{EngineKind, EngineOptions, Memory};
-use rusd_storage::{At, ReadAt};
+use rusd_storage::{At, MvccStore, ReadAt};
 
 /// What a member does after an entry, on its own account.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -160,6 +160,10 @@ proptest! {
             sender.flush();
         }
         let machine = staging.finish(Default::default()).unwrap();
+        for machine in [&machine, &sender.machine] {
+            let (census, indexed) = (machine.store().census().unwrap(), machine.views().hash_kv(At::Newest).unwrap());
+            prop_assert_eq!((census.hash, census.keys), (indexed.hash, machine.sizes().keys));
+        }
         let mut receiver = Node { engine, machine };
         prop_assert_eq!(state(&mut receiver), pinned);
         for entry in after {
@@ -323,4 +327,68 @@ fn a_pin_is_whole_before_the_store_has_heard_of_a_defragmentation_and_after_the_
     sender.machine.store_mut().replace_engine(second.engine);
     first.engine.close().unwrap();
     assert_eq!(keys_received(), 1);
+}
+
+#[test]
+fn a_snapshot_without_room_for_its_index_is_compared_with_its_sender() {
+    let mut sender = Node::new();
+    for n in 0..3 {
+        let put = request::put(PutRequest {
+            key: vec![n; 1 << 19].into(),
+            value: "v".into(),
+            ..Default::default()
+        });
+        sender.apply(put).unwrap();
+    }
+    sender.flush();
+    let pin = sender.machine.pin().unwrap().complete(&sender.engine);
+    let sound = pin.unwrap().page(&Cursor::default(), usize::MAX).unwrap();
+    let receive = |page| {
+        let mut staging = Staging::new(std::sync::Arc::new(Memory::new()));
+        staging.take(page).unwrap();
+        let machine = staging.finish_within(Default::default(), &|_| false);
+        machine
+            .map(|it| it.store().has_index())
+            .map_err(|error| error.to_string())
+    };
+    let (mut changed, mut miscounted) = (sound.clone(), sound.clone());
+    let mut record = changed.values.pop().unwrap().to_vec();
+    *record.last_mut().unwrap() = b'w';
+    changed.values.push(record.into());
+    miscounted.sums.insert("keys".into(), "4".into());
+    assert_eq!(receive(sound), Ok(false));
+    assert!(receive(changed).unwrap_err().starts_with("its HashKV"));
+    assert!(
+        receive(miscounted)
+            .unwrap_err()
+            .starts_with("its keys should")
+    );
+}
+
+#[test]
+fn the_keys_of_leases_count_before_they_are_collected() {
+    const KEY_BYTES: u64 = 1 << 20;
+    let asked_and_reported = |lease| {
+        let mut sender = Node::new();
+        sender.apply(request::grant(1, 60)).unwrap();
+        let put = request::put(PutRequest {
+            key: vec![1; KEY_BYTES as usize].into(),
+            lease,
+            ..Default::default()
+        });
+        sender.apply(put).unwrap();
+        sender.flush();
+        let asked = std::cell::Cell::new(0);
+        let opened = MvccStore::open_within(sender.engine.clone(), Default::default(), &|build| {
+            asked.set(build.lease_bytes);
+            true
+        });
+        (
+            asked.get(),
+            opened.unwrap().views().load().index_memory().bytes,
+        )
+    };
+    let (plain, leased) = (asked_and_reported(0), asked_and_reported(1));
+    assert_eq!(plain.0, 0);
+    assert!(leased.0 > KEY_BYTES && leased.1 > plain.1 + KEY_BYTES);
 }

@@ -210,6 +210,18 @@ impl PartialHash {
         {
             return Ok(());
         }
+        self.append(revision, tombstone, key, record);
+        Ok(())
+    }
+
+    /// Adds the next record that counts.
+    pub(super) fn append(
+        &mut self,
+        revision: RecordRevision,
+        tombstone: bool,
+        key: &[u8],
+        record: &[u8],
+    ) {
         let (wire_key, length) = revision.wire_key(tombstone);
         self.hash = crc32c::crc32c_append(self.hash, &wire_key[..length]);
         let stored = if tombstone {
@@ -218,6 +230,5 @@ impl PartialHash {
             record.len()
         };
         self.hash = crc32c::crc32c_append(self.hash, &record[..stored]);
-        Ok(())
     }
 }

@@ -6,7 +6,12 @@ use super::opened::Opened;
 use super::{MvccOptions, MvccStore, ReadView, indexed};
 use crate::engine::Engine;
 use crate::error::StorageResult;
+use crate::key_range::KeyRange;
 
+/// What a record takes in the index, apart from its key.
+pub(super) const SLOT_BYTES: u64 = 64;
+/// What the state machine takes to know the lease of a key, apart from a copy of the key.
+pub(super) const LEASED_KEY_BYTES: u64 = 180;
 /// An older revision in the index, with the slack of its list.
 const OLDER_REVISION_BYTES: u64 = 50;
 /// The allocator rounds each node up to a size class. That adds about an eighth.
@@ -15,14 +20,24 @@ const ROUNDING_DIVISOR: u64 = 8;
 const SAMPLE_KEYS_MIN: u64 = 1_000;
 const USUAL_KEY_BYTES: u64 = 100;
 
-/// Is asked about once for each MiB of a key index that is being built, with its bytes so far. False gives it up.
-pub type IndexRoom<'a> = &'a dyn Fn(u64) -> bool;
+/// Is asked about once for each MiB of a key index that is being built. False gives it up.
+pub type IndexRoom<'a> = &'a dyn Fn(IndexBuild) -> bool;
+
+/// Estimates for a key index that is being built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IndexBuild {
+    /// What it has allocated so far.
+    pub built_bytes: u64,
+    /// What its keys with a lease will add once it is complete. Nobody asks again before that is allocated.
+    pub lease_bytes: u64,
+}
 
 /// An estimate of the memory of a key index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct IndexMemory {
-    /// Its keys and their older revisions.
+    /// Its keys, their older revisions and their attachments to leases.
     pub bytes: u64,
     /// What one more key of the usual length adds. Never 0.
     pub bytes_per_key: u64,
@@ -34,11 +49,13 @@ impl ReadView {
         let (tree_bytes, keys) = self.index.estimate();
         let tree_bytes = tree_bytes + tree_bytes / ROUNDING_DIVISOR;
         let older = self.sizes.records.saturating_sub(self.sizes.keys);
+        let key_bytes = (tree_bytes / keys.max(1)).saturating_sub(SLOT_BYTES);
+        let lease_bytes = self.size(&KeyRange::all()).leased_keys * (LEASED_KEY_BYTES + key_bytes);
         IndexMemory {
-            bytes: tree_bytes + older * OLDER_REVISION_BYTES,
+            bytes: tree_bytes + lease_bytes + older * OLDER_REVISION_BYTES,
             bytes_per_key: match keys {
                 ..SAMPLE_KEYS_MIN => USUAL_KEY_BYTES,
-                _ => (tree_bytes / keys).max(1),
+                _ => ((tree_bytes + lease_bytes) / keys).max(1),
             },
         }
     }
@@ -75,7 +92,7 @@ impl MvccStore {
     /// False if its key index was given up. Its position and its small trees are right then, but it finds no key. It
     /// must not serve or apply anything: open its engine again when there is memory.
     pub fn has_index(&self) -> bool {
-        self.has_index
+        self.freed_index_bytes.is_none()
     }
 }
 

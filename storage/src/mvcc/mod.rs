@@ -26,6 +26,7 @@
 //! reads records in order for `history` and `hash`.
 
 mod bulk;
+mod census;
 mod check;
 mod compaction;
 mod compaction_hash;
@@ -57,6 +58,7 @@ use bytes::BytesMut;
 use rusd_proto::ids::Revision;
 
 pub use bulk::{BULK_KEYS_MIN, BulkDelete};
+pub use census::Census;
 pub use compaction::CompactStep;
 pub use compaction_hash::CompactionHash;
 pub use embedded::{
@@ -66,7 +68,7 @@ pub use hash::Hashing;
 pub use history::HistoryPage;
 pub use indexed::LeasedKeys;
 pub use kept_hashes::HashKv;
-pub use memory::{IndexMemory, IndexRoom};
+pub use memory::{IndexBuild, IndexMemory, IndexRoom};
 pub use meta::stored_position;
 pub use opened::check_entry;
 pub use pins::ReadGuard;
@@ -225,7 +227,8 @@ pub struct MvccStore {
     bulk_keys_min: u64,
     /// From the stored index, until they are taken.
     leased_keys: Option<LeasedKeys>,
-    has_index: bool,
+    /// About what the key index took when it was given up, if it was.
+    freed_index_bytes: Option<u64>,
 }
 
 /// A batch that somebody is writing.
@@ -298,7 +301,7 @@ impl MvccStore {
             bulk_keys_min: u64::MAX,
             // Without an index, nobody is to collect them from the records.
             leased_keys: (!opened.has_index).then(Vec::new),
-            has_index: opened.has_index,
+            freed_index_bytes: (!opened.has_index).then_some(opened.index_bytes),
         };
         store.publish();
         store

@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 
 use rusd_proto::ids::Revision;
 
+use super::memory::{IndexBuild, LEASED_KEY_BYTES, SLOT_BYTES};
 use super::meta::{self, Meta};
 use super::removal::Removal;
 use super::{COUNT_MAX, FIRST_REVISION, IndexRoom, MvccOptions, NEVER_COMPACTED, shared};
@@ -28,8 +29,6 @@ const OPEN_LOG_RECORDS: u64 = 1_000_000;
 const DISCARDED_RECORDS: usize = 4096;
 /// The index grows by about so much between two questions about memory.
 const ROOM_STEP_BYTES: u64 = 1 << 20;
-/// What a record takes in the index, apart from its key.
-const SLOT_BYTES: u64 = 64;
 /// Beyond every key: their first byte is the prefix of a tree, an ASCII letter.
 const END: &[u8] = &[0xff];
 
@@ -40,7 +39,9 @@ pub(super) struct Opened {
     /// False once `index` was given up, and left empty.
     pub(super) has_index: bool,
     /// About what `index` takes.
-    index_bytes: u64,
+    pub(super) index_bytes: u64,
+    /// The records in `index` that name a lease, and the bytes of their keys.
+    leased: (u64, u64),
     pub(super) removal: Removal,
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
@@ -150,6 +151,7 @@ impl Opened {
             index: KeyIndex::with_births(options.births_max),
             has_index: true,
             index_bytes: 0,
+            leased: (0, 0),
             revision: meta.revision.max(compacted).max(FIRST_REVISION),
             compacted,
             removal: Removal::default(),
@@ -185,7 +187,7 @@ impl Opened {
             }
             if opened.index_bytes >= asked_bytes + ROOM_STEP_BYTES {
                 asked_bytes = opened.index_bytes;
-                if !has_room(asked_bytes) {
+                if !has_room(opened.build()) {
                     opened.index = KeyIndex::with_births(options.births_max);
                     opened.has_index = false;
                 }
@@ -215,6 +217,15 @@ impl Opened {
         }
         opened.log("rebuilt the key index");
         Ok(opened)
+    }
+
+    fn build(&self) -> IndexBuild {
+        let leased_keys = self.index.view().size(&KeyRange::all()).leased_keys;
+        let key_bytes = self.leased.1 / self.leased.0.max(1);
+        IndexBuild {
+            built_bytes: self.index_bytes,
+            lease_bytes: leased_keys * (LEASED_KEY_BYTES + key_bytes),
+        }
     }
 
     /// The record, if it is a tombstone that the last finished compaction has released from the index.
@@ -275,6 +286,9 @@ impl Opened {
                 self.index
                     .restore_record(name, revision, alive, value.len(), is_leased);
                 self.index_bytes += SLOT_BYTES + name.len() as u64;
+                if is_leased {
+                    self.leased = (self.leased.0 + 1, self.leased.1 + name.len() as u64);
+                }
             }
         }
         self.logical_bytes += (key.len() + value.len()) as u64;
