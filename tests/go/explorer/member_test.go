@@ -51,6 +51,8 @@ type member struct {
 	// logStart is where the output of its last start begins.
 	logStart int
 
+	// cgroup is the path of its cgroup, if it has one.
+	cgroup string
 	// gauged is the process whose memory counts, or 0.
 	gauged, peak atomic.Int64
 }
@@ -61,9 +63,12 @@ func (w *world) newMember(cluster *h.Cluster) *member {
 	if w.config.has("disk-mib") {
 		m.size = uint64(w.config.bytes("disk-mib"))
 	}
-	m.volume = namespace.Mount(w.t, filepath.Join(w.dir, m.Name), m.size)
+	m.volume = w.mount(filepath.Join(w.dir, m.Name), m.size)
 	m.dataDir = filepath.Join(m.volume.Dir, filepath.Base(w.path("data")))
 	h.Check(w.t, m.createControls())
+	if w.isConfined {
+		m.cgroup = h.Confine(w.t, int64(w.config.bytes("memory-mib")))
+	}
 	if w.config.has("memory-mib") {
 		gauge := newGroup()
 		gauge.every(10*time.Millisecond, m.measureMemory)
@@ -122,6 +127,7 @@ func (w *world) flags(m *member) []string {
 	add(c.has("memory-mib"), "--memory-limit="+c["memory-mib"]+"MiB")
 	add(c.has("housekeeping"), "--checkpoint-interval=2s", "--engine-persist-interval=200ms", "--engine-persist-bytes=1048576",
 		"--raft-log-segment-bytes=1048576", "--snapshot-catchup-entries=10")
+	add(isLarge(c) && !c.has("housekeeping"), "--engine-persist-interval=200ms", "--snapshot-catchup-entries=10")
 	if c.has("backup") {
 		add(true, "--backup-url="+w.archive.url, "--backup-interval=100ms")
 		verifies := strings.Contains(w.help, "--backup-verify-interval")
@@ -160,9 +166,13 @@ func (w *world) launch(m *member) {
 	}
 	log, _ := os.ReadFile(m.LogPath())
 	m.logStart, m.isWanted = len(log), true
+	isBounded := !m.isEtcd && !m.hasEngine("sled") && !slices.Contains(opts.Flags, "--storage-engine=sled")
+	if isBounded {
+		opts.Under = slices.Concat(h.InGroup(m.cgroup), opts.Under)
+	}
 	m.Configure(opts)
 	h.Check(w.t, m.Relaunch())
-	if !m.isEtcd && !m.hasEngine("sled") && !slices.Contains(opts.Flags, "--storage-engine=sled") {
+	if isBounded {
 		m.gauged.Store(int64(m.Pid()))
 	}
 }
@@ -230,7 +240,9 @@ func (m *member) wipe() {
 }
 
 // output is what the member has written since its last start.
-func (m *member) output() string { return string(h.Must(os.ReadFile(m.LogPath()))[m.logStart:]) }
+func (m *member) output() string { return m.wholeLog()[m.logStart:] }
+
+func (m *member) wholeLog() string { return string(h.Must(os.ReadFile(m.LogPath()))) }
 
 var routine = regexp.MustCompile(`^\{"level":"info"|single port|insecurely|TLS handshake|rejected connection|request stats|simple token|RUSD_TEST_|took too long|prober detected`)
 

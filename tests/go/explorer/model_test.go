@@ -190,23 +190,30 @@ func (m *model) check() error {
 	return record.Check()
 }
 
-// digest replaces each long value in a message by its length and its hash.
+// digest replaces each long value, and the end of each long key, in a message by its length and its hash.
 func digest[M proto.Message](message M) M {
 	return rewrite(message, func(name string, value protoreflect.Value) protoreflect.Value {
 		if name == "value" && len(value.Bytes()) > 32 {
 			return protoreflect.ValueOfBytes(fmt.Appendf(nil, "#%d %.8x", len(value.Bytes()), sha256.Sum256(value.Bytes())))
 		}
+		if name == "key" && len(value.Bytes()) > 1000 {
+			return protoreflect.ValueOfBytes(fmt.Appendf(nil, "%.20s#%d %.8x", value.Bytes(), len(value.Bytes()), sha256.Sum256(value.Bytes())))
+		}
 		return value
 	})
 }
 
-// sizeOf is the size of a record before its value was digested.
+// sizeOf is the size of a record before it was digested.
 func sizeOf(kv *mvccpb.KeyValue) int {
 	size := len(kv.Value)
 	if size > 0 && kv.Value[0] == '#' {
 		fmt.Sscanf(string(kv.Value), "#%d", &size)
 	}
-	return size + len(kv.Key) + 64
+	keySize := len(kv.Key)
+	if _, end, isLong := strings.Cut(string(kv.Key), "#"); isLong {
+		fmt.Sscan(end, &keySize)
+	}
+	return size + keySize + 64
 }
 
 // rewrite changes the scalar fields of a message and of all messages in it.

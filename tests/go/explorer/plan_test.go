@@ -39,6 +39,10 @@ var settings = []setting{
 	{"memory-mib", []string{"0", "0", "0", "128"}, nil},
 	// etcd allocates 128 MB for its log.
 	{"disk-mib", []string{"0", "0", "0", "0", "32"}, func(c config) bool { return !c.has("etcd") }},
+	// At 25 a proof can still replay, and at 130 writes are about to be slowed down.
+	{"index-percent", []string{"0", "0", "0", "0", "25", "100", "130", "130"}, func(c config) bool {
+		return c.has("memory-mib") && !c.has("quota-mib") && !c.has("disk-mib") && c["engine"] != "sled"
+	}},
 	{"housekeeping", []string{"default", "eager"}, nil},
 	{"paths", []string{"plain", "spaces"}, nil},
 	{"operator", []string{"patient", "interrupts", "interrupts", "interrupts"}, nil},
@@ -70,7 +74,7 @@ type action struct {
 }
 
 func actionNamed(name string) (action, bool) {
-	all := slices.Concat(clientWork, commands, faults, []action{healing})
+	all := slices.Concat(clientWork, commands, faults, atSize, []action{growing, healing})
 	if i := slices.IndexFunc(all, func(a action) bool { return a.name == name }); i >= 0 {
 		return all[i], true
 	}
@@ -167,6 +171,14 @@ func drawPlan(seed uint64) plan {
 		}
 		for _, table := range append(tables, slices.Concat(clientWork, commands), []action{healing}) {
 			p.steps = append(p.steps, drawStep(seed, p, table))
+		}
+	}
+	if isLarge(p.config) {
+		p.steps = slices.Insert(p.steps, 0, drawStep(seed, p, []action{growing}))
+	}
+	for _, a := range atSize {
+		if a.fits(p.config) {
+			p.steps = append(p.steps, drawStep(seed, p, []action{a}))
 		}
 	}
 	return p

@@ -217,8 +217,10 @@ func (w *world) mendClaim(name string) {
 }
 
 func (m *member) enlarge() {
-	m.size = largeDisk
-	m.volume.Resize(m.size)
+	if m.size < largeDisk {
+		m.size = largeDisk
+		m.volume.Resize(m.size)
+	}
 }
 
 // replace removes a member, and adds it again with an empty disk.

@@ -70,9 +70,13 @@ func (w *world) checkExits() {
 
 func (w *world) checkMemory() {
 	for _, m := range w.members {
-		if peak, limit := m.peak.Swap(0), int64(w.config.bytes("memory-mib")); peak > limit && !w.isOverLimit {
+		peak, limit := m.peak.Swap(0), int64(w.config.bytes("memory-mib"))
+		if isLarge(w.config) && peak > limit*3/4 {
+			w.logf("%s has had %d MiB", m.Name, peak>>20)
+		}
+		if isKilled := m.cgroup != "" && h.HasKilled(m.cgroup); (peak > limit || isKilled) && !w.isOverLimit {
 			w.isOverLimit = true
-			w.report(5, "memory passes the limit in "+w.doing, "%s has %d MiB of %d", m.Name, peak>>20, limit>>20)
+			w.report(5, "memory passes the limit in "+w.doing, "%s has %d MiB of %d; killed by its cgroup: %t", m.Name, peak>>20, limit>>20, isKilled)
 		}
 	}
 }

@@ -41,7 +41,7 @@ type archive struct {
 const storeAddress = "127.0.0.1:9000"
 
 func (w *world) newArchive() *archive {
-	a := &archive{volume: namespace.Mount(w.t, w.path("bucket"), largeDisk), spoilt: map[string]bool{}}
+	a := &archive{volume: w.mount(w.path("bucket"), largeDisk), spoilt: map[string]bool{}}
 	a.dir = filepath.Join(a.volume.Dir, "archive")
 	h.Check(w.t, os.Mkdir(a.dir, 0o700))
 	a.direct = (&url.URL{Scheme: "file", Path: a.dir}).String()

@@ -43,6 +43,8 @@ type world struct {
 	hasPrefixQuota bool
 	// remedied says that the present recovery has applied a remedy.
 	remedied bool
+	// isConfined says that each member runs in a memory cgroup, if one can be created.
+	isConfined bool
 	// isOverLimit says that a member has passed its memory limit, which later steps would inherit.
 	isOverLimit bool
 	// mayLose says that a quorum's logs are not intact, so rule 1 allows a loss. Clients wait until it is known whether
@@ -108,6 +110,7 @@ func (w *world) logf(format string, args ...any) {
 // play runs a plan on a new cluster, and returns the rules that it broke.
 func (l *lab) play(t *testing.T, p plan, verbose bool) violations {
 	w := &world{lab: l, config: p.config, model: newModel(), verbose: verbose, index: -1, clockError: 5 * time.Millisecond}
+	w.isConfined = isLarge(p.config) && !needsVolumes.MatchString(p.String())
 	t.Run("run", func(t *testing.T) {
 		w.t = t
 		defer w.close()

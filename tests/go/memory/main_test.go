@@ -6,9 +6,6 @@ import (
 	"crypto/rand"
 	"flag"
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -44,15 +41,7 @@ func limited(t *testing.T) harness.Options {
 		// The code of the debug build alone would take half of the cgroup.
 		return kind
 	}
-	own, _ := os.ReadFile("/proc/self/cgroup")
-	for _, line := range regexp.MustCompile(`(?m)^\d+:(memory|):(.*)$`).FindAllStringSubmatch(string(own), -1) {
-		if group, err := harness.LimitedGroup(filepath.Join("/sys/fs/cgroup", line[1], line[2]), limitBytes); err == nil {
-			t.Cleanup(func() { os.Remove(group) })
-			kind.Under = harness.InGroup(group)
-			return kind
-		}
-	}
-	t.Log("cannot create a memory cgroup, so only samples check the limit")
+	kind.Under = harness.InGroup(harness.Confine(t, limitBytes))
 	return kind
 }
 
@@ -71,23 +60,31 @@ func start(t *testing.T, kinds ...harness.Options) *harness.Cluster {
 // gauge samples a member's memory until the test ends, and then fails it if the member has died or passed the limit.
 // It returns a function that starts the member again after a kill.
 func gauge(t *testing.T, m *harness.Member) (restart func()) {
-	var pid, peak atomic.Int64
-	pid.Store(int64(m.Pid()))
-	go func() {
-		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
-			peak.Store(max(peak.Load(), harness.Anonymous(int(pid.Load()))))
-		}
-	}()
+	restart, peak := sample(t, m)
 	t.Cleanup(func() {
 		t.Logf("%s: peak %d MiB, now %d MiB", m.Name, peak.Load()>>20, harness.Anonymous(m.Pid())>>20)
 		if peak.Load() > limitBytes || !m.Alive() {
 			t.Errorf("%s has died or passed its limit\n%s", m.Name, m.LogTail(5))
 		}
 	})
+	return restart
+}
+
+// sample is gauge without its verdict.
+func sample(t *testing.T, m *harness.Member) (func(), *atomic.Int64) {
+	var pid, peak atomic.Int64
+	pid.Store(int64(m.Pid()))
+	go func() {
+		for ; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
+			if used := harness.Anonymous(int(pid.Load())); used > peak.Load() {
+				peak.Store(used)
+			}
+		}
+	}()
 	return func() {
 		harness.Check(t, m.Relaunch())
 		pid.Store(int64(m.Pid()))
-	}
+	}, &peak
 }
 
 func one(t *testing.T) *harness.Member {
