@@ -28,7 +28,7 @@ pub(super) struct Server {
     /// Where connections run that may carry gRPC.
     clients: Placement,
     memory: Arc<Memory>,
-    /// For probes, while clients hold all calls.
+    /// For probes, while clients hold all calls or all memory for responses.
     probe_memory: Arc<Memory>,
     client_reserve: Arc<Reserve>,
     metrics_reserve: Arc<Reserve>,

@@ -90,10 +90,14 @@ impl hyper::service::Service<Request<Incoming>> for App {
             }
             (_, Some(http)) => {
                 let (http, client) = (http.clone(), self.client.clone());
+                // The metrics are a large response, and are needed most while clients wait for memory.
+                let fallback =
+                    is_probe(request.uri().path().as_bytes()).then(|| self.probe_memory.clone());
                 Box::pin(async move {
                     own_task().await;
                     let is_http2 = request.version() == http::Version::HTTP_2;
                     let mut response = http.call(request, &client, call).await;
+                    response.body_mut().fall_back_on(fallback);
                     if is_http2 {
                         add_date(&mut response);
                     }

@@ -1,7 +1,7 @@
 //! The body of a response, which hands on large messages piece by piece and counts them until the connection has
 //! written them.
 
-use super::{Call, Held, SMALL_BYTES};
+use super::{Call, Held, Memory, SMALL_BYTES};
 use crate::listen::calls::leave_connection;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
@@ -51,6 +51,7 @@ pub struct Sending<B> {
     rest: Option<(Bytes, Reserved)>,
     piece_bytes: usize,
     refused: bool,
+    fallback: Option<Arc<Memory>>,
 }
 
 /// A piece in the hands of the connection.
@@ -77,6 +78,7 @@ impl<B> Sending<B> {
             rest: None,
             piece_bytes: PIECE_BYTES,
             refused: false,
+            fallback: None,
         })
     }
 
@@ -84,6 +86,11 @@ impl<B> Sending<B> {
     pub fn unbroken(mut self) -> Self {
         self.piece_bytes = usize::MAX;
         self
+    }
+
+    /// Names other pools, for when those of its connection have no room.
+    pub(crate) fn fall_back_on(&mut self, memory: Option<Arc<Memory>>) {
+        self.fallback = memory;
     }
 
     /// The next piece of a large frame.
@@ -107,6 +114,10 @@ impl<B> Sending<B> {
             false => vec![
                 replies
                     .try_take(frame_bytes)
+                    .or_else(|full| match &self.fallback {
+                        Some(memory) => memory.replies.part().try_take(frame_bytes),
+                        None => Err(full),
+                    })
                     .or_else(|_| replies.refuse())
                     .ok()?,
             ],

@@ -2,15 +2,18 @@ package memory
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"rusd/tests/harness"
 )
@@ -193,5 +196,69 @@ func TestIdleConnectionsAreAcceptedWhileMemoryIsAmple(t *testing.T) {
 	}
 	if open := harness.Need(harness.ScrapeSeries(m.ClientURL+"/metrics", "rusd_client_connections"))(t); open < 2100 {
 		t.Errorf("%v connections are open", open)
+	}
+}
+
+func TestSmallPutsPassWhileLargeRequestsCauseThePressure(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the pressure depends on the speed of the flood")
+	}
+	m := one(t)
+	fillIndex(t, m, limitBytes/4)
+	harness.Check(t, fill(t.Context(), m.Conn, large, 0, largeKeys(), valueMax))
+	ctx, stop := context.WithTimeout(t.Context(), 20*time.Second)
+	var callers sync.WaitGroup
+	defer callers.Wait()
+	defer stop()
+	for n := range 48 {
+		conn := harness.Need(direct(m))(t)
+		callers.Go(func() {
+			defer conn.Close()
+			for call := []func(context.Context, *grpc.ClientConn) error{putLarge, list, rewrite}[n%3]; ctx.Err() == nil; {
+				if call(ctx, conn) != nil {
+					pause(ctx, 50*time.Millisecond)
+				}
+			}
+		})
+	}
+	var sent, refused [5]int
+	for ctx.Err() == nil {
+		// The metrics must answer too.
+		level := int(harness.Need(harness.ScrapeSeries(m.ClientURL+"/metrics", "rusd_memory_pressure"))(t))
+		for n := range 3 {
+			sent[level]++
+			if err := errorOf(pb.NewKVClient(m.Conn).Put(t.Context(), &pb.PutRequest{Key: keyOf("/small/", n), Value: noise[:1000]})); isRefusal(err) {
+				refused[level]++
+			} else {
+				harness.Check(t, err)
+			}
+		}
+	}
+	t.Logf("small puts by the step of pressure: %v sent, %v refused", sent, refused)
+	// The last step refuses them, and may begin between the scrape and the put.
+	if 100*(refused[0]+refused[1]+refused[2]+refused[3]) > sent[0]+sent[1]+sent[2]+sent[3] {
+		t.Error("more than 1% were refused before the last step")
+	}
+}
+
+func TestAnAdoptionKeepsWithinTheLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it converts more data than the limit")
+	}
+	for _, engine := range []string{"store", "redb"} {
+		t.Run(engine, func(t *testing.T) {
+			kind := limited(t)
+			kind.Flags = append(kind.Flags, "--adopt-etcd-data", "--storage-engine="+engine)
+			m := harness.Need(harness.Start(harness.Options{Bin: harness.EtcdBin()}))(t)
+			t.Cleanup(m.Close)
+			member := &harness.Member{Server: m, Conn: harness.Need(harness.DialTLS(m.Addr, nil))(t)}
+			defer member.Conn.Close()
+			fillIndex(t, member, limitBytes*3/8)
+			harness.Check(t, fill(t.Context(), member.Conn, large, 0, largeKeys(), valueMax))
+			harness.Check(t, m.Terminate(harness.Patience))
+			m.Configure(kind)
+			gauge(t, member)()
+			harness.Check(t, m.WaitReady(harness.Patience))
+		})
 	}
 }
