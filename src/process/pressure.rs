@@ -12,6 +12,10 @@ use std::time::Instant;
 
 /// A response of this size is served whatever the spare memory. It holds two values of the default maximum size.
 const REPLY_BYTES_MIN: u64 = 4 << 20;
+/// A second engine takes a cache, and up to two more of that size to merge its stored index.
+const COPY_CACHES: u64 = 3;
+/// Its pages and write buffers.
+const COPY_BUFFER_BYTES: u64 = 8 << 20;
 /// A reading is reused until the spare memory could be gone at this rate, which is 16 GB a second.
 const GROWTH_BYTES_PER_US: u64 = 16 << 10;
 /// It is reused for at least and at most this long.
@@ -98,6 +102,19 @@ impl MemoryUse {
         self.leaving(5).saturating_sub(self.used_bytes)
     }
 
+    /// Fails if a second engine does not fit. It may take the reserve, so that only a copy that risks a kill is refused.
+    pub(crate) fn check_copy(self, budget: &MemoryBudget) -> Result<(), String> {
+        let needed_bytes = COPY_CACHES * budget.store.engine_cache as u64 + COPY_BUFFER_BYTES;
+        match self.used_bytes.saturating_add(needed_bytes) <= self.limit_bytes {
+            true => Ok(()),
+            false => Err(format!(
+                "the copy needs about {needed_bytes} bytes of memory, and the member uses {} of {}. Delete keys and \
+                 compact, or raise the memory limit",
+                self.used_bytes, self.limit_bytes
+            )),
+        }
+    }
+
     /// The records that one request may handle without spare memory. The reserve has room for them.
     pub(crate) fn modest_bytes(self) -> u64 {
         REPLY_BYTES_MIN.max(self.limit_bytes / 128)
@@ -133,6 +150,15 @@ mod tests {
             [3735, 3736, 3808, 3880, 3952].map(|used| of(used, 4096).pressure()),
             levels
         );
+    }
+
+    #[test]
+    fn a_copy_of_the_engine_may_take_the_reserve_and_no_more() {
+        let fits = [(108, 128), (109, 128), (920, 1024), (921, 1024)].map(|(used, limit)| {
+            let budget = MemoryBudget::of(MemoryLimit::of_bytes(limit << 20));
+            of(used, limit).check_copy(&budget).is_ok()
+        });
+        assert_eq!(fits, [true, false, true, false]);
     }
 
     #[test]

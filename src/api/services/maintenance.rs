@@ -6,9 +6,10 @@ use crate::api::context::{Versions, answered, refused, unfailing};
 use crate::api::reading::{Readers, Step};
 use crate::api::services::cluster::Cluster;
 use crate::api::{Api, Caller, Rpc, durations};
+use crate::process::MemoryUse;
 use arc_swap::ArcSwap;
 use rusd_messages::mvcc::{Defragment, Digest, DigestAt, PinState};
-use rusd_messages::{Index, MemberId, Port, Published, Reply};
+use rusd_messages::{Index, MemberId, MemoryBudget, Port, Published, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -192,6 +193,8 @@ impl Maintenance<'_> {
     }
 
     async fn defragment(self) -> Result<(), EtcdError> {
+        let fits = MemoryUse::now().check_copy(MemoryBudget::of_process());
+        fits.map_err(EtcdError::Defragment)?;
         let (reply, pending) = Reply::channel();
         let asked = self.defragment_port().tell(Defragment { reply });
         asked.map_err(refused)?;
