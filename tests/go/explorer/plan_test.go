@@ -39,8 +39,8 @@ var settings = []setting{
 	{"memory-mib", []string{"0", "0", "0", "128"}, nil},
 	// etcd allocates 128 MB for its log.
 	{"disk-mib", []string{"0", "0", "0", "0", "32"}, func(c config) bool { return !c.has("etcd") }},
-	// At 25 a proof can still replay, and at 130 writes are about to be slowed down.
-	{"index-percent", []string{"0", "0", "0", "0", "25", "100", "130", "130"}, func(c config) bool {
+	// At 25 a proof can still replay, and at 115 writes are about to be slowed down.
+	{"index-percent", []string{"0", "0", "0", "0", "25", "100", "115", "115"}, func(c config) bool {
 		return c.has("memory-mib") && !c.has("quota-mib") && !c.has("disk-mib") && c["engine"] != "sled"
 	}},
 	{"housekeeping", []string{"default", "eager"}, nil},
