@@ -5,7 +5,7 @@
 //!                      margin + floor    the backup writes no temporary files
 //!                      margin            the checkpoint and the retained log give way
 //!                      write reserve     no data is added; unused pages of the engine count as free
-//!                      floor             nothing more is copied, whoever asked for it
+//!                      floor             nothing more is copied, even on request
 //! ```
 
 use std::io;
