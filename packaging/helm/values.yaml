@@ -147,6 +147,8 @@ networkPolicy:
 hooks:
   # For a resize, and for each pod of a rollout. Keep it below the --timeout of helm.
   timeoutSeconds: 240
+  # true: use only the commands of the image 1.0, with the limits in README.md. auto: true if image.tag is set to 1.0.x.
+  legacy: auto
   podAnnotations: {}
   resources:
     requests:

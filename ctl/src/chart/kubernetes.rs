@@ -75,6 +75,10 @@ impl Kubernetes {
         )
     }
 
+    pub(super) fn job(&self, name: &str) -> String {
+        format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace)
+    }
+
     /// None if the status is one of `expected`. Each call of this module is safe to repeat.
     async fn call(
         &self,
@@ -141,6 +145,14 @@ impl Kubernetes {
 
     pub(super) async fn patch(&self, path: &str, patch: &Value) -> Result<()> {
         self.call(Method::PATCH, path, &patch.to_string(), &[])
+            .await
+            .map(drop)
+    }
+
+    /// The object remains until its pods are gone.
+    pub(super) async fn delete_with_pods(&self, path: &str) -> Result<()> {
+        let body = json!({"propagationPolicy": "Foreground"}).to_string();
+        self.call(Method::DELETE, path, &body, &[StatusCode::NOT_FOUND])
             .await
             .map(drop)
     }

@@ -3,16 +3,17 @@
 mod kubernetes;
 mod maintenance;
 mod plan;
+mod prepare;
 mod rollout;
 mod secrets;
 
 use crate::cli::{Settings, duration};
 use crate::usage::block_on;
-use crate::{Result, enable_auth, resize};
+use crate::{Result, enable_auth};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use kubernetes::{Kubernetes, number};
-use serde_json::json;
+use kubernetes::Kubernetes;
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The chart's schema allows no more members.
 const REPLICAS_MAX: i64 = 9;
@@ -31,6 +32,12 @@ pub fn command() -> Command {
                     .value_parser(value_parser!(u32).range(1..=REPLICAS_MAX)).help("The new number of members"),
                 Arg::new("secrets").long("secrets").value_name("JSON").default_value("{}")
                     .help("The Secrets that must exist"),
+                Arg::new("peer").long("peer").value_name("NAME=URL").required(true)
+                    .help("The first member, which must be as installed"),
+                Arg::new("directory").long("directory").value_name("PATH").required(true)
+                    .help("The data directory within the volume, which must be as installed"),
+                Arg::new("forced").long("forced").action(ArgAction::SetTrue)
+                    .help("A member will force a new cluster, so refuse if several are ready"),
             ]),
         Command::new("roll-out")
             .about("Replaces outdated pods without losing the quorum, and waits until all are ready")
@@ -63,8 +70,8 @@ fn required<'a, T: Clone + Send + Sync + 'static>(
 /// Returns the output.
 pub fn run(args: &ArgMatches) -> Result<String> {
     match args.subcommand() {
-        Some(("prepare", args)) => block_on(prepare(args)),
-        Some(("roll-out", args)) => block_on(roll_out(args)),
+        Some(("prepare", args)) => block_on(until_terminated(prepare::run(args))),
+        Some(("roll-out", args)) => block_on(until_terminated(roll_out(args))),
         Some(("idle", args)) => maintenance::idle(args).map(|()| String::new()),
         Some(("read", args)) => {
             maintenance::read(required::<String>(args, "FILE")?).map(|()| String::new())
@@ -74,45 +81,18 @@ pub fn run(args: &ArgMatches) -> Result<String> {
     }
 }
 
-fn pod_names(set: &str, replicas: u32) -> Vec<String> {
-    (0..replicas).map(|it| format!("{set}-{it}")).collect()
+/// The first process of a container ignores SIGTERM by default. A deleted hook would then run beside its successor.
+async fn until_terminated(hook: impl Future<Output = Result<String>>) -> Result<String> {
+    let mut terminated = signal(SignalKind::terminate())
+        .map_err(|error| format!("cannot handle SIGTERM: {error}"))?;
+    tokio::select! {
+        _ = terminated.recv() => Err("SIGTERM has stopped the hook: upgrade or sync again to finish its work".into()),
+        outcome = Box::pin(hook) => outcome,
+    }
 }
 
-async fn prepare(args: &ArgMatches) -> Result<String> {
-    let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
-    let timeout: Duration = *required(args, "timeout")?;
-    let wanted = serde_json::from_str(required::<String>(args, "secrets")?);
-    let wanted =
-        wanted.map_err(|error| format!("--secrets is not what the chart renders: {error}"))?;
-    let api = Kubernetes::of_this_pod()?;
-    secrets::provide(&api, &wanted).await?;
-    let Some(set) = api.get(&api.stateful_set(name)).await? else {
-        return match api
-            .get(&api.core("pods", &format!("{name}-{replicas}")))
-            .await?
-        {
-            None => Ok("No cluster is installed yet.\n".into()),
-            Some(_) => Err(format!(
-                "replicas is {replicas}, but the pod {name}-{replicas} exists: install with the current number of \
-                 members, and resize afterwards"
-            )),
-        };
-    };
-    let settings = Settings::of(args)?;
-    // After `kubectl scale`, only the installed endpoints show the number of members.
-    let installed = number(&set["spec"]["replicas"]).max(settings.endpoints.len());
-    let is_up = number(&set["status"]["readyReplicas"]) > 0;
-    // An upgrade may be the repair of a cluster that is down. Only a shrink has to wait for that cluster.
-    let mut output = "No member has to be removed.\n".to_owned();
-    if (replicas as usize) < installed || (replicas as usize > installed && is_up) {
-        output = resize::until_removed(&settings, pod_names(name, replicas), timeout).await?;
-    }
-    // The API server has added this default, which no apply removes and which `OnDelete` forbids.
-    if !set["spec"]["updateStrategy"]["rollingUpdate"].is_null() {
-        let patch = json!({"spec": {"updateStrategy": {"rollingUpdate": null}}});
-        api.patch(&api.stateful_set(name), &patch).await?;
-    }
-    Ok(output)
+fn pod_names(set: &str, replicas: u32) -> Vec<String> {
+    (0..replicas).map(|it| format!("{set}-{it}")).collect()
 }
 
 async fn roll_out(args: &ArgMatches) -> Result<String> {

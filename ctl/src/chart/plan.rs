@@ -22,7 +22,7 @@ pub(super) struct Pod {
     pub(super) must_idle: bool,
     /// It has started with `--force-new-cluster`, so it is the only member.
     pub(super) is_forced: bool,
-    /// This rollout has deleted its predecessor.
+    /// This rollout has deleted its predecessor, or has found it among the `suspects`.
     pub(super) is_replaced: bool,
 }
 
@@ -76,6 +76,12 @@ pub(super) fn next(pods: &[Pod]) -> Step {
     }
 }
 
+/// The updated pods that fail beside a ready quorum. An earlier rollout may have given them a bad value.
+pub(super) fn suspects(pods: &[Pod]) -> Vec<usize> {
+    let has_quorum = ordinals(pods, is_ready).len() >= quorum(pods);
+    ordinals(pods, |it| has_quorum && !it.is_outdated && !is_ready(it))
+}
+
 /// The next step while some pods must be idle. The other members keep running as they are, unless one is `forced`.
 pub(super) fn next_in_maintenance(pods: &[Pod], forced: bool) -> Step {
     let changes = |it: &Pod| it.must_idle || it.state == State::Idle || it.is_forced || forced;
@@ -86,6 +92,12 @@ pub(super) fn next_in_maintenance(pods: &[Pod], forced: bool) -> Step {
     let costs_quorum = others >= quorum(pods) && remaining < quorum(pods);
     let stops_member = |it: &Pod| it.must_idle && is_ready(it);
     if costs_quorum && pods.iter().any(stops_member) {
+        let returning = ordinals(pods, |it| {
+            is_due(it) && !it.must_idle && it.state == State::Idle
+        });
+        if !returning.is_empty() {
+            return Step::Replace(returning);
+        }
         return Step::Await(ordinals(pods, |it| !it.must_idle && !is_ready(it)));
     }
     let pending = ordinals(pods, |it| match it.must_idle {
@@ -149,12 +161,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_pod_that_fails_beside_a_quorum_is_a_suspect() {
+        assert_eq!(suspects(&pods("Ro Ro S")), [2]);
+        assert!(suspects(&pods("Uo Uo U")).is_empty());
+        assert!(suspects(&pods("So R R")).is_empty());
+    }
+
+    #[test]
     fn maintenance_stops_only_the_named_members() {
         for (text, forced, step) in [
             ("Ro Rom Ro", false, Replace(vec![1])),
             ("Ro Sm Ro", false, Await(vec![1])),
             ("Ro Im Ro", false, Done),
             ("So Rom Ro", false, Await(vec![0])),
+            ("Ro Io Rom", false, Replace(vec![1])),
+            ("Ro Un Rom", false, Await(vec![1])),
             ("Uo Som Uo", false, Replace(vec![1])),
             ("Rom Rom Rom", false, Replace(vec![0, 1, 2])),
             ("Io Iom Iom", false, Replace(vec![0, 1, 2])),

@@ -204,6 +204,14 @@ pub(super) async fn run(
             resize::until_removed(settings, seen.names.clone(), timeout).await?;
             is_resized = true;
         }
+        let revision = &seen.set["status"]["updateRevision"];
+        if seen.is_settled() && matches!(step, Step::Await(_)) {
+            deleted.extend(
+                plan::suspects(&facts)
+                    .into_iter()
+                    .map(|it| (it, revision.clone())),
+            );
+        }
         match step {
             Step::Done => return Ok(in_maintenance(&seen.set["spec"]["template"])),
             Step::Replace(ordinals) => {
@@ -211,7 +219,7 @@ pub(super) async fn run(
                     let (pod, uid) = (&seen.names[ordinal], &seen.pods[ordinal]["metadata"]["uid"]);
                     eprintln!("Replacing {pod}.");
                     api.delete(&api.core("pods", pod), string(uid)).await?;
-                    deleted.insert(ordinal, seen.set["status"]["updateRevision"].clone());
+                    deleted.insert(ordinal, revision.clone());
                 }
                 (progress, replacements) = (Instant::now(), replacements + 1);
             }

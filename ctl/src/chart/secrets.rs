@@ -15,8 +15,8 @@ use std::error::Error;
 use std::time::{Duration, SystemTime};
 
 const VALIDITY: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
-/// The clock of another node may be behind.
-const BACKDATING: Duration = Duration::from_secs(60 * 60);
+/// This node's clock may be ahead, and correcting it replaces no CA.
+const BACKDATING: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const RANDOM_CHARACTERS: usize = 32;
 /// The annotation with the DNS names of a certificate.
 const NAMES: &str = "rusd/names";
@@ -66,7 +66,7 @@ fn parameters(
     let name = DnValue::PrintableString(common_name.try_into()?);
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = (SystemTime::now() - BACKDATING).into();
-    params.not_after = params.not_before + VALIDITY;
+    params.not_after = params.not_before + BACKDATING + VALIDITY;
     Ok(params)
 }
 
@@ -157,6 +157,24 @@ async fn ensure(
     secret.ok_or_else(|| format!("the new Secret {name} was deleted at once: stop what deletes it"))
 }
 
+/// A new CA would lock out every client and member that has a certificate of the old one.
+async fn check_not_lost(api: &Kubernetes, ca: &str, certificates: &[Leaf]) -> Result<()> {
+    let exists = async |name: &str| {
+        api.get(&api.core("secrets", name))
+            .await
+            .map(|it| it.is_some())
+    };
+    for Leaf { secret, .. } in certificates {
+        if exists(secret).await? && !exists(ca).await? {
+            return Err(format!(
+                "the Secret {ca} is missing, but its certificate {secret} exists: restore the CA, or set \
+                 existingSecret. To replace the CA, delete the Secrets of its certificates too"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A certificate is issued again if its Secret is gone, or its names or its CA have changed.
 pub(super) async fn provide(api: &Kubernetes, wanted: &Wanted) -> Result<()> {
     for Random { secret, key } in &wanted.random {
@@ -171,6 +189,7 @@ pub(super) async fn provide(api: &Kubernetes, wanted: &Wanted) -> Result<()> {
         certificates,
     } in &wanted.authorities
     {
+        check_not_lost(api, name, certificates).await?;
         let make = || {
             new_authority(name).map_err(|error| format!("cannot generate the CA {name}: {error}"))
         };

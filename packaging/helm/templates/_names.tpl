@@ -35,6 +35,11 @@
 {{ range $i := until (int .Values.replicas) }}{{ if $i }},{{ end }}{{ include "rusd.name" $ }}-{{ $i }}{{ end }}
 {{- end }}
 
+{{/* The first entry of --initial-cluster. */}}
+{{- define "rusd.firstPeer" -}}
+{{ printf "%s-0=%s://%[1]s-0.%[3]s:2380" (include "rusd.name" .) (include "rusd.peerScheme" .) (include "rusd.domain" .) }}
+{{- end }}
+
 {{- define "rusd.selector" -}}
 app.kubernetes.io/name: {{ include "rusd.app" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

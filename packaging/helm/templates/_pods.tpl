@@ -15,6 +15,12 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* Not empty if legacy.yaml applies. Only a pinned tag counts, because the default image is built with the chart. */}}
+{{- define "rusd.legacy" -}}
+{{- $pinned := regexMatch `^v?1\.0($|[-._@])` (toString .Values.image.tag) }}
+{{- if kindIs "bool" .Values.hooks.legacy | ternary .Values.hooks.legacy $pinned }}true{{ end }}
+{{- end }}
+
 {{- define "rusd.container" -}}
 {{- $repository := .Values.image.repository }}
 {{- with (.Values.global).imageRegistry }}
@@ -93,7 +99,7 @@ volumes:
       optional: {{ not (and .strict $top.Values.clientTLS.enabled) }}
 {{- end }}
 
-{{/* A hook that runs `rusdctl chart`, which retries by itself. A failed Job stays, for its log. */}}
+{{/* A hook that runs rusdctl, which retries by itself. A failed Job stays, for its log. */}}
 {{- define "rusd.job" -}}
 {{- $name := printf "%s-%s" (include "rusd.name" .top) .name -}}
 apiVersion: batch/v1
@@ -101,6 +107,9 @@ kind: Job
 metadata: {{- include "rusd.metadata" (dict "top" .top "name" $name "annotations" .annotations) | nindent 2 }}
 spec:
   backoffLimit: 0
+  {{- /* After a drain or a preemption, another pod continues. */}}
+  podFailurePolicy:
+    rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}]
   {{- /* A pod that cannot start now must not run at any later time. */}}
   activeDeadlineSeconds: {{ add .seconds 30 }}
   template:
@@ -108,9 +117,12 @@ spec:
       labels: {{- include "rusd.hookLabels" .top | nindent 8 }}
       annotations: {{ include "rusd.hookAnnotations" .top }}
     spec:
+      {{- $callsKubernetes := eq (first .args) "chart" }}
+      {{- if $callsKubernetes }}
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: true
-      {{- $args := concat (list "chart") .args (list (printf "--timeout=%ds" (int .top.Values.hooks.timeoutSeconds))) }}
+      {{- end }}
+      automountServiceAccountToken: {{ $callsKubernetes }}
+      {{- $args := append .args (printf "--timeout=%ds" (int .top.Values.hooks.timeoutSeconds)) }}
       {{- include "rusd.rusdctl" (dict "top" .top "args" $args "strict" .strict) | nindent 6 }}
 {{- end }}
 

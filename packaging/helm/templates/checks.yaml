@@ -16,6 +16,9 @@
   {{- fail (printf "backup.url %s needs a volume that all members share: set backup.existingClaim" .Values.backup.url) }}
 {{- end }}
 {{- $idle := include "rusd.maintenance" . | splitList "," | compact }}
+{{- if and $idle (include "rusd.legacy" .) }}
+  {{- fail "maintenance.members needs an image after 1.0: change image.tag, or set hooks.legacy=false if the image is newer" }}
+{{- end }}
 {{- range $idle }}
   {{- if not (include "rusd.members" $ | splitList "," | has .) }}
     {{- fail (printf "maintenance.members names %s, but replicas is %d: count from 0" . (int $.Values.replicas)) }}
@@ -25,11 +28,12 @@
   {{- fail "maintenance.forceNewCluster is for one of several members: put all others into maintenance.members" }}
 {{- end }}
 
+{{- /* Argo CD finds nothing here, so `rusdctl chart prepare` repeats these refusals. */}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
 {{- if $installed }}
   {{- $remedy := printf "If the installed value is wrong, delete the ConfigMap %s-members first" $name }}
   {{- $old := $installed.data.RUSD_INITIAL_CLUSTER | splitList "," | first }}
-  {{- $new := printf "%s-0=%s://%s-0.%s:2380" $name (include "rusd.peerScheme" .) $name (include "rusd.domain" .) }}
+  {{- $new := include "rusd.firstPeer" . }}
   {{- if ne $old $new }}
     {{- fail (printf "the peer %s would become %s: keep peerTLS.enabled, headlessServiceName and clusterDomain as installed. %s" $old $new $remedy) }}
   {{- end }}

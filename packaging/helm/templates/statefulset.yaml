@@ -60,9 +60,11 @@ spec:
   serviceName: {{ include "rusd.headless" . }}
   # No member is ready until the others have started.
   podManagementPolicy: Parallel
+  {{- if not (include "rusd.legacy" .) }}
   # A rolling update would stop a second member while one is down. So the hook "rollout" replaces the pods.
   updateStrategy:
     type: OnDelete
+  {{- end }}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
