@@ -7,6 +7,7 @@
 # The tests need root, a build of rusd and scripts/go-tools.sh. RUSD_TEST_HELM_TOOLS names another directory with helm,
 # kubectl, kube-apiserver, kube-controller-manager and docker-compose. The exit status is 3 if there are no tools.
 # Without -short, the tests also need the git history, helm3 and promtool. The last comes from Debian's package.
+# They build rusd and rusdctl of 1.0.0, unless RUSD_TEST_FIRST_RUSD and RUSD_TEST_FIRST_RUSDCTL name those.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -33,6 +34,12 @@ if [[ -z ${RUSD_TEST_HELM_TOOLS:-} && " $* " != *" -short "* ]]; then
         (cd "$prefix/debian" && { apt-get download promtool 2>/dev/null || apt-get download prometheus; } && dpkg -x ./*.deb .)
         ln -s ../debian/usr/bin/promtool "$prefix/bin/promtool"
     fi
+fi
+
+if [[ " $* " != *" -short "* ]]; then
+    RUSD_TEST_FIRST_RUSD=${RUSD_TEST_FIRST_RUSD:-$(scripts/last-release.sh c6e45ee7)}
+    RUSD_TEST_FIRST_RUSDCTL=${RUSD_TEST_FIRST_RUSDCTL:-$(scripts/last-release.sh c6e45ee7 rusdctl)}
+    export RUSD_TEST_FIRST_RUSD RUSD_TEST_FIRST_RUSDCTL
 fi
 
 export RUSD_TEST_HELM_TOOLS=${RUSD_TEST_HELM_TOOLS:-$prefix/bin}

@@ -60,6 +60,7 @@ node=$(kubectl get pod rusd-0 --output jsonpath='{.spec.nodeName}')
 kubectl drain "$node" --ignore-daemonsets --delete-emptydir-data --pod-selector app.kubernetes.io/name=rusd
 others=$(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}')
 if deploy 3 --set autoCompaction.retention=1h,hooks.timeoutSeconds=20; then echo "the upgrade has passed" >&2 && exit 1; fi
+kubectl logs job/rusd-rollout | grep "for rusd-0 .* It stops no other pod"
 [[ $(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}') == "$others" ]] ||
     { echo "the upgrade has stopped a second member" >&2 && exit 1; }
 kubectl uncordon "$node"

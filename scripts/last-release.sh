@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the debug binary of the last release (or of COMMIT) from git history, and prints its path. Exits with status 3
-# if the history lacks that commit, as in an export or a shallow clone.
+# if the history lacks that commit, as in an export or a shallow clone. A second argument names another program.
 #
 #   RUSD_TEST_LAST_RELEASE=$(scripts/last-release.sh) cargo test --workspace --test cluster upgrade -- --ignored
 #
@@ -10,8 +10,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 commit=${1:-c6e45ee7}
+program=${2:-rusd}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
-binary=$target/releases/rusd-$commit
+binary=$target/releases/$program-$commit
 if [[ -x $binary ]]; then
     echo "$binary"
     exit
@@ -42,7 +43,7 @@ fi
 # Naming a test gives the dependencies the features that they have in `cargo test`.
 (
     cd "$tree"
-    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin rusd --test config_log >&2
+    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin "$program" --test config_log >&2
 )
-mv "$tree/target/debug/rusd" "$binary"
+mv "$tree/target/debug/$program" "$binary"
 echo "$binary"

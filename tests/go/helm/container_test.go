@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -25,6 +26,14 @@ func buildImages() {
 		cp --remove-destination "$ETCD" "$IMAGES/etcd/usr/local/bin/etcd"`,
 		"BUILD="+filepath.Dir(h.SubjectBin()), "ETCDCTL="+h.EtcdctlBin(), "ETCD="+h.EtcdBin(), "IMAGES="+directory("images")))
 }
+
+// buildFirstImage lays out the image "first", which has the programs of 1.0.0.
+var buildFirstImage = sync.OnceValues(func() (string, error) {
+	return shell(`cp -al "$IMAGES/rusd" "$IMAGES/first"
+		cp --remove-destination "$RUSD" "$IMAGES/first/usr/local/bin/rusd"
+		cp --remove-destination "$RUSDCTL" "$IMAGES/first/usr/local/bin/rusdctl"`,
+		"RUSD="+os.Getenv("RUSD_TEST_FIRST_RUSD"), "RUSDCTL="+os.Getenv("RUSD_TEST_FIRST_RUSDCTL"), "IMAGES="+directory("images"))
+})
 
 type mount struct {
 	Source, Target string

@@ -1,15 +1,44 @@
 package helm
 
 import (
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
+
+	h "rusd/tests/harness"
 )
 
-// sync applies a rendering in the phases of Argo CD. It renders without a cluster and always as an installation. Helm's
+func (r *release) sync(values string) {
+	r.Helper()
+	h.Check(r, r.trySync(values))
+}
+
+// awaitJob returns an error if the Job fails.
+func (r *release) awaitJob(name string) (failure error) {
+	r.Helper()
+	r.await(func() error {
+		var job struct {
+			Status struct{ Succeeded, Failed int }
+		}
+		err := api("GET", "/apis/batch/v1/namespaces/"+r.namespace+"/jobs/"+name, nil, &job)
+		if job.Status.Failed > 0 {
+			failure = fmt.Errorf("the Job %s has failed", name)
+		} else if job.Status.Succeeded == 0 {
+			return fmt.Errorf("the Job %s has not ended: %v", name, err)
+		}
+		return nil
+	})
+	return failure
+}
+
+// trySync applies a rendering in the phases of Argo CD. It renders without a cluster and always as an installation. Helm's
 // hooks before an installation or upgrade are the phase PreSync, in the order of their weights. Other hooks are left
 // out, unless they have Argo CD's own annotation.
-func (r *release) sync(values string) {
+func (r *release) trySync(values string) error {
 	r.Helper()
 	var accounts, preSync, objects, hooks []string
 	for document := range strings.SplitSeq(r.run("helm template rusd packaging/helm "+values), "\n---\n") {
@@ -25,12 +54,17 @@ func (r *release) sync(values string) {
 		}
 	}
 	manifest := func(documents ...string) string { return file([]byte(strings.Join(documents, "\n---\n"))) }
-	for _, phase := range [][2][]string{{accounts, preSync}, {objects, hooks}} {
+	for i, phase := range [][2][]string{{accounts, preSync}, {objects, hooks}} {
 		job := manifest(phase[1]...)
 		r.run("kubectl apply -f " + manifest(phase[0]...) + " -f " + job)
-		r.run("kubectl wait --for condition=Complete --timeout 4m -f " + job + "; kubectl delete -f " + job)
+		err := r.awaitJob([]string{"rusd-prepare", "rusd-rollout"}[i])
+		r.run("kubectl delete -f " + job)
+		if err != nil {
+			return err
+		}
 	}
 	r.run("kubectl delete -f " + manifest(accounts...))
+	return nil
 }
 
 func TestGitOps(t *testing.T) {
@@ -52,38 +86,44 @@ func TestGitOps(t *testing.T) {
 	r.equal("the Secrets", r.run(secrets), before)
 }
 
-func TestUpgradeFromTheFirstChart(t *testing.T) {
-	for namespace, helm := range map[string]string{"first-helm4": "helm", "first-helm3": "helm3"} {
-		t.Run(helm, func(t *testing.T) {
-			onlyInLongForm(t)
-			r := newRelease(t, namespace)
-			r.helm = helm
-			old := t.TempDir()
-			r.run("git archive c6e45ee7 packaging/helm packaging/prometheus | tar -x -C " + old)
-			r.run("helm install rusd " + old + "/packaging/helm --wait --set global.defaultStorageClass=ignored " + secure)
-			r.logIn()
-			const fixed = `kubectl get statefulset rusd -o jsonpath='{.spec.selector}{.spec.volumeClaimTemplates}'
-				kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls} -o jsonpath='{.items[*].data}'`
-			members, before, server := r.check(3), r.run(fixed), r.secret("rusd-server-tls", "tls.crt")
-
-			// The new name needs a certificate from the CA that Helm has generated.
-			r.run(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com}"))
-			r.isReady(3)
-			r.equal("the members", r.check(3), members)
-			r.equal("what must not change", r.run(fixed), before)
-			if r.secret("rusd-server-tls", "tls.crt") == server {
-				t.Fatal("the certificate lacks the new name")
-			}
-			r.equal("Argo CD's options", r.run(`kubectl get secret rusd-root -o jsonpath='{.metadata.annotations.argocd\.argoproj\.io/sync-options}'`), "Prune=false")
-			r.run("helm test rusd")
-			r.run(r.deploy("--wait --set replicas=1"))
-			r.check(1)
-			r.run("helm rollback rusd 2 --wait")
-			r.check(3)
-			// Helm 4 applies on the server, where the hook has come to own the certificate.
-			force := map[string]string{"helm": " --force-conflicts"}[helm]
-			r.run("helm upgrade rusd " + old + "/packaging/helm --wait --set global.defaultStorageClass=ignored " + secure + force)
-			r.check(3)
-		})
+func TestGitOpsRefusesHarmfulCommits(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "harmful")
+	r.sync("")
+	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
+	refuses := func(values, reason string) {
+		r.failsWith(r.trySync(values), "rusd-prepare")
+		r.hasLogged("rusd-prepare-*", reason)
 	}
+	refuses("--set headlessServiceName=other", "keep peerTLS.enabled, headlessServiceName")
+	refuses("--set persistence.directory=other", "keep persistence.directory")
+	refuses("--set 'maintenance.members={1,2},maintenance.forceNewCluster=true'", "members of rusd are ready")
+	r.run("kubectl delete secret rusd-peer-ca")
+	refuses("", "restore the CA")
+	r.sync("--set peerTLS.existingSecret=rusd-peer-tls")
+	r.equal("the certificate", r.secret("rusd-peer-tls", "tls.crt"), certificate)
+	r.equal("the members", r.check(3), members)
+	r.equal("the generation", r.run("kubectl get statefulset rusd -o jsonpath='{.metadata.generation}'"), "1")
+
+	block, _ := pem.Decode([]byte(certificate))
+	if start := h.Need(x509.ParseCertificate(block.Bytes))(t).NotBefore; time.Since(start) < 30*24*time.Hour {
+		t.Errorf("a node with a slow clock rejects a certificate from %v", start)
+	}
+}
+
+func TestPlainApply(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "apply")
+	apply := func(values string) {
+		r.run("helm template rusd packaging/helm --skip-tests " + secure + values + " | kubectl apply -f -")
+		h.Check(t, r.awaitJob("rusd-rollout"))
+	}
+	apply("")
+	r.logIn()
+	members, first := r.check(3), r.member(0).IP
+	apply("")
+	r.equal("the address of the first pod", r.member(0).IP, first)
+	r.run("kubectl delete job rusd-prepare rusd-rollout")
+	apply(" --set autoCompaction.retention=1h")
+	r.equal("the members", r.check(3), members)
 }

@@ -97,7 +97,7 @@ func takeOver(r *release, auth bool) {
 
 func takeoverScript() string {
 	const chapter = "Taking over from etcd"
-	return "IMAGE=rusd\n" + h.Chapters("helm.md")[chapter][chapter][0]
+	return "IMAGE=rusd TAG=test\n" + h.Chapters("helm.md")[chapter][chapter][0]
 }
 
 func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
@@ -115,7 +115,7 @@ func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
 	r.awaitWaiting(2)
 	// After a failed upgrade, --reuse-values would take the values of the old chart.
 	_, flags, _ := strings.Cut(takeoverScript(), "helm upgrade")
-	correction := "IMAGE=rusd; helm upgrade" + flags
+	correction := "IMAGE=rusd TAG=test; helm upgrade" + flags
 	r.refuses(correction, "delete the ConfigMap etcd-members")
 	r.run("kubectl delete configmap etcd-members; " + correction)
 	r.equal("the members", r.check(3), members)

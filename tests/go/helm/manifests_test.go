@@ -29,6 +29,7 @@ func TestManifestsAreValid(t *testing.T) {
 		"persistence.directory=../x":                            "directory",
 		"maintenance.members={3}":                               "count from 0",
 		"maintenance.forceNewCluster=true":                      "put all others",
+		"image.tag=1.0.0,maintenance.members={1}":               "an image after 1.0",
 		"backup.restoreIfEmpty=true":                            "set backup.url",
 		"backup.url=file:///backup":                             "set backup.existingClaim",
 		"clientTLS.clientCertAuth=true":                         "set clientTLS.enabled",
@@ -56,6 +57,10 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	r.equal("the symbolic links", r.run("find packaging/helm -type l"), "")
 	const generated = "helm template rusd packaging/helm " + secure
 	r.equal("a second rendering", r.run(generated), r.run(generated))
+	pinned := r.run("helm template rusd packaging/helm --set image.tag=1.0.0,auth.enabled=true,peerTLS.enabled=false")
+	if strings.Contains(pinned, `["chart"`) || strings.Contains(pinned, "OnDelete") {
+		t.Error("the image 1.0.0 has no `rusdctl chart`, but the manifests need it")
+	}
 	help := r.run(h.SubjectBin() + " --help")
 	for _, flag := range regexp.MustCompile(`- "?(--[-a-z]+)`).FindAllStringSubmatch(rendered, -1) {
 		if !regexp.MustCompile(flag[1] + `[^-a-z]`).MatchString(help) {

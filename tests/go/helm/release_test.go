@@ -28,7 +28,7 @@ func newRelease(t *testing.T, namespace string) *release {
 		t.Skip("run scripts/helm.sh test")
 	}
 	t.Parallel()
-	r := &release{T: t, name: "rusd", helm: "helm", namespace: namespace, kubeconfig: kubeconfig(namespace)}
+	r := &release{T: t, name: "rusd", helm: cmp.Or(os.Getenv("RUSD_TEST_HELM"), "helm"), namespace: namespace, kubeconfig: kubeconfig(namespace)}
 	labels := object{"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
 	h.Check(t, api("POST", "/api/v1/namespaces", object{"metadata": object{"name": namespace, "labels": labels}}, nil))
 	r.await(func() error { return api("GET", core(namespace, "serviceaccounts", "default"), nil, nil) })
@@ -185,5 +185,5 @@ func (r *release) awaitWaiting(ordinal int) {
 func (r *release) uninstall() {
 	r.Helper()
 	// Helm 4's default wait can return while the StatefulSet still exists. The legacy one polls each object.
-	r.run("helm uninstall " + r.name + " --cascade foreground --wait=legacy")
+	r.run("helm uninstall " + r.name + " --cascade foreground --wait" + map[string]string{"helm": "=legacy"}[r.helm])
 }

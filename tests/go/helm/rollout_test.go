@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	h "rusd/tests/harness"
 )
 
 func TestRolloutKeepsTheQuorum(t *testing.T) {
@@ -46,6 +48,68 @@ func TestRolloutKeepsTheQuorum(t *testing.T) {
 		t.Error("doctor warns of the hooks' logins")
 	}
 	r.equal("the rejections", r.run(`cat ~/logs/rollout/rusd-[012].log | grep "rejected connection on peer" || true`), "")
+}
+
+// interrupt kills Helm once its rollout waits for rusd-2. The Job keeps running.
+func (r *release) interrupt(flags string) {
+	r.Helper()
+	r.run(`logs=~/logs/` + r.namespace + `; rm -f "$logs"/rusd-rollout-*
+		(exec ` + r.deploy(flags) + `) &
+		for _ in {1..240}; do grep -qs "Waiting for rusd-2" "$logs"/rusd-rollout-* && break; sleep 1; done
+		kill -KILL $!`)
+}
+
+func TestInterruptedUpgrade(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "interrupted")
+	r.run(r.deploy("--set replicas=1"))
+	r.run(r.deploy("--set replicas=3"))
+	r.check(3)
+	last := core(r.namespace, "pods", "rusd-2")
+	unschedulable.Store(last, true)
+	r.interrupt("--set autoCompaction.retention=1h")
+	r.refuses(r.deploy(""), "in progress")
+
+	// A drain evicts the hook, and another pod finishes the rollout.
+	hook := r.run("kubectl get pods -l job-name=rusd-rollout --field-selector status.phase=Running -o jsonpath='{.items[0].metadata.name}'")
+	eviction := object{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": object{"name": hook}}
+	h.Check(t, api("POST", core(r.namespace, "pods", hook)+"/eviction", eviction, nil))
+	unschedulable.Delete(last)
+	h.Check(t, r.awaitJob("rusd-rollout"))
+	r.hasLogged(hook, "SIGTERM has stopped the hook")
+	r.check(3)
+	r.run("helm rollback rusd 3")
+
+	// A shrink meets the Job of the interrupted upgrade.
+	unschedulable.Store(last, true)
+	r.interrupt("--set autoCompaction.retention=2h")
+	r.run("helm rollback rusd 1")
+	r.hasLogged("rusd-prepare-*", "Stopping the Job rusd-rollout")
+	r.check(1)
+}
+
+// Argo CD and Flux repeat an upgrade that has failed.
+func TestRetrySpreadsNoBadValue(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "retry")
+	r.run(r.deploy(""))
+	r.check(3)
+	const bad = "--set extraArgs={--no-such-flag}"
+	r.refuses(r.deploy(bad+",hooks.timeoutSeconds=8"), "rusd-rollout")
+	r.interrupt(bad)
+	first := r.member(0)
+	r.run("ip link set " + first.Network + " down")
+	r.run("kubectl wait pod/rusd-{0,1} --for condition=Ready=false --timeout 4m")
+	r.run("sleep 2; ip link set " + first.Network + " up")
+	r.run("helm rollback rusd 1")
+	incidents.Delete(r.namespace)
+	r.check(3)
+	r.equal("the address of the first pod", r.member(0).IP, first.IP)
+
+	// One member leaves maintenance as another enters it.
+	r.run(r.deploy("--set maintenance.members={1}"))
+	r.run(r.deploy("--set maintenance.members={2}"))
+	r.query(1, "put", "other", "value")
 }
 
 // isReady does not wait. Only the controller's status may lag, so it reads the pods.
