@@ -62,7 +62,7 @@ impl Caller {
 
 /// A call with its first message. Only a watch stream sends more.
 #[derive(Clone)]
-pub struct Request {
+pub(crate) struct Request {
     pub path: PathAndQuery,
     pub headers: HeaderMap,
     pub message: Bytes,

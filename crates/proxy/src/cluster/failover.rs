@@ -25,7 +25,11 @@ impl Cluster {
     }
 
     /// The same, starting with the member of that turn.
-    pub async fn forward_from(&self, turn: usize, request: &Request) -> Result<Call, Status> {
+    pub(crate) async fn forward_from(
+        &self,
+        turn: usize,
+        request: &Request,
+    ) -> Result<Call, Status> {
         let round = Round::new(turn);
         while let Some(outcome) = self.attempt(&round, request).await {
             match outcome {
@@ -43,7 +47,10 @@ impl Cluster {
     }
 
     /// The answers of all voters that can be reached. It fails if one of them does.
-    pub async fn ask_all<R: Message + Default>(&self, request: Request) -> Result<Vec<R>, Status> {
+    pub(crate) async fn ask_all<R: Message + Default>(
+        &self,
+        request: Request,
+    ) -> Result<Vec<R>, Status> {
         let (round, mut all) = (Round::new(0), Vec::new());
         round.note(Status::unavailable(NO_CONNECTION));
         while let Some(outcome) = self.attempt(&round, &request).await {
@@ -55,7 +62,7 @@ impl Cluster {
     }
 
     /// Sends a request that is safe to repeat to further members, until a response begins.
-    pub async fn first_call(&self, request: Request) -> Result<Call, Status> {
+    pub(crate) async fn first_call(&self, request: Request) -> Result<Call, Status> {
         let mut turns = self.turns();
         let (round, request) = (&Round::new(turns.start), &request);
         let mut attempts = FuturesUnordered::new();

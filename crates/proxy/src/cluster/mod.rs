@@ -5,7 +5,8 @@ mod failover;
 mod liveness;
 mod member;
 
-pub use call::{Call, Caller, Request, too_large};
+pub(crate) use call::Request;
+pub use call::{Call, Caller, too_large};
 pub use member::DIAL_TIMEOUT;
 
 use crate::{Dial, Settings, wire};

@@ -19,7 +19,7 @@ pub type Grants = Mutex<VecDeque<i64>>;
 
 impl Namespace {
     /// Grants, revokes or lists. A lease is listed if it has a key inside, or has no keys and was granted here.
-    pub async fn lease_call(
+    pub(crate) async fn lease_call(
         &self,
         cluster: &Cluster,
         grants: &Grants,

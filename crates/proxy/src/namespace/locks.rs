@@ -17,7 +17,7 @@ const WARNING: &str = "a lock or election of this name is held outside --namespa
 
 impl Namespace {
     /// Logs a warning if the lock or election of a request has a holder without the prefix.
-    pub async fn warn_of_twin(&self, cluster: &Cluster, request: &Request) -> Option<()> {
+    pub(crate) async fn warn_of_twin(&self, cluster: &Cluster, request: &Request) -> Option<()> {
         static WARNED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
         // A campaign has its name in the same field.
         let LockRequest { name, .. } = wire::decode(&request.message)

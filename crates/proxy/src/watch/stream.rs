@@ -37,7 +37,7 @@ type Queued = (
 
 /// The stream that a watch is created on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Route {
+pub(crate) enum Route {
     /// That of its credentials. Responses must be taken promptly. A member that is cut off from its leader ends it.
     Shared,
     /// A new one, which may be left unread. It needs a leader only if the caller does.
@@ -294,7 +294,7 @@ impl Watch {
     }
 
     /// Has the member asked until it reports progress through `lowest` at least. Concurrent requests are merged.
-    pub fn request_progress(&self, lowest: i64) {
+    pub(crate) fn request_progress(&self, lowest: i64) {
         let mut state = self.stream.lock();
         state.waiting.insert(self.id, lowest);
         if !state.is_asking {

@@ -10,7 +10,7 @@ use tonic::Status;
 /// The hub has no clock here: periodic progress follows that of the cluster.
 const NEVER_MS: u64 = u64::MAX / 4;
 
-pub const REPLACED: &str = "the cluster was replaced or restored";
+pub(crate) const REPLACED: &str = "the cluster was replaced or restored";
 
 /// Fails unless a member has the history of a feed, up to its `position`.
 pub fn has_reached(member: ResponseHeader, position: Option<ResponseHeader>) -> Result<(), Status> {
