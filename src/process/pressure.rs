@@ -102,7 +102,7 @@ impl MemoryUse {
         self.leaving(5).saturating_sub(self.used_bytes)
     }
 
-    /// Fails if a second engine does not fit. It may take the reserve, so that only a copy that risks a kill is refused.
+    /// Fails if a second engine does not fit. It may take the reserve: only a copy that risks a kill is refused.
     pub(crate) fn check_copy(self, budget: &MemoryBudget) -> Result<(), String> {
         let needed_bytes = COPY_CACHES * budget.store.engine_cache as u64 + COPY_BUFFER_BYTES;
         match self.used_bytes.saturating_add(needed_bytes) <= self.limit_bytes {

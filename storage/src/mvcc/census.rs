@@ -1,7 +1,7 @@
 //! HashKV and the number of keys, from the records alone. A store without a key index is verified by them.
 //!
-//! Both depend on which record is the newest of its key. Sorted fingerprints of the keys show that. If they do not fit in
-//! memory at once, each scan of the engine takes a share of the keys.
+//! Both depend on which record is the newest of its key. Sorted fingerprints of the keys show that. If they do not
+//! fit in memory at once, each scan of the engine takes a share of the keys.
 
 use std::ops::ControlFlow;
 

@@ -222,12 +222,22 @@ func TestSmallPutsPassWhileLargeRequestsCauseThePressure(t *testing.T) {
 		})
 	}
 	var sent, refused [5]int
-	for ctx.Err() == nil {
+	// The pause keeps the revisions of these puts from filling the index.
+	for ; ctx.Err() == nil; pause(ctx, 50*time.Millisecond) {
 		// The metrics must answer too.
-		level := int(harness.Need(harness.ScrapeSeries(m.ClientURL+"/metrics", "rusd_memory_pressure"))(t))
-		for n := range 3 {
+		used := int(harness.Need(harness.ScrapeSeries(m.ClientURL+"/metrics", "rusd_memory_used_bytes"))(t))
+		// The steps begin at 78 MiB, and are 10 MiB apart.
+		level := min(max(used>>20-68, 0)/10, 4)
+		// These are more than the ration of a connection.
+		results := make(chan error, 20)
+		for n := range cap(results) {
+			go func() {
+				results <- errorOf(pb.NewKVClient(m.Conn).Put(t.Context(), &pb.PutRequest{Key: keyOf("/small/", n), Value: noise[:1000]}))
+			}()
+		}
+		for range cap(results) {
 			sent[level]++
-			if err := errorOf(pb.NewKVClient(m.Conn).Put(t.Context(), &pb.PutRequest{Key: keyOf("/small/", n), Value: noise[:1000]})); isRefusal(err) {
+			if err := <-results; isRefusal(err) {
 				refused[level]++
 			} else {
 				harness.Check(t, err)
@@ -235,6 +245,11 @@ func TestSmallPutsPassWhileLargeRequestsCauseThePressure(t *testing.T) {
 		}
 	}
 	t.Logf("small puts by the step of pressure: %v sent, %v refused", sent, refused)
+	for line := range strings.Lines(m.Metrics()) {
+		if (strings.HasPrefix(line, "rusd_memory_index") || strings.HasPrefix(line, "rusd_refusals")) && !strings.HasSuffix(line, " 0\n") {
+			t.Log(strings.TrimSpace(line))
+		}
+	}
 	// The last step refuses them, and may begin between the scrape and the put.
 	if 100*(refused[0]+refused[1]+refused[2]+refused[3]) > sent[0]+sent[1]+sent[2]+sent[3] {
 		t.Error("more than 1% were refused before the last step")
