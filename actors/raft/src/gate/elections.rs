@@ -43,6 +43,7 @@ fn mixed(seed: u64, term: u64) -> u64 {
 impl Gate {
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
+        self.flow.tick();
         self.forget_silent_leader();
         if self.can_fail_over() {
             self.node.raft.election_elapsed += 1;

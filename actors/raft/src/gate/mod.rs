@@ -165,7 +165,7 @@ impl Gate {
             message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let (committed, queued) = (self.committed(), self.raft().msgs.len());
         // What is left of its errors: answers that come after their member was removed.
-        self.node.step(message).map_err(|_| Refusal::Stale)?;
+        self.step_paced(message).map_err(|_| Refusal::Stale)?;
         let only_commits = is_empty && self.committed() > committed;
         let messages = &mut self.node.raft.msgs;
         if messages.len() > queued {

@@ -2,6 +2,8 @@
 //! memory, windows, timeouts.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod flow;
+
 use crate::disk;
 
 use disk::SharedDisk;
@@ -649,43 +651,4 @@ fn a_follower_is_backlogged_until_its_disk_takes_the_entries() {
     assert!(follower.core.is_backlogged());
     follower.settle();
     assert!(!follower.core.is_backlogged());
-}
-
-#[test]
-fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them() {
-    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
-    follower.status.set_unpersisted_bytes_max(Some(50_000));
-    // Entry 4 cannot be persisted before it commits, so it does not hold up entry 5.
-    for (index, commit, last) in [(4, 3, 4), (5, 5, 5), (6, 6, 5)] {
-        follower.step(append(index, 1, 100_000, commit));
-        assert_eq!(follower.disk.lock().last(), last);
-    }
-    follower.core.engine_persisted(EnginePersisted {
-        applied: Index(5),
-        checkpoint: None,
-    });
-    follower.step(append(6, 1, 100_000, 6));
-    assert_eq!(follower.disk.lock().last(), 6);
-}
-
-#[test]
-fn a_paused_follower_takes_no_entries_until_it_has_space() {
-    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
-    for (is_paused, last) in [(true, 3), (false, 4)] {
-        follower.status.vitals.appends_paused.set(is_paused);
-        follower.step(append(4, 1, 100, 3));
-        assert_eq!(follower.disk.lock().last(), last);
-    }
-}
-
-#[test]
-fn a_leader_with_little_memory_has_few_messages_in_flight() {
-    let mut leader = small_node();
-    leader.lead(&[0xa2]);
-    let sent = (1..=10).flat_map(|id| leader.propose(id, 10));
-    assert_eq!(
-        sent.filter(|it| it.to == 0xa2 && !it.entries.is_empty())
-            .count(),
-        4
-    );
 }

@@ -1,0 +1,54 @@
+//! What a leader sends, and a follower takes, when space or memory is short.
+
+use super::*;
+
+#[test]
+fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them() {
+    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
+    follower.status.set_unpersisted_bytes_max(Some(50_000));
+    // Entry 4 cannot be persisted before it commits, so it does not hold up entry 5.
+    for (index, commit, last) in [(4, 3, 4), (5, 5, 5), (6, 6, 5)] {
+        follower.step(append(index, 1, 100_000, commit));
+        assert_eq!(follower.disk.lock().last(), last);
+    }
+    follower.core.engine_persisted(EnginePersisted {
+        applied: Index(5),
+        checkpoint: None,
+    });
+    follower.step(append(6, 1, 100_000, 6));
+    assert_eq!(follower.disk.lock().last(), 6);
+}
+
+#[test]
+fn a_paused_follower_takes_no_entries_until_it_has_space() {
+    let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
+    for (is_paused, last) in [(true, 3), (false, 4)] {
+        follower.status.vitals.appends_paused.set(is_paused);
+        follower.step(append(4, 1, 100, 3));
+        assert_eq!(follower.disk.lock().last(), last);
+    }
+}
+
+#[test]
+fn a_leader_with_little_memory_has_few_messages_in_flight() {
+    let mut leader = small_node();
+    leader.lead(&[0xa2]);
+    let sent = (1..=10).flat_map(|id| leader.propose(id, 10));
+    assert_eq!(
+        sent.filter(|it| it.to == 0xa2 && !it.entries.is_empty())
+            .count(),
+        4
+    );
+}
+
+#[test]
+fn reads_do_not_multiply_the_probes_of_a_follower_that_takes_no_entries() {
+    let mut leader = Node::new(&[ME, 0xa2, 0xa3], 1);
+    let term = leader.lead(&[0xa2]);
+    for _ in 0..2 {
+        let answer = || message(MessageType::MsgHeartbeatResponse, 0xa3, term);
+        let sent: Vec<_> = (0..20).flat_map(|_| leader.step(answer())).collect();
+        assert_eq!(of_type(&sent, MessageType::MsgAppend).len(), 1);
+        leader.tick();
+    }
+}
