@@ -15,7 +15,7 @@ const GRANTS_REMEMBERED: usize = 100_000;
 const LOOKUPS: usize = 32;
 
 /// The latest leases that were granted through this proxy.
-pub type Grants = Mutex<VecDeque<i64>>;
+pub(crate) type Grants = Mutex<VecDeque<i64>>;
 
 impl Namespace {
     /// Grants, revokes or lists. A lease is listed if it has a key inside, or has no keys and was granted here.

@@ -4,7 +4,7 @@ mod leases;
 mod locks;
 mod messages;
 
-pub use leases::Grants;
+pub(crate) use leases::Grants;
 
 use crate::cluster::Request;
 use crate::{methods, wire};
