@@ -149,7 +149,8 @@ func (c *conn) more(stream uint32, body []byte) {
 
 func (c *conn) send(r request) {
 	length := 5 + len(r.body)
-	if c.sendWindow < int64(length) {
+	// Streams must open in the order of their IDs.
+	if c.sendWindow < int64(length) || len(c.blocked) > 0 {
 		r.body = append([]byte{}, r.body...)
 		c.blocked = append(c.blocked, r)
 		return
@@ -164,10 +165,17 @@ func (c *conn) send(r request) {
 	if !r.open {
 		flags = http2.FlagDataEndStream
 	}
+	const frameBytesMax = 16 << 10
+	var prefix [5]byte
+	binary.BigEndian.PutUint32(prefix[1:], uint32(len(r.body)))
+	head, rest := prefix[:], r.body
+	for ; length > frameBytesMax; length -= frameBytesMax {
+		c.frame(http2.FrameData, 0, r.stream, frameBytesMax)
+		c.out = append(append(c.out, head...), rest[:frameBytesMax-len(head)]...)
+		head, rest = nil, rest[frameBytesMax-len(head):]
+	}
 	c.frame(http2.FrameData, flags, r.stream, length)
-	c.out = append(c.out, 0)
-	c.out = binary.BigEndian.AppendUint32(c.out, uint32(len(r.body)))
-	c.out = append(c.out, r.body...)
+	c.out = append(append(c.out, head...), rest...)
 }
 
 func (c *conn) requestBlock(path string) []byte {
