@@ -39,6 +39,7 @@ func pods(args []string) error {
 	fs := flag.NewFlagSet("pods", flag.ExitOnError)
 	count := fs.Int("pods", 20_000, "pods, each in four versions")
 	kinds := fs.Int("workloads", 5_000, "workloads that the pods belong to")
+	objects := fs.String("objects", "", "a JSON file that replaces the generated workloads: lists of four versions in base64, in which ~ marks a pod's own bytes")
 	settle := fs.Duration("settle", 30*time.Second, "from the compaction to the measurement of the disk; 0 leaves the compaction out")
 	rounds := fs.Int("rounds", 1, "alternate rounds; medians are reported")
 	only := fs.String("only", "", "regular expression of the cases: one member, three members, encrypted")
@@ -59,10 +60,11 @@ func pods(args []string) error {
 		subjects = append(subjects, subject{name: "before", bin: *before})
 	}
 	subjects = append(subjects, subject{name: "rusd", bin: harness.SubjectBin()})
-	workloads, rnd, rep := make([]workload, *kinds), rand.New(rand.NewPCG(1, 1)), newReport()
-	for i := range workloads {
-		workloads[i] = newWorkload(rnd)
+	workloads, err := podWorkloads(*objects, *kinds)
+	if err != nil {
+		return err
 	}
+	rep := newReport()
 	for round := 1; round <= *rounds; round++ {
 		for _, c := range cases {
 			for _, sub := range subjects {
@@ -75,7 +77,7 @@ func pods(args []string) error {
 		}
 	}
 	conditions := fmt.Sprintf("%s. %d clients write %d pods of %d workloads, in %d versions each. Figures are sums over the members, and medians of %d rounds.",
-		machine(), podClients, *count, *kinds, podVersions, *rounds)
+		machine(), podClients, *count, len(workloads), podVersions, *rounds)
 	fmt.Println("\n" + rep.markdown(conditions, ""))
 	return nil
 }
@@ -94,7 +96,7 @@ func (w *podWriter) next(*rand.Rand) (string, []byte) {
 	if w.sent++; version == 0 {
 		w.number = int(w.numbers.Add(1))
 	}
-	w.value = w.workloads[w.number%len(w.workloads)].pod(w.value, w.number, version)
+	w.value = w.workloads[rand.NewPCG(uint64(w.number), 2).Uint64()%uint64(len(w.workloads))].pod(w.value, w.number, version)
 	if w.isEncrypted {
 		w.noise.Read(w.value)
 	}

@@ -2,8 +2,11 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 )
 
@@ -20,6 +23,25 @@ var podWords = strings.Fields(`account agent audit backend batch billing broker 
 // workload has the versions of a pod of about 15 kB. As in a real one, most of it is the environment of its containers,
 // once as protobuf and once as the JSON of the managed fields.
 type workload [podVersions][]byte
+
+// podWorkloads reads the workloads from a file, or generates so many if the path is empty.
+func podWorkloads(path string, count int) (workloads []workload, err error) {
+	if path == "" {
+		rnd := rand.New(rand.NewPCG(1, 1))
+		for range count {
+			workloads = append(workloads, newWorkload(rnd))
+		}
+		return workloads, nil
+	}
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(content, &workloads); err != nil || len(workloads) == 0 {
+		return nil, errors.Join(fmt.Errorf("%s is not a list of workloads: see -h", path), err)
+	}
+	return workloads, nil
+}
 
 func newWorkload(rnd *rand.Rand) (w workload) {
 	words := func(count int, between string) string {
