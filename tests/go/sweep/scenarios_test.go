@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -198,11 +199,20 @@ func (l *lab) launchPeers() {
 }
 
 // newLearner is added to a leader whose log is truncated.
+var truncatedLog = regexp.MustCompile(`\nrusd_raft_log_begins_after_index [1-9]`)
+
 func newLearner(l *lab) {
 	leader := l.addMember()
 	l.require(l.checkpoint(leader), "no checkpoint")
 	l.launch(leader)
 	l.require(l.serves(leader) && l.write(leader, 3, 0), "no leader")
+	// The leader keeps its log for a learner, so the truncation must come first.
+	l.require(l.await(leader, func(context.Context) error {
+		if !truncatedLog.MatchString(leader.Metrics()) {
+			return errors.New("the leader has not truncated its log")
+		}
+		return nil
+	}) && l.write(leader, 1, 0), "the leader has exited")
 	add := &pb.MemberAddRequest{PeerURLs: []string{l.subject().PeerURL}, IsLearner: true}
 	h.Need(pb.NewClusterClient(leader.conn).MemberAdd(l.Context(), add))(l)
 	l.listMembers("--initial-cluster-state=existing")
