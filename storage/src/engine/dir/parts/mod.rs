@@ -187,7 +187,8 @@ impl Parts {
         };
         let at = self.part_for(first);
         let at = at.map_err(|error| io_error(&self.dir, "create a part in", &error))?;
-        let (part, mut changes) = (&mut self.parts[at], Vec::new());
+        let sizes = (records.iter()).map(|(key, value)| codec::OP_BYTES + key.len() + value.len());
+        let (part, mut changes) = (&mut self.parts[at], Vec::with_capacity(sizes.sum()));
         for (key, value) in records {
             codec::put(&mut changes, key, value);
             part.tally.add(key, value);

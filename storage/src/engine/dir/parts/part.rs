@@ -12,6 +12,10 @@ const FIRST_LINE: &[u8] = b"rusd checkpoint part format 1\n";
 pub(super) const NAME_PREFIX: &str = "part-";
 /// zstd's fastest regular level.
 const LEVEL: i32 = 1;
+/// The window covers a whole frame. That finds earlier versions of a large object, which is smaller and also faster.
+const WINDOW_LOG: u32 = 21;
+/// Up to this size, the length that a frame states is allocated at once.
+const STATED_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Part {
@@ -60,7 +64,7 @@ impl Part {
     pub(super) fn append(&mut self, dir: &Path, changes: &[u8]) -> io::Result<()> {
         self.check_undisturbed(dir)?;
         let mut file = FrameWriter::resume(&self.path(dir), self.position)?;
-        file.write(&zstd::bulk::compress(changes, LEVEL)?)?;
+        file.write(&compress(changes)?)?;
         (self.position, self.stamp) = (file.position(), Stamp::of(&self.path(dir)));
         Ok(())
     }
@@ -102,6 +106,20 @@ impl Part {
     }
 }
 
+fn compress(changes: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
+    compressor.window_log(WINDOW_LOG)?;
+    compressor.compress(changes)
+}
+
+/// Streaming copies each byte twice more, so it is only for large frames.
+fn expand(frame: &[u8]) -> io::Result<Vec<u8>> {
+    match zstd::zstd_safe::get_frame_content_size(frame) {
+        Ok(Some(bytes @ ..=STATED_BYTES_MAX)) => zstd::bulk::decompress(frame, bytes as usize),
+        _ => zstd::decode_all(frame),
+    }
+}
+
 pub(super) fn name(number: u64) -> String {
     format!("{NAME_PREFIX}{number:06}")
 }
@@ -122,9 +140,31 @@ impl PartReader {
         if position.bytes >= self.end.bytes || !self.frames.next(&mut self.frame)? {
             return Err(invalid("it is not the part that the checkpoint lists"));
         }
-        let changes = zstd::decode_all(&self.frame[..]).ok();
+        let changes = expand(&self.frame).ok();
         let changes = changes.and_then(|changes| codec::decode(changes.into()));
         let malformed = || invalid("a frame is malformed");
         changes.map(Some).ok_or_else(malformed)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn frames_of_any_size_expand_as_in_earlier_releases() {
+        let object: [u8; 15_000] = StdRng::seed_from_u64(1).random();
+        for gap in [0, 900_000, STATED_BYTES_MAX as usize] {
+            let changes = [&object[..], &vec![0; gap], &object].concat();
+            let frame = compress(&changes).unwrap();
+            assert_eq!(frame.len() < 20_000, gap < 1 << 20);
+            assert!(expand(&frame).unwrap() == changes);
+            assert!(zstd::decode_all(&frame[..]).unwrap() == changes);
+            assert!(expand(&frame[..frame.len() - 1]).is_err());
+        }
     }
 }
