@@ -48,11 +48,17 @@ pub(crate) fn may_exist(path: &Path) -> bool {
     !matches!(examine(path), Ok(None))
 }
 
-/// Syncs a directory: the names in it survive power loss.
+/// Syncs a directory: the names in it survive power loss. A failure never counts as a full disk, because a caller would
+/// wait for space and repeat it. A second sync can succeed without having written anything.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     crash::point()?;
     crash::syncing_dir(dir);
-    File::open(dir)?.sync_all()
+    File::open(dir)?
+        .sync_all()
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io::Error::other(error),
+            _ => error,
+        })
 }
 
 /// Syncs the files of a directory, those of its directories, and the
