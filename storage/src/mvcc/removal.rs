@@ -28,7 +28,7 @@ const COLLECTED_MAX: usize = 1 << 21;
 const STEP_BYTES_MAX: u64 = 8 << 20;
 /// While clients write, a step removes so many bytes and twice what they have written since the last one. It then gives
 /// way to them, and still keeps up.
-const BUSY_STEP_BYTES: u64 = 512 << 10;
+const BUSY_STEP_BYTES: u64 = 256 << 10;
 /// Records found in one step for each that may be removed in one: finding costs that much less.
 pub(super) const SWEPT_PER_REMOVED: usize = 4;
 /// One step collects so many of the tombstones that a start has postponed.
@@ -174,7 +174,7 @@ mod tests {
             removal.stepped(1 << 30);
             removal.take(1000, (1 << 30) + written).len()
         });
-        assert_eq!(removed, [33, 232, 512]);
+        assert_eq!(removed, [17, 216, 512]);
     }
 
     #[test]
