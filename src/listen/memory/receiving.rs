@@ -15,6 +15,9 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// What stands before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
+/// A call with a larger message gets a task of its own. Up to this size, the handoff costs more than the decoding.
+const ON_CONNECTION_BYTES_MAX: usize = 64 << 10;
+
 /// gzip expands a message by this factor at most.
 const EXPANSION_MAX: usize = 1032;
 
@@ -172,8 +175,10 @@ where
             }
             // What the call holds for a message before this one would be in the way of others that wait.
             this.hold(None);
-            leave_connection();
             let (share, length) = (this.call.share.clone(), this.needed_bytes());
+            if length > ON_CONNECTION_BYTES_MAX {
+                leave_connection();
+            }
             let room = async move { share.admit(length).await };
             this.waiting = Some(Waiting {
                 frame,
