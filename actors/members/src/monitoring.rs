@@ -72,8 +72,13 @@ receive! { Members:
 }
 
 impl Monitoring {
+    /// Whether a connection or a condition has changed since the last tick.
+    pub(crate) fn has_news(&self) -> bool {
+        self.notifier.is_pending.load(Ordering::Acquire)
+    }
+
     pub(crate) fn next_tick_ms(&self) -> Option<u64> {
-        match self.notifier.is_pending.load(Ordering::Acquire) {
+        match self.has_news() {
             true => Some(0),
             false => self.core.next_tick_ms(),
         }

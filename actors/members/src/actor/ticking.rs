@@ -1,6 +1,7 @@
 //! What the actor does at a tick, and when it needs the next one.
 
 use super::Members;
+use crate::monitoring::Monitoring;
 use crate::prioritizing::Prioritizing;
 use crate::supervision::Supervision;
 use actix::Context;
@@ -46,7 +47,7 @@ impl Ticking for Members {
                 .prioritizing
                 .as_ref()
                 .is_none_or(Prioritizing::is_settled)
-            && self.others().all(|is_etcd| is_etcd == Some(false));
+            && !self.has_etcd_peer();
         match is_settled {
             true => self.monitoring.as_ref()?.next_tick_ms(),
             false => Some(0),
@@ -55,7 +56,7 @@ impl Ticking for Members {
 
     /// A start waits for the first proposal. An etcd member may return with a patch that needs another apply mode.
     fn period_ms(&self) -> u64 {
-        match self.joined.is_some() || self.others().any(|is_etcd| is_etcd.is_none()) {
+        match self.joined.is_some() || self.monitoring.as_ref().is_some_and(Monitoring::has_news) {
             true => 10,
             false => 50,
         }
@@ -63,10 +64,8 @@ impl Ticking for Members {
 }
 
 impl Members {
-    /// Whether each other member is etcd. None for one that is not connected. No message announces a change.
-    fn others(&self) -> impl Iterator<Item = Option<bool>> {
-        let ids = self.published.members.iter().map(|it| MemberId(it.id));
-        ids.filter(|id| *id != self.config.member)
-            .map(|id| self.links.as_ref()?.connections.is_etcd(id))
+    fn has_etcd_peer(&self) -> bool {
+        let is_etcd = |id| self.links.as_ref()?.connections.is_etcd(MemberId(id));
+        (self.published.members.iter()).any(|it| is_etcd(it.id) == Some(true))
     }
 }

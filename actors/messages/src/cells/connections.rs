@@ -44,6 +44,8 @@ impl Connections {
                 clocks.remove(&member);
             }
         }
+        drop(all);
+        self.health().wake();
     }
 
     /// Records the capabilities that a member has announced on a new stream. True if they replace different ones.

@@ -46,7 +46,7 @@ impl MemberList {
 }
 
 impl PeerHealth {
-    /// Wakes `reader` when a peer's condition changes. Other reports wait until they are read.
+    /// Wakes `reader` when a peer's connection or condition changes. Other reports wait until they are read.
     pub fn wake_on_change(&self, reader: Waker) {
         self.reader.get_or_init(|| reader);
     }
@@ -58,12 +58,16 @@ impl PeerHealth {
         };
         let (now_ms, condition) = (clock.now_ms(), report.condition.clone());
         let before = locked(&self.reports).insert(MemberId(message.from), (now_ms, report));
-        if before.is_none_or(|(at_ms, it)| it.condition != condition || now_ms > at_ms + GAP_MS)
-            && let Some(reader) = self.reader.get()
-        {
-            reader.wake_by_ref();
+        if before.is_none_or(|(at_ms, it)| it.condition != condition || now_ms > at_ms + GAP_MS) {
+            self.wake();
         }
         true
+    }
+
+    pub(super) fn wake(&self) {
+        if let Some(reader) = self.reader.get() {
+            reader.wake_by_ref();
+        }
     }
 
     /// Returns the reports of the peers that `keep` accepts, and forgets the others.
