@@ -33,12 +33,12 @@ impl Gate {
         let is_answer = message.get_msg_type() == MessageType::MsgHeartbeatResponse
             && self.leads()
             && message.term == self.raft().term;
+        if !is_answer {
+            return self.node.step(message);
+        }
         let progress = self.node.raft.mut_prs().get_mut(from);
         let Some(progress) = progress.filter(|it| {
-            is_answer
-                && it.state == ProgressState::Probe
-                && it.paused
-                && !self.flow.probed.insert(from)
+            it.state == ProgressState::Probe && it.paused && !self.flow.probed.insert(from)
         }) else {
             return self.node.step(message);
         };
