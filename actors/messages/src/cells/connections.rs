@@ -134,6 +134,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_change_of_a_connection_wakes_the_reader() {
+        struct Count(AtomicU64);
+        impl std::task::Wake for Count {
+            fn wake(self: std::sync::Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let (connections, woken) = (Connections::default(), std::sync::Arc::new(Count(0.into())));
+        connections.health().wake_on_change(woken.clone().into());
+        let etcd = Connection {
+            since_ms: 0,
+            version: "3.6.5".to_owned(),
+            is_etcd: true,
+        };
+        connections.set(MemberId(2), Some(etcd));
+        connections.set(MemberId(2), None);
+        assert_eq!(woken.0.load(Ordering::Relaxed), 2);
+    }
+
+    #[test]
     fn capabilities_follow_the_newest_stream_and_end_with_the_connection() {
         let (connections, member) = (Connections::default(), MemberId(1));
         let supports = || connections.supports(member, Capability::ReadLease);
