@@ -294,7 +294,7 @@ async fn open_disk(
     connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
 ) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
-    let mut log = disk::open_log(config.clone(), data_dir)?;
+    let mut log = disk::open_log(config.clone(), settings.log_compression, data_dir)?;
     if settings.cluster.force_new {
         warn!(
             "--force-new-cluster removes all other members at every start: remove the flag once this member is running"
@@ -310,8 +310,10 @@ async fn open_disk(
                 survey,
                 listed,
             } = bootstrap.begin(connector).await?;
-            let begun = log.bootstrap_with(&bootstrap, survey.inheritance().for_log());
-            begun.map_err(DiskError::from)?;
+            // The compression is chosen when a log is opened.
+            drop(log);
+            let inheritance = survey.inheritance(settings.log_compression);
+            log = disk::create_log(config.clone(), data_dir, &bootstrap, inheritance)?;
             (bootstrap.identity, listed)
         }
     };
@@ -321,7 +323,7 @@ async fn open_disk(
         opened => return Ok((opened?, listed, previous)),
     };
     peer::snapshot::rescue(&introduce(identity), &damaged).await?;
-    let log = disk::open_log(config, data_dir)?;
+    let log = disk::open_log(config, settings.log_compression, data_dir)?;
     Ok((
         Disk::open(settings, data_dir, log, identity)?,
         listed,

@@ -25,11 +25,15 @@ pub struct Extensions {
     pub has_console: bool,
     /// `--auto-membership`, if it is set.
     pub auto_membership: Option<AutoMembership>,
+    /// Whether `--raft-log-compression` asks for compression. None with `auto`.
+    pub(crate) log_compression: Option<bool>,
 }
 
 impl Extensions {
     pub(super) fn of(settings: &Settings) -> Result<Self, ConfigError> {
+        let compression: String = settings.get("raft-log-compression")?;
         Ok(Self {
+            log_compression: (compression != "auto").then(|| compression == "lz4"),
             is_version_given: !settings.get::<String>("report-version")?.is_empty(),
             read_mode: settings.get("read-mode")?,
             memory_limit_bytes: super::memory::limit_bytes(settings)?,

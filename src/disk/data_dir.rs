@@ -3,7 +3,7 @@
 //! ```text
 //! <data-dir>/member/
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
-//!   FORMAT     "rusd data format 2"
+//!   FORMAT     "rusd data format 2"; 3 once the Raft log may be compressed
 //!   RESTORING  empty; only until `rusdutl snapshot restore` has finished
 //!   READ_LEASE empty; while a member runs with --read-mode=lease, and after its crash
 //!   wal/       the Raft log (or --wal-dir)
@@ -14,7 +14,7 @@
 //! a directory here: etcd fails to open it, and stops before it writes anything.
 
 use super::held_lock::{HeldLock, holder};
-use super::layout::{FORMAT, FORMAT_FILE, LOCK_FILE, Layout, format_file, names};
+use super::layout::{FORMAT, FORMAT_3, FORMAT_FILE, LOCK_FILE, Layout, format_file, names};
 use super::plan::{Found, Part};
 use super::sharing::{Sharing, is_shared};
 use super::{adoption, migration};
@@ -223,8 +223,8 @@ impl DataDir {
         })
     }
 
-    /// The start is accepted: writes this process's ID into the lock file, and gives `FORMAT` its checksum.
-    pub(super) fn note_started(&self) {
+    /// The start is accepted: writes this process's ID into the lock file, and makes `FORMAT` fit the log.
+    pub(super) fn note_started(&self, log: &rusd_raft::Log) {
         for lock in &self.locks {
             let mut file: &File = lock;
             // Only people and earlier releases read it.
@@ -234,7 +234,12 @@ impl DataDir {
             });
         }
         if let Some(member) = &self.member {
-            format_file(member).repair(FORMAT);
+            let format = if log.may_be_compressed() {
+                FORMAT_3
+            } else {
+                FORMAT
+            };
+            format_file(member).repair(format);
         }
     }
 

@@ -17,6 +17,8 @@ pub(crate) struct Inheritance {
     pub(crate) version: Option<Release>,
     /// Whether neither a member nor the operator has named a patch.
     pub(crate) is_blind: bool,
+    /// Whether its new log compresses large records.
+    pub(crate) compresses_log: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,10 @@
 //! Opens the log.
 
 use super::error::DiskError;
-use super::{DataDir, identity, layout, space};
+use super::inherited::Inheritance;
+use super::{DataDir, identity, layout, restore, space};
 use crate::config::RaftLog;
-use rusd_raft::{Log, LogConfig};
+use rusd_raft::{Bootstrap, Log, LogConfig};
 use rusd_storage::engine::{EngineDir, Volume};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -22,7 +23,14 @@ pub(crate) fn disk_bytes(dir: &Path) -> Result<u64, super::DataDirError> {
 }
 
 /// Opens the log. One without an identity is new: it has yet to be given its beginning.
-pub(crate) fn open(config: RaftLog, data_dir: &DataDir) -> Result<Log, DiskError> {
+///
+/// Without `compresses`, a log keeps its format. A restored one gets compression at its first start: the restore cannot
+/// know which release or flags will serve it.
+pub(crate) fn open(
+    config: RaftLog,
+    compresses: Option<bool>,
+    data_dir: &DataDir,
+) -> Result<Log, DiskError> {
     let RaftLog {
         segment_bytes: configured,
         unsafe_no_fsync,
@@ -34,11 +42,27 @@ pub(crate) fn open(config: RaftLog, data_dir: &DataDir) -> Result<Log, DiskError
         purge_threshold_bytes: 2 * segment_bytes(usual.purge_threshold_bytes / 2, &data_dir.log),
         ..usual
     };
-    open_with(config, data_dir)
+    let compresses = compresses.or_else(|| restore::is_unstarted(&data_dir.store).then_some(true));
+    checked(Log::open_with(config, compresses)?, data_dir)
+}
+
+/// Begins the log of a member that has none.
+pub(crate) fn create(
+    config: RaftLog,
+    data_dir: &DataDir,
+    start: &Bootstrap,
+    inheritance: Inheritance,
+) -> Result<Log, DiskError> {
+    let mut log = open(config, Some(inheritance.compresses_log), data_dir)?;
+    log.bootstrap_with(start, inheritance.for_log())?;
+    Ok(log)
 }
 
 pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, DiskError> {
-    let log = Log::open(config)?;
+    checked(Log::open(config)?, data_dir)
+}
+
+fn checked(log: Log, data_dir: &DataDir) -> Result<Log, DiskError> {
     if log.identity().is_none() {
         check_is_new(data_dir)?;
     }

@@ -9,6 +9,7 @@
 
 use super::arrivals::{Arrivals, has_data};
 use super::data_dir::{in_use, io_error, make_dir};
+use super::inherited::Inheritance;
 use super::layout::Layout;
 use super::plan::Part;
 use super::recovery::RecoveryError;
@@ -17,7 +18,6 @@ use super::small_files::{HISTORY, NOTES};
 use super::{DataDir, DataDirError, DiskError, Restoring, log};
 use crate::config::RaftLog;
 use rusd_members::autopilot::{Found, Notes, Owner};
-use rusd_raft::log::Inherited;
 use rusd_raft::{Bootstrap, Log, LogError, StartError};
 use rusd_storage::engine::SmallFile;
 use serde::de::DeserializeOwned;
@@ -216,7 +216,7 @@ impl MembershipFiles {
         owner: Owner,
         config: RaftLog,
         start: &Bootstrap,
-        inherited: Inherited,
+        inheritance: Inheritance,
     ) -> Result<()> {
         let dir = DataDir::open(&self.layout.root, self.layout.wal_dir.as_deref())?;
         if !log::is_unused(&dir) {
@@ -227,7 +227,8 @@ impl MembershipFiles {
             .into());
         }
         self.mark(owner, false)?;
-        Ok(log::open(config, &dir)?.bootstrap_with(start, inherited)?)
+        log::create(config, &dir, start, inheritance)?;
+        Ok(())
     }
 
     /// Moves the data of a removed member aside. It fails until a new member fits beside that, and can be repeated.

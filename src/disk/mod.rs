@@ -50,7 +50,9 @@ mod stopped;
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
-pub(crate) use log::{disk_bytes as log_bytes, open as open_log, segment_bytes};
+pub(crate) use log::{
+    create as create_log, disk_bytes as log_bytes, open as open_log, segment_bytes,
+};
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
@@ -84,6 +86,8 @@ pub(crate) struct Settings {
     pub(crate) cluster: Cluster,
     /// The shortest lease, in seconds.
     pub(crate) min_lease_ttl_s: i64,
+    /// `--raft-log-compression`, unless it is `auto`.
+    pub(crate) log_compression: Option<bool>,
 }
 
 impl Settings {
@@ -141,6 +145,7 @@ impl Disk {
             storage,
             cluster,
             min_lease_ttl_s,
+            log_compression: _,
         } = settings;
         let Storage {
             engine: _,
@@ -170,13 +175,14 @@ impl Disk {
         let incarnation = begin(data_dir, &engines, &mut log, applied, checkpoint_interval)?;
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);
-        data_dir.note_started();
+        data_dir.note_started(&log);
         info!(
             local_member_id = %identity.member,
             cluster_id = %identity.cluster,
             applied_index = applied.0,
             last_index = log.last_index(),
             storage_engine = engines.engine().name(),
+            log_compression = log.compresses(),
             "restored the member"
         );
         let stats = engines.engine().stats()?;

@@ -34,7 +34,8 @@ pub(crate) async fn adopt(
         path: path.clone(),
         reason: misfit.to_string(),
     })?;
-    on_thread(&path, move || checked.convert(survey.inheritance())).await
+    let inheritance = survey.inheritance(parts.disk.log_compression);
+    on_thread(&path, move || checked.convert(inheritance)).await
 }
 
 async fn on_thread<T: Send + 'static>(

@@ -138,7 +138,7 @@ impl Parts {
         let version = (config.reported_version, config.given_version().is_some());
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console, auto_membership,
+            has_console, auto_membership, log_compression,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -164,7 +164,7 @@ impl Parts {
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
             log,
-            disk: disk_settings(storage, &cluster, &requests.limits),
+            disk: disk_settings(storage, &cluster, &requests.limits, log_compression),
             bootstrap: bootstrap_parts(name, cluster, &requests, &peers),
             actors,
             requests,
@@ -211,8 +211,10 @@ fn disk_settings(
     storage: config::Storage,
     cluster: &config::Cluster,
     limits: &Limits,
+    log_compression: Option<bool>,
 ) -> disk::Settings {
     disk::Settings {
+        log_compression,
         storage,
         cluster: cluster.clone(),
         min_lease_ttl_s: limits.min_lease_ttl_s,

@@ -24,6 +24,8 @@ const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
 const HAS_MODES: HeaderName = HeaderName::from_static("x-rusd-has-apply-modes");
 /// In the response to `/version`: the modes of the sender's log.
 pub(super) const MODES: HeaderName = HeaderName::from_static("x-rusd-apply-modes");
+/// In the response to `/version`, if the member compresses its log.
+pub(super) const LOG_COMPRESSION: HeaderName = HeaderName::from_static("x-rusd-log-compression");
 /// The history ID of the sender's data, in decimal.
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-rusd-history");
 /// On a poll of a former peer: the sender has removed the addressee by `--force-new-cluster`.

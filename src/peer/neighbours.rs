@@ -76,6 +76,7 @@ pub struct Newcomer {
 pub(super) struct Neighbour {
     pub(super) url: EtcdUrl,
     pub(super) is_rusd: bool,
+    pub(super) compresses_log: bool,
     /// None of etcd, and of builds without apply modes.
     pub(super) modes: Option<Modes>,
     pub(super) versions: Versions,
@@ -180,6 +181,7 @@ pub(super) async fn ask(
             return Some(Neighbour {
                 url,
                 is_rusd,
+                compresses_log: headers.contains_key(handshake::LOG_COMPRESSION),
                 modes: modes.and_then(|modes| modes.to_str().ok()?.parse().ok()),
                 versions,
             });

@@ -367,6 +367,12 @@ impl PeerServer {
         if let Ok(modes) = HeaderValue::try_from(self.peers.modes().modes().to_string()) {
             response.headers_mut().insert(handshake::MODES, modes);
         }
+        if self.api.context().raft.vitals.compresses_log.get() {
+            let lz4 = HeaderValue::from_static("lz4");
+            response
+                .headers_mut()
+                .insert(handshake::LOG_COMPRESSION, lz4);
+        }
         response
     }
 }

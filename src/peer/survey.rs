@@ -24,6 +24,8 @@ pub struct Survey {
     pub(crate) version: Option<ReportedVersion>,
     /// Whether neither a member nor the operator has named a patch.
     is_blind: bool,
+    /// Whether a rusd member does not compress its log.
+    has_plain_log: bool,
 }
 
 impl Survey {
@@ -82,6 +84,7 @@ impl Survey {
             modes,
             version: given.or_else(|| version(met, cluster, modes)),
             is_blind: !is_told && named.is_none(),
+            has_plain_log: has_plain_log(met),
         })
     }
 
@@ -99,6 +102,7 @@ impl Survey {
             modes,
             version: version(met, cluster_version(met), modes).filter(is_kept),
             is_blind: false,
+            has_plain_log: has_plain_log(met),
         })
     }
 
@@ -108,13 +112,15 @@ impl Survey {
         machine: &StateMachine,
         tail: impl IntoIterator<Item = Entry>,
     ) -> Result<(), Misfit> {
-        let checked = self.inheritance().check_tail(machine, tail);
+        let checked = self.inheritance(None).check_tail(machine, tail);
         checked.map_err(|unknown| Misfit::UnknownPatch(unknown.0))
     }
 
-    /// What the member stores of it.
-    pub(crate) fn inheritance(&self) -> Inheritance {
+    /// What the member stores of it. Unless `log_compression` is set, its log is like those of the others. A cluster
+    /// that began on 1.0.0 can then always return to that release.
+    pub(crate) fn inheritance(&self, log_compression: Option<bool>) -> Inheritance {
         Inheritance {
+            compresses_log: log_compression.unwrap_or(!self.has_plain_log),
             modes: self.modes,
             version: self.version(),
             is_blind: self.is_blind,
@@ -130,6 +136,10 @@ impl Survey {
     pub fn version(&self) -> Option<Release> {
         self.version.map(ReportedVersion::release)
     }
+}
+
+fn has_plain_log(met: &[Neighbour]) -> bool {
+    (met.iter()).any(|one| one.is_rusd && !one.compresses_log)
 }
 
 fn cluster_version(met: &[Neighbour]) -> Option<Release> {
@@ -184,6 +194,7 @@ mod tests {
 
     fn member(server: &str, cluster: &str, modes: Option<Modes>) -> Neighbour {
         Neighbour {
+            compresses_log: false,
             url: "http://m:2380".parse().unwrap(),
             is_rusd: modes.is_some(),
             modes,
@@ -208,6 +219,20 @@ mod tests {
         let survey = survey.map_err(|misfit| misfit.to_string())?;
         let version = survey.version.unwrap().to_string();
         Ok((version, survey.modes_at(50).current, survey.is_blind))
+    }
+
+    #[test]
+    fn a_new_log_is_compressed_unless_that_of_a_rusd_peer_is_not() {
+        let peer = |modes| member("3.7.1", "3.7.0", modes);
+        let (earlier, mut current) = (peer(Some(Modes::default())), peer(Some(Modes::default())));
+        current.compresses_log = true;
+        let met = [peer(None), current, earlier];
+        for (peers, by_default) in [(0, true), (2, true), (3, false)] {
+            let survey = Survey::for_joining(&met[..peers], None).unwrap();
+            let chosen =
+                [None, Some(true), Some(false)].map(|it| survey.inheritance(it).compresses_log);
+            assert_eq!(chosen, [by_default, true, false]);
+        }
     }
 
     #[test]

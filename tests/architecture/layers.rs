@@ -210,6 +210,7 @@ const ROOMS: &[Room] = &[
             "flume",
             "fs2",
             "prometheus",
+            "lz4",
             "protobuf",
             "raft",
             "raft-engine",

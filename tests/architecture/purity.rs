@@ -37,6 +37,7 @@ const CORES: &[&str] = &[
     "actors/raft/src/gate/",
     "actors/raft/src/limits.rs",
     "actors/raft/src/log/tail.rs",
+    "actors/raft/src/log/compression.rs",
     "actors/raft/src/log/wire.rs",
     "actors/raft/src/wire.rs",
     "actors/mvcc/src/core/",

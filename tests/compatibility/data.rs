@@ -182,6 +182,11 @@ async fn directories_with_checksummed_files_open_whole() {
     open_all("small-files-1", &["store"]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_compressed_log_open() {
+    open_all("log-3", &["store"]).await;
+}
+
 /// The bound is in the storage of the stopped member, and only in the log of the killed one.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_a_bound_on_history_keep_it() {

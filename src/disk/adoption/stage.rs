@@ -35,11 +35,13 @@ impl Checked {
         inheritance.check_tail(&state, self.tail())?;
         let engines = self.begin()?;
         let engine = engines.engine();
-        let staged = self.write_log(&state).and_then(|mut log| {
-            inheritance.store(&mut log, &mut state)?;
-            while !self.copy_part(&*engine, &state)? {}
-            Ok(())
-        });
+        let staged = self
+            .write_log(&state, inheritance.compresses_log)
+            .and_then(|mut log| {
+                inheritance.store(&mut log, &mut state)?;
+                while !self.copy_part(&*engine, &state)? {}
+                Ok(())
+            });
         // Also after a failure: the files are about to be removed.
         let closed = engine.close();
         staged?;
@@ -123,7 +125,7 @@ impl Checked {
         Ok(check_room(wal, log_bytes)?)
     }
 
-    fn write_log(&self, state: &StateMachine) -> Result<Log, Failure> {
+    fn write_log(&self, state: &StateMachine, compresses: bool) -> Result<Log, Failure> {
         let RaftState {
             cluster,
             member,
@@ -151,7 +153,7 @@ impl Checked {
             conf: rusd_backup::conf_state(&state.members().configuration()),
             incarnation: plan::first_incarnation(commit, reverted.map(|last| last.number)),
         };
-        let mut log = Log::open(LogConfig::new(self.places.staged_log()))?;
+        let mut log = Log::open_with(LogConfig::new(self.places.staged_log()), Some(compresses))?;
         let entries = self.adoptee.entries();
         log.import(imported, entries.map(|entry| entry.map_err(Failure::from)))?;
         Ok(log)

@@ -40,7 +40,7 @@ impl Membership {
             owner,
             self.config.log.clone(),
             &start,
-            survey.inheritance().for_log(),
+            survey.inheritance(self.config.extensions().log_compression),
         )
     }
 

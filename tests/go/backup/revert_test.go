@@ -240,7 +240,7 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 		t.Run(fmt.Sprint(killAt), func(t *testing.T) {
 			format, _ := os.ReadFile(dir + "/data/member/FORMAT")
 			_, staged := os.Stat(dir + "/data/member/snap/db.staged")
-			isRusds := strings.Contains(string(format), "format 2")
+			isRusds := strings.Contains(string(format), "rusd data format")
 			if isRusds {
 				m := rusd.start(t, dir, "--report-version=3.5.21")
 				equal(t, "rusd's state", m.State(t)+m.ids(t), want)

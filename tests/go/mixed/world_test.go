@@ -1,6 +1,7 @@
 package mixed
 
 import (
+	"crypto/sha3"
 	"errors"
 	"fmt"
 	"io"
@@ -156,7 +157,7 @@ func (w *world) fillDisk(m *h.Member) func() {
 		}
 		w.volumes[m].Fill()
 		// etcd has 64 MB allocated for its log, and may find room for all keys in its file.
-		padding := &pb.DeleteRangeRequest{Key: make([]byte, 512<<10)}
+		padding := &pb.DeleteRangeRequest{Key: sha3.SumSHAKE128(nil, 512<<10)}
 		pb.NewKVClient(w.without(m)[0].Conn).DeleteRange(within(w.t, time.Second), padding)
 		return errors.Join(w.disarm(w.without(m)[0]), w.traffic.ballast(w.without(m)[0]), fmt.Errorf("%s outlives its disk", m.Name))
 	}))

@@ -220,7 +220,7 @@ func (l *lab) write(m *member, keys, padding int) bool {
 	for range keys {
 		key := fmt.Sprint("k", len(l.acknowledged))
 		value := sha3.SumSHAKE128([]byte(key), 1000)
-		txn := &pb.TxnRequest{Success: put(key, value), Failure: put(key, slices.Repeat([]byte{'x'}, padding))}
+		txn := &pb.TxnRequest{Success: put(key, value), Failure: put(key, sha3.SumSHAKE128(value, padding))}
 		if !l.await(m, func(ctx context.Context) error {
 			_, err := pb.NewKVClient(m.conn).Txn(ctx, txn)
 			return err

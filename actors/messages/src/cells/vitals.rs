@@ -80,6 +80,8 @@ pub struct Vitals {
     pub overrun: Flag,
     /// The log's writer adds to it.
     pub syncs: Syncs,
+    /// The log compresses large records. Its writer sets this at the start.
+    pub compresses_log: Flag,
     /// `short_of_space` of each peer with a current report. The members actor writes it.
     peers_short: RwLock<BTreeMap<MemberId, bool>>,
     peers_reader: OnceLock<flume::Sender<()>>,

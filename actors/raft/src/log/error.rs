@@ -65,7 +65,7 @@ pub enum LogError {
         path: PathBuf,
         /// The version that is written in it.
         found: u32,
-        /// The version that this program writes and reads.
+        /// The newest version that this program reads.
         known: u32,
     },
     /// Its end may be a write that a crash interrupted, or damage.

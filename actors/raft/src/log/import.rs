@@ -39,7 +39,7 @@ impl Log {
             mark: 0,
         });
         let notes = [
-            (state::IDENTITY_KEY, imported.identity.encode()),
+            (state::IDENTITY_KEY, imported.identity.encode(self.version)),
             (state::INCARNATION_KEY, incarnation),
         ];
         let mut writer = self.writer();

@@ -25,6 +25,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod brief_wait;
+mod compression;
 pub mod error;
 mod fetch;
 mod files;
@@ -136,7 +137,10 @@ pub struct Log {
     incarnation: Incarnation,
     /// Why its member may take no part any more; empty if it may.
     lost: String,
-    /// Whether it is of the format before.
+    /// The version of the format that it writes.
+    version: u32,
+    compresses: bool,
+    /// Whether its stored identity names an earlier version.
     is_before: bool,
 }
 
@@ -155,6 +159,12 @@ impl std::fmt::Debug for Log {
 impl Log {
     /// Opens the log, or makes an empty one.
     pub fn open(config: LogConfig) -> Result<Self, LogError> {
+        Self::open_with(config, None)
+    }
+
+    /// As [`open`](Self::open). `compresses` says whether large records are compressed from now on. By default they are
+    /// in a log of format 3. A log that compresses gets that format with its identity or its next incarnation.
+    pub fn open_with(config: LogConfig, compresses: Option<bool>) -> Result<Self, LogError> {
         let dir = config.dir.clone();
         make_dir(&dir)?;
         let lock = try_lock(&dir, File::create(dir.join("LOCK")))?;
@@ -168,12 +178,14 @@ impl Log {
         drop(lock);
         let files = files::LogFiles::writable(&segments);
         let member = files.member.clone();
-        let engine = open_engine(&config, &dir, files)?;
+        let version = segments.last().and_then(|newest| newest.version);
+        let compresses = compresses.unwrap_or(version == Some(state::FORMAT_VERSION_COMPRESSED));
+        let engine = open_engine(&config, &dir, files, compresses)?;
         sync_dir(&dir)?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
-        let mut log = Self::load_from(engine, config, &segments)?;
+        let mut log = Self::load_from(engine, config, &segments, compresses)?;
         log.member = member;
         for segment in segments.iter().filter(|it| it.needs_repair()) {
             segment.repair(&dir)?;
@@ -186,6 +198,7 @@ impl Log {
         engine: Engine,
         config: LogConfig,
         segments: &[Segment],
+        compresses: bool,
     ) -> Result<Self, LogError> {
         let mut unfinished = segments.iter().filter(|it| it.needs_repair());
         unfinished.try_for_each(Segment::confirm)?;
@@ -200,14 +213,30 @@ impl Log {
             last_index: 0,
             incarnation: Incarnation::default(),
             lost: String::new(),
+            version: match compresses {
+                true => state::FORMAT_VERSION_COMPRESSED,
+                false => state::FORMAT_VERSION,
+            },
+            compresses,
             is_before: false,
         };
         let version = log.load()?;
         if let Some(torn) = segments.iter().find(|it| it.is_torn_rewrite()) {
             log.check_entries(&torn.path)?;
         }
-        log.is_before = version == Some(state::FORMAT_VERSION_BEFORE);
+        log.is_before = version.is_some_and(|stored| stored < log.version);
+        log.version = log.version.max(version.unwrap_or(0));
         Ok(log)
+    }
+
+    /// Whether large records are compressed.
+    pub fn compresses(&self) -> bool {
+        self.compresses
+    }
+
+    /// Whether they are, or ever were.
+    pub fn may_be_compressed(&self) -> bool {
+        self.version == state::FORMAT_VERSION_COMPRESSED
     }
 
     /// Whose log this is; None if it has not been set up yet.
@@ -298,7 +327,7 @@ impl Log {
             must_sync: true,
             ..Append::default()
         };
-        let mut notes = vec![(state::IDENTITY_KEY, bootstrap.identity.encode())];
+        let mut notes = vec![(state::IDENTITY_KEY, bootstrap.identity.encode(self.version))];
         notes.extend((inherited != Inherited::default()).then(|| inherited.note()));
         self.writer().write_with(&append, &notes)?;
         self.load().map(|_version| ())
@@ -383,7 +412,12 @@ impl Log {
 
     /// The part that writes.
     pub fn writer(&self) -> LogWriter {
-        LogWriter::new(self.engine.clone(), self.member.clone(), &self.config)
+        LogWriter::new(
+            self.engine.clone(),
+            self.member.clone(),
+            &self.config,
+            self.compresses,
+        )
     }
 
     /// The part that Raft reads. The writers must be dropped too before the log is closed.
@@ -418,7 +452,7 @@ impl Log {
         let incarnation = state::encode_incarnation(self.incarnation);
         let mut notes = vec![(state::INCARNATION_KEY, incarnation)];
         if std::mem::take(&mut self.is_before) {
-            let identity = self.identity.map(Identity::encode);
+            let identity = self.identity.map(|it| it.encode(self.version));
             notes.extend(identity.map(|identity| (state::IDENTITY_KEY, identity)));
         }
         let append = Append {
@@ -447,7 +481,7 @@ impl Log {
         let (found, identity) = Identity::decode(&identity)
             .ok_or_else(|| LogError::damaged(dir, "its identity cannot be read"))?;
         let Some(identity) = identity else {
-            let known = state::FORMAT_VERSION;
+            let known = state::FORMAT_VERSION_COMPRESSED;
             return Err(LogError::Version {
                 path: dir.clone(),
                 found,
@@ -572,6 +606,7 @@ fn open_engine(
     config: &LogConfig,
     place: &Path,
     files: files::LogFiles,
+    compresses: bool,
 ) -> Result<Engine, LogError> {
     let io = |source| LogError::Io {
         action: "use as a directory name",
@@ -585,8 +620,7 @@ fn open_engine(
         dir: dir.to_owned(),
         // It is shown only verified records, so it has nothing to tolerate.
         recovery_mode: RecoveryMode::AbsoluteConsistency,
-        // Entries are written once, read back rarely and gone soon: compressing them costs more than it gives.
-        batch_compression_threshold: ReadableSize(0),
+        batch_compression_threshold: compression::threshold(compresses),
         target_file_size: ReadableSize(config.segment_bytes),
         purge_threshold: ReadableSize(purge_threshold(config)),
         // Recycled files may leave holes in the numbering after a crash, which would hide a missing segment.

@@ -23,6 +23,7 @@
 //! largest record, as it was when that was written, or what a damaged length claims, at most the rest of the segment.
 
 use super::REGION;
+use super::compression::expand;
 use super::state::{FORMAT_VERSION_BEFORE, IDENTITY_KEY, Identity, SERIAL_KEY, Serial};
 use super::torn::{self, Tail};
 use super::wire::{read_string, read_u8, read_u64, read_varint};
@@ -35,7 +36,6 @@ const VERSION: u64 = 2;
 pub const SEGMENT_HEADER_BYTES: usize = MAGIC.len() + 16;
 pub(super) const RECORD_HEADER_BYTES: usize = 16;
 pub(super) const CHECKSUM_BYTES: usize = 4;
-const UNCOMPRESSED: u8 = 0;
 /// Bytes that the search for a later record computes checksums of. Only values made to look like records need more.
 const SEARCH_BYTES_MAX: usize = 4 << 30;
 
@@ -118,7 +118,7 @@ pub enum Fault {
     /// Its length or layout is impossible.
     #[error("impossible length")]
     Length,
-    /// It is compressed, which this program never does.
+    /// Its entries cannot be expanded.
     #[error("unknown compression")]
     Compression,
     /// The entries do not match their checksum.
@@ -153,7 +153,7 @@ pub struct Before {
     /// The serial number of the last record, if it has one.
     serial: Option<Serial>,
     /// Version of the log's format, once a record says it.
-    version: Option<u32>,
+    pub(super) version: Option<u32>,
     /// What has been moved to the rewrite queue says of the records that were there; None in that queue itself. Entries
     /// are left out of it that were truncated meanwhile, and raft-engine keeps notes of its own there.
     moved: Option<Option<Serial>>,
@@ -393,12 +393,10 @@ fn verify_record(before: &mut Before, record: &[u8], signature: u32) -> Result<(
         [] => &[],
         entries => checked(entries, 0).ok_or(Fault::Entries)?,
     };
-    if compression != UNCOMPRESSED {
-        return Err(Fault::Compression);
-    }
+    let entries = expand(compression, entries).ok_or(Fault::Compression)?;
     // Only a record that verifies counts as one before the next.
     let mut after = *before;
-    verify_items(&mut after, items, entries)?;
+    verify_items(&mut after, items, &entries)?;
     *before = after;
     Ok(())
 }

@@ -31,8 +31,10 @@ use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
 use std::hash::{BuildHasher, RandomState};
 
-/// Version of this layout and of the log around it.
+/// Version of this layout and of the log around it, without compression.
 pub const FORMAT_VERSION: u32 = 2;
+/// The same layout, in a log that may have compressed records.
+pub(crate) const FORMAT_VERSION_COMPRESSED: u32 = 3;
 /// The version before, which is read too.
 pub(crate) const FORMAT_VERSION_BEFORE: u32 = 1;
 
@@ -62,8 +64,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn encode(self) -> Vec<u8> {
-        let mut out = FORMAT_VERSION.to_be_bytes().to_vec();
+    pub(crate) fn encode(self, version: u32) -> Vec<u8> {
+        let mut out = version.to_be_bytes().to_vec();
         out.extend(self.cluster.0.to_be_bytes());
         out.extend(self.member.0.to_be_bytes());
         out
@@ -73,7 +75,7 @@ impl Identity {
     pub(crate) fn decode(bytes: &[u8]) -> Option<(u32, Option<Self>)> {
         let (version, rest) = bytes.split_first_chunk()?;
         let version = u32::from_be_bytes(*version);
-        if ![FORMAT_VERSION, FORMAT_VERSION_BEFORE].contains(&version) {
+        if !(FORMAT_VERSION_BEFORE..=FORMAT_VERSION_COMPRESSED).contains(&version) {
             return Some((version, None));
         }
         let [cluster, member] = decode_u64s(rest)?;
@@ -305,7 +307,7 @@ mod tests {
             member: MemberId(0xa1),
         };
         assert_eq!(
-            Identity::decode(&identity.encode()),
+            Identity::decode(&identity.encode(FORMAT_VERSION)),
             Some((FORMAT_VERSION, Some(identity)))
         );
         assert_eq!(Identity::decode(&[0, 0, 0, 3, 9]), Some((3, None)));

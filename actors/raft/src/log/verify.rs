@@ -13,6 +13,8 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) found: Verified,
+    /// The version of the log's format at its end.
+    pub(super) version: Option<u32>,
     number: u64,
     file_bytes: u64,
     /// What the earlier segments have said.
@@ -34,6 +36,7 @@ impl Segment {
                 file_bytes: file.get_ref().metadata()?.len(),
                 before: *before,
                 found: segment::verify_after(before, &mut file, number, is_newest)?,
+                version: before.version,
             })
         };
         read().map_err(|error| LogError::unverified(path, error))

@@ -110,6 +110,7 @@ pub struct LogWriter {
     pub(super) engine: Arc<Engine>,
     pub(super) dir: PathBuf,
     fsync: bool,
+    compresses: bool,
     batch: LogBatch,
     member: Member,
 }
@@ -124,12 +125,18 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(engine: Arc<Engine>, member: Member, config: &LogConfig) -> Self {
+    pub(super) fn new(
+        engine: Arc<Engine>,
+        member: Member,
+        config: &LogConfig,
+        compresses: bool,
+    ) -> Self {
         metrics::init();
         Self {
             engine,
             dir: config.dir.clone(),
             fsync: config.fsync,
+            compresses,
             member,
             batch: LogBatch::default(),
         }
@@ -137,6 +144,7 @@ impl LogWriter {
 
     /// Reports the durations of syncs to a running member, and lets writes wait for its disk monitor.
     pub(crate) fn attach(&self, status: Arc<RaftStatus>) {
+        status.vitals.compresses_log.set(self.compresses);
         self.member.0.get_or_init(|| status);
     }
 
@@ -219,6 +227,7 @@ impl LogWriter {
             engine: self.engine.clone(),
             dir: self.dir.clone(),
             fsync: self.fsync,
+            compresses: self.compresses,
             member: self.member.clone(),
             batch: LogBatch::default(),
         }

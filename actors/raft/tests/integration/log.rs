@@ -115,6 +115,79 @@ fn tear(bytes: &mut Vec<u8>, cut: usize, tail: &str, synced: &[(usize, u64)]) {
 /// Whatever byte a crash stops at, the log is a prefix of what was written with every synced batch in it.
 #[test]
 fn a_crash_at_any_byte_leaves_a_prefix() {
+    crash_at_any_byte(new_log, 400);
+}
+
+#[test]
+fn a_crash_at_any_byte_of_compressed_records_leaves_a_prefix() {
+    crash_at_any_byte(new_compressed_log, 20_000);
+}
+
+/// Each repeats its first tenth.
+fn compressible(first: u64, count: u64, bytes: usize) -> Vec<raft::eraftpb::Entry> {
+    let mut entries = entries(first, count, bytes / 10);
+    for entry in &mut entries {
+        entry.data = entry.data.repeat(10).into();
+    }
+    entries
+}
+
+fn new_compressed_log(dir: &Path) -> Log {
+    let mut log = Log::open_with(LogConfig::new(dir), Some(true)).unwrap();
+    log.bootstrap(&bootstrap()).unwrap();
+    log
+}
+
+#[test]
+fn a_log_keeps_its_format_until_a_start_asks_for_compression() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(new_log(dir.path()));
+    // A start that is refused begins no incarnation.
+    drop(Log::open_with(LogConfig::new(dir.path()), Some(true)).unwrap());
+    let stored_bytes = || {
+        let bytes = fs::read(&segments(dir.path())[0]).unwrap();
+        segment::verify(&bytes, 1, true).unwrap().valid_bytes
+    };
+    let mut written = Vec::new();
+    let shrinks = [None, Some(true), None, Some(false), None].map(|compresses| {
+        let mut log = Log::open_with(LogConfig::new(dir.path()), compresses).unwrap();
+        log.begin_incarnation(7).unwrap();
+        let (before, batch) = (
+            stored_bytes(),
+            compressible(log.last_index() + 1, 3, 15_000),
+        );
+        written.extend(batch.clone());
+        log.writer().write(&append(batch)).unwrap();
+        stored_bytes() - before < 15_000
+    });
+    assert_eq!(shrinks, [false, true, true, false, true]);
+    assert!(read(&Log::open_read_only(dir.path()).unwrap().into_tail(), 2) == written);
+}
+
+#[test]
+fn compressed_entries_and_the_format_survive_a_rewrite() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(new_compressed_log(dir.path()));
+    let config = LogConfig {
+        segment_bytes: 1024,
+        purge_threshold_bytes: 0,
+        ..LogConfig::new(dir.path())
+    };
+    let mut writer = Log::open(config.clone()).unwrap().writer();
+    for index in 2..22 {
+        writer
+            .write(&append(compressible(index, 1, 15_000)))
+            .unwrap();
+    }
+    writer.purge().unwrap();
+    drop(writer);
+    assert!(!dir.path().join("0000000000000001.raftlog").exists());
+    let log = Log::open(config).unwrap();
+    assert!(log.compresses());
+    assert!(read(&log.into_tail(), 2) == compressible(2, 20, 15_000));
+}
+
+fn crash_at_any_byte(new_log: fn(&Path) -> Log, entry_bytes_max: usize) {
     let dir = tempfile::tempdir().unwrap();
     let crashed = dir.path().join("crashed");
     let live = dir.path().join("live");
@@ -133,9 +206,9 @@ fn a_crash_at_any_byte_leaves_a_prefix() {
     for _ in 0..25 {
         let last = synced.last().unwrap().1;
         let count = rng.random_range(1..6);
-        let bytes = rng.random_range(0..400);
+        let bytes = rng.random_range(0..entry_bytes_max);
         writer
-            .write(&append(entries(last + 1, count, bytes)))
+            .write(&append(compressible(last + 1, count, bytes)))
             .unwrap();
         synced.push((valid(&segment), last + count));
     }
@@ -167,6 +240,11 @@ fn a_crash_at_any_byte_leaves_a_prefix() {
 
 #[test]
 fn a_flipped_bit_is_refused_with_path_and_remedy() {
+    flip_bits(new_log, 100);
+    flip_bits(new_compressed_log, 15_000);
+}
+
+fn flip_bits(new_log: fn(&Path) -> Log, entry_bytes: usize) {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");
     let damaged = dir.path().join("damaged");
@@ -174,7 +252,7 @@ fn a_flipped_bit_is_refused_with_path_and_remedy() {
     let mut writer = log.writer();
     for batch in 0..10 {
         writer
-            .write(&append(entries(2 + batch * 3, 3, 100)))
+            .write(&append(compressible(2 + batch * 3, 3, entry_bytes)))
             .unwrap();
     }
     let name = "0000000000000001.raftlog";

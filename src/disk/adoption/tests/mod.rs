@@ -226,6 +226,7 @@ fn check(layout: &Layout, flags: &[&str]) -> Result<Checked, DataDirError> {
         storage: config.storage,
         cluster: config.cluster,
         min_lease_ttl_s: 1,
+        log_compression: None,
     };
     let settings = Settings {
         part: Duration::ZERO,
