@@ -45,6 +45,8 @@ func startProfiled(opts harness.Options, dir string) (*profiled, error) {
 		return nil, err
 	}
 	opts.Under = []string{
+		// A run that waits for the CPU has more timer wake-ups for each request. Without the privilege, nice only warns.
+		"nice", "-n", "-20",
 		"env", baselineLibc, "taskset", "-c", strconv.Itoa(cpu),
 		"valgrind", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--dump-line=no",
 		"--dump-instr=yes", "--compress-strings=no", "--read-inline-info=no", "--fair-sched=yes",
