@@ -25,6 +25,8 @@ type scaleRun struct {
 	sub  subject
 	srv  *harness.Server
 	keys int
+	// startTook is the time of the last restart.
+	startTook time.Duration
 	// note records a figure of this server and size.
 	note func(row string, value float64)
 }
@@ -165,7 +167,8 @@ func (r *scaleRun) restart() error {
 	if err := r.srv.WaitReady(scalePatience); err != nil {
 		return fmt.Errorf("after a kill: %w\n%s", err, r.srv.LogTail(20))
 	}
-	r.note("kill -9 to serving, s", time.Since(began).Seconds())
+	r.startTook = time.Since(began)
+	r.note("kill -9 to serving, s", r.startTook.Seconds())
 	cpu, err := harness.CPU(r.srv.Pid())
 	if err == nil {
 		r.note(rowStart, cpu.Seconds())
@@ -178,6 +181,7 @@ func (r *scaleRun) gets() error {
 	m, err := (&recorder{srv: r.srv}).observe("random get", l.run)
 	if err == nil {
 		r.note("random get, 64 clients: a second", m.Value)
+		r.note("random get, 64 clients: a second, counting the start", m.Value*r.duration.Seconds()/(r.startTook+r.duration).Seconds())
 		r.note("random get, 64 clients: p99, ms", m.P99)
 		r.note(rowGet, m.CPU)
 	}
