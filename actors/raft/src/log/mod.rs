@@ -412,12 +412,7 @@ impl Log {
 
     /// The part that writes.
     pub fn writer(&self) -> LogWriter {
-        LogWriter::new(
-            self.engine.clone(),
-            self.member.clone(),
-            &self.config,
-            self.compresses,
-        )
+        LogWriter::new(self)
     }
 
     /// The part that Raft reads. The writers must be dropped too before the log is closed.

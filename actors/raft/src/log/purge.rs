@@ -34,7 +34,8 @@ impl LogWriter {
     pub(super) fn entries_fit(&self, room_bytes: u64) -> bool {
         let engine = &self.engine;
         let range = engine.first_index(REGION).zip(engine.last_index(REGION));
-        let Some((first, last)) = range.filter(|_| self.file_bytes() > room_bytes) else {
+        let Some((first, last)) = range.filter(|_| self.expands || self.file_bytes() > room_bytes)
+        else {
             return true;
         };
         let stride = (last.saturating_sub(first) + 1).div_ceil(SAMPLES_MAX);
@@ -127,7 +128,7 @@ impl Purger {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::log::{Append, Log, LogConfig, Truncated};
+    use crate::log::{Append, Bootstrap, Identity, Log, LogConfig, Truncated};
     use raft::eraftpb::Entry;
 
     #[test]
@@ -154,6 +155,27 @@ mod tests {
             assert!(!writer.entries_fit(95_000));
             assert!(writer.entries_fit(105_000));
         }
+    }
+
+    #[test]
+    fn p11_entries_need_their_full_size_once_compression_is_off() {
+        let dir = tempfile::tempdir().unwrap();
+        let open =
+            |compresses| Log::open_with(LogConfig::new(dir.path()), Some(compresses)).unwrap();
+        let (cluster, member) = (rusd_messages::ClusterId(1), rusd_messages::MemberId(1));
+        let (identity, members) = (Identity { cluster, member }, Vec::new());
+        open(true)
+            .bootstrap(&Bootstrap { identity, members })
+            .unwrap();
+        let mut append = Append::default();
+        append.entries.push(Entry {
+            index: 1,
+            data: vec![7; 16 << 20].into(),
+            ..Entry::default()
+        });
+        open(true).writer().write(&append).unwrap();
+        assert!(open(true).writer().entries_fit(8 << 20));
+        assert!(!open(false).writer().entries_fit(8 << 20));
     }
 
     #[test]

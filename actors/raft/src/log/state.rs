@@ -310,7 +310,7 @@ mod tests {
             Identity::decode(&identity.encode(FORMAT_VERSION)),
             Some((FORMAT_VERSION, Some(identity)))
         );
-        assert_eq!(Identity::decode(&[0, 0, 0, 3, 9]), Some((3, None)));
+        assert_eq!(Identity::decode(&[0, 0, 0, 4, 9]), Some((4, None)));
         assert_eq!(Identity::decode(&[0, 0, 0, 2, 9]), None);
 
         let vote = Vote {

@@ -5,7 +5,7 @@ use super::brief_wait::BriefWait;
 use super::files::Member;
 use super::purge::Purger;
 use super::state::{self, Conf, Serial, Truncated, Vote};
-use super::{Engine, LogConfig, LogError, REGION, RaftEntry};
+use super::{Engine, Log, LogError, REGION, RaftEntry};
 use crate::metrics;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, LogBatch};
@@ -111,6 +111,8 @@ pub struct LogWriter {
     pub(super) dir: PathBuf,
     fsync: bool,
     compresses: bool,
+    /// Whether a purge may copy compressed entries without compression.
+    pub(super) expands: bool,
     batch: LogBatch,
     member: Member,
 }
@@ -125,19 +127,15 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(
-        engine: Arc<Engine>,
-        member: Member,
-        config: &LogConfig,
-        compresses: bool,
-    ) -> Self {
+    pub(super) fn new(log: &Log) -> Self {
         metrics::init();
         Self {
-            engine,
-            dir: config.dir.clone(),
-            fsync: config.fsync,
-            compresses,
-            member,
+            engine: log.engine.clone(),
+            dir: log.config.dir.clone(),
+            fsync: log.config.fsync,
+            compresses: log.compresses,
+            expands: log.may_be_compressed() && !log.compresses,
+            member: log.member.clone(),
             batch: LogBatch::default(),
         }
     }
@@ -228,6 +226,7 @@ impl LogWriter {
             dir: self.dir.clone(),
             fsync: self.fsync,
             compresses: self.compresses,
+            expands: self.expands,
             member: self.member.clone(),
             batch: LogBatch::default(),
         }
