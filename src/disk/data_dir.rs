@@ -18,6 +18,7 @@ use super::layout::{FORMAT, FORMAT_3, FORMAT_FILE, LOCK_FILE, Layout, format_fil
 use super::plan::{Found, Part};
 use super::sharing::{Sharing, is_shared};
 use super::{adoption, migration};
+use rusd_storage::engine::EngineError;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -223,6 +224,21 @@ impl DataDir {
         })
     }
 
+    /// Raises `FORMAT` durably. This must succeed before the log gets a compressed record.
+    pub(super) fn allow_compression(&self) -> Result<(), EngineError> {
+        let Some(file) = self.member.as_deref().map(format_file) else {
+            return Ok(());
+        };
+        let raised = file
+            .read()
+            .and_then(|copies| match copies.texts().any(|it| it == FORMAT) {
+                true => file.write(FORMAT_3),
+                false => Ok(()),
+            });
+        let action = "raise the format for --raft-log-compression";
+        raised.map_err(|error| EngineError::io("data directory", &file.path(), action, &error))
+    }
+
     /// The start is accepted: writes this process's ID into the lock file, and makes `FORMAT` fit the log.
     pub(super) fn note_started(&self, log: &rusd_raft::Log) {
         for lock in &self.locks {
@@ -420,6 +436,24 @@ mod tests {
         );
         drop(first);
         assert!(!DataDir::open(&path, None).unwrap().is_new);
+    }
+
+    #[test]
+    fn compression_needs_one_successful_write_of_the_format() {
+        let base = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(base.path(), None).unwrap();
+        let obstacle = base.path().join("member/FORMAT.tmp");
+        fs::create_dir(&obstacle).unwrap();
+        assert!(dir.allow_compression().is_err_and(|it| !it.is_rebuild()));
+        fs::remove_dir(&obstacle).unwrap();
+        dir.allow_compression().unwrap();
+        assert_eq!(
+            fs::read_to_string(base.path().join("member/FORMAT")).unwrap(),
+            FORMAT_3
+        );
+        // Later starts need no space for it.
+        fs::create_dir(&obstacle).unwrap();
+        dir.allow_compression().unwrap();
     }
 
     #[test]

@@ -373,6 +373,9 @@ fn begin(
     let is_full = |dir: &Path| Volume::of(dir).is_ok_and(space::is_too_full_to_replay);
     let is_full = is_full(&data_dir.store) || is_full(&data_dir.log);
     discard_checkpoint(checkpoint_interval, engines, log, is_full)?;
+    if log.compresses() {
+        data_dir.allow_compression()?;
+    }
     let incarnation =
         log.begin_incarnation(rusd_state::policy::Support::OWN.mark(rand::random()))?;
     if is_full {

@@ -275,7 +275,8 @@ mod tests {
     #[test]
     fn a_member_that_joins_a_cluster_of_the_default_version_keeps_nothing() {
         let default = "3.7.1".parse().ok();
-        let native = [member("3.7.1", "3.7.0", Some(Modes::default()))];
+        let mut native = [member("3.7.1", "3.7.0", Some(Modes::default()))];
+        native[0].compresses_log = true;
         assert_eq!(
             Survey::for_joining(&native, default).unwrap(),
             Survey::default()

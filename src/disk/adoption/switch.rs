@@ -4,7 +4,7 @@ use super::plan::{self, Operation, Places, Unmoved};
 use super::ready::Ready;
 use super::{lock_backend, places, wal_names};
 use crate::disk::data_dir::{DataDirError, io_error, lock};
-use crate::disk::layout::{FORMAT, FORMAT_FILE, Layout, file_type, is_dir, is_file, names};
+use crate::disk::layout::{FORMAT_3, FORMAT_FILE, Layout, file_type, is_dir, is_file, names};
 use crate::disk::migration::sync;
 use rusd_proto::shell;
 use rusd_storage::engine::replace_file;
@@ -118,7 +118,8 @@ pub(super) fn remainder(layout: &Layout) -> Result<Vec<Operation>, DataDirError>
     let format = Operation::Write {
         dir: places.member.clone(),
         name: FORMAT_FILE,
-        text: FORMAT,
+        // The log may be compressed already. If it is not, the start lowers the format.
+        text: FORMAT_3,
     };
     Ok([
         plan::switch(&places, &unmoved, format),
