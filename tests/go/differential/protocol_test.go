@@ -280,8 +280,10 @@ func TestAbandonedCalls_G13(t *testing.T) {
 func TestMessageNeverComes_G13(t *testing.T) {
 	t.Parallel()
 	// Whether the status or a reset says so is the library's affair: the client has given up by then.
-	ended := func(s string) string {
-		if s == "RST_STREAM CANCEL" || strings.HasPrefix(s, "grpc-status=4") {
+	ended := func(s string, sent time.Time) string {
+		// On a busy machine, etcd may cancel the stream at the deadline before its context reports that deadline.
+		isCanceled := s == "grpc-status=1 grpc-message=context canceled" && time.Since(sent) >= 300*time.Millisecond
+		if isCanceled || s == "RST_STREAM CANCEL" || strings.HasPrefix(s, "grpc-status=4") {
 			return "ended at the deadline"
 		}
 		return s
@@ -296,9 +298,10 @@ func TestMessageNeverComes_G13(t *testing.T) {
 		for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/etcdserverpb.KV/Put"}, {":authority", "x"}, {"content-type", "application/grpc"}, {"te", "trailers"}, {"grpc-timeout", "300m"}} {
 			c.enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})
 		}
+		sent := time.Now()
 		c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: c.header.Bytes(), EndHeaders: true})
 		c.framer.WriteData(1, false, []byte("\x00\x00\x00\x00\x05\x0a"))
-		return ended(c.outcome(10 * time.Second))
+		return ended(c.outcome(10*time.Second), sent)
 	})
 }
 
