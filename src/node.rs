@@ -310,10 +310,14 @@ async fn open_disk(
                 survey,
                 listed,
             } = bootstrap.begin(connector).await?;
-            // The compression is chosen when a log is opened.
-            drop(log);
             let inheritance = survey.inheritance(settings.log_compression);
-            log = disk::create_log(config.clone(), data_dir, &bootstrap, inheritance)?;
+            if log.compresses() != inheritance.compresses_log {
+                // The compression is chosen when a log is opened.
+                drop(log);
+                log = disk::open_log(config.clone(), Some(inheritance.compresses_log), data_dir)?;
+            }
+            let begun = log.bootstrap_with(&bootstrap, inheritance.for_log());
+            begun.map_err(DiskError::from)?;
             (bootstrap.identity, listed)
         }
     };

@@ -1,10 +1,9 @@
 //! Opens the log.
 
 use super::error::DiskError;
-use super::inherited::Inheritance;
 use super::{DataDir, identity, layout, restore, space};
 use crate::config::RaftLog;
-use rusd_raft::{Bootstrap, Log, LogConfig};
+use rusd_raft::{Log, LogConfig};
 use rusd_storage::engine::{EngineDir, Volume};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -24,8 +23,8 @@ pub(crate) fn disk_bytes(dir: &Path) -> Result<u64, super::DataDirError> {
 
 /// Opens the log. One without an identity is new: it has yet to be given its beginning.
 ///
-/// Without `compresses`, a log keeps its format. A restored one gets compression at its first start: the restore cannot
-/// know which release or flags will serve it.
+/// Without `compresses`, a log keeps its format. A new one compresses. So does a restored one from its first start:
+/// the restore cannot know which release or flags will serve it.
 pub(crate) fn open(
     config: RaftLog,
     compresses: Option<bool>,
@@ -42,20 +41,10 @@ pub(crate) fn open(
         purge_threshold_bytes: 2 * segment_bytes(usual.purge_threshold_bytes / 2, &data_dir.log),
         ..usual
     };
-    let compresses = compresses.or_else(|| restore::is_unstarted(&data_dir.store).then_some(true));
+    let is_first_start =
+        data_dir.is_new && check_is_new(data_dir).is_ok() || restore::is_unstarted(&data_dir.store);
+    let compresses = compresses.or(is_first_start.then_some(true));
     checked(Log::open_with(config, compresses)?, data_dir)
-}
-
-/// Begins the log of a member that has none.
-pub(crate) fn create(
-    config: RaftLog,
-    data_dir: &DataDir,
-    start: &Bootstrap,
-    inheritance: Inheritance,
-) -> Result<Log, DiskError> {
-    let mut log = open(config, Some(inheritance.compresses_log), data_dir)?;
-    log.bootstrap_with(start, inheritance.for_log())?;
-    Ok(log)
 }
 
 pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, DiskError> {

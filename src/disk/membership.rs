@@ -227,8 +227,8 @@ impl MembershipFiles {
             .into());
         }
         self.mark(owner, false)?;
-        log::create(config, &dir, start, inheritance)?;
-        Ok(())
+        let mut log = log::open(config, Some(inheritance.compresses_log), &dir)?;
+        Ok(log.bootstrap_with(start, inheritance.for_log())?)
     }
 
     /// Moves the data of a removed member aside. It fails until a new member fits beside that, and can be repeated.

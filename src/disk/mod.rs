@@ -50,9 +50,7 @@ mod stopped;
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
-pub(crate) use log::{
-    create as create_log, disk_bytes as log_bytes, open as open_log, segment_bytes,
-};
+pub(crate) use log::{disk_bytes as log_bytes, open as open_log, segment_bytes};
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
 pub(crate) use promise::PromiseMarker;
