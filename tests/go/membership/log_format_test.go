@@ -12,11 +12,11 @@ import (
 )
 
 func TestAReplacementCompressesItsLogIfTheOthersDo(t *testing.T) {
-	for founders, wanted := range map[string]string{"auto": "rusd data format 3\n", "none": "rusd data format 2\n"} {
-		t.Run(founders, func(t *testing.T) {
+	for setting, wanted := range map[string]string{"auto": "rusd data format 3\n", "none": "rusd data format 2\n"} {
+		t.Run(setting, func(t *testing.T) {
 			w, m := newWorld(t, 3)
 			for _, member := range m {
-				w.startWith(member, "--raft-log-compression="+founders)
+				w.startWith(member, "--raft-log-compression="+setting)
 			}
 			w.settle(m...)
 			w.wipe(m[0])
