@@ -198,9 +198,9 @@ func (l *lab) launchPeers() {
 	}
 }
 
-// newLearner is added to a leader whose log is truncated.
 var truncatedLog = regexp.MustCompile(`\nrusd_raft_log_begins_after_index [1-9]`)
 
+// newLearner is added to a leader whose log is truncated.
 func newLearner(l *lab) {
 	leader := l.addMember()
 	l.require(l.checkpoint(leader), "no checkpoint")
