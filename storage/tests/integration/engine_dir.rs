@@ -75,8 +75,16 @@ fn sled_opens_after_a_kill_while_it_wrote_its_snapshot() {
     dir.engine().close().unwrap();
     let unfinished = dir.engine_dir().join("snap.00000000FFFFFFFF.generating");
     fs::write(&unfinished, "torn").unwrap();
+    // The killed process still holds the lock when the next one starts.
+    let lock = fs::File::open(dir.engine_dir().join("db")).unwrap();
+    lock.lock().unwrap();
+    let exit = std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        drop(lock);
+    });
 
     let dir = EngineDir::open(base.path(), &options(EngineKind::Sled)).unwrap();
+    exit.join().unwrap();
     assert_eq!(value(&dir).as_deref(), Some("first"));
     assert!(!unfinished.exists());
 }

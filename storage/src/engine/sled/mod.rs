@@ -152,31 +152,37 @@ fn error(dir: &Path, action: &str, error: &sled::Error) -> EngineError {
 
 fn is_locked(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error)
-        if error.kind() == io::ErrorKind::Other && error.to_string().contains("acquire lock"))
+        if error.kind() == io::ErrorKind::WouldBlock
+            || error.kind() == io::ErrorKind::Other && error.to_string().contains("acquire lock"))
 }
 
 /// Removes the snapshot that sled was writing when a process was killed during
 /// an open. sled would read it in place of the last complete one, and report
-/// corruption.
+/// corruption. Fails with `WouldBlock` if there is one and the database is locked.
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.extension().is_some_and(|end| end == "generating") {
             // A process that holds sled's lock may be writing it now.
             let db = File::open(dir.join("db"))?;
-            if db.try_lock().is_ok() {
-                std::fs::remove_file(path)?;
-            }
+            db.try_lock()?;
+            std::fs::remove_file(path)?;
         }
     }
     Ok(())
 }
 
 /// Opens the database, waiting a little if it is still locked.
-fn open_db(config: &sled::Config) -> sled::Result<Db> {
+fn open_db(dir: &Path, config: &sled::Config, exists: bool) -> sled::Result<Db> {
+    let attempt = || {
+        if exists {
+            remove_unfinished_snapshots(dir)?;
+        }
+        config.open()
+    };
     let start = Instant::now();
     loop {
-        match config.open() {
+        match attempt() {
             Err(error) if is_locked(&error) && start.elapsed() < LOCK_WAIT => {
                 std::thread::sleep(Duration::from_millis(10));
             }
@@ -233,10 +239,7 @@ impl Sled {
             .use_compression(false)
             .flush_every_ms(None);
         let opened = caught(|| {
-            if exists {
-                remove_unfinished_snapshots(dir)?;
-            }
-            let db = open_db(&config)?;
+            let db = open_db(dir, &config, exists)?;
             let complete = is_fenced(&db)?;
             if !exists {
                 build_fences(&db)?;
