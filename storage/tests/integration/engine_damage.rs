@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -18,7 +18,6 @@ use rand::{Rng, SeedableRng};
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_storage::engine::{
     Direction, Engine, EngineKind, EngineOptions, Tally, Tree, caught, forget, open, open_existing,
-    opening,
 };
 use rusd_storage::{KeyRange, LogPosition, MvccOptions, MvccStore};
 
@@ -28,19 +27,6 @@ const BLOCK_BYTES: usize = 4 << 10;
 
 fn entry_count() -> u64 {
     rusd_kit::test_size(6000, 15_000)
-}
-
-/// Damage makes engines panic: that is caught, and need not be printed.
-fn quiet() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let before = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            if !opening() {
-                before(info);
-            }
-        }));
-    });
 }
 
 fn options(kind: EngineKind) -> EngineOptions {
@@ -258,7 +244,6 @@ fn damage(dir: &Path, earlier: &Path, random: &mut StdRng) -> String {
 }
 
 fn nothing_lies(kind: EngineKind) {
-    quiet();
     let default = rusd_kit::test_size(20, 120);
     let trials = std::env::var("RUSD_DAMAGE_TRIALS").map_or(default, |text| text.parse().unwrap());
     let original = Original::make(kind);
