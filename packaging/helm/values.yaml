@@ -77,7 +77,7 @@ backup:
   url: ""
   # A Secret with AWS_*, AZURE_* or GOOGLE_* variables.
   credentialsSecret: ""
-  # A claim that all members mount at /backup.
+  # A claim that all members mount at /backup. Across nodes, it must be ReadWriteMany.
   existingClaim: ""
   interval: 1s
   retention: 168h
