@@ -2,8 +2,11 @@ package mixed
 
 import (
 	"fmt"
+	"math"
 	"os"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -115,8 +118,10 @@ func (v *mover) exchange(m *h.Member, to kind, isLeftBehind bool) {
 	if isLeftBehind {
 		v.leaveBehind(m)
 	}
-	v.images[m].set(v.t, to, append(v.rusdFlags(), shortLog)...)
-	restart(v.t, m)
+	if err := v.restartAs(m, to); err != nil {
+		v.completeWAL(m, err)
+		h.Check(v.t, v.restartAs(m, to))
+	}
 	v.setKind(m, to)
 	// The leader knows how far the log goes, and a learner may not be asked for more than its status.
 	h.Check(v.t, m.CatchUp(h.Need(v.Leader())(v.t)))
@@ -134,6 +139,35 @@ func (v *mover) exchange(m *h.Member, to kind, isLeftBehind bool) {
 	if isLeftBehind {
 		v.await("a snapshot", func() bool { return v.snapshotsApplied(m) > snapshots })
 	}
+}
+
+func (v *mover) restartAs(m *h.Member, k kind) error {
+	v.images[m].set(v.t, k, append(v.rusdFlags(), shortLog)...)
+	return m.Restart()
+}
+
+var (
+	missingEntry = regexp.MustCompile(`write-ahead log lacks entry (\d+),`)
+	// This matches at etcd's last start.
+	lastWALEntry = regexp.MustCompile(`(?s).*newRaft [^"]* lastindex: (\d+),`)
+)
+
+// completeWAL applies the remedy for one refusal of adoption: it starts etcd, and stops it cleanly. A follower of etcd
+// 3.6 or 3.7 applies entries while it writes them, so a kill can leave its backend ahead of its WAL. The test fails
+// unless etcd confirms that state.
+func (v *mover) completeWAL(m *h.Member, refusal error) {
+	missing := missingEntry.FindStringSubmatch(m.LogTail(1))
+	if !v.killed || missing == nil {
+		v.t.Fatal(refusal)
+	}
+	h.Check(v.t, v.restartAs(m, v.etcd))
+	last := lastWALEntry.FindStringSubmatch(m.LogTail(math.MaxInt))
+	if last == nil || h.Must(strconv.Atoi(last[1])) >= h.Must(strconv.Atoi(missing[1])) {
+		v.t.Fatalf("etcd does not confirm this refusal: %v", refusal)
+	}
+	v.t.Logf("%s had applied entry %s, and its WAL ended at %s", m.Name, missing[1], last[1])
+	h.Check(v.t, m.CatchUp(h.Need(v.Leader())(v.t)))
+	h.Check(v.t, m.Terminate(h.Patience))
 }
 
 func (v *mover) await(what string, holds func() bool) {
