@@ -18,6 +18,7 @@ use rusd_storage::LogPosition;
 use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
 use std::fs::{self, File};
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -253,8 +254,13 @@ impl Restoring {
         members: Vec<Member>,
         applied: LogPosition,
     ) -> Result<(), OfflineError> {
-        let completed = self.complete(Identity { cluster, member }, members, applied);
-        completed.inspect_err(|_| drop(undo(&self.path, &self.dir)))
+        let complete = || self.complete(Identity { cluster, member }, members, applied);
+        // A failed sync of the log is a panic.
+        let completed = catch_unwind(AssertUnwindSafe(complete));
+        if !matches!(completed, Ok(Ok(()))) {
+            drop(undo(&self.path, &self.dir));
+        }
+        completed.unwrap_or_else(|payload| resume_unwind(payload))
     }
 
     fn complete(

@@ -22,7 +22,9 @@ mod usage;
 mod words;
 
 use cli::Args;
+use rusd_messages::Fatal;
 use std::io::{Write, stdout};
+use std::panic::{self, AssertUnwindSafe};
 use std::process::ExitCode;
 
 #[global_allocator]
@@ -33,15 +35,26 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
     rusd::process::make_files_private();
-    match run(Args(
-        &cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit()),
-    )) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
+    print_fatal_errors();
+    let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    match panic::catch_unwind(AssertUnwindSafe(|| run(Args(&matches)))) {
+        Ok(Ok(())) => ExitCode::SUCCESS,
+        Ok(Err(error)) => {
             eprintln!("Error: {error}");
             ExitCode::FAILURE
         }
+        Err(payload) if payload.is::<Fatal>() => ExitCode::FAILURE,
+        Err(payload) => panic::resume_unwind(payload),
     }
+}
+
+/// A failed sync of the Raft log is a panic, whose payload the default hook cannot print.
+fn print_fatal_errors() {
+    let default = panic::take_hook();
+    panic::set_hook(Box::new(move |info| match info.payload().downcast_ref() {
+        Some(Fatal { doing, error }) => eprintln!("Error: {doing}: {error}"),
+        None => default(info),
+    }));
 }
 
 fn run(args: Args<'_>) -> Result {

@@ -106,6 +106,7 @@ func (l lab) trial(t *testing.T, s scenario, f fault) *injector {
 	l.require(f != fault{} || l.logged(s.shows), "the output lacks %q", s.shows)
 	l.require(s.isDamaged || !l.logged("is damaged") && len(l.glob("member/snap/db/damaged-*")) == 0,
 		"the fault was taken for damage")
+	l.require(!l.logged("Box<dyn Any>"), "a panic has hidden the error")
 	s.check(&l, succeeded)
 	return in
 }
