@@ -557,7 +557,6 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "protoc-bin-vendored-linux-x86_64"),
     ("rusd", "protoc-bin-vendored-macos-x86_64"),
     ("rusd", "raft"),
-    ("rusd", "toml"),
     ("rusd", "zstd"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),

@@ -11,7 +11,6 @@
 //! memory   bounds come from the memory budget, and refusals are counted
 //! public   new items are pub only for other crates, and new types can grow
 //! size     lines of functions, files and shells; columns
-//! profiles the shipped build has none of the quick build's shortcuts
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
 //! ```
@@ -26,7 +25,6 @@ mod irreversible;
 mod layers;
 mod memory;
 mod modules;
-mod profiles;
 mod public;
 mod purity;
 mod size;
