@@ -92,7 +92,12 @@ func (r *report) markdown(conditions, openConditions string) string {
 		base := r.median(r.subjects[0], row, figure)
 		for i, s := range r.subjects {
 			v := r.median(s, row, figure)
-			fmt.Fprintf(&b, " %s |", short(v))
+			if v == 0 {
+				// In this column, zero is a result.
+				b.WriteString(" 0 |")
+			} else {
+				fmt.Fprintf(&b, " %s |", short(v))
+			}
 			if i > 0 {
 				fmt.Fprintf(&b, " %s |", ratio(v, base))
 			}

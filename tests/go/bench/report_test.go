@@ -14,12 +14,14 @@ func TestTheTablesShowEveryLatencyOfEverySubject(t *testing.T) {
 	r.add("etcd", []measure{put(20_000, 3, 9), put(10_000, 5, 8), put(30_000, 4, 7)})
 	r.add("etcd", []measure{{Name: "memory, empty", Unit: "MB", Better: "less", Value: 30}, steady(1, 4)})
 	r.add("rusd", []measure{put(50_000, 1, 2), {Name: "memory, empty", Unit: "MB", Better: "less", Value: 15}, steady(0.5, 2)})
+	r.add("rusd", []measure{{Name: "failed", Unit: "requests", Better: "less"}})
 	want := `Closed.
 
 | | unit | etcd | rusd | ratio | p50 ms | p99 ms | CPU µs per op | switches per op |
 |---|---|---:|---:|---:|---|---|---|---|
 | put, 64 clients | ops/s | 20.0 k | 50.0 k | 2.50x | 4.00 / 1.00 | 8.00 / 2.00 | 50.00 / 50.00 | 2.00 / 2.00 |
 | memory, empty | MB | 30.00 | 15.00 | 0.50x |  |  |  |  |
+| failed | requests | - | 0 | - |  |  |  |  |
 
 Open.
 
