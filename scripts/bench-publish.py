@@ -112,7 +112,7 @@ def main(outputs: list[str]) -> None:
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
     count = sum(publish(*page, found) for page in PAGES)
-    print(f"filled {count} tables; update the commit that each names, and the figures that README.md quotes")
+    print(f"filled {count} tables; update the commit that the page names, and the figures that README.md quotes")
     sys.exit(count == 0)
 
 
