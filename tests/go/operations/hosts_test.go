@@ -61,7 +61,7 @@ type hosts struct {
 
 func newHosts(t *testing.T) *hosts {
 	s := &hosts{t: t, home: t.TempDir(), network: namespace.NewNetwork(t), netns: map[int]string{}, steps: h.Chapter{}}
-	for _, chapter := range h.Chapters(runbooks) {
+	for _, chapter := range runbookChapters() {
 		maps.Copy(s.steps, chapter)
 	}
 	for name, program := range map[string]string{"etcdctl": h.EtcdctlBin(), "rusdutl": h.RusdutlBin(), "rusdctl": h.RusdctlBin()} {

@@ -20,7 +20,15 @@ const (
 	runbooks = "runbooks.md"
 	// shellSetup is the chapter whose commands come before each step.
 	shellSetup = "Preparing the shell"
+	// replacing is the chapter whose commands are in docs/replacing.md.
+	replacing = "Replacing a member"
 )
+
+func runbookChapters() map[string]h.Chapter {
+	chapters := h.Chapters(runbooks)
+	chapters[replacing] = h.Chapters("replacing.md")["By hand"]
+	return chapters
+}
 
 // tasks follow the chapters of docs/runbooks.md. Those in one list run in order, on one cluster.
 // Each begins with the one value "first" under /app/.
@@ -32,7 +40,7 @@ var tasks = map[string][]struct {
 		{"Upgrading rusd", (*hosts).upgrade},
 		{"Bootstrapping a cluster with TLS", (*hosts).requireCertificates},
 		{"Recovering from a full quota", (*hosts).fillQuota},
-		{"Replacing a member", (*hosts).replaceMember},
+		{replacing, (*hosts).replaceMember},
 	},
 	"recovery": {
 		{"Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
@@ -44,7 +52,7 @@ var tasks = map[string][]struct {
 // RUSD_TEST_LAST_RELEASE is the program to upgrade from. Without it, the upgrade is a rolling restart.
 func TestRunbooks(t *testing.T) {
 	t.Parallel()
-	chapters := h.Chapters(runbooks)
+	chapters := runbookChapters()
 	untested := maps.Clone(chapters)
 	delete(untested, shellSetup)
 	for name, list := range tasks {

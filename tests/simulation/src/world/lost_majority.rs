@@ -1,4 +1,4 @@
-//! A majority of the initial members lose their disks. `docs/cluster.md` has the outcomes, under "Lost data directory".
+//! A majority of the initial members lose their disks. `docs/durability.md` has the outcomes.
 
 use super::{CONVERGENCE_MS, World};
 use crate::checks::Checks;
