@@ -261,9 +261,8 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Flush the storage engine after it has been idle for this long.";
         "checkpoint-interval", Duration, "24h", Works,
             "Maximum time between checkpoints. A checkpoint is a compressed copy of the data, used with the Raft log \
-             to rebuild damaged storage at startup. Only single-member clusters keep one. Allow disk space for that \
-             copy, plus a log of 128 MiB or 1/32 of the data size. 0: no checkpoints, so damaged storage must be \
-             restored from a backup.";
+             to rebuild damaged storage at startup. Only single-member clusters keep one. 0: no checkpoints, so \
+             damaged storage must be restored from a backup.";
         "raft-inline-append", Bool, "true", Works,
             "Write a sole voter's small Raft log batches on the Raft thread, and let a follower's Raft thread wait up \
              to 4 ms for them. That saves thread wakeups.";
