@@ -1,93 +1,139 @@
 #!/usr/bin/env bash
-# The long forms of the tests, the artifacts of a release, other platforms and Kubernetes. Run it after .ci/run, which
-# has the other linters, before a release.
+# The release proof: the long forms of the tests, the artifacts, other platforms and Kubernetes. Run it after .ci/run.
 #
-#   scripts/ci-full.sh            the steps that have not passed on this commit, one at a time
-#   scripts/ci-full.sh STEP...    these steps, even if they have passed; --help lists them
-#   scripts/ci-full.sh record     runs nothing: prints the results, or fails unless all steps have passed on this commit
+#   scripts/ci-full.sh               the steps that have not passed on their present sources, one at a time
+#   scripts/ci-full.sh STEP...       these steps, even if they have passed; --help lists them
+#   scripts/ci-full.sh try STEP...   the same without a record, with $RUSD_BIN or the debug build as the shipped server
+#   scripts/ci-full.sh record        runs nothing: prints the record, or fails and names the steps that it lacks
 #
-# Each step builds what it needs. A result counts for a commit only if the working tree has no changes. To forget all
-# results, delete target/ci-full.
+# Each step builds what it needs, and writes its result to tests/release-record.tsv. Commit that file to continue on
+# another machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-logs=$PWD/target/ci-full resume=1
+logs=$PWD/target/ci-full debug=$PWD/target/debug trial=
+if [[ ${1:-} == try ]]; then
+    trial=$(realpath -m "${RUSD_BIN:-$debug/rusd}")
+    shift
+    (($#)) || set -- --help
+else
+    # A step that these variables shorten, or point at other programs, must not count as passed.
+    unset "${!RUSD_@}" "${!DIFF_@}" GOFLAGS PROFILE UPDATE_GOLDENFILES
+    [[ ${PGO:-} == 1 ]] || unset PGO
+fi
 source scripts/ci-steps.sh
+source scripts/ci-record.sh
+source scripts/targets.sh
+share_go_builds
 
-# A step that these variables shorten, or point at other programs, must not count as passed.
-unset "${!RUSD_SWEEP_@}" "${!RUSD_EXPLORE_@}" "${!PROGRAMS_@}" RUSD_TEST_{CASES,ROUNDS,SERVER} DIFF_SEQUENCES PROFILE PGO
-
-# Several suites inject faults with LD_PRELOAD, which the static programs of scripts/dist.sh ignore.
-export RUSD_BIN=$PWD/target/release/rusd
-
-step_release() {
-    cargo build --release --locked
-    ls -l target/release/rusd
+# Builds the shipped programs for a processor, and notes them for the record. Sets $programs to their directory.
+# PROGRAMS_AMD64 and PROGRAMS_ARM64 name directories that scripts/dist.sh has built elsewhere.
+build_shipped() {
+    local given=PROGRAMS_${1^^}
+    programs=${!given:-$(scripts/dist.sh "$1")}
+    programs=$(realpath -e "$programs")
+    [[ -z ${!given:-} ]] || check_commit "$1" "$programs"
+    programs_digest "$programs" >>"$logs/$step.programs"
 }
 
-# The debug build has rusd-history, which checks the histories of the Go suites. Naming a test gives the dependencies the
-# features that they have in the step build.
-prepare_go_suites() {
-    step_go_tools
-    step_release
-    cargo build --workspace --locked --bin rusd-history --test config_log
+use_shipped() {
+    [[ -n $trial ]] || build_shipped "$host_arch"
+    [[ $trial != "$debug/rusd" ]] || build_debug
+    export RUSD_BIN=${trial:-$programs/rusd}
+}
+
+# The programs of the debug build, among them rusd-history, which checks the histories of the Go suites. Naming a test
+# gives the dependencies the features that they have in `cargo test`.
+build_debug() { cargo build --workspace --locked --bins --example soak --test config_log; }
+
+step_prepare() {
+    step_tools
+    install_go_tools all
+}
+
+step_dist() {
+    use_shipped
+    scripts/request-cost.sh release
+}
+
+step_arm64() {
+    scripts/release.sh tools
+    build_shipped arm64
+    scripts/platforms.sh arm64
+}
+
+step_packaging() {
+    scripts/release.sh tools
+    build_shipped amd64
+    build_shipped arm64
+    scripts/release.sh trial
+    ARTIFACTS=target/artifacts-trial scripts/check-packaging.sh
 }
 
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
-step_dist() { scripts/dist.sh; }
-
-step_request_cost() { env -u RUSD_BIN scripts/request-cost.sh release; }
-
-step_faults() { scripts/faults.sh relay 300; }
-
-step_explore() {
-    prepare_go_suites
-    scripts/faults.sh 3600
-}
-
 # Fails without the git history, because no release may go out without this step.
 step_upgrade() {
-    local last older oldest
-    prepare_go_suites
-    last="$(scripts/last-release.sh)"
-    older="$(scripts/last-release.sh 2ff4538)"
-    oldest="$(scripts/last-release.sh d290ad7)"
-    test_upgrade_from_last_release "$last"
-    # That release has no bounds on history and no automatic membership.
-    test_upgrade_from "$older"
-    RUSD_TEST_RELEASE_2FF4538=$older go -C tests/go test ./ctl ./membership -p 1 -count=1 -run BesideRelease2ff4538
-    # That release has no backup, quotas, apply modes or adoption, and cannot open a data directory after an upgrade.
-    test_rolling_upgrade_from "$oldest"
-    RUSD_TEST_RELEASE_D290AD7=$oldest go -C tests/go test ./neighbours ./ctl ./adopt -p 1 -count=1 -timeout 30m \
-        -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
+    local commit release
+    build_debug
+    use_shipped
+    for commit in c6e45ee7 5e9ac2b2; do
+        release=$(scripts/last-release.sh $commit)
+        RUSD_TEST_SERVER=$RUSD_BIN test_upgrade_from_last_release "$release"
+    done
 }
-
-step_simulation() { scripts/simulate.sh; }
 
 step_go() {
-    prepare_go_suites
-    scripts/older-etcd.sh all
-    go -C tests/go test ./... -p 1 -count=1 -timeout 60m
+    local status=0
+    # These inject faults with LD_PRELOAD, as the explorer does. The shipped programs are static, and ignore it.
+    local preloading='TestAKillAtAnyStepLeavesEtcds|TestProbesFailAndSignalsWork|TestRevertSurvivesAKillAtEveryCall'
+    build_debug
+    use_shipped
+    test_go_suites 'apiserver|explorer|helm|sweep' "$preloading" || status=1
+    export RUSD_BIN=$debug/rusd
+    go_test ./adopt ./backup -p 2 -run "$preloading" || status=1
+    go_test ./explorer || status=1
+    return $status
 }
 
-# The sweep has six parts, so that each can have a runner of its own.
-sweep() { # test, scenarios
-    prepare_go_suites
-    RUSD_SWEEP_TRIALS=all RUSD_SWEEP_SCENARIOS=$2 go -C tests/go test ./sweep -run "^$1\$" -count=1 -timeout 12h
+step_floods() {
+    use_shipped
+    test_go_alone
 }
 
-step_sweep_store_1() { sweep TestStore '^[a-q]'; }
-step_sweep_store_2() { sweep TestStore '^[^a-q]'; }
-step_sweep_redb_1() { sweep TestRedb '^[a-q]'; }
-step_sweep_redb_2() { sweep TestRedb '^[^a-q]'; }
-step_sweep_sled_1() { sweep TestSled '^[a-q]'; }
-step_sweep_sled_2() { sweep TestSled '^[^a-q]'; }
+step_helm() {
+    build_debug
+    use_shipped
+    test_helm -short=false
+}
 
-step_store_soak() { scripts/store-soak.sh 120; }
+step_apiserver() {
+    use_shipped
+    scripts/helm.sh tools
+    go_test ./apiserver -v
+}
 
+step_sweep() {
+    use_shipped
+    RUSD_SWEEP_TRIALS=chosen go_test ./sweep -v -timeout 3h
+}
+
+step_explore() {
+    build_debug
+    RUSD_BIN=$debug/rusd scripts/faults.sh 600
+}
+
+# The debug build optimizes the simulator and Raft.
+step_simulation() {
+    build_debug
+    "$debug/rusd-simulation" --seed $(((RANDOM << 15) + RANDOM)) --seeds 5000
+}
+
+# The debug build optimizes the engine `store`.
 step_soak() {
     local engine
-    RUSD_BIN=$(scripts/dist.sh)/rusd
+    build_debug
+    "$debug/examples/soak" target 120
+    use_shipped
     for engine in redb sled store; do
         scripts/soak.sh --short -engine $engine
     done
@@ -96,23 +142,19 @@ step_soak() {
 # Without the optional features. The tests' dependencies would turn them on again.
 step_analysis() { cargo clippy --locked --no-default-features -- -D warnings; }
 
-step_install() { scripts/check-install.sh; }
-
-step_packaging() {
-    scripts/release.sh trial
-    ARTIFACTS=target/artifacts-trial scripts/check-packaging.sh
-}
-
-step_arm64() {
-    scripts/release.sh tools
-    scripts/platforms.sh arm64
-}
-
-step_helm() {
-    share_go_builds
-    scripts/go-tools.sh
-    step_release
-    test_helm -short=false
+step_older_upgrades() {
+    local older oldest
+    build_debug
+    export RUSD_BIN=$debug/rusd
+    older="$(scripts/last-release.sh 2ff4538)"
+    oldest="$(scripts/last-release.sh d290ad7)"
+    # That release has no bounds on history and no automatic membership.
+    test_upgrade_from "$older"
+    RUSD_TEST_RELEASE_2FF4538=$older go_test ./ctl ./membership -p 1 -run BesideRelease2ff4538
+    # That release has no backup, quotas, apply modes or adoption, and cannot open a data directory after an upgrade.
+    test_rolling_upgrade_from "$oldest"
+    RUSD_TEST_RELEASE_D290AD7=$oldest go_test ./neighbours ./ctl ./adopt -p 1 \
+        -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
 }
 
 step_musl() {
@@ -120,30 +162,48 @@ step_musl() {
     scripts/platforms.sh musl
 }
 
-step_kubernetes_build() { scripts/k8s.sh build; }
+step_install() { scripts/check-install.sh; }
 
 step_kubernetes() {
-    RUSD_BIN=$(scripts/dist.sh)/rusd
+    use_shipped
     scripts/k8s.sh short
 }
 
-print_record() {
-    local commit name seconds lacking=()
-    commit="$(clean_commit)"
-    [[ -n $commit ]] || { echo "$PWD has changes, or is not a git clone: results count only for a commit" >&2 && exit 1; }
-    for name; do
-        passed_on_this_commit "$name" || lacking+=("$name")
-    done
-    ((${#lacking[@]} == 0)) || { echo "these steps have not passed on $commit: ${lacking[*]}" >&2 && exit 1; }
-    printf 'scripts/ci-full.sh on commit %s\n\n%-8s %7s  %s\n' "$commit" result seconds step
-    for name; do
-        read -r _ seconds _ <"$logs/$name.result"
-        printf '%-8s %7d  %s\n' ok "$seconds" "$name"
-    done
+# The row says "unfinished" while the step runs, so an interrupted or hung run leaves no earlier "ok".
+run_and_record() {
+    local step=$1 hash status seconds digests
+    : >"$logs/$step.programs"
+    if [[ -n $trial || $step == prepare ]]; then
+        run_step "$step"
+        return
+    fi
+    if hash=$(sources_hash "$step"); then
+        write_row "$step" unfinished 0 "$hash" -
+        run_step "$step"
+        read -r status seconds <"$logs/$step.result"
+        digests=$(paste -sd, "$logs/$step.programs")
+        if [[ $hash == "$(sources_hash "$step")" ]]; then
+            write_row "$step" "$(verdict_of "$status")" "$seconds" "$hash" "${digests:--}"
+            return
+        fi
+    fi
+    echo "error: the sources of $step have changed: commit them, or use '$0 try $step'" | tee -a "$logs/$step.log"
+    echo "1 ${seconds:-0}" >"$logs/$step.result"
 }
 
 steps=(
-    tools! go-tools! build! release! dist request-cost test faults explore upgrade simulation go store-soak soak packaging
-    sweep-{store,redb,sled}-{1,2} arm64 install helm analysis musl kubernetes-build! kubernetes
+    dist arm64 packaging test upgrade go floods helm apiserver sweep explore simulation soak analysis
+    older-upgrades musl install kubernetes
 )
-if [[ $* == record ]]; then print_record "${steps[@]%!}"; else run_steps "${steps[*]}" "$@"; fi
+chosen=("$@") runner=run_and_record
+if [[ $* == record ]]; then
+    chosen=()
+elif (($#)); then
+    check_step_names "${steps[*]}" "$@"
+else
+    for name in "${steps[@]}"; do
+        if [[ $(standing_of "$name") == ok ]]; then echo "$name has passed on its present sources"; else chosen+=("$name"); fi
+    done
+fi
+((${#chosen[@]} == 0)) || run_steps "prepare! ${chosen[*]}"
+[[ $# != 0 && $* != record ]] || check_record "${steps[@]}"

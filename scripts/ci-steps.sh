@@ -53,21 +53,42 @@ share_go_builds() {
     export CGO_ENABLED=0 GOFLAGS
 }
 
-# What the Go suites need besides rusd.
-step_go_tools() {
+# What the Go suites need besides rusd. The argument is that of scripts/older-etcd.sh.
+install_go_tools() {
     # The compiler is faster when it collects less garbage.
     export GOGC=400
     share_go_builds
     scripts/go-tools.sh
-    scripts/older-etcd.sh
+    scripts/older-etcd.sh "$@"
     scripts/clients.sh
     scripts/seaweedfs.sh
     scripts/azurite.sh
-    go -C tests/go test -vet=off -run '^$' ./... >/dev/null
 }
 
-# Also builds the programs and examples that other steps run.
-step_build() { cargo test --workspace --locked --no-run; }
+go_test() { go -C tests/go test -vet=off -count=1 -timeout 60m "$@"; }
+
+# These tests flood a server or assert on real time, as the suites bench and memory do. They need the whole machine.
+alone_tests='^Test(Bursts_|ManyConnections_|TerminateUnderLoad_|Life_|KeepAlivePolicy_|ServerPings_|WhatIsLogged_'
+alone_tests+='|HalfOpenHandshakes_|ASlowWatcherCosts|HistoryOfOnePrefix|ProxiesDiscoverEndpoints_)'
+
+# Usage: test_go_suites PACKAGES_TO_OMIT TESTS_TO_OMIT [FLAG...], with two regular expressions
+#
+# The suites often wait for elections and timeouts, so two packages run at a time. The longest begin first.
+test_go_suites() {
+    local listed others
+    listed="$(go -C tests/go list ./...)" || return
+    mapfile -t others < <(grep -vE "/(differential|backup|disk|mixed|bench|memory|$1)\$" <<<"$listed")
+    go_test ./mixed ./differential ./backup ./disk "${others[@]}" -p 2 -skip "$alone_tests${2:+|$2}" "${@:3}"
+}
+
+# Usage: test_go_alone [FLAG...]. Nothing else may run beside it.
+test_go_alone() {
+    local status=0 suites
+    mapfile -t suites < <(cd tests/go && grep -rlE "^func ${alone_tests#^}" . | xargs dirname | sort -u)
+    go_test ./bench ./memory -p 1 "$@" || status=1
+    go_test "${suites[@]}" -p 1 -run "$alone_tests" "$@" || status=1
+    return $status
+}
 
 # Usage: test_rolling_upgrade_from BINARY, of release d290ad7 or later
 test_rolling_upgrade_from() {
@@ -102,17 +123,9 @@ skip() {
     exit $skipped
 }
 
-# Prints the commit, if the working tree is exactly that commit.
-clean_commit() {
-    local changes
-    [[ -e .git ]] && changes="$(git status --porcelain 2>/dev/null)" || return 0
-    [[ -n $changes ]] || git rev-parse --verify --quiet HEAD || true
-}
-
-# NAME.result gets the exit status, the seconds, and the commit if the tree was that commit before and after the step.
+# NAME.result gets the exit status and the seconds.
 run_step() {
-    local began=$SECONDS status commit
-    commit="$(clean_commit)"
+    local began=$SECONDS status
     rm -f "$logs/$1.result"
     set +e
     (
@@ -121,8 +134,7 @@ run_step() {
     ) 2>&1 | tee "$logs/$1.log"
     status=${PIPESTATUS[0]}
     set -e
-    [[ $commit == "$(clean_commit)" ]] || commit=
-    echo "$status $((SECONDS - began)) $commit" >"$logs/$1.result"
+    echo "$status $((SECONDS - began))" >"$logs/$1.result"
 }
 
 ended_with() { # step, exit status
@@ -131,10 +143,12 @@ ended_with() { # step, exit status
 
 passed() { ended_with "$1" 0; }
 
-passed_on_this_commit() {
-    local commit
-    commit="$(clean_commit)"
-    [[ -n $commit ]] && passed "$1" && [[ $(<"$logs/$1.result") == *" $commit" ]]
+verdict_of() { # exit status
+    case $1 in
+        0) echo ok ;;
+        "$skipped") echo SKIPPED ;;
+        *) echo FAILED ;;
+    esac
 }
 
 # Starts a step that gets only the CPU time that the other steps leave.
@@ -188,17 +202,12 @@ suite_times() {
 }
 
 print_times() {
-    local name status seconds commit verdict
+    local name status seconds
     printf '\n%-8s %7s  %s\n' result seconds "step, and its suites"
     for name; do
         if [[ -f $logs/$name.result ]]; then
-            read -r status seconds commit <"$logs/$name.result"
-            case $status in
-                0) verdict=ok ;;
-                "$skipped") verdict=SKIPPED ;;
-                *) verdict=FAILED ;;
-            esac
-            printf '%-8s %7d  %s\n' "$verdict" "$seconds" "$name${commit:+ (${commit:0:7})}"
+            read -r status seconds <"$logs/$name.result"
+            printf '%-8s %7d  %s\n' "$(verdict_of "$status")" "$seconds" "$name"
             suite_times "$logs/$name.log"
         else
             printf '%-8s %7s  %s\n' "not run" - "$name"
@@ -233,12 +242,22 @@ conclude() {
     if ((${#omitted[@]})); then echo "no step failed, but these did not run: ${omitted[*]}"; else echo "all passed"; fi
 }
 
+check_step_names() { # all steps, the names to check
+    local name
+    for name in "${@:2}"; do
+        if [[ " $1 " != *" $name "* ]]; then
+            printf 'usage: %s [STEP...]\nsteps: %s\n' "$0" "$1" >&2
+            exit 2
+        fi
+    done
+}
+
 # Usage: run_steps "PLAN" [STEP...]
 #
 # Runs the named steps in the order given, or else the whole plan. In a plan, "NAME&" starts a step in the background,
 # the next "NAME" waits for it, and "NAME!" is a step that the later ones need. Any other failure lets the run continue.
 #
-# If $resume is set, a run of the whole plan leaves out the steps that have passed on this commit.
+# $runner may name a function that wraps run_step.
 run_steps() {
     local plan all=() names=() entry name
     read -rd '' -a plan <<<"$1" || true
@@ -246,12 +265,7 @@ run_steps() {
     for entry in "${plan[@]}"; do
         [[ $entry == *"&" ]] || all+=("${entry%!}")
     done
-    for name; do
-        if [[ " ${all[*]} " != *" $name "* ]]; then
-            printf 'usage: %s [STEP...]\nsteps: %s\n' "$0" "${all[*]}" >&2
-            exit 2
-        fi
-    done
+    check_step_names "${all[*]}" "$@"
     names=("${all[@]}")
     if (($#)); then
         plan=("$@") names=("$@")
@@ -259,22 +273,17 @@ run_steps() {
 
     mkdir -p "$logs"
     for name in "${names[@]}"; do
-        if [[ -z ${resume:-} ]] || (($#)) || ! passed_on_this_commit "$name"; then
-            rm -f "$logs/$name".{log,result}
-        fi
+        rm -f "$logs/$name".{log,result}
     done
     trap stop_background EXIT
     for entry in "${plan[@]}"; do
         name=${entry%[&!]}
-        if [[ -n ${resume:-} ]] && passed "$name"; then
-            printf '\n=== %s has passed on this commit\n' "$name"
-            continue
-        elif [[ $entry == *"&" ]]; then
+        if [[ $entry == *"&" ]]; then
             start_in_background "$name"
             continue
         fi
         printf '\n=== %s (at %d:%02d)\n' "$name" $((SECONDS / 60)) $((SECONDS % 60))
-        if [[ -n ${background_pids[$name]:-} ]]; then finish_background "$name"; else run_step "$name"; fi
+        if [[ -n ${background_pids[$name]:-} ]]; then finish_background "$name"; else "${runner:-run_step}" "$name"; fi
         [[ $entry != *! ]] || passed "$name" || break
     done
 

@@ -5,13 +5,15 @@
 #
 # PGO=1 first builds an instrumented server, and trains it with `bench train`. That is the default for this host's
 # processor. A profile fits only one target, so another processor is trained under QEMU, and its default is PGO=0.
-# PROFILE=dev builds without optimization, to try the scripts. A second run on the same commit builds nothing.
+# PROFILE=dev builds without optimization, to try the scripts. The programs carry the last commit that changed their
+# sources. While that commit stays the same, a second run builds nothing.
 #
 # Needs rustup, and glibc 2.34 or newer. PGO=1 needs Go. musl is not used, because its memcmp and memcpy are not
 # vectorized.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/targets.sh
+source scripts/sources.sh
 
 arch=${1:-$host_arch} profile=${PROFILE:-dist}
 machine=$(machine_of "$arch")
@@ -20,9 +22,17 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 built=$target/$triple/${profile/#dev/debug} out=$target/programs/$profile/$arch
 [[ $arch == "$host_arch" && $profile != dev ]] && pgo=${PGO:-1} || pgo=${PGO:-0}
 [[ $pgo == [01] ]] || { echo "PGO is '$pgo': use 0 or 1" >&2 && exit 2; }
-[[ ! -e .git ]] || export RUSD_GIT_SHA=${RUSD_GIT_SHA:-$(git describe --always --dirty --exclude '*')}
-# As in scripts/release.sh. With another value, cargo would compile the C code and all that uses it again.
-[[ ! -e .git ]] || export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+stamp=
+if [[ -e .git ]]; then
+    commit=$(programs_commit)
+    # With another time, cargo would compile the C code and all that uses it again.
+    export RUSD_GIT_SHA=${RUSD_GIT_SHA:-$commit} SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(programs_time)}
+    [[ $commit == *-dirty ]] || stamp="$commit $RUSD_GIT_SHA PGO=$pgo"
+fi
+if [[ -n $stamp && -f $out/stamp && $(<"$out/stamp") == "$stamp $(programs_digest "$out")" ]]; then
+    echo "$out"
+    exit
+fi
 
 flags=(-Ctarget-feature=+crt-static "-Clink-arg=$PWD/packaging/static-nss.c")
 # Rust makes no static PIE for ARM64. Position-independent code would only overflow the 32 KiB GOT that glibc can address.
@@ -67,4 +77,5 @@ else
     build --bins
 fi
 install -D -t "$out" "$built"/{rusd,rusdutl,rusdctl}
+[[ -z $stamp || $commit != "$(programs_commit)" ]] || echo "$stamp $(programs_digest "$out")" >"$out/stamp"
 echo "$out"

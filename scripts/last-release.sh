@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-c6e45ee7}
+commit=${1:-5e9ac2b2}
 program=${2:-rusd}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 binary=$target/releases/$program-$commit
@@ -40,10 +40,15 @@ if [[ -d $target/debug/deps ]]; then
     ) | tar -xf - -C "$tree/target/debug"
 fi
 
+programs=(--bin rusd --bin rusdutl)
+[[ ! -d $tree/ctl ]] || programs+=(--bin rusdctl)
 # Naming a test gives the dependencies the features that they have in `cargo test`.
 (
     cd "$tree"
-    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked --bin "$program" --test config_log >&2
+    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked "${programs[@]}" --test config_log >&2
 )
-mv "$tree/target/debug/$program" "$binary"
+for name in rusd rusdutl rusdctl; do
+    [[ ! -e $tree/target/debug/$name ]] || mv "$tree/target/debug/$name" "$target/releases/$name-$commit"
+done
+[[ -x $binary ]] || { echo "commit $commit has no program '$program': use rusd, rusdutl or rusdctl" >&2 && exit 2; }
 echo "$binary"

@@ -5,19 +5,21 @@
 #   scripts/release.sh trial    needs no record, and writes to target/artifacts-trial
 #   scripts/release.sh tools    only installs the tools
 #
-# Every step of scripts/ci-full.sh must have passed on this commit. That record is one of the artifacts.
+# Every step of scripts/ci-full.sh must have passed on its present sources, and `packaging` on these very programs.
+# That record is one of the artifacts.
 #
 # Runs as root on Debian for x86-64, with rustup, Go and micromamba. It needs no container engine. PROFILE and PGO are
 # those of scripts/dist.sh. PROGRAMS_AMD64 and PROGRAMS_ARM64 name directories that dist.sh has built elsewhere.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/targets.sh
+source scripts/sources.sh
 umask 022
 
 version=$(grep -m1 -oP '^version = "\K[^"]+' Cargo.toml)
 out=$PWD/target/artifacts work=$PWD/target/artifacts-work tools=$PWD/target/release-tools
 new=$work/artifacts
-export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(programs_time)}
 export PATH=$tools/bin:$PATH SYFT_CHECK_FOR_APP_UPDATE=false
 declare -A programs=([amd64]=${PROGRAMS_AMD64:-} [arm64]=${PROGRAMS_ARM64:-})
 
@@ -96,6 +98,8 @@ case ${1:-v$version} in
     "v$version")
         [[ ${PROFILE:-dist} == dist ]] || fail "PROFILE is '$PROFILE': unset it, or run '$0 trial'"
         record=$(scripts/ci-full.sh record) || fail "a release needs a full record: run scripts/ci-full.sh, or '$0 trial'"
+        # The artifacts also have the manual, which no step's hash covers.
+        ! has_changes . ':!tests/release-record.tsv' || fail "$PWD has changes: commit them, or run '$0 trial'"
         ;;
     *) fail "usage: $0 [tools|trial|v$version]: '$1' is not the tag of the version in Cargo.toml" ;;
 esac
@@ -103,6 +107,12 @@ esac
 grep -qxF "## $version" CHANGELOG.md || fail "CHANGELOG.md has no section '## $version': add it"
 for key in version appVersion; do
     grep -qxF "$key: $version" packaging/helm/Chart.yaml || fail "packaging/helm/Chart.yaml: set $key to $version"
+done
+
+for arch in ${record:+amd64 arm64}; do
+    programs[$arch]=${programs[$arch]:-$PWD/target/programs/dist/$arch}
+    [[ -d ${programs[$arch]} && $(grep ^packaging <<<"$record") == *"$(programs_digest "${programs[$arch]}")"* ]] ||
+        fail "${programs[$arch]} does not have the programs that were tested: copy those, or run 'scripts/ci-full.sh packaging'"
 done
 
 install_tools
@@ -114,9 +124,7 @@ for arch in amd64 arm64; do
     programs[$arch]=$(realpath -e "${programs[$arch]:-$(scripts/dist.sh $arch)}")
     built=$("$(runnable $arch "${programs[$arch]}")/rusd" --version)
     [[ $built == *"linux/$arch"*"rusd Version: $version" ]] || fail "${programs[$arch]} is not $version for $arch: build it again"
-    built_from=$(sed -n 's/^Git SHA: //p' <<<"$built")
-    [[ -z $record || $(git rev-parse HEAD) == "${built_from:-unknown}"* ]] ||
-        fail "${programs[$arch]} is of commit '$built_from', not of the tested one: build it again"
+    [[ -z $record ]] || check_commit $arch "${programs[$arch]}"
     make_archive $arch
     scripts/deb.sh $arch "${programs[$arch]}" "$new"
     make_image $arch

@@ -1,4 +1,4 @@
-# All steps of scripts/ci-full.sh. One runner has neither the time nor the disk for them. Steps that need the same builds
+# All steps of scripts/ci-full.sh. One runner does not have the disk for them. Steps that need the same builds
 # share a job.
 name: Full
 
@@ -14,23 +14,14 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tools build test faults
-          - go-tools release go helm
-          - explore upgrade simulation store-soak
-          - dist request-cost soak packaging
-          - kubernetes-build kubernetes
-          - arm64
-          - install analysis musl
-          - sweep-store-1
-          - sweep-store-2
-          - sweep-redb-1
-          - sweep-redb-2
-          - sweep-sled-1
-          - sweep-sled-2
+          - dist arm64 packaging
+          - upgrade go floods helm apiserver sweep soak
+          - test explore simulation older-upgrades
+          - analysis musl install
+          - kubernetes
     uses: ./.github/workflows/script.yml
     with:
-      command: bash .ci/run tools && scripts/ci-full.sh ${{ matrix.steps }}
+      command: scripts/ci-full.sh ${{ matrix.steps }}
       minutes: 360
       logs: ci-full
-      result: ci-full
       suffix: -${{ strategy.job-index }}

@@ -23,6 +23,6 @@ jobs:
   explorer:
     uses: ./.github/workflows/script.yml
     with:
-      command: scripts/ci-full.sh tools go-tools && scripts/faults.sh 10800
+      command: bash .ci/run tools go-tools && scripts/faults.sh 10800
       minutes: 300
       logs: faults

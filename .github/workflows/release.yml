@@ -8,17 +8,15 @@ permissions:
   contents: read
 
 jobs:
-  full:
-    uses: ./.github/workflows/full.yml
-
+  # The committed record must be complete. Training makes each build differ, so this build is tested again.
   build:
-    needs: full
     uses: ./.github/workflows/script.yml
     with:
-      command: bash .ci/run tools && PGO=1 scripts/release.sh "$GITHUB_REF_NAME" && scripts/check-packaging.sh
+      command: >-
+        scripts/ci-full.sh record && PGO=1 scripts/ci-full.sh dist packaging apiserver &&
+        scripts/release.sh "$GITHUB_REF_NAME" && scripts/check-packaging.sh
       minutes: 360
-      record: true
-      logs: ci
+      logs: ci-full
       result: artifacts
 
   draft:

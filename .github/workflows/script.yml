@@ -22,10 +22,6 @@ on:
         description: Distinguishes the kept folders of the jobs of a matrix
         type: string
         default: ""
-      record:
-        description: Whether the command needs the results of full.yml
-        type: boolean
-        default: false
 
 permissions:
   contents: read
@@ -56,12 +52,6 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - uses: actions/download-artifact@v4
-        if: inputs.record
-        with:
-          pattern: ci-full-*
-          merge-multiple: true
-          path: target/ci-full
       - run: ${{ inputs.command }}
       - uses: actions/upload-artifact@v4
         if: inputs.result != ''
