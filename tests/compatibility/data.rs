@@ -176,6 +176,17 @@ async fn a_backup_archive_of_1_0_0_is_restored_whole() {
     restore_archive("c6e45ee7", &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_1_1_0_open_whole() {
+    open_all("5e9ac2b2", &["redb", "sled", "store"]).await;
+    open_all_logging("5e9ac2b2/large", &["store"], &["loaded the key index"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_1_1_0_is_restored_whole() {
+    restore_archive("5e9ac2b2", &[]).await;
+}
+
 /// The first build with `IDENTITY`, and with checksummed copies of the small files.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_checksummed_files_open_whole() {
@@ -206,6 +217,7 @@ async fn directories_with_a_bound_on_history_keep_it() {
 async fn directories_with_automatic_membership_keep_their_history() {
     keep_their_history("membership-1").await;
     keep_their_history("c6e45ee7/membership").await;
+    keep_their_history("5e9ac2b2/membership").await;
 }
 
 async fn keep_their_history(release: &str) {

@@ -41,3 +41,4 @@ check!(any::<&rusd::peer::PeerServer>().call(any::<http::Request<hyper::body::In
 include!("releases/d290ad7/rust-api.txt");
 include!("releases/2ff4538/rust-api.txt");
 include!("releases/c6e45ee7/rust-api.txt");
+include!("releases/5e9ac2b2/rust-api.txt");
