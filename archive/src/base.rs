@@ -408,9 +408,13 @@ fn unpack(name: &str, input: impl Read, scratch: &Scratch<'_>) -> Result<File> {
             count => file.write_all(&buffer[..count]).map_err(unwritable)?,
         }
     }
-    let is_whole = rusd_backup::verify(&file).is_ok();
     let reason = "the snapshot in it does not match its SHA-256";
-    is_whole
-        .then_some(file)
-        .ok_or_else(|| ArchiveError::damaged(name, reason))
+    match rusd_backup::verify(&file) {
+        Ok(()) => Ok(file),
+        Err(error) if error.is_local() => Err(ArchiveError::local(format!(
+            "cannot read a temporary file in {}: {error}",
+            scratch.dir.display()
+        ))),
+        Err(_) => Err(ArchiveError::damaged(name, reason)),
+    }
 }

@@ -5,7 +5,7 @@ use crate::dating::{Doubt, changes_data};
 use crate::segment::{Compaction, Mark, Segment};
 use crate::write_behind::WriteBehind;
 use crate::{Anchor, ArchiveError, Base, Claim, Guard, Kind, Point, Result, Target};
-use rusd_backup::{BackupError, Image};
+use rusd_backup::Image;
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Effect, Entry, EntryKind, StateMachine};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};
@@ -85,9 +85,9 @@ impl Replay {
         if let Some(refusal) = refusal.into_inner() {
             return Err(refusal);
         }
-        let machine = loaded.map_err(|error| match error {
-            BackupError::Io(_) | BackupError::Storage(_) => ArchiveError::local(error),
-            _ => ArchiveError::damaged(&base.name(), error),
+        let machine = loaded.map_err(|error| match error.is_local() {
+            true => ArchiveError::local(error),
+            false => ArchiveError::damaged(&base.name(), error),
         })?;
         let mut replay = Self {
             machine,

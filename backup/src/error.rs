@@ -64,6 +64,15 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Whether a read or the local storage has failed, which says nothing about the content of the source.
+    pub fn is_local(&self) -> bool {
+        match self {
+            Self::Io(_) | Self::Read(rusd_bbolt::ReadError::Io(_)) | Self::Storage(_) => true,
+            Self::State(StateError::Storage { error, .. }) => !error.is_damage(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn record(bucket: &str, key: &[u8]) -> Self {
         Self::Record {
             bucket: bucket.chars().take(40).collect(),
