@@ -56,6 +56,7 @@ fn is_damaged(engines: &EngineDir, stopped: &Stopped, writer: &DiskReports) -> b
         let outline = checkpoint.verify(engines.base(), &mut pace)?;
         Ok(stored_position(&**outline.engine())?.0)
     };
+    let is_current = || engines.checkpoint().as_ref() == Some(&checkpoint);
     let damage = match verify() {
         Ok(found) if found.index == index && found.term == term => {
             tracing::info!(checkpoint = name, "verified the checkpoint");
@@ -63,9 +64,13 @@ fn is_damaged(engines: &EngineDir, stopped: &Stopped, writer: &DiskReports) -> b
         }
         Ok(found) => format!("it ends at entry {} of term {}", found.index, found.term),
         Err(StorageError::Engine(EngineError::Closed { .. })) => return false,
+        Err(error) if !error.is_damage() && is_current() => {
+            tracing::warn!(checkpoint = name, %error, "cannot read the checkpoint; writing a new one. Check the disk");
+            return true;
+        }
         Err(error) => error.to_string(),
     };
-    let is_current = engines.checkpoint() == Some(checkpoint);
+    let is_current = is_current();
     if is_current {
         tracing::warn!(
             checkpoint = name,
