@@ -61,16 +61,23 @@ var syscalls = map[int32]syscallKind{
 	unix.SYS_UNLINKAT:        {"remove", byDirAndPath, changes},
 }
 
-// A call is the nth system call of one kind on one file. Unlike a position among all calls, that does not depend on
-// how the threads interleave.
+// A call is the nth system call of one kind on one kind of file. Unlike a position among all calls, that does not
+// depend on how the threads interleave.
 type call struct {
 	name, path string
 	effect     effect
 	nth        int
 }
 
-// varying matches the parts of paths that differ between runs: temporary names, process IDs and times.
-var varying = regexp.MustCompile(`(rusd(utl)?-|\.tmp|etcd-kept-|snap\.)[\w.:-]+`)
+func (c call) kind() call {
+	c.nth = 0
+	return c
+}
+
+// varying matches the parts of paths that differ between runs, or between files of one kind. Log segments and engines
+// keep their numbers, because the old and the new one have different roles.
+var varying = regexp.MustCompile(`(rusd(?:utl)?-|\.tmp|etcd-kept-|snap\.)[\w.:-]+|` +
+	`(checkpoint-|part-|journal-|blobs/|#)\d+|(/base/|/log/|/(?:intent|note)/[a-z]+-)[0-9a-f-]+`)
 
 // A fault is what happens to a call.
 type fault struct {

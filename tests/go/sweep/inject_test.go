@@ -29,6 +29,8 @@ type injector struct {
 	socket *net.UnixListener
 	done   chan error
 	counts map[call]int
+	// kinds caches each path without its varying parts.
+	kinds map[string]string
 	// These may be read after wait.
 	calls    []call
 	injected bool
@@ -36,7 +38,7 @@ type injector struct {
 
 // inject returns an injector, and the command that runs a program under it. The zero fault matches no call.
 func inject(socket, dir string, f fault) (*injector, []string) {
-	in := &injector{dir: dir, fault: f, done: make(chan error, 1), counts: map[call]int{}}
+	in := &injector{dir: dir, fault: f, done: make(chan error, 1), counts: map[call]int{}, kinds: map[string]string{}}
 	in.socket = h.Must(net.ListenUnix("unix", &net.UnixAddr{Name: socket}))
 	go func() { in.done <- intercept.Serve(in.socket, in.answer) }()
 	return in, intercept.Command(socket)
@@ -58,7 +60,10 @@ func (in *injector) answer(n *intercept.Call) intercept.Outcome {
 	if !isBelow {
 		return proceed
 	}
-	c.path = varying.ReplaceAllString(path, "$1*")
+	if in.kinds[path] == "" {
+		in.kinds[path] = varying.ReplaceAllString(path, "$1$2$3*")
+	}
+	c.path = in.kinds[path]
 	in.counts[c]++
 	c.nth = in.counts[c]
 	in.calls = append(in.calls, c)

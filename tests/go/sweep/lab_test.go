@@ -1,11 +1,14 @@
 package sweep
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha3"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"hash/maphash"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -13,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +38,8 @@ type lab struct {
 	fault        fault
 	// under is the command that the first member and rusdutl run under, while the fault is armed.
 	under []string
+	// checked has the outcomes that have passed the scenario's check.
+	checked map[outcome]bool
 }
 
 type member struct {
@@ -43,11 +49,11 @@ type member struct {
 }
 
 func newLab(t *testing.T, engine string) *lab {
-	l := &lab{T: t, engine: engine, root: t.TempDir(), acknowledged: map[string]string{}}
+	l := &lab{T: t, engine: engine, root: t.TempDir(), acknowledged: map[string]string{}, checked: map[outcome]bool{}}
 	// etcd needs 128 MB for its WAL.
 	l.volume = namespace.Mount(t, filepath.Join(l.root, "volume"), 1<<30)
 	// A killed process leaves its temporary files.
-	t.Setenv("TMPDIR", namespace.Mount(t, filepath.Join(l.root, "tmp"), 1<<30).Dir)
+	namespace.Mount(t, filepath.Join(l.root, "tmp"), 1<<30)
 	l.addMember()
 	return l
 }
@@ -65,6 +71,8 @@ func (l *lab) addMember() *member {
 }
 
 func (l *lab) subject() *member { return l.members[0] }
+
+func (l *lab) tmpVariable() string { return "TMPDIR=" + filepath.Join(l.root, "tmp") }
 
 func (l *lab) glob(pattern string) []string {
 	return h.Need(filepath.Glob(filepath.Join(l.subject().DataDir(), pattern)))(l)
@@ -90,8 +98,8 @@ func (l *lab) end() {
 	}
 }
 
-// trial plays a scenario with one fault.
-func (l lab) trial(t *testing.T, s scenario, f fault) *injector {
+// trial plays a scenario with one fault, and counts it if it was injected. It returns the calls up to the fault.
+func (l lab) trial(t *testing.T, s scenario, f fault, injected *atomic.Int64) []call {
 	l.T, l.fault, l.acknowledged = t, f, maps.Clone(l.acknowledged)
 	for _, pattern := range []string{"volume/*", "tmp/*", "*.log"} {
 		for _, path := range h.Must(filepath.Glob(filepath.Join(l.root, pattern))) {
@@ -102,13 +110,50 @@ func (l lab) trial(t *testing.T, s scenario, f fault) *injector {
 	defer l.end()
 	var succeeded bool
 	in := l.withFault(f, func() { succeeded = s.run(&l) })
+	if in.injected {
+		injected.Add(1)
+	}
 	l.require(in.injected || succeeded, "it failed without a fault")
 	l.require(f != fault{} || l.logged(s.shows), "the output lacks %q", s.shows)
 	l.require(s.isDamaged || !l.logged("is damaged") && len(l.glob("member/snap/db/damaged-*")) == 0,
 		"the fault was taken for damage")
 	l.require(!l.logged("Box<dyn Any>"), "a panic has hidden the error")
-	s.check(&l, succeeded)
-	return in
+	// Many faults leave the same files. Peers still run, and their state is unknown.
+	o := outcome{l.fingerprint(), len(l.acknowledged), succeeded, f.errno == kill}
+	if !l.checked[o] {
+		s.check(&l, succeeded)
+		l.checked[o] = len(l.members) == 1
+	}
+	return in.calls
+}
+
+// An outcome is all that a scenario's check may depend on.
+type outcome struct {
+	files                uint64
+	acknowledged         int
+	succeeded, wasKilled bool
+}
+
+var hashSeed = maphash.MakeSeed()
+
+// fingerprint hashes the names, modes and contents of the first member's files, except the process ID in a lock.
+func (l *lab) fingerprint() uint64 {
+	var sum maphash.Hash
+	sum.SetSeed(hashSeed)
+	h.Check(l, filepath.Walk(l.subject().Dir, func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		fmt.Fprintln(&sum, path, info.Mode(), info.Size())
+		if !info.Mode().IsRegular() || info.Name() == "LOCK" {
+			return nil
+		}
+		file := h.Need(os.Open(path))(l)
+		defer file.Close()
+		_, err = io.Copy(&sum, file)
+		return err
+	}))
+	return sum.Sum64()
 }
 
 // withFault arms a fault for the one process that run starts as the first member or as rusdutl.
@@ -139,9 +184,9 @@ func (l *lab) launch(m *member, flags ...string) {
 
 func (l *lab) launchProgram(m *member, bin string, flags []string) {
 	common := []string{"--heartbeat-interval=20", "--election-timeout=200", "--snapshot-catchup-entries=1"}
-	options := h.Options{Bin: bin, Flags: slices.Concat(common, m.flags, flags)}
+	options := h.Options{Bin: bin, Flags: slices.Concat(common, m.flags, flags), Under: []string{"env", l.tmpVariable()}}
 	if m == l.subject() {
-		options.Under = l.under
+		options.Under = append(options.Under, l.under...)
 	}
 	m.Configure(options)
 	h.Check(l, m.Relaunch())
@@ -234,14 +279,17 @@ func (l *lab) write(m *member, keys, padding int) bool {
 }
 
 // rusdutl reports whether a command exits with 0.
-func (l *lab) rusdutl(args ...string) bool {
+func (l *lab) rusdutl(args ...string) bool { return l.rusdutlTo(nil, args...) }
+
+// rusdutlTo sends the standard output to a writer, or to the first member's output if that is nil.
+func (l *lab) rusdutlTo(stdout io.Writer, args ...string) bool {
 	ctx, cancel := context.WithTimeout(l.Context(), h.Patience)
 	defer cancel()
 	command := slices.Concat(l.under, []string{h.RusdutlBin()}, args)
 	output := h.Need(os.OpenFile(l.subject().LogPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600))(l)
 	defer output.Close()
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = h.CleanEnv(), output, output
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(h.CleanEnv(), l.tmpVariable()), cmp.Or[io.Writer](stdout, output), output
 	err := cmd.Run()
 	l.require(ctx.Err() == nil, "rusdutl hangs")
 	return err == nil

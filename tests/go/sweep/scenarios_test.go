@@ -31,9 +31,23 @@ type scenario struct {
 	isDamaged bool
 	// always matches "ENGINE FAULT" for the trials that belong to every sample, because they once found a bug.
 	always string
+	// isResumed says that all calls are chosen, because a conversion repeats the same call in different states.
+	isResumed bool
+	// files matches the paths whose calls are chosen, if other scenarios cover the rest.
+	files string
+	// reaches has patterns of "CALL PATH". A run without a fault must make each of those calls.
+	reaches []string
+	// except lists the engines that the scenario does not apply to.
+	except []string
 }
 
 const adopt, force = "--adopt-etcd-data", "--force-new-cluster"
+
+const (
+	// The backup's temporary files have no names.
+	backupFiles = `^archive|BACKUP_LINEAGE|RESTORED_FROM|rusd-|\(deleted\)`
+	dataFiles   = `/data\.(store|redb)`
+)
 
 var scenarios = []scenario{
 	{name: "bootstrap", prepare: func(*lab) {}, run: starts(), check: recovers(),
@@ -51,17 +65,36 @@ var scenarios = []scenario{
 		always: `sled EIO pread .*1-sled/db #4$`},
 	{name: "adopt", prepare: ofEtcd, run: starts(adopt), check: recovers(adopt), shows: "adopted etcd's data"},
 	{name: "resume-adoption", prepare: interrupted(ofEtcd, starts(adopt)), run: starts(adopt), check: recovers(adopt),
-		shows: "finishing the interrupted adoption"},
+		shows: "finishing the interrupted adoption", isResumed: true},
 	{name: "revert", prepare: killed, run: reverts, check: etcdServes},
 	{name: "resume-revert", prepare: interrupted(killed, reverts), run: reverts, check: etcdServes,
-		always: `store EIO open data/member/FORMAT #4$`},
-	{name: "restore", prepare: exported, run: restores, check: isRestored,
+		always: `store EIO open data/member/FORMAT #4$`, isResumed: true},
+	{name: "restore", prepare: exported, run: restores, check: isRestored(restores),
 		always: `store ((EMFILE create .*member/LOCK|EIO stat .*CURRENT) #1|EIO sync .*raftlog #2)$`},
 	{name: "export", prepare: killed, run: exports, check: isExported,
 		always: `store EIO stat data/.*2.raftlog`},
 	{name: "check", prepare: torn, run: checks, check: isUnchanged,
 		always: `store EIO open .*CURRENT.crc #`},
 	{name: "migrate", prepare: killed, run: migrates, check: recovers("--storage-engine=auto")},
+	{name: "backup", prepare: checkpointed, run: backsUpNow, check: backupContinues, files: backupFiles, except: engines[1:],
+		reaches: []string{`link .*timeline.json`, `write .*/base/`, `read .*/base/`, `rename .*BACKUP_LINEAGE`}},
+	{name: "continue-backup", prepare: backedUp, run: uploads, check: backupContinues, files: backupFiles, except: engines[1:],
+		reaches: []string{`read .*BACKUP_LINEAGE`, `read .*timeline.json`, `write .*/intent/`, `write .*/log/`}},
+	{name: "restore-backup", prepare: onlyBackedUp, run: restoresBackup, check: isRestored(restoresBackup),
+		files: backupFiles, except: engines[1:], reaches: []string{`read .*/base/`, `read .*/log/`, `rename .*RESTORED_FROM`},
+		always: `store EIO pread .*#\* \(deleted\) #[13]$`},
+	{name: "build-index", prepare: withoutIndex, run: mergesIndex, check: regainsIndex, files: `/index`, except: engines[1:],
+		reaches: []string{`mkdir .*/index`, `write .*/journal-`, `rename .*/base.tmp`, `remove .*/journal-`}},
+	{name: "load-index", prepare: largeAndKilled, run: extendsIndex, check: regainsIndex, shows: "loaded the key index",
+		files: `/index|` + dataFiles, except: []string{"sled"},
+		reaches: []string{`read .*/index/base`, `read .*/journal-`, `write .*/journal-`, `sync .*/journal-`}},
+	{name: "increment", prepare: compacted, run: checkpointsTwice, check: canRepair, shows: "comparing the checkpoint",
+		files: `(?i)checkpoint|` + dataFiles, except: engines[1:],
+		reaches: []string{`create .*/part-`, `write .*/part-`, `read .*/part-`, `remove .*/part-`, `write .*\.list`},
+		always:  `store EIO open .*\.list #`},
+	{name: "repair-increment", prepare: largeAndDamaged, run: starts(), check: recovers(), shows: "restored the checkpoint",
+		isDamaged: true, files: `checkpoint-|/index`, except: engines[1:],
+		reaches: []string{`read .*\.list`, `read .*/part-`, `write .*/journal-`}},
 }
 
 func starts(flags ...string) func(*lab) bool {
@@ -87,14 +120,19 @@ func checkpoints(l *lab) bool { return l.checkpoint(l.subject()) }
 func (l *lab) checkpoint(m *member) bool {
 	l.launch(m, "--checkpoint-interval=100ms")
 	defer l.stop(m)
-	return l.serves(m) && l.write(m, 3, 0) && l.await(m, func(ctx context.Context) error {
+	return l.serves(m) && l.write(m, 3, 0) && l.awaitCheckpoint(m) && l.write(m, 3, 0)
+}
+
+// awaitCheckpoint waits for one that covers the whole log.
+func (l *lab) awaitCheckpoint(m *member) bool {
+	return l.await(m, func(ctx context.Context) error {
 		status, err := pb.NewMaintenanceClient(m.conn).Status(ctx, &pb.StatusRequest{})
 		named, _ := os.ReadFile(filepath.Join(m.DataDir(), "member/snap/db/CHECKPOINT"))
 		if err == nil && !strings.Contains(string(named), fmt.Sprintf(" index %d ", status.RaftIndex)) {
 			return fmt.Errorf("the checkpoint is %q at index %d", named, status.RaftIndex)
 		}
 		return err
-	}) && l.write(m, 3, 0)
+	})
 }
 
 func checkpointed(l *lab) { l.require(checkpoints(l), "no checkpoint") }
@@ -250,7 +288,8 @@ func survivor(l *lab) { l.bootstrap(2) }
 
 func beyondRepair(l *lab) {
 	// A learner is dropped if its start takes 12 timeouts. The short run shares the machine with other suites.
-	l.bootstrap(3, "--auto-membership", "--auto-membership-timeout="+h.Size("3s", "1s"))
+	l.bootstrap(3, "--auto-membership", "--auto-membership-timeout="+h.Size("3s", "1s"),
+		"--heartbeat-interval=50", "--election-timeout=250")
 	l.end()
 	l.overwrite("member/wal/*.raftlog")
 }
@@ -316,24 +355,28 @@ func isExported(l *lab, succeeded bool) {
 	l.require(restores(l) && l.start(), "the snapshot is unusable")
 }
 
-func restores(l *lab) bool {
+func restores(l *lab) bool { return l.restore("snapshot", l.snapshotFile()) }
+
+func (l *lab) restore(command, source string) bool {
 	m := l.subject()
-	return l.rusdutl("snapshot", "restore", l.snapshotFile(), "--data-dir", m.DataDir(), "--storage-engine", l.engine,
+	return l.rusdutl(command, "restore", source, "--data-dir", m.DataDir(), "--storage-engine", l.engine,
 		"--name=m0", "--initial-cluster=m0="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
 }
 
 // What a failed restore leaves is refused or complete, unless it has not begun to create the storage.
-func isRestored(l *lab, succeeded bool) {
-	if !succeeded {
-		if len(l.glob("member/snap/db/*")) > 0 && l.start() {
-			return
+func isRestored(restores func(*lab) bool) func(*lab, bool) {
+	return func(l *lab, succeeded bool) {
+		if !succeeded {
+			if len(l.glob("member/snap/db/*")) > 0 && l.start() {
+				return
+			}
+			if l.fault.errno == kill {
+				h.Check(l, os.RemoveAll(l.subject().DataDir()))
+			}
+			l.require(restores(l), "the second attempt fails")
 		}
-		if l.fault.errno == kill {
-			h.Check(l, os.RemoveAll(l.subject().DataDir()))
-		}
-		l.require(restores(l), "the second attempt fails")
+		l.require(l.start(), "the restored member does not start")
 	}
-	l.require(l.start(), "the restored member does not start")
 }
 
 func checks(l *lab) bool { return l.rusdutl("check", "--data-dir", l.subject().DataDir()) }

@@ -5,19 +5,25 @@
 //
 //	RUSD_SWEEP_SCENARIOS=REGEXP   only these scenarios
 //	RUSD_SWEEP_FAULTS=REGEXP      only these faults, as in "EIO pread data/member/wal/.* #3$"
-//	RUSD_SWEEP_TRIALS=N           the size of the sample for each scenario and engine, or "all"
+//	RUSD_SWEEP_TRIALS=N           the size of the sample for each scenario and engine, or "chosen", or "all"
+//
+// With a sample of 0, each scenario also logs the sizes of those two forms.
 package sweep
 
 import (
 	"cmp"
-	"hash/crc32"
-	"math"
+	"fmt"
 	"os"
 	"regexp"
+	"runtime"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	h "rusd/tests/harness"
 	"rusd/tests/namespace"
@@ -31,71 +37,84 @@ func TestSled(t *testing.T)  { sweepEngine(t, "sled") }
 
 func sweepEngine(t *testing.T, engine string) {
 	namespace.Run(t, 0, func(t *testing.T) {
+		form := h.Need(parseForm(cmp.Or(os.Getenv("RUSD_SWEEP_TRIALS"), h.Size("2", "20"))))(t)
+		var tried, injected int64
 		for i, s := range scenarios {
-			// A short run shares the scenarios among the engines.
-			if testing.Short() && engine != engines[i%len(engines)] && !strings.HasPrefix(s.always, engine) {
+			// A short run shares the scenarios among the engines, and leaves out those of single features.
+			isShort := s.files == "" && (engine == engines[i%len(engines)] || strings.HasPrefix(s.always, engine))
+			if testing.Short() && !isShort || slices.Contains(s.except, engine) || !matches(os.Getenv("RUSD_SWEEP_SCENARIOS"), s.name) {
 				continue
 			}
-			if selects("RUSD_SWEEP_SCENARIOS", s.name) {
-				t.Run(s.name, func(t *testing.T) { sweep(t, engine, s) })
-			}
+			w := sweep{plan: plan{s, engine, form, os.Getenv("RUSD_SWEEP_FAULTS")}}
+			t.Run(s.name, w.runLabs)
+			tried, injected = tried+w.tried.Load(), injected+w.injected.Load()
 		}
+		t.Logf("%s: %d tried, %d injected, %v of CPU", engine, tried, injected, cpuTime())
+		h.Check(t, checkInjected(tried, injected))
 	})
 }
 
-func selects(variable, name string) bool {
-	return h.Must(regexp.MatchString(os.Getenv(variable), name))
+func matches(pattern, text string) bool { return h.Must(regexp.MatchString(pattern, text)) }
+
+// checkInjected allows for background threads, which do not make the same calls in every run.
+func checkInjected(tried, injected int64) error {
+	if 2*injected < tried {
+		return fmt.Errorf("only %d of %d faults were injected: if a file's name differs between runs, add it to `varying`", injected, tried)
+	}
+	return nil
 }
 
-func sweep(t *testing.T, engine string, s scenario) {
-	seed := newLab(t, engine)
-	defer seed.end()
-	s.prepare(seed)
-	seed.save()
-	control := seed.trial(t, s, fault{})
-	if len(control.calls) == 0 {
-		t.Fatal("no file system call was seen")
+// cpuTime includes the children that have exited.
+func cpuTime() (sum time.Duration) {
+	for _, who := range []int{unix.RUSAGE_SELF, unix.RUSAGE_CHILDREN} {
+		var usage unix.Rusage
+		unix.Getrusage(who, &usage)
+		sum += time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 	}
-	var all []fault
-	for _, c := range control.calls {
-		all = append(all, c.faults()...)
-	}
-	chosen, injected := sample(t, engine, s, all), 0
-	for _, f := range chosen {
-		t.Run(f.String(), func(t *testing.T) {
-			if seed.trial(t, s, f).injected {
-				injected++
-			}
-		})
-	}
-	// Background threads do not make the same calls in every run.
-	t.Logf("%d calls, %d faults, %d tried, %d injected and survived", len(control.calls), len(all), len(chosen), injected)
+	return sum.Round(time.Millisecond)
 }
 
-// sample chooses by a hash, so that each run tries the same faults, and each engine others.
-func sample(t *testing.T, engine string, s scenario, all []fault) []fault {
-	size := h.Size(2, 20)
-	switch text := os.Getenv("RUSD_SWEEP_TRIALS"); text {
-	case "":
-	case "all":
-		size = math.MaxInt
-	default:
-		size = h.Need(strconv.Atoi(text))(t)
+// A sweep runs the trials of one scenario and engine, in several labs at a time.
+type sweep struct {
+	plan
+	// claimed has the ID of each fault that a lab has taken.
+	claimed         sync.Map
+	tried, injected atomic.Int64
+}
+
+func (w *sweep) runLabs(t *testing.T) {
+	count, before := 1, cpuTime()
+	if w.form < 0 {
+		// A trial also waits for timers.
+		count = min(2*runtime.GOMAXPROCS(0), 16)
 	}
-	var always, others []fault
-	for _, f := range all {
-		switch {
-		case !selects("RUSD_SWEEP_FAULTS", f.String()):
-		case s.always != "" && h.Must(regexp.MatchString(s.always, engine+" "+f.String())):
-			always = append(always, f)
-		default:
-			others = append(others, f)
+	var labs sync.WaitGroup
+	for i := range count {
+		labs.Go(func() { t.Run(fmt.Sprint("lab", i), w.runLab) })
+	}
+	labs.Wait()
+	tried, injected := w.tried.Load(), w.injected.Load()
+	t.Logf("%s %s: %d tried, %d injected, %v of CPU", w.engine, w.name, tried, injected, cpuTime()-before)
+	// A smaller sample can miss by chance. It counts only in the engine's sum.
+	if w.form < 0 || w.form >= 20 {
+		h.Check(t, checkInjected(tried, injected))
+	}
+}
+
+// Data directories contain their members' ports. So each lab prepares its own, and lists the calls on those.
+func (w *sweep) runLab(t *testing.T) {
+	l := newLab(t, w.engine)
+	defer l.end()
+	w.prepare(l)
+	l.save()
+	calls := l.trial(t, w.scenario, fault{}, nil)
+	if w.form == 0 {
+		t.Logf("%s %s: %d faults, %d chosen", w.engine, w.name, w.count(calls, allFaults), w.count(calls, chosenFaults))
+	}
+	for _, c := range h.Need(w.choose(calls))(t) {
+		if _, isTaken := w.claimed.LoadOrStore(c.id(), true); !isTaken {
+			w.tried.Add(1)
+			t.Run(c.String(), func(t *testing.T) { l.trial(t, w.scenario, c.fault, &w.injected) })
 		}
 	}
-	if strings.HasPrefix(s.always, engine) && len(always) == 0 && os.Getenv("RUSD_SWEEP_FAULTS") == "" {
-		t.Fatalf("no fault matches %s", s.always)
-	}
-	rank := func(f fault) uint32 { return crc32.ChecksumIEEE([]byte(engine + s.name + f.String())) }
-	slices.SortFunc(others, func(a, b fault) int { return cmp.Compare(rank(a), rank(b)) })
-	return append(always, others[:min(size, len(others))]...)
 }
