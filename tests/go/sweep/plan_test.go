@@ -72,9 +72,10 @@ func (p plan) choose(calls []call) ([]choice, error) {
 		counts[c.kind()]++
 	}
 	filter, files, known := regexp.MustCompile(p.filter), regexp.MustCompile(p.files), regexp.MustCompile(p.always)
+	isFrozen := p.form == chosenFaults && p.engine != "store"
 	var always, others []choice
 	for _, c := range calls {
-		isCoveredByStore := p.form == chosenFaults && p.engine != "store" && !frozenFiles.MatchString(c.path)
+		isCoveredByStore := isFrozen && !frozenFiles.MatchString(c.path)
 		for _, f := range c.faults() {
 			switch {
 			case !filter.MatchString(f.String()):
@@ -91,7 +92,8 @@ func (p plan) choose(calls []call) ([]choice, error) {
 	if strings.HasPrefix(p.always, p.engine) && len(always) == 0 && p.filter == "" {
 		return nil, fmt.Errorf("no fault matches %s", p.always)
 	}
-	if len(always)+len(others) == 0 && p.filter == "" {
+	// A scenario that only moves an engine's directory makes no call on the files in it.
+	if len(calls) == 0 || len(always)+len(others) == 0 && p.filter == "" && !isFrozen {
 		return nil, errors.New("no call was seen on the scenario's files")
 	}
 	if p.form >= 0 {
