@@ -85,9 +85,20 @@ func TestReturnToTheFirstImage(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "return")
 	h.Need(buildFirstImage())(t)
-	r.run(r.deploy("--set replicas=1 " + secure))
+	// 1.0.0 cannot open a volume that a later image has created.
+	r.run(r.deploy("--wait --set replicas=1" + firstImage))
+	r.check(1)
+	r.run(r.deploy("--wait" + currentImage))
+	r.check(1)
+	// Client TLS begins under the current image, so the hook creates its CA.
+	r.run(r.deploy("--wait " + secure))
 	r.logIn()
 	r.check(1)
+	ca, server := r.secret("rusd-client-ca", "tls.crt"), r.secret("rusd-server-tls", "tls.crt")
 	r.run(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com}" + firstImage))
 	r.check(1)
+	r.equal("the CA", r.secret("rusd-server-tls", "ca.crt"), ca)
+	if r.secret("rusd-server-tls", "tls.crt") == server {
+		t.Fatal("the certificate lacks the new name")
+	}
 }
