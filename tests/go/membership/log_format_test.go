@@ -31,8 +31,8 @@ func TestAReplacementCompressesItsLogIfTheOthersDo(t *testing.T) {
 	}
 }
 
-// If the release took the log for a damaged one, it would set the data aside.
-func TestACompressedLogIsRefusedAndKeptBesideTheLastRelease(t *testing.T) {
+// 1.0.0 refuses the log, and later releases serve it. A release that took it for damaged would set the data aside.
+func TestACompressedLogIsKeptBesideTheLastRelease(t *testing.T) {
 	release := os.Getenv("RUSD_TEST_LAST_RELEASE")
 	if release == "" {
 		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
@@ -46,12 +46,17 @@ func TestACompressedLogIsRefusedAndKeptBesideTheLastRelease(t *testing.T) {
 	})
 	w.stop(m[0])
 	w.startProgram(m[0], release, "--auto-membership", "--auto-membership-timeout="+silence.String())
-	w.await(func() error {
-		if output := m[0].LogTail(5); m[0].Alive() || !strings.Contains(output, "use the version that wrote it") {
-			return errors.New("the release has not refused the format:\n" + output)
-		}
-		return nil
-	})
+	if version := h.Need(w.command(release, "--version").Output())(t); strings.Contains(string(version), "rusd Version: 1.0.") {
+		w.await(func() error {
+			if output := m[0].LogTail(5); m[0].Alive() || !strings.Contains(output, "use the version that wrote it") {
+				return errors.New("the release has not refused the format:\n" + output)
+			}
+			return nil
+		})
+	} else {
+		w.unchanged(m...)
+		w.stop(m[0])
+	}
 	w.start(m[0])
 	w.unchanged(m...)
 }
