@@ -280,16 +280,16 @@ func TestAbandonedCalls_G13(t *testing.T) {
 func TestMessageNeverComes_G13(t *testing.T) {
 	t.Parallel()
 	// Whether the status or a reset says so is the library's affair: the client has given up by then.
-	ended := func(s string, sent time.Time) string {
-		// On a busy machine, etcd may cancel the stream at the deadline before its context reports that deadline.
-		isCanceled := s == "grpc-status=1 grpc-message=context canceled" && time.Since(sent) >= 300*time.Millisecond
-		if isCanceled || s == "RST_STREAM CANCEL" || strings.HasPrefix(s, "grpc-status=4") {
+	ended := func(s string) string {
+		if s == "RST_STREAM CANCEL" || strings.HasPrefix(s, "grpc-status=4") {
 			return "ended at the deadline"
 		}
 		return s
 	}
-	onBoth(t, "half a message", func(addr string) string {
-		c, err := dialRaw(addr)
+	pair := harness.Need(harness.StartPair())(t)
+	defer pair.Close()
+	etcd, rusd := pair.Both(func(side *harness.Side) string {
+		c, err := dialRaw(side.Server.Addr)
 		if err != nil {
 			return err.Error()
 		}
@@ -301,8 +301,17 @@ func TestMessageNeverComes_G13(t *testing.T) {
 		sent := time.Now()
 		c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: c.header.Bytes(), EndHeaders: true})
 		c.framer.WriteData(1, false, []byte("\x00\x00\x00\x00\x05\x0a"))
-		return ended(c.outcome(10*time.Second), sent)
+		outcome := c.outcome(10 * time.Second)
+		// On a busy machine, etcd may cancel the stream at the deadline before its context reports that deadline.
+		isEtcd := side == pair.Etcd || harness.SelfCheck()
+		if isEtcd && outcome == "grpc-status=1 grpc-message=context canceled" && time.Since(sent) >= 300*time.Millisecond {
+			outcome = "grpc-status=4"
+		}
+		return ended(outcome)
 	})
+	if etcd != rusd {
+		t.Errorf("etcd: %s\nrusd: %s", etcd, rusd)
+	}
 }
 
 // TestOnePort_P01 speaks both protocols on the client port, and what is
