@@ -216,8 +216,6 @@ func write(t *testing.T, srv *harness.Server) map[string]int64 {
 	t.Helper()
 	const writers, enough = 16, 20
 	client := kv(t, srv)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
 	acknowledged := map[string]int64{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -225,8 +223,11 @@ func write(t *testing.T, srv *harness.Server) map[string]int64 {
 		wg.Go(func() {
 			for i := range enough {
 				key := fmt.Sprintf("w%d-%d", w, i)
+				ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 				resp, err := client.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: value(key)})
+				cancel()
 				if err != nil {
+					t.Errorf("writing %s: %v", key, err)
 					return
 				}
 				mu.Lock()
@@ -236,9 +237,6 @@ func write(t *testing.T, srv *harness.Server) map[string]int64 {
 		})
 	}
 	wg.Wait()
-	if err := ctx.Err(); err != nil {
-		t.Fatalf("the writes do not end: %v\n%s", err, srv.LogTail(20))
-	}
 	if len(acknowledged) != writers*enough {
 		t.Fatalf("not everything was written: %d\n%s", len(acknowledged), srv.LogTail(20))
 	}

@@ -247,15 +247,33 @@ func (c *Cluster) Close() {
 // Until repeats a look until it is content, and returns its last complaint when
 // the time is over.
 func Until(timeout time.Duration, look func() error) error {
-	deadline := time.Now().Add(timeout)
+	return UntilDone(timeout, func() (int64, error) { return 0, look() })
+}
+
+// UntilDone is Until for long work. The timeout starts again whenever poll reports more progress than ever before. The
+// progress must have an upper bound.
+func UntilDone(timeout time.Duration, poll func() (progress int64, err error)) error {
+	highest, deadline := int64(0), time.Now().Add(timeout)
 	for {
-		err := look()
+		progress, err := poll()
 		if err == nil {
 			return nil
 		}
-		if time.Now().After(deadline) {
+		if progress > highest {
+			highest, deadline = progress, time.Now().Add(timeout)
+		} else if time.Now().After(deadline) {
 			return fmt.Errorf("after %v: %w", timeout, err)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
+}
+
+// UntilCount waits until a count reaches a goal. It fails once the count has not risen for the timeout.
+func UntilCount(timeout time.Duration, what string, goal int64, count func() int64) error {
+	return UntilDone(timeout, func() (int64, error) {
+		if now := count(); now < goal {
+			return now, fmt.Errorf("%s: stalled at %d of %d", what, now, goal)
+		}
+		return goal, nil
+	})
 }

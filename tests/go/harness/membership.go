@@ -101,25 +101,40 @@ func (c *Cluster) Running() []*Member {
 // CatchUp waits until m has applied what the other knows to be committed now.
 func (m *Member) CatchUp(other *Member) error { return m.CatchUpWithin(Patience, other) }
 
-// CatchUpWithin is CatchUp with a timeout.
+// CatchUpWithin is CatchUp that fails once m has applied nothing for the timeout.
 func (m *Member) CatchUpWithin(timeout time.Duration, other *Member) error {
 	var goal *pb.StatusResponse
-	err := Until(timeout, func() (err error) {
+	err := UntilDone(timeout, func() (_ int64, err error) {
 		if goal == nil {
 			if goal, err = other.Status(); err != nil {
-				return err
+				return 0, err
 			}
 		}
 		own, err := m.Status()
-		if err == nil && own.RaftAppliedIndex < goal.RaftIndex {
+		if err != nil {
+			return min(m.appliedWhileStarting(), int64(goal.RaftIndex)), err
+		}
+		if own.RaftAppliedIndex < goal.RaftIndex {
 			err = fmt.Errorf("it has applied %d of %d", own.RaftAppliedIndex, goal.RaftIndex)
 		}
-		return err
+		return int64(own.RaftAppliedIndex), err
 	})
 	if err != nil {
 		return fmt.Errorf("%s does not catch up with %s: %w\n%s", m.Name, other.Name, err, m.LogTail(10))
 	}
 	return nil
+}
+
+// appliedWhileStarting is the applied index of a member that does not serve clients yet. Only a metrics listener
+// responds then, so it is 0 without one.
+func (m *Member) appliedWhileStarting() int64 {
+	for _, flag := range m.opts.Flags {
+		if url, ok := strings.CutPrefix(flag, "--listen-metrics-urls="); ok {
+			applied, _ := ScrapeSeries(url+"/metrics", "etcd_server_proposals_applied_total")
+			return int64(applied)
+		}
+	}
+	return 0
 }
 
 // TooEarly says whether a change of members was refused for a reason that

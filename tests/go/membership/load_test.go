@@ -89,12 +89,9 @@ func (l *load) stop() {
 func (w *world) advance() {
 	w.t.Helper()
 	goal := w.load.writes.Load() + h.Size[int64](5, 100)
-	w.await(func() error {
-		if writes := w.load.writes.Load(); writes < goal && w.load.ctx.Err() == nil {
-			return fmt.Errorf("%d of %d writes are acknowledged", writes, goal)
-		}
-		return nil
-	})
+	if w.load.ctx.Err() == nil {
+		h.Check(w.t, h.UntilCount(patience, "acknowledged writes", goal, w.load.writes.Load))
+	}
 }
 
 // call repeats a recorded request until it succeeds.

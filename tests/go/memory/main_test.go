@@ -37,6 +37,8 @@ var noise = func() []byte {
 // limited describes a member with the limit. The long form runs in a child cgroup, if one can be created.
 func limited(t *testing.T) harness.Options {
 	kind := harness.Options{Bin: harness.SubjectBin(), Flags: append(strings.Fields(*moreFlags), fmt.Sprint("--memory-limit=", limitBytes))}
+	// CatchUp reads the progress of a restarted member there.
+	kind.Flags = append(kind.Flags, fmt.Sprint("--listen-metrics-urls=http://127.0.0.1:", harness.Need(harness.FreePorts(1))(t)[0]))
 	if testing.Short() {
 		// The code of the debug build alone would take half of the cgroup.
 		return kind

@@ -31,7 +31,9 @@ func duration() time.Duration {
 
 // runLoads runs all loads against all members until during returns. Requests may fail: the members are overloaded.
 func runLoads(t *testing.T, c *harness.Cluster, during func()) {
-	harness.Check(t, harness.Until(harness.Patience, func() error { return fill(t.Context(), c.Members[0].Conn, large, 0, largeKeys(), valueMax) }))
+	for n := range largeKeys() {
+		harness.Check(t, harness.Until(harness.Patience, func() error { return fill(t.Context(), c.Members[0].Conn, large, n, n+1, valueMax) }))
+	}
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var callers sync.WaitGroup
@@ -114,8 +116,7 @@ func TestMixedLoadWhileEachMemberIsKilled(t *testing.T) {
 			m.Kill()
 			time.Sleep(outage)
 			restarts[turn%3]()
-			// It catches up during the flood, with the CPU time that the other members and the callers leave.
-			harness.Check(t, m.CatchUpWithin(4*harness.Patience, c.Members[(turn+1)%3]))
+			harness.Check(t, m.CatchUp(c.Members[(turn+1)%3]))
 		}
 	})
 }

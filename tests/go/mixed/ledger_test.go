@@ -131,13 +131,10 @@ func (l *ledger) put(due time.Time) {
 
 func (l *ledger) await(what string, goal int, count func() int) {
 	l.t.Helper()
-	h.Check(l.t, h.Until(2*h.Patience, func() error {
+	h.Check(l.t, h.UntilCount(2*h.Patience, what, int64(goal), func() int64 {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if count() < goal {
-			return fmt.Errorf("%d of %d %s", count(), goal, what)
-		}
-		return nil
+		return int64(count())
 	}))
 }
 

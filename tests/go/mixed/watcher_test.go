@@ -2,7 +2,6 @@ package mixed
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -112,10 +111,5 @@ func lacksAllPrevKvs(response *pb.WatchResponse) (lacks bool) {
 }
 
 func (w *watcher) await(revision int64) error {
-	return h.Until(2*h.Patience, func() error {
-		if reached := w.reached.Load(); reached < revision {
-			return fmt.Errorf("the watcher is at revision %d, not %d", reached, revision)
-		}
-		return nil
-	})
+	return h.UntilCount(2*h.Patience, "the watcher's revision", revision, w.reached.Load)
 }

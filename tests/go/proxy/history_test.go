@@ -57,7 +57,7 @@ func (tr *traffic) call() {
 
 func (tr *traffic) advance() {
 	goal := tr.succeeded.Load() + 40
-	await(tr.t, "true", func() any { return tr.succeeded.Load() >= goal })
+	h.Check(tr.t, h.UntilCount(h.Patience, "successful calls", goal, tr.succeeded.Load))
 }
 
 // follow has several watchers on one stream, which must never end. It keeps asking for progress.
