@@ -1,10 +1,10 @@
 //! One situation at a time.
 
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::relay::Flow;
-use crate::support::{PATIENCE, Server};
+use crate::support::{PATIENCE, POLL_INTERVAL, Server};
 use crate::watcher::Watcher;
-use etcd_client::{Client, ConnectOptions, EventType, GetOptions, PutOptions};
+use etcd_client::{Client, ConnectOptions, EventType, GetOptions, PutOptions, Txn, TxnOp};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -46,6 +46,7 @@ pub async fn insist(cluster: &Cluster, members: &[usize], key: &str, value: &str
             began.elapsed() < PATIENCE,
             "no write is acknowledged any more"
         );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     began.elapsed()
 }
@@ -58,6 +59,7 @@ pub async fn wait_for_leader(client: &mut Client, is_it: impl Fn(u64) -> bool) {
             Instant::now() < deadline,
             "it goes on believing in its leader, or in none"
         );
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -97,13 +99,13 @@ pub fn others(cluster: &Cluster, member: usize) -> Vec<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o_02_kv_r06_m_08_every_member_writes_and_sees_every_write() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_flags(3, &STABLE_LEADER);
     let mut leaders = Vec::new();
     for writer in 0..3 {
         for n in 0..5 {
             let (key, value) = (format!("k{writer}"), format!("{n}"));
             let put = cluster
-                .client(writer)
+                .patient_client(writer)
                 .await
                 .put(key.clone(), value.clone(), None)
                 .await;
@@ -114,7 +116,7 @@ async fn o_02_kv_r06_m_08_every_member_writes_and_sees_every_write() {
                 "one sequence for all members"
             );
             for reader in 0..3 {
-                let found = read(&mut cluster.client(reader).await, &key).await;
+                let found = read(&mut cluster.patient_client(reader).await, &key).await;
                 assert_eq!(
                     found.as_ref(),
                     Some(&value),
@@ -122,7 +124,7 @@ async fn o_02_kv_r06_m_08_every_member_writes_and_sees_every_write() {
                 );
             }
         }
-        let status = cluster.client(writer).await.status().await.unwrap();
+        let status = cluster.patient_client(writer).await.status().await.unwrap();
         leaders.push((status.leader(), status.raft_term()));
     }
     assert!(
@@ -130,8 +132,8 @@ async fn o_02_kv_r06_m_08_every_member_writes_and_sees_every_write() {
         "{leaders:?}"
     );
     for member in 0..3 {
-        let hashed = hash(&mut cluster.client(member).await, 16).await;
-        assert_eq!(hashed, hash(&mut cluster.client(0).await, 16).await);
+        let hashed = hash(&mut cluster.patient_client(member).await, 16).await;
+        assert_eq!(hashed, hash(&mut cluster.patient_client(0).await, 16).await);
     }
 }
 
@@ -140,18 +142,19 @@ async fn kv_r06_o_08_pr_08_a_leader_that_is_cut_off_answers_from_its_own_state_o
     let cluster = Cluster::start(3);
     insist(&cluster, &[0], "k", "old").await;
     let leader = cluster.leader().await;
-    let mut cut_off = cluster.client(leader).await;
+    let mut cut_off = cluster.patient_client(leader).await;
     assert_eq!(read(&mut cut_off, "k").await.as_deref(), Some("old"));
     // The relay stands at the URLs that members advertise, and not at those where they listen.
     cluster.relay.isolate(leader, Flow::Cut);
     insist(&cluster, &others(&cluster, leader), "k", "new").await;
     assert_eq!(local(&mut cut_off, "k").await.as_deref(), Some("old"));
-    let refused = cut_off.get("k", None).await;
+    let mut impatient = cluster.client(leader).await;
+    let refused = impatient.get("k", None).await;
     assert!(
         refused.is_err(),
         "a linearizable read without a quorum: {refused:?}"
     );
-    let refused = cut_off.put("unknown", "", None).await;
+    let refused = impatient.put("unknown", "", None).await;
     assert!(refused.is_err(), "a write without a quorum: {refused:?}");
     wait_for_leader(&mut cut_off, |leader| leader == 0).await;
     cluster.relay.heal();
@@ -170,7 +173,7 @@ async fn m_04_a_member_that_was_away_catches_up() {
         } else {
             assert_eq!(cluster.stop(away).signal(), Some(libc::SIGTERM));
         }
-        let mut client = cluster.client(leader).await;
+        let mut client = cluster.patient_client(leader).await;
         let mut revision = 0;
         for n in 0..300 {
             let put = client
@@ -179,10 +182,10 @@ async fn m_04_a_member_that_was_away_catches_up() {
             revision = put.unwrap().header().unwrap().revision();
         }
         cluster.restart(away);
-        let hashed = hash(&mut cluster.client(away).await, revision).await;
+        let hashed = hash(&mut cluster.patient_client(away).await, revision).await;
         assert_eq!(hashed, hash(&mut client, revision).await);
         assert_eq!(
-            local(&mut cluster.client(away).await, "k5")
+            local(&mut cluster.patient_client(away).await, "k5")
                 .await
                 .as_deref(),
             Some("299")
@@ -203,7 +206,7 @@ async fn w_12_w_20_a_watch_on_a_follower_outlives_the_leader() {
         insist(&cluster, &others, "k", &format!("{n}")).await;
     }
     let last = cluster
-        .client(others[0])
+        .patient_client(others[0])
         .await
         .get("k", None)
         .await
@@ -229,14 +232,23 @@ async fn m_02_a_member_alone_answers_status_and_what_it_knows() {
     let mut cluster = Cluster::start(3);
     insist(&cluster, &[0], "k", "v").await;
     assert_eq!(
-        read(&mut cluster.client(2).await, "k").await.as_deref(),
+        read(&mut cluster.patient_client(2).await, "k")
+            .await
+            .as_deref(),
         Some("v")
     );
     cluster.kill(0);
     cluster.kill(1);
-    let mut alone = cluster.client(2).await;
+    let mut alone = cluster.patient_client(2).await;
     assert_eq!(local(&mut alone, "k").await.as_deref(), Some("v"));
-    assert!(alone.put("k", "lost", None).await.is_err());
+    assert!(
+        cluster
+            .client(2)
+            .await
+            .put("k", "lost", None)
+            .await
+            .is_err()
+    );
     alone.status().await.unwrap();
     cluster.launch(0);
     cluster.launch(1);
@@ -248,10 +260,10 @@ async fn m_02_a_member_alone_answers_status_and_what_it_knows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o_08_a_member_that_comes_back_disturbs_nobody() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_flags(3, &STABLE_LEADER);
     let leader = cluster.leader().await;
     let away = others(&cluster, leader)[0];
-    let mut client = cluster.client(away).await;
+    let mut client = cluster.patient_client(away).await;
     let before = client.status().await.unwrap();
     for flow in [Flow::Cut, Flow::Held] {
         cluster.relay.isolate(away, flow);
@@ -292,15 +304,24 @@ async fn g_04_w_19_who_requires_a_leader_is_told_that_there_is_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn m_06_leadership_moves_to_the_member_that_is_named() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_flags(3, &STABLE_LEADER);
     let leader = cluster.leader().await;
     let others = others(&cluster, leader);
-    let status = cluster.client(others[0]).await.status().await.unwrap();
+    let status = cluster
+        .patient_client(others[0])
+        .await
+        .status()
+        .await
+        .unwrap();
     let target = status.header().unwrap().member_id();
-    let refused = cluster.client(others[1]).await.move_leader(target).await;
+    let refused = cluster
+        .patient_client(others[1])
+        .await
+        .move_leader(target)
+        .await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("etcdserver: not leader"), "{refused}");
-    let mut client = cluster.client(leader).await;
+    let mut client = cluster.patient_client(leader).await;
     let refused = client.move_leader(1).await.unwrap_err().to_string();
     assert!(
         refused.contains("etcdserver: bad leader transferee"),
@@ -320,7 +341,7 @@ async fn l_05_a_follower_has_whoever_leads_renew_a_lease() {
     const TTL: Duration = Duration::from_secs(3);
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
-    let mut client = cluster.client(others(&cluster, leader)[0]).await;
+    let mut client = cluster.patient_client(others(&cluster, leader)[0]).await;
     let granted = client.lease_grant(TTL.as_secs() as i64, None).await;
     let lease = granted.unwrap().id();
     let started = Instant::now();
@@ -344,23 +365,27 @@ async fn l_09_l_10_a_lease_ends_under_the_next_leader() {
     const TTL: Duration = Duration::from_secs(3);
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
-    let mut client = cluster.client(others(&cluster, leader)[0]).await;
+    let mut client = cluster.patient_client(others(&cluster, leader)[0]).await;
+    let mut watch = client.watch("a", None).await.unwrap();
+    // Only one request may come between the grant and the kill, because the lease is short.
     let lease = client
         .lease_grant(TTL.as_secs() as i64, None)
         .await
         .unwrap()
         .id();
-    for key in ["a", "b"] {
-        let options = PutOptions::new().with_lease(lease);
-        client.put(key, "", Some(options)).await.unwrap();
-    }
-    let mut watch = client.watch("a", None).await.unwrap();
+    let puts = ["a", "b"].map(|key| TxnOp::put(key, "", Some(PutOptions::new().with_lease(lease))));
+    client.txn(Txn::new().and_then(puts)).await.unwrap();
     cluster.kill(leader);
     let killed = Instant::now();
     let deleted = tokio::time::timeout(PATIENCE, async {
         loop {
             let response = watch.message().await.unwrap().expect("the stream goes on");
-            if let Some(event) = response.events().first() {
+            // The first event is the put.
+            if let Some(event) = response
+                .events()
+                .iter()
+                .find(|it| it.kv().unwrap().version() != 1)
+            {
                 break event.clone();
             }
         }
@@ -378,7 +403,7 @@ async fn l_09_l_10_a_lease_ends_under_the_next_leader() {
 async fn o_24_c_05_every_member_knows_all_of_them() {
     let cluster = Cluster::start(3);
     for member in 0..3 {
-        let mut client = cluster.client(member).await;
+        let mut client = cluster.patient_client(member).await;
         assert_eq!(read(&mut client, "k").await, None, "it is up to date now");
         let listed = client.member_list().await.unwrap();
         let mut found: Vec<_> = listed
@@ -412,12 +437,17 @@ async fn o_11_a_member_that_waits_for_the_others_can_be_stopped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pr_06_o_11_a_leader_that_is_stopped_hands_over_first() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::with_flags(3, &STABLE_LEADER);
     let leader = cluster.leader().await;
-    let mut other = cluster.client(others(&cluster, leader)[0]).await;
+    let mut other = cluster.patient_client(others(&cluster, leader)[0]).await;
     let before = other.status().await.unwrap();
     assert_eq!(cluster.stop(leader).signal(), Some(libc::SIGTERM));
-    let after = other.status().await.unwrap();
+    // Only the successor is certain to know of its election by now.
+    let mut after = other.status().await.unwrap();
+    if after.leader() != after.header().unwrap().member_id() {
+        let mut third = cluster.patient_client(others(&cluster, leader)[1]).await;
+        after = third.status().await.unwrap();
+    }
     assert!(![0, before.leader()].contains(&after.leader()), "{after:?}");
     assert_eq!(after.raft_term(), before.raft_term() + 1);
 }
@@ -425,7 +455,7 @@ async fn pr_06_o_11_a_leader_that_is_stopped_hands_over_first() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
     let cluster = Cluster::start(1);
-    let mut client = cluster.client(0).await;
+    let mut client = cluster.patient_client(0).await;
     let added = client.member_add(["http://127.0.0.1:1"], None).await;
     let added = added.unwrap();
     let (header, absent) = (added.header().unwrap(), added.member().unwrap().id());
@@ -459,7 +489,7 @@ async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn l_05_a_follower_reports_a_lease_with_more_than_4_mib_of_keys() {
     const KEYS: u8 = 5;
-    let mut cluster = Cluster::start(2);
+    let mut cluster = Cluster::with_flags(2, &STABLE_LEADER);
     let leader = cluster.leader().await;
     let mut client = cluster.patient_client(leader).await;
     let lease = client.lease_grant(600, None).await.unwrap().id();

@@ -1,6 +1,6 @@
 //! A member whose data is not that of the others.
 
-use crate::behaviour::insist;
+use crate::behaviour::{insist, read};
 use crate::support::PATIENCE;
 use crate::support::cluster::Cluster;
 use etcd_client::{AlarmAction, AlarmType};
@@ -40,9 +40,11 @@ async fn with_a_spoilt_follower(flag: &str, tree: Tree) -> (Cluster, usize) {
         insist(&cluster, &[0], key, "v").await;
     }
     let leader = cluster.leader().await;
-    let mut client = cluster.client(leader).await;
+    let mut client = cluster.patient_client(leader).await;
     client.lease_grant(100, None).await.unwrap();
     let spoilt = (leader + 1) % 3;
+    // After a linearizable read, it has the records that are to be changed.
+    read(&mut cluster.patient_client(spoilt).await, "c").await;
     cluster.stop(spoilt);
     change_a_record(&cluster.data_dir_of(spoilt), tree);
     cluster.restart(spoilt);
@@ -51,8 +53,8 @@ async fn with_a_spoilt_follower(flag: &str, tree: Tree) -> (Cluster, usize) {
 
 /// Waits until a member is blamed, and looks whether it is the right one.
 async fn assert_blamed(cluster: &Cluster, spoilt: usize) {
-    let status = cluster.client(spoilt).await.status().await.unwrap();
-    let mut client = cluster.client((spoilt + 1) % 3).await;
+    let status = cluster.patient_client(spoilt).await.status().await.unwrap();
+    let mut client = cluster.patient_client((spoilt + 1) % 3).await;
     let deadline = Instant::now() + PATIENCE;
     loop {
         let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await;
@@ -82,7 +84,7 @@ async fn o_07_a_member_with_other_keys_is_found_out() {
 async fn o_07_a_member_with_other_keys_is_found_out_by_a_compaction() {
     let (cluster, spoilt) =
         with_a_spoilt_follower("--compact-hash-check-time=1s", Tree::KvRev).await;
-    let mut client = cluster.client(spoilt).await;
+    let mut client = cluster.patient_client(spoilt).await;
     client.compact(4, None).await.unwrap();
     assert_blamed(&cluster, spoilt).await;
 }

@@ -1,6 +1,6 @@
 //! Members that know of each other only through a discovery service, which is a rusd.
 
-use crate::support::cluster::{connect, lasting_port};
+use crate::support::cluster::{connect_patiently, lasting_port};
 use crate::support::{Options, READY, Server};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -67,7 +67,7 @@ async fn o_04_founders_find_each_other_through_a_rusd() {
     };
     let launch = |member: &Member| member.launch(directory.path(), service_port);
     let mut service = serve();
-    let mut registry = connect(&service.client_url).await;
+    let mut registry = connect_patiently(&service.client_url).await;
     for (token, size) in [("t", "3"), ("bad", "three")] {
         let key = format!("/_etcd/registry/{token}/_config/size");
         registry.put(key, size, None).await.unwrap();
@@ -94,7 +94,7 @@ async fn o_04_founders_find_each_other_through_a_rusd() {
     for member in &mut members {
         member.wait_for_log(READY);
     }
-    let mut client = connect(&members[0].client_url).await;
+    let mut client = connect_patiently(&members[0].client_url).await;
     let list = client.member_list().await.unwrap();
     let mut names: Vec<&str> = list.members().iter().map(|member| member.name()).collect();
     names.sort_unstable();

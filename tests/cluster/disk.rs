@@ -1,7 +1,7 @@
 //! What becomes of a cluster when the disk of one member fails, stands still, or damages what was written.
 
 use crate::behaviour::{first_write, hash, insist, read, wait_for_leader};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::{data_file, live};
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -30,7 +30,7 @@ async fn o_08_a_member_whose_disk_stands_still_does_not_lead() {
     let mut cluster = Cluster::on_fragile_disks(3);
     let leader = cluster.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    let mut client = cluster.client(others[0]).await;
+    let mut client = cluster.patient_client(others[0]).await;
     let led = client.status().await.unwrap().leader();
     cluster.hang_disk(leader);
     // The others are a majority without it, until it has had to write for too long.
@@ -57,16 +57,16 @@ async fn o_08_a_member_whose_disk_stands_still_does_not_lead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o_08_a_follower_whose_disk_stands_still_or_fails_is_not_missed() {
-    let mut cluster = Cluster::on_fragile_disks(3);
+    let mut cluster = Cluster::start_on(true, 3, &STABLE_LEADER);
     let leader = cluster.leader().await;
     let [hanging, other] = [(leader + 1) % 3, (leader + 2) % 3];
-    let mut client = cluster.client(leader).await;
+    let mut client = cluster.patient_client(leader).await;
     let before = client.status().await.unwrap();
     cluster.hang_disk(hanging);
     for n in 0..50 {
         client.put("k", format!("{n}"), None).await.unwrap();
         assert_eq!(
-            read(&mut cluster.client(other).await, "k").await,
+            read(&mut cluster.patient_client(other).await, "k").await,
             Some(format!("{n}"))
         );
     }

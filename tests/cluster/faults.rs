@@ -299,7 +299,7 @@ async fn o_08_writes_go_on_whatever_happens_to_the_leader() {
         fault.begin(&mut cluster, &members);
         let took = first_write(&cluster, &members[1..]).await;
         println!("{fault:?} of the leader: a write is acknowledged after {took:?}");
-        let found = read(&mut cluster.client(members[2]).await, "k").await;
+        let found = read(&mut cluster.patient_client(members[2]).await, "k").await;
         assert_eq!(found, Some(format!("{n}")));
         fault.end(&mut cluster, &members);
         let took = first_write(&cluster, &members[..1]).await;

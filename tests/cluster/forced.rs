@@ -2,9 +2,9 @@
 
 use crate::behaviour::{hash, insist, read};
 use crate::membership::{has_a_vote, learner, members, once_possible};
-use crate::support::cluster::{Cluster, connect};
+use crate::support::cluster::{Cluster, connect_patiently};
 use crate::support::relay::Flow;
-use crate::support::{READY, free_port};
+use crate::support::{PATIENCE, READY, free_port, reaches};
 
 const FORCE: &str = "--force-new-cluster";
 const REMOVED: &str = "the member has been permanently removed from the cluster";
@@ -16,8 +16,21 @@ async fn three(flags: &[&str]) -> Cluster {
     for member in 0..3 {
         let mut client = cluster.patient_client(member).await;
         assert_eq!(read(&mut client, "k").await.as_deref(), Some("old"));
+        // A member can serve an entry before it has logged it, and a kill would then lose its copy.
+        assert!(reaches(true, PATIENCE, || has_logged_the_key(&cluster, member)).await);
     }
     cluster
+}
+
+fn has_logged_the_key(cluster: &Cluster, member: usize) -> bool {
+    const PUT: &[u8] = b"\x0a\x01k\x12\x03old";
+    let segment = cluster
+        .data_dir_of(member)
+        .join("member/wal/0000000000000001.raftlog");
+    std::fs::read(segment)
+        .unwrap()
+        .windows(PUT.len())
+        .any(|it| it == PUT)
 }
 
 fn force(cluster: &mut Cluster, member: usize) {
@@ -150,7 +163,7 @@ async fn o_16_a_flag_that_stays_acts_again_and_the_new_members_exit() {
     once_possible(async || client.member_promote(id).await).await;
     let put = client.put("k", "new", None).await.unwrap();
     let revision = put.header().unwrap().revision();
-    let mut own = connect(&joined.client_url).await;
+    let mut own = connect_patiently(&joined.client_url).await;
     has_a_vote(&mut own).await;
     assert_eq!(
         hash(&mut own, revision).await,

@@ -2,7 +2,7 @@
 //! the leader stay as they are, and what was refused is counted with its reason.
 
 use crate::membership::once_possible;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::impostor::Impostor;
 use crate::support::{PATIENCE, Server, free_port};
 use etcd_client::{Client, MemberAddOptions};
@@ -33,20 +33,19 @@ impl Victims {
         let flags = [
             "--strict-reconfig-check=false",
             "--corrupt-check-time=1s",
-            // No leader is lost because the machine is busy.
-            "--heartbeat-interval=300",
-            "--election-timeout=3000",
+            STABLE_LEADER[0],
+            STABLE_LEADER[1],
         ];
         let cluster = Cluster::with_flags(3, &flags);
         let leader = cluster.leader().await;
         let (mut ids, mut cluster_id) = (Vec::new(), 0);
         for member in 0..3 {
-            let status = cluster.client(member).await.status().await.unwrap();
+            let status = cluster.patient_client(member).await.status().await.unwrap();
             let header = status.header().unwrap();
             ids.push(header.member_id());
             cluster_id = header.cluster_id();
         }
-        let status = cluster.client(leader).await.status().await.unwrap();
+        let status = cluster.patient_client(leader).await.status().await.unwrap();
         Self {
             cluster,
             cluster_id,
@@ -187,7 +186,7 @@ async fn pp_17_pp_78_pp_98_a_hostile_member_changes_nothing() {
     let mut victims = Victims::start().await;
     let impostor = Impostor::start().await;
     impostor.joins(victims.cluster_id);
-    let mut client = victims.cluster.client(0).await;
+    let mut client = victims.cluster.patient_client(0).await;
     let options = MemberAddOptions::new().with_is_learner();
     let added = client.member_add([&impostor.url], Some(options)).await;
     let id = added.unwrap().member().unwrap().id();
@@ -217,8 +216,7 @@ async fn pp_17_pp_78_pp_98_a_hostile_member_changes_nothing() {
         let streams = impostor.asked("/raft/stream");
         impostor.says(kind, Arc::new(|_| frame.to_vec()));
         impostor.is_asked("/raft/stream", streams + 3).await;
-        let log = victims.cluster.server(0).log_so_far().join("\n");
-        assert!(log.contains(reason), "{reason}: {log}");
+        victims.cluster.server(0).logged(reason);
     }
     // The data of all members is compared: with nonsense.
     impostor.is_asked("/members/hashkv", 2).await;
@@ -352,7 +350,7 @@ fn crowd(port: u16) -> Vec<TcpStream> {
 #[tokio::test(flavor = "multi_thread")]
 async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
     let mut victims = Victims::start().await;
-    let removed = removed(&mut victims.cluster.client(0).await).await;
+    let removed = removed(&mut victims.cluster.patient_client(0).await).await;
     let target = (0..3).find(|member| victims.ids[*member] != victims.leader);
     let port = victims.cluster.peer_port(target.unwrap());
     let good = Head {

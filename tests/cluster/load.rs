@@ -31,7 +31,7 @@ pub type Urls = watch::Receiver<Vec<String>>;
 pub struct Load {
     tasks: Vec<JoinHandle<Vec<Operation>>>,
     ends: Arc<AtomicBool>,
-    /// Requests that were answered so far.
+    /// Requests that were answered so far. Serializable reads do not count, because they need no quorum.
     answered: Arc<AtomicUsize>,
 }
 
@@ -81,15 +81,10 @@ impl Load {
         }
     }
 
-    /// Waits until so many more requests are answered; false if that takes too long.
+    /// Waits until so many more requests are answered. Returns false once none was for `patience`.
     pub async fn goes_on(&self, requests: usize, patience: Duration) -> bool {
         let enough = self.answered.load(Ordering::Relaxed) + requests;
-        let answers = async {
-            while self.answered.load(Ordering::Relaxed) < enough {
-                tokio::time::sleep(PACE / 8).await;
-            }
-        };
-        tokio::time::timeout(patience, answers).await.is_ok()
+        crate::support::reaches(enough, patience, || self.answered.load(Ordering::Relaxed)).await
     }
 
     /// Lets them finish, and returns what they remember.
@@ -112,7 +107,8 @@ impl Asker {
             let (key, request) = self.choose();
             let start_us = self.now_us();
             let answer = self.ask(&key, &request).await;
-            answered.fetch_add(usize::from(answer.is_some()), Ordering::Relaxed);
+            let is_progress = answer.is_some() && request != Request::ReadLocally;
+            answered.fetch_add(usize::from(is_progress), Ordering::Relaxed);
             let value = match &answer {
                 Some((_, Outcome::Found(kv))) => kv.as_ref().map(|kv| kv.value.clone()),
                 _ => request.value().cloned(),

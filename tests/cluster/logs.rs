@@ -13,9 +13,7 @@ const ESTABLISHED: &str = "established TCP streaming connection with remote peer
 /// The first line with this message, whether it has been logged already or is still to come.
 fn line(server: &mut Server, message: &str) -> Value {
     let message = format!(r#""msg":"{message}""#);
-    let earlier = server.log.iter().find(|line| line.contains(&message));
-    let line = earlier.cloned();
-    serde_json::from_str(&line.unwrap_or_else(|| server.wait_for_log(&message))).unwrap()
+    serde_json::from_str(&server.logged(&message)).unwrap()
 }
 
 /// The member id and the cluster id of a member that has bootstrapped.

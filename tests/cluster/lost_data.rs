@@ -3,7 +3,7 @@
 
 use crate::behaviour::{insist, read};
 use crate::membership::once_possible;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::{READY, free_port};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ async fn o_02_a_member_whose_data_is_gone_neither_votes_nor_serves() {
     cluster.restart(away);
     let logs = [leader, away].map(|member| cluster.server(member).log_so_far().join("\n"));
     assert!(logs.iter().any(|log| log.contains(LEADS)));
-    let mut client = cluster.client(away).await;
+    let mut client = cluster.patient_client(away).await;
     assert_eq!(read(&mut client, "k").await.as_deref(), Some("kept"));
     let all = client.member_list().await.unwrap();
     let name = format!("m{}", emptied + 1);
@@ -85,14 +85,17 @@ async fn o_02_a_member_whose_data_is_gone_neither_votes_nor_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o_02_an_older_copy_is_refused_by_a_leader_that_knows_more() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::with_flags(3, &STABLE_LEADER);
     let member = (cluster.leader().await + 1) % 3;
     let data_dir = cluster.data_dir_of(member);
     insist(&cluster, &[member], "k", "copied").await;
     cluster.pause(member);
     let older = copy(&data_dir);
     cluster.resume(member);
+    // A member can apply an entry before it acknowledges it. Without the third member, the commit proves that it has.
+    cluster.pause((member + 1) % 3);
     insist(&cluster, &[member], "k", "since then").await;
+    cluster.resume((member + 1) % 3);
     cluster.kill(member);
     put_back(&older, &data_dir);
     cluster.launch(member);
@@ -119,6 +122,6 @@ async fn o_02_an_older_copy_is_refused_by_all_if_the_member_has_started_since() 
     cluster.launch(member);
     is_refused(&mut cluster, member, "recorded a run of this member");
     cluster.server(other).wait_for_log(READY);
-    let found = read(&mut cluster.client(other).await, "k").await;
+    let found = read(&mut cluster.patient_client(other).await, "k").await;
     assert_eq!(found.as_deref(), Some("kept"));
 }

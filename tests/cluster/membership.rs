@@ -1,7 +1,7 @@
 //! Members that join, get a vote, fall behind, and leave.
 
 use crate::behaviour::{hash, insist, read};
-use crate::support::cluster::{Cluster, connect};
+use crate::support::cluster::{Cluster, connect_patiently};
 use crate::support::{PATIENCE, READY, Server, free_port};
 use etcd_client::{Client, Error, GetOptions, Member, MemberAddOptions};
 use std::time::{Duration, Instant};
@@ -66,7 +66,7 @@ async fn refusal<T>(answer: impl Future<Output = Result<T, Error>>) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn c_01_c_06_g_07_k_18_o_01_o_02_v_14_a_learner_joins_and_is_promoted() {
     let cluster = Cluster::start(3);
-    let mut client = cluster.client(0).await;
+    let mut client = cluster.patient_client(0).await;
     client.put("k", "old", None).await.unwrap();
     let bad = refusal(client.member_add(["http://h:1/path"], None)).await;
     assert_eq!(bad, "etcdserver: given member URLs are invalid");
@@ -79,7 +79,7 @@ async fn c_01_c_06_g_07_k_18_o_01_o_02_v_14_a_learner_joins_and_is_promoted() {
     let taken = refusal(client.member_add([taken], None)).await;
     assert_eq!(taken, "etcdserver: Peer URLs already exists");
 
-    let mut own = connect(&joined.client_url).await;
+    let mut own = connect_patiently(&joined.client_url).await;
     let unsupported = "etcdserver: rpc not supported for learner";
     assert_eq!(refusal(own.put("k", "new", None)).await, unsupported);
     assert_eq!(refusal(own.get("k", None)).await, unsupported);
@@ -92,7 +92,9 @@ async fn c_01_c_06_g_07_k_18_o_01_o_02_v_14_a_learner_joins_and_is_promoted() {
     assert!(own.status().await.unwrap().is_learner());
 
     // Whoever is asked has the leader do it.
-    let mut follower = cluster.client((cluster.leader().await + 1) % 3).await;
+    let mut follower = cluster
+        .patient_client((cluster.leader().await + 1) % 3)
+        .await;
     once_possible(async || follower.member_promote(id).await).await;
     assert_eq!(
         refusal(follower.member_promote(id)).await,
@@ -108,9 +110,9 @@ async fn c_02_c_03_e_04_pr_07_a_removed_member_exits_and_never_returns() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
-    let mut client = cluster.client(other).await;
+    let mut client = cluster.patient_client(other).await;
     let id = cluster
-        .client(leader)
+        .patient_client(leader)
         .await
         .status()
         .await
@@ -142,7 +144,7 @@ async fn c_02_c_03_e_04_pr_07_a_removed_member_exits_and_never_returns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn c_04_an_update_changes_the_peer_urls_alone() {
     let cluster = Cluster::start(1);
-    let mut client = cluster.client(0).await;
+    let mut client = cluster.patient_client(0).await;
     let (id, joined) = learner(&cluster, &mut client, "m2").await;
     client.member_update(id, [url(7)]).await.unwrap();
     let updated = members(&mut client).await;
@@ -173,7 +175,7 @@ async fn gets_a_snapshot(engine_flag: &str) {
         "--engine-persist-interval=100ms",
     ];
     let mut cluster = Cluster::with_flags(3, &flags);
-    let mut client = cluster.client(0).await;
+    let mut client = cluster.patient_client(0).await;
     let deadline = Instant::now() + PATIENCE;
     let (leader, mut written) = (cluster.leader().await, 0);
     // Until the log begins after its first entry, a new member gets everything from there.
@@ -192,7 +194,7 @@ async fn gets_a_snapshot(engine_flag: &str) {
     let log = joined.log.join("\n");
     assert!(log.contains("applied snapshot"), "it came by the log");
     once_possible(async || client.member_promote(id).await).await;
-    let mut own = connect(&joined.client_url).await;
+    let mut own = connect_patiently(&joined.client_url).await;
     has_a_vote(&mut own).await;
     let all = GetOptions::new().with_prefix().with_count_only();
     assert_eq!(own.get("k", Some(all)).await.unwrap().count(), written);
@@ -206,7 +208,7 @@ async fn gets_a_snapshot(engine_flag: &str) {
 async fn v_14_members_that_allow_different_numbers_of_learners_do_not_part() {
     let flags = ["--max-learners=2", "--strict-reconfig-check=false"];
     let mut cluster = Cluster::with_flags(1, &flags);
-    let mut client = cluster.client(0).await;
+    let mut client = cluster.patient_client(0).await;
     cluster.flag("--max-learners=1");
     let port = free_port();
     client.member_add([url(port)], None).await.unwrap();
@@ -218,7 +220,7 @@ async fn v_14_members_that_allow_different_numbers_of_learners_do_not_part() {
         let options = MemberAddOptions::new().with_is_learner();
         client.member_add([url(port)], Some(options)).await.unwrap();
     }
-    let mut own = connect(&other.client_url).await;
+    let mut own = connect_patiently(&other.client_url).await;
     let options = MemberAddOptions::new().with_is_learner();
     let refused = refusal(own.member_add([url(3)], Some(options))).await;
     assert_eq!(refused, "etcdserver: too many learner members in cluster");

@@ -5,7 +5,7 @@
 
 use crate::load::{Load, Urls};
 use crate::membership::{has_a_vote, once_possible};
-use crate::support::cluster::{connect, lasting_port, launch_at};
+use crate::support::cluster::{connect_patiently, lasting_port, launch_at};
 use crate::support::{PATIENCE, READY, Server};
 use crate::watcher::Watcher;
 use etcd_client::{Client, ConnectOptions, Member, MemberAddOptions};
@@ -91,7 +91,7 @@ impl Fleet {
         let server = self.launch(&peer_url, added.member_list(), "existing");
         if as_learner {
             once_possible(async || client.member_promote(id).await).await;
-            has_a_vote(&mut connect(&server.client_url).await).await;
+            has_a_vote(&mut connect_patiently(&server.client_url).await).await;
         }
         self.enter(id, server);
     }

@@ -52,6 +52,19 @@ impl Watcher {
     /// Everything that it saw, in the order in which it came, through this revision.
     pub async fn through(self, revision: i64) -> Vec<Event> {
         self.last.send_replace(revision);
+        let reached = || {
+            if self.task.is_finished() {
+                revision
+            } else {
+                self.reached()
+            }
+        };
+        let is_reached = crate::support::reaches(revision, crate::support::PATIENCE, reached).await;
+        assert!(
+            is_reached,
+            "the watcher stalls at {} of {revision}",
+            self.reached()
+        );
         let seen = tokio::time::timeout(crate::support::PATIENCE, self.task).await;
         seen.expect("the watcher gets there").unwrap()
     }

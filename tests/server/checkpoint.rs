@@ -307,22 +307,18 @@ async fn without_a_checkpoint_the_whole_log_is_one() {
     }
 }
 
-/// Puts until the log has been truncated, which takes a write after the engine was written and made durable, and so
-/// puts that go on for a while. Leaves the server stopped.
+/// Puts until the log is truncated, which takes a write after the engine is durable. Leaves the server stopped.
 async fn truncate_the_log(data_dir: &Path, options: &Options) {
-    const A_WHILE: Duration = Duration::from_millis(300);
-    for _ in 0..20 {
-        let mut server = Server::start(data_dir, options);
-        let started = Instant::now();
-        while started.elapsed() < A_WHILE {
-            put(&server, "k", 50, &mut Acknowledged::new()).await;
-        }
-        server.stop();
-        if truncated(data_dir) > 0 {
-            return;
-        }
+    let mut server = Server::start(data_dir, options);
+    let deadline = Instant::now() + support::PATIENCE;
+    let mut is_truncated = false;
+    while !is_truncated {
+        assert!(Instant::now() < deadline, "the log is never truncated");
+        is_truncated = server.metric("rusd_raft_log_begins_after_index") > 0.0;
+        put(&server, "k", 50, &mut Acknowledged::new()).await;
     }
-    panic!("the log is never truncated");
+    server.stop();
+    assert!(truncated(data_dir) > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use support::{Options, Server, data_file, free_port, live};
 
 const WRITERS: usize = 64;
@@ -155,18 +154,14 @@ impl Story {
             seen
         });
         let target = self.counter.load(Ordering::Relaxed) + self.rng.random_range(1..1500);
-        let written = async {
-            while self.counter.load(Ordering::Relaxed) < target {
-                tokio::time::sleep(Duration::from_micros(200)).await;
-            }
-        };
-        let in_time = tokio::time::timeout(support::PATIENCE, written).await;
+        let written = || self.counter.load(Ordering::Relaxed);
+        let is_reached = support::reaches(target, support::PATIENCE, written).await;
         server.kill();
         for writer in writers {
             self.acknowledged.extend(writer.await.unwrap());
         }
         self.seen = watcher.await.unwrap();
-        assert!(in_time.is_ok(), "the writers stalled");
+        assert!(is_reached, "the writers stalled");
     }
 
     /// The watcher, resumed after every crash, saw every revision once and in order; every acknowledged write is in

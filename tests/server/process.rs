@@ -9,8 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
-use support::{Options, PATIENCE, Server, binary, free_port};
+use support::{Options, Server, binary, free_port};
 
 fn json_lines(log: &[String]) -> Vec<serde_json::Value> {
     log.iter()
@@ -109,9 +108,7 @@ async fn a_storage_that_has_grown_is_rewritten_at_the_start_if_it_gives_back_eno
     server.stop();
 
     let mut server = Server::start(directory.path(), &threshold("1"));
-    if !server.log.join("\n").contains("finished defragmentation") {
-        server.wait_for_log("finished defragmentation");
-    }
+    server.logged("finished defragmentation");
     let mut client = server.client().await;
     let found = client.get("k", None).await.unwrap();
     assert_eq!(found.kvs()[0].value().len(), VALUE_BYTES);
@@ -360,24 +357,6 @@ async fn l_11_leases_and_their_keys_survive_a_restart() {
     );
 }
 
-/// Stops a process, and waits until none of its threads runs.
-#[cfg(target_os = "linux")]
-fn suspend(server: &Server) {
-    send(libc::SIGSTOP, server);
-    let deadline = Instant::now() + PATIENCE;
-    let runs = |thread: fs::DirEntry| {
-        let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
-        !status.contains("State:\tT")
-    };
-    let threads = format!("/proc/{}/task", server.pid());
-    while fs::read_dir(&threads)
-        .unwrap()
-        .any(|thread| runs(thread.unwrap()))
-    {
-        assert!(Instant::now() < deadline, "it does not stop");
-    }
-}
-
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn l_04_l_06_l_09_time_counts_for_leases_while_the_process_is_stopped() {
@@ -392,7 +371,7 @@ async fn l_04_l_06_l_09_time_counts_for_leases_while_the_process_is_stopped() {
     keeper.keep_alive().await.unwrap();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl(), 2);
 
-    suspend(&stopped);
+    stopped.signal("STOP");
     // It will be the first thing that the process finds.
     keeper.keep_alive().await.unwrap();
     // The same time passes on another member.

@@ -1,7 +1,7 @@
 //! Several server processes that are one cluster, and the network between them.
 
 use super::relay::Relay;
-use super::{PATIENCE, READY, Server};
+use super::{PATIENCE, POLL_INTERVAL, READY, Server};
 use etcd_client::{Client, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 
 /// A member that is cut off answers nothing for longer than a test wants to wait.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Flags for a test that assumes who leads, or counts terms. A busy machine does not cause an election with them.
+pub const STABLE_LEADER: [&str; 2] = ["--heartbeat-interval=300", "--election-timeout=3000"];
 
 /// Members of one cluster may have different ones.
 const ENGINES: [&str; 3] = ["sled", "redb", "store"];
@@ -245,14 +248,14 @@ impl Cluster {
         &self.client_urls
     }
 
-    /// A client of one member.
+    /// A client of one member, for requests that may get no response. It gives up after two seconds.
     pub async fn client(&self, member: usize) -> Client {
         connect(&self.client_urls[member]).await
     }
 
     /// As [`client`](Self::client), for requests that are answered however slow the machine is.
     pub async fn patient_client(&self, member: usize) -> Client {
-        connect_for(&self.client_urls[member], PATIENCE).await
+        connect_patiently(&self.client_urls[member]).await
     }
 
     /// The member that says of itself that it leads, in the newest term of those that are asked.
@@ -272,6 +275,7 @@ impl Cluster {
             if let Some((_, member)) = leader {
                 return member;
             }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         panic!("none of the members {members:?} leads");
     }
@@ -319,6 +323,11 @@ pub fn launch_at(
 /// A client that gives a request up after a while.
 pub async fn connect(url: &str) -> Client {
     connect_for(url, REQUEST_TIMEOUT).await
+}
+
+/// A client for requests that must succeed.
+pub async fn connect_patiently(url: &str) -> Client {
+    connect_for(url, PATIENCE).await
 }
 
 async fn connect_for(url: &str, timeout: Duration) -> Client {

@@ -27,10 +27,27 @@ use std::time::{Duration, Instant};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A wait that spins would take the CPU from the server that it waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What a server logs once it serves.
 pub const READY: &str = "ready to serve client requests";
+
+/// Waits until a count reaches `goal`. Returns false once it has not risen for `timeout`.
+pub async fn reaches<T: PartialOrd>(
+    goal: T,
+    timeout: Duration,
+    mut count: impl FnMut() -> T,
+) -> bool {
+    let (mut highest, mut rose_at) = (count(), Instant::now());
+    while highest < goal && rose_at.elapsed() < timeout {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let now = count();
+        if now > highest {
+            (highest, rose_at) = (now, Instant::now());
+        }
+    }
+    highest >= goal
+}
 
 /// Compiles a library of this folder that is preloaded into a server, to make calls to the system fail.
 pub fn preloaded(source: &str, directory: &Path) -> PathBuf {
@@ -178,6 +195,12 @@ impl Server {
         }
     }
 
+    /// As [`wait_for_log`](Self::wait_for_log), but a line that has already been read counts too.
+    pub fn logged(&mut self, text: &str) -> String {
+        let earlier = self.log.iter().find(|line| line.contains(text)).cloned();
+        earlier.unwrap_or_else(|| self.wait_for_log(text))
+    }
+
     /// Waits until it serves; false if it ended instead.
     pub fn becomes_ready(&mut self) -> bool {
         loop {
@@ -222,13 +245,27 @@ impl Server {
         self.signal("TERM");
     }
 
-    /// Sends a signal, such as STOP.
+    /// Sends a signal. For STOP, it also waits until the process has stopped.
     pub fn signal(&self, name: &str) {
         let status = Command::new("kill")
             .args([format!("-{name}"), self.child.id().to_string()])
             .status()
             .unwrap();
         assert!(status.success());
+        let deadline = Instant::now() + PATIENCE;
+        while name == "STOP" && self.has_running_thread() {
+            assert!(Instant::now() < deadline, "the server does not stop");
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Always false on a system without `/proc`.
+    fn has_running_thread(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
+        threads.into_iter().flatten().flatten().any(|thread| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|it| !it.contains("State:\tT") && !it.contains("State:\tZ"))
+        })
     }
 
     /// Waits for the process to end.
