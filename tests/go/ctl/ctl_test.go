@@ -20,7 +20,7 @@ import (
 )
 
 // callTimeout bounds one call of etcdctl.
-const callTimeout = 20 * time.Second
+const callTimeout = harness.Patience
 
 // TestCtl runs all cases. Those of a file share a pair of servers, which see
 // the same calls and so have the same revisions; after a failure the pair is
@@ -148,6 +148,8 @@ func (p *player) line(line Line) string {
 		ms, _ := strconv.Atoi(args[1])
 		time.Sleep(time.Duration(ms) * time.Millisecond)
 		return "slept"
+	case "watchers":
+		return p.awaitWatchers(args[1])
 	case "background":
 		return p.start(args[1], args[2:], line.Input)
 	case "until":
@@ -178,7 +180,8 @@ func (p *player) line(line Line) string {
 }
 
 func (p *player) command(ctx context.Context, args, input []string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, harness.EtcdctlBin(), append([]string{"--endpoints=" + p.side.Server.ClientURL}, args...)...)
+	flags := []string{"--endpoints=" + p.side.Server.ClientURL, "--dial-timeout=30s", "--command-timeout=30s"}
+	cmd := exec.CommandContext(ctx, harness.EtcdctlBin(), append(flags, args...)...)
 	cmd.Env = append(harness.CleanEnv(), "GRPC_GO_LOG_SEVERITY_LEVEL=fatal")
 	cmd.Dir = p.dir
 	cmd.WaitDelay = time.Second
@@ -216,6 +219,20 @@ func (p *player) until(name, text string) string {
 	return "never printed " + text + ": " + p.normalise(r.out.String())
 }
 
+func (p *player) awaitWatchers(count string) string {
+	err := harness.Until(harness.Patience, func() error {
+		open, err := harness.ScrapeSeries(p.side.Server.ClientURL+"/metrics", "etcd_debugging_mvcc_watcher_total")
+		if err == nil && fmt.Sprint(open) != count {
+			err = fmt.Errorf("%v watchers are open", open)
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Sprint(p.side.Label, ": ", err)
+	}
+	return "open"
+}
+
 func (p *player) stop(name string) string {
 	r := p.background[name]
 	delete(p.background, name)
@@ -227,7 +244,7 @@ func (p *player) stop(name string) string {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(5 * time.Second):
+	case <-time.After(callTimeout):
 		r.cmd.Process.Kill()
 		<-ended
 		return "does not end: " + p.normalise(r.out.String())

@@ -16,7 +16,8 @@
 //
 // `background name call` starts a call that goes on, `until name text` waits
 // until it has printed the text, `stop name` interrupts it and compares all it
-// printed. `sleep ms` waits.
+// printed. `watchers n` waits until the server has exactly n watchers. `sleep ms`
+// lets time pass.
 package ctl
 
 import (

@@ -40,7 +40,7 @@ func both(t *testing.T, f func(ctx context.Context, side *harness.Side, c *clien
 		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 		defer cancel()
 		l := logs[side]
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{side.Server.ClientURL}, Context: ctx, Logger: zap.NewNop(), DialTimeout: 5 * time.Second})
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{side.Server.ClientURL}, Context: ctx, Logger: zap.NewNop(), DialTimeout: harness.Patience})
 		if err == nil {
 			defer c.Close()
 			err = f(ctx, side, c, l)

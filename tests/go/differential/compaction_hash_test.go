@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -40,7 +39,7 @@ func TestCompactionHashes_KVC05_M04(t *testing.T) {
 					l.add("round %d: compacted at %d of %d", round, compacted, revision)
 					hashes(ctx, side, revision, l)
 				}
-				if err := side.Server.Terminate(10 * time.Second); err != nil {
+				if err := side.Server.Terminate(harness.Patience); err != nil {
 					return err
 				}
 				if err := side.Server.Respawn(); err != nil {

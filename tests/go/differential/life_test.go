@@ -128,7 +128,7 @@ func TestTerminateUnderLoad_O11_PR06(t *testing.T) {
 			return err
 		}
 		begin := time.Now()
-		if err := side.Server.Terminate(10 * time.Second); err != nil {
+		if err := side.Server.Terminate(harness.Patience); err != nil {
 			return err
 		}
 		took := time.Since(begin)
@@ -341,7 +341,8 @@ func TestSlowRequests_G12(t *testing.T) {
 func TestWhatIsLogged_G12(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"--log-level=debug", "--warning-apply-duration=0s", "--warning-unary-request-duration=0s"} {
-		pair, err := harness.StartPair(flag)
+		// With the default thresholds, a busy machine would decide what is logged.
+		pair, err := harness.StartPair("--warning-apply-duration=1h", "--warning-unary-request-duration=1h", flag)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -360,7 +361,7 @@ func TestWhatIsLogged_G12(t *testing.T) {
 				return err.Error()
 			}
 			// What is logged of the last call comes last.
-			side.Server.Terminate(10 * time.Second)
+			side.Server.Terminate(harness.Patience)
 			says := ""
 			for _, text := range []string{"request stats", "apply request took too long"} {
 				for _, key := range []string{"streamkey", "rangekey", "putkey"} {
@@ -398,7 +399,7 @@ func TestCompactionLog_PR13(t *testing.T) {
 		if _, err := kv.Compact(context.Background(), &pb.CompactionRequest{Revision: 15}); err != nil {
 			return err.Error()
 		}
-		for range 200 {
+		for began := time.Now(); time.Since(began) < harness.Patience; {
 			for line := range strings.SplitSeq(side.Server.LogTail(1000), "\n") {
 				var entry map[string]any
 				if json.Unmarshal([]byte(line), &entry) == nil && entry["msg"] == "finished scheduled compaction" {
@@ -554,7 +555,7 @@ func TestUnixSocket_P05(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.StartTimeout)
 		defer cancel()
 		_, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: []byte("1")}, grpc.WaitForReady(true))
 		out[label] = fmt.Sprintf("gRPC: %v", err)

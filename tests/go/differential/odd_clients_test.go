@@ -147,7 +147,7 @@ func TestMovedMember_F09(t *testing.T) {
 			t.Fatal(label, err)
 		}
 		defer first.Close()
-		if err := first.Terminate(10 * time.Second); err != nil {
+		if err := first.Terminate(harness.Patience); err != nil {
 			t.Fatal(label, err)
 		}
 		second, err := harness.Start(harness.Options{Bin: bin, Dir: dir, Flags: []string{

@@ -50,6 +50,7 @@ import (
 //	cancel W                    (client cancels)         http METHOD PATH [BODY]
 //	repeat N STEP               ({i} counts, {i:04} padded)
 //	gone KEY SECONDS            (waits until the key is gone)
+//	expired ID                  (waits until the lease is revoked)
 //	sleep MS                    restart                  kill (SIGKILL and start again)
 type Case struct {
 	// File is the name of the case's file without its suffix.

@@ -62,7 +62,7 @@ func attempt(t *testing.T, bin string, args, env []string) (outcome, output stri
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	deadline := time.After(10 * time.Second)
+	deadline := time.After(harness.Patience)
 	for {
 		select {
 		case err := <-ended:
@@ -208,7 +208,7 @@ func TestLife_PR04_PR05_PR06_PR11_O17_O18(t *testing.T) {
 			secondProcess(t, bin, srv)
 			before := leaderTerm(t, srv)
 			begin := time.Now()
-			if err := srv.Terminate(10 * time.Second); err != nil {
+			if err := srv.Terminate(harness.Patience); err != nil {
 				t.Fatal("PR-06:", err)
 			}
 			if took := time.Since(begin); took > 3*time.Second {
@@ -340,23 +340,25 @@ func endBy(t *testing.T, bin string, sig syscall.Signal) string {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for range 200 {
+	defer cmd.Process.Kill()
+	harness.Check(t, harness.Until(harness.Patience, func() error {
 		resp, err := http.Get(client + "/health")
-		if err == nil {
-			resp.Body.Close()
-			if resp.StatusCode == http.StatusOK {
-				break
-			}
+		if err != nil {
+			return err
 		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("/health of %s: %s", bin, resp.Status)
+		}
+		return nil
+	}))
 	cmd.Process.Signal(sig)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	select {
 	case <-ended:
 		return cmd.ProcessState.String()
-	case <-time.After(10 * time.Second):
+	case <-time.After(harness.Patience):
 		cmd.Process.Kill()
 		<-ended
 		return "no end"

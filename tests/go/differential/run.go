@@ -233,12 +233,14 @@ func (r *runner) do(text string) (string, proto.Message, error) {
 		return r.http(ctx, rest), nil, nil
 	case "gone":
 		return r.gone(rest)
+	case "expired":
+		return r.expired(rest)
 	case "sleep":
 		ms, err := strconv.Atoi(rest)
 		time.Sleep(time.Duration(ms) * time.Millisecond)
 		return "slept", nil, err
 	case "restart":
-		return r.restart(func() error { return r.side.Server.Terminate(10 * time.Second) }), nil, nil
+		return r.restart(func() error { return r.side.Server.Terminate(harness.Patience) }), nil, nil
 	case "kill":
 		return r.restart(func() error { r.side.Server.Kill(); return nil }), nil, nil
 	case "alive":
@@ -345,4 +347,24 @@ func (r *runner) gone(text string) (string, proto.Message, error) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
+}
+
+func (r *runner) expired(text string) (string, proto.Message, error) {
+	id, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return "", nil, err
+	}
+	err = harness.Until(callTimeout, func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		left, err := pb.NewLeaseClient(r.side.Conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
+		if err == nil && left.GrantedTTL != 0 {
+			err = fmt.Errorf("the lease still exists: %v", left)
+		}
+		return err
+	})
+	if err != nil {
+		return err.Error(), nil, nil
+	}
+	return "expired", nil, nil
 }
