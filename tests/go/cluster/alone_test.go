@@ -18,7 +18,7 @@ const hasLeader = "hasleader"
 // cannot have a leader.
 func TestBeside_G04_C05_P11_M02(t *testing.T) {
 	t.Parallel()
-	sides := pair(t)
+	sides := pair(t, quick)
 	streams := map[*side]pb.Watch_WatchClient{}
 	for _, s := range sides {
 		grant(1, 7)(s)

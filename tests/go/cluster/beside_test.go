@@ -15,7 +15,7 @@ import (
 // and down to one.
 func TestBeside_C01_C02_C03_C04_C05_C06(t *testing.T) {
 	t.Parallel()
-	sides := pair(t)
+	sides := pair(t, stableLeader)
 	both := func(f func(*side) error) {
 		t.Helper()
 		for i, text := range each(sides, func(s *side) string { return fmt.Sprint(f(s)) }) {

@@ -60,8 +60,6 @@ func findOut(c *harness.Cluster) (string, error) {
 	first := c.Members[0]
 	liar := httptest.NewServer(lies(first.PeerURL))
 	defer liar.Close()
-	ctx, cancel := soon()
-	defer cancel()
 	var added *pb.MemberAddResponse
 	err := first.ChangeMembers(func(ctx context.Context, cluster pb.ClusterClient) (err error) {
 		request := &pb.MemberAddRequest{PeerURLs: []string{liar.URL}, IsLearner: true}
@@ -74,6 +72,8 @@ func findOut(c *harness.Cluster) (string, error) {
 	// What was compacted last is compared by the one kind, what came since by the
 	// other.
 	kv := pb.NewKVClient(first.Conn)
+	ctx, cancel := soon()
+	defer cancel()
 	for range 2 {
 		put, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})
 		if err == nil && put.Header.Revision == 2 {

@@ -27,9 +27,12 @@ func TestMain(m *testing.M) {
 // quick are timings that shorten elections, and bear a busy machine.
 var quick = []string{"--heartbeat-interval=50", "--election-timeout=500"}
 
+// stableLeader are timings for a test that assumes who leads. A busy machine does not cause an election with them.
+var stableLeader = []string{"--heartbeat-interval=200", "--election-timeout=2000"}
+
 func found(t *testing.T, kind harness.Options, flags ...string) *harness.Cluster {
 	t.Helper()
-	c, err := harness.StartCluster(slices.Repeat([]harness.Options{kind}, 3), append(flags, quick...)...)
+	c, err := harness.StartCluster(slices.Repeat([]harness.Options{kind}, 3), append(flags, stableLeader...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

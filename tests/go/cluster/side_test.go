@@ -43,7 +43,7 @@ type row struct {
 }
 
 // pair founds both clusters at once. The first member of each leads.
-func pair(t *testing.T) [2]*side {
+func pair(t *testing.T, timings []string) [2]*side {
 	t.Helper()
 	sides := [2]*side{
 		{label: "etcd", kind: harness.Options{Bin: harness.EtcdBin()}},
@@ -53,7 +53,7 @@ func pair(t *testing.T) [2]*side {
 	var wg sync.WaitGroup
 	for i, s := range sides {
 		wg.Go(func() {
-			s.Cluster, errs[i] = harness.StartCluster(slices.Repeat([]harness.Options{s.kind}, 3), quick...)
+			s.Cluster, errs[i] = harness.StartCluster(slices.Repeat([]harness.Options{s.kind}, 3), timings...)
 			if errs[i] == nil {
 				errs[i] = s.begin()
 			}
@@ -239,7 +239,7 @@ func (s *side) page(response *http.Response, err error) string {
 // settled waits until the member counts all others as healthy, or until it does
 // not. It asks for a change that is refused for another reason once they are.
 func (s *side) settled(at int, healthy bool) string {
-	err := harness.Until(30*time.Second, func() error {
+	err := harness.Until(harness.Patience, func() error {
 		refused := s.add(at, false, s.Members[at-1].PeerURL)
 		if strings.Contains(refused, "unhealthy cluster") == healthy {
 			return fmt.Errorf("m%d says: %s", at, refused)
