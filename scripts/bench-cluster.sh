@@ -6,6 +6,7 @@
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
 #   scripts/bench-cluster.sh -only gaps -kills 20 -keys 1000    how long nobody can write when the leader goes
 #   scripts/bench-cluster.sh faults -only 'starved|killed'      a sick member or a lost leader; -h lists the cases
+#   scripts/bench-cluster.sh compare                            faults under which clients fare worse than with etcd
 #   scripts/bench-cluster.sh membership -keys 1000000           rusd only: the aims of --auto-membership
 #   scripts/bench-cluster.sh -only 'sizes|joins|away' -keys 1000000
 #                                                               memory, disk, and members that are new or were away
@@ -18,5 +19,6 @@ RUSD_BIN="${RUSD_BIN:-$(scripts/dist.sh)/rusd}"
 export RUSD_BIN ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
 [[ -x "$ETCD_BIN" ]] || scripts/go-tools.sh
 cd tests/go
+[[ ${1:-} != compare ]] || exec go run ./bench compare-faults "${@:2}"
 [[ ${1:-} != membership && ${1:-} != faults ]] || exec go run ./bench "$@"
 exec go run ./bench cluster "$@"

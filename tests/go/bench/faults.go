@@ -21,20 +21,20 @@ type faultCase struct {
 	signal    syscall.Signal
 }
 
-func slowDisk(whose string, delay time.Duration) faultCase {
+func slowDisk(whose string, each time.Duration) faultCase {
 	sicken := func(f *faulty, leader, follower *harness.Member) []*harness.Member {
 		sick := map[string][]*harness.Member{"leader": {leader}, "follower": {follower}, "every": f.Members}[whose]
 		for _, m := range sick {
-			f.delays.Store(m, delay)
+			f.hosts[m].syncDelay.Store(&delay{each: each})
 		}
 		return sick
 	}
-	return faultCase{name: fmt.Sprintf("%s-disk-%v", whose, delay), sicken: sicken}
+	return faultCase{name: fmt.Sprintf("%s-disk-%v", whose, each), sicken: sicken}
 }
 
 var (
 	starvedLeader = faultCase{name: "leader-starved", sicken: func(f *faulty, leader, _ *harness.Member) []*harness.Member {
-		f.throttle(leader)
+		f.background.Go(func() { throttle(f.ctx, f, f.hosts[leader]) })
 		return []*harness.Member{leader}
 	}}
 	cutLink = faultCase{name: "link-cut", isRelayed: true, sicken: func(f *faulty, leader, follower *harness.Member) []*harness.Member {
@@ -105,7 +105,7 @@ func (f *faulty) without(members ...*harness.Member) []*harness.Member {
 
 // run measures the case on a new cluster.
 func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) error {
-	f, err := startFaulty(harness.Options{Bin: bin}, c.isRelayed)
+	f, err := startFaulty(harness.Options{Bin: bin}, faultyOptions{isRelayed: c.isRelayed})
 	if err != nil {
 		return err
 	}

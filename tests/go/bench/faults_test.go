@@ -30,7 +30,7 @@ func TestASickLeaderHandsOverAndDoctorNamesTheCause(t *testing.T) {
 	for cause, c := range cases {
 		t.Run(cause, func(t *testing.T) {
 			t.Parallel()
-			f := h.Need(startFaulty(h.Options{Bin: h.SubjectBin()}, c.isRelayed))(t)
+			f := h.Need(startFaulty(h.Options{Bin: h.SubjectBin()}, faultyOptions{isRelayed: c.isRelayed}))(t)
 			defer f.close()
 			leader := h.Need(f.Leader())(t)
 			followers := f.without(leader)

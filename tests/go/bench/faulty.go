@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,17 +27,47 @@ func interceptSyncs() {
 	intercept.Main(unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
 }
 
-// faulty is a cluster of three whose disks can turn slow, and whose links can be cut.
+// faulty is a cluster of three whose disks, processes and links can fail.
 type faulty struct {
 	harness.Cluster
+	faultyOptions
 	ctx    context.Context
 	cancel func()
 	dir    string
-	// delays has the time that is added to each sync, by member.
-	delays sync.Map
+	hosts  map[*harness.Member]*host
 	// cuts has the links that carry nothing.
-	cuts      sync.Map
-	throttles sync.WaitGroup
+	cuts sync.Map
+	// distances has the *delay in each direction of a link.
+	distances sync.Map
+	// background has the goroutines that signal or start members.
+	background sync.WaitGroup
+}
+
+type faultyOptions struct {
+	// isRelayed passes the links through a relay, which can cut or delay them. It adds latency.
+	isRelayed bool
+	// isIsolated gives each member a file system and a group ID of its own. It needs enterSandbox.
+	isIsolated bool
+}
+
+// delay is the time that a fault adds to an operation.
+type delay struct {
+	each time.Duration
+	// end is when the fault heals, unless it is zero. Nothing waits beyond it.
+	end  time.Time
+	hits atomic.Int64
+}
+
+// next returns the wait of one more operation. A nil delay has none.
+func (d *delay) next() time.Duration {
+	if d == nil {
+		return 0
+	}
+	d.hits.Add(1)
+	if d.end.IsZero() {
+		return d.each
+	}
+	return max(0, min(d.each, time.Until(d.end)))
 }
 
 // link is the connections that the member with an ID dials to another.
@@ -46,14 +76,17 @@ type link struct {
 	to   *harness.Member
 }
 
-// startFaulty starts the members. Only relayed links can be cut, and a relay adds latency.
-func startFaulty(kind harness.Options, isRelayed bool) (*faulty, error) {
-	f := &faulty{}
+// startFaulty starts the members.
+func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
+	f := &faulty{faultyOptions: options, hosts: map[*harness.Member]*host{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	var err error
 	f.dir, err = os.MkdirTemp("", "rusd-faulty-")
 	for len(f.Members) < 3 && err == nil {
-		err = f.reserve(kind, isRelayed)
+		err = f.reserve(kind)
+	}
+	if err == nil && f.isIsolated {
+		err = f.markLinks()
 	}
 	if err == nil {
 		var founders []string
@@ -71,12 +104,12 @@ func startFaulty(kind harness.Options, isRelayed bool) (*faulty, error) {
 
 func (f *faulty) close() {
 	f.cancel()
-	f.throttles.Wait()
+	f.background.Wait()
 	f.Close()
 	os.RemoveAll(f.dir)
 }
 
-func (f *faulty) reserve(kind harness.Options, isRelayed bool) error {
+func (f *faulty) reserve(kind harness.Options) error {
 	ports, err := harness.FreePorts(3)
 	if err != nil {
 		return err
@@ -84,24 +117,29 @@ func (f *faulty) reserve(kind harness.Options, isRelayed bool) error {
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
 	socket := filepath.Join(f.dir, strconv.Itoa(len(f.Members)))
 	kind.Under = intercept.Command(socket)
-	if isRelayed {
+	h := &host{number: len(f.Members) + 1, peerPort: ports[1]}
+	if f.isIsolated {
+		kind.Under = append([]string{"setpriv", fmt.Sprint("--regid=", h.group()), "--keep-groups", "--pdeathsig=keep"}, kind.Under...)
+	}
+	if f.isRelayed {
 		kind.Flags = append(slices.Clone(kind.Flags), "--listen-peer-urls=http://"+addr(2))
 	}
 	m, err := f.ReserveAt(kind, addr(0), addr(1))
 	if err != nil {
 		return err
 	}
-	syncs, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
-	if err != nil {
+	h.Member, f.hosts[m] = m, h
+	if f.isIsolated {
+		if err := mountTmpfs(m.DataDir(), 0, diskBytes); err != nil {
+			return err
+		}
+	}
+	if h.syncs, err = net.ListenUnix("unix", &net.UnixAddr{Name: socket}); err != nil {
 		return err
 	}
-	context.AfterFunc(f.ctx, func() { syncs.Close() })
-	// If this fails, so do the member's syncs, and the member exits.
-	go intercept.Serve(syncs, func(*intercept.Call) intercept.Outcome {
-		delay, _ := f.delays.LoadOrStore(m, time.Duration(0))
-		return intercept.Outcome{Delay: delay.(time.Duration)}
-	})
-	if !isRelayed {
+	context.AfterFunc(f.ctx, func() { h.syncs.Close() })
+	go h.serveSyncs()
+	if !f.isRelayed {
 		return nil
 	}
 	front, err := net.Listen("tcp", addr(1))
@@ -131,38 +169,46 @@ func (f *faulty) relay(caller net.Conn, to *harness.Member, addr string) {
 	if err != nil {
 		return
 	}
-	pass := func(out net.Conn, in io.Reader) {
-		defer out.Close()
+	go f.pass(link{from, to}, callee, io.MultiReader(&head, caller))
+	f.pass(link{from, to}, caller, callee)
+}
+
+// pass copies one direction of a connection. It reads ahead, so that a delay does not limit the throughput.
+func (f *faulty) pass(l link, out net.Conn, in io.Reader) {
+	type chunk struct {
+		data []byte
+		due  time.Time
+	}
+	inFlight := make(chan chunk, 256)
+	go func() {
+		defer close(inFlight)
 		buffer := make([]byte, 32<<10)
 		for {
 			n, err := in.Read(buffer)
-			if _, isCut := f.cuts.Load(link{from, to}); isCut {
+			if _, isCut := f.cuts.Load(l); isCut {
 				<-f.ctx.Done()
 				return
 			}
-			if _, failed := out.Write(buffer[:n]); err != nil || failed != nil {
+			found, _ := f.distances.Load(l)
+			distance, _ := found.(*delay)
+			inFlight <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(distance.next())}
+			if err != nil {
 				return
 			}
 		}
+	}()
+	defer out.Close()
+	for c := range inFlight {
+		time.Sleep(time.Until(c.due))
+		if _, err := out.Write(c.data); err != nil {
+			// This ends the other direction, which closes the connection that is read here.
+			out.Close()
+		}
 	}
-	go pass(callee, io.MultiReader(&head, caller))
-	pass(caller, callee)
 }
 
 // cut silences all connections between two members, and closes none.
 func (f *faulty) cut(a, b *harness.Member) {
 	f.cuts.Store(link{a.ID, b}, true)
 	f.cuts.Store(link{b.ID, a}, true)
-}
-
-// throttle lets a member run for 100 ms of every 300.
-func (f *faulty) throttle(m *harness.Member) {
-	f.throttles.Go(func() {
-		for f.ctx.Err() == nil && m.Alive() {
-			syscall.Kill(m.Pid(), syscall.SIGSTOP)
-			time.Sleep(200 * time.Millisecond)
-			syscall.Kill(m.Pid(), syscall.SIGCONT)
-			time.Sleep(100 * time.Millisecond)
-		}
-	})
 }

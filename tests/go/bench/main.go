@@ -7,6 +7,7 @@
 //	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench faults    watches the clients of a cluster with a sick member or a lost leader
+//	bench compare-faults reports the faults under which clients fare worse than with etcd
 //	bench membership replaces, resizes and restarts members that have --auto-membership
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench scale     measures what large data costs, and how that grows with its size
@@ -33,7 +34,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|membership|backup|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -50,6 +51,10 @@ func main() {
 		err = clusters(os.Args[2:])
 	case "faults":
 		err = faults(os.Args[2:])
+	case "compare-faults":
+		err = compareFaults(os.Args[2:])
+	case sideCommand:
+		err = runSide()
 	case "membership":
 		err = membership(os.Args[2:])
 	case "backup":

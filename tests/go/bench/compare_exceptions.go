@@ -1,0 +1,46 @@
+package main
+
+import "slices"
+
+// exception is a fault under which rusd stops on purpose. docs/reference/deliberate-stops.md has the same list.
+type exception struct {
+	fault, prevents string
+	// covers is nil if no schedule can inject the fault.
+	covers func([]scheduledFault) bool
+}
+
+var exceptions = []exception{
+	{
+		fault:    "The quorum needs a restarted member that its peers cannot dial.",
+		prevents: "The caller could be a copy. The copy and the original could join two quorums, and the writes of one would be lost.",
+		covers:   quorumNeedsUndialable,
+	},
+	{
+		fault:    "A member starts from an emptied or outdated data directory.",
+		prevents: "Its vote could elect a leader that lacks acknowledged writes.",
+	},
+	{
+		fault:    "Two members have committed different entries.",
+		prevents: "One history would overwrite the only copy of the other's writes.",
+	},
+	{
+		fault:    "A member of the old cluster reaches a member that was forced to form a new one.",
+		prevents: "The old cluster could acknowledge writes that the new one never gets.",
+	},
+	{
+		fault:    "A member finds a wrong checksum in its storage.",
+		prevents: "Damaged values could reach clients, snapshots and backups.",
+	},
+}
+
+func quorumNeedsUndialable(faults []scheduledFault) bool {
+	find := func(names ...string) int {
+		return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
+	}
+	blocked, restart, lost := find("undialable"), find("restarted"), find("stopped", "killed", "frozen", "isolated")
+	return min(blocked, lost) >= 0 && restart > max(blocked, lost) && faults[restart].role == faults[blocked].role
+}
+
+func isException(faults []scheduledFault) bool {
+	return slices.ContainsFunc(exceptions, func(e exception) bool { return e.covers != nil && e.covers(faults) })
+}

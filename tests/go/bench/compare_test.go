@@ -1,0 +1,165 @@
+package main
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	h "rusd/tests/harness"
+)
+
+func TestASeedFixesTheSchedules(t *testing.T) {
+	if one := defaultSchedules(1, 8); !slices.Equal(one, defaultSchedules(1, 8)) || slices.Equal(one, defaultSchedules(2, 8)) {
+		t.Errorf("the seed does not decide the pairs: %v", one)
+	}
+	at := func(seed uint64) time.Duration { return h.Need(parseSchedule("lossy@leader", seed))(t)[0].at }
+	if first := at(1); first != at(1) || first == at(2) {
+		t.Errorf("the seed does not decide the time: %v, %v", first, at(2))
+	}
+}
+
+func TestDefaultSchedulesAreValidDistinctAndNoExceptions(t *testing.T) {
+	seen := map[string]bool{}
+	for seed, name := range defaultSchedules(1, 10_000) {
+		faults := h.Need(parseSchedule(name, uint64(seed)))(t)
+		if seen[name] || isException(faults) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
+			t.Errorf("%s: %v", name, faults)
+		}
+		seen[name] = true
+	}
+	fixed := "\n" + strings.Join(defaultSchedules(1, 0), "\n")
+	for _, name := range faultNames() {
+		for _, fault := range []string{name + "@leader", name + "@follower"} {
+			for _, wanted := range []string{fault + "\n", "stopped@other+" + fault, fault + "+restarted@"} {
+				if !strings.Contains(fixed, "\n"+wanted) {
+					t.Errorf("no default schedule starts with %q", wanted)
+				}
+			}
+		}
+	}
+}
+
+func TestInvalidSchedulesAreRejected(t *testing.T) {
+	for _, name := range []string{"", "lossy", "lossy@m1", "wet@leader", "lossy@leader+", "stopped@leader+frozen@leader", "cut@leader+cut@other+killed@leader+killed@other"} {
+		if _, err := parseSchedule(name, 1); err == nil {
+			t.Errorf("%q is accepted", name)
+		}
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	run := func(metric string, rusd, etcd float64) trial {
+		scored := func(value float64) observation {
+			return observation{Scores: map[string]map[string]float64{"all": {metric: value}}}
+		}
+		return trial{scored(rusd), scored(etcd)}
+	}
+	always := func(one trial) []trial { return slices.Repeat([]trial{one}, confirmingRuns) }
+	bad, invalid := run(stopSeconds, 9, 1), trial{Etcd: observation{Invalid: "no start"}}
+	for name, c := range map[string]struct {
+		trials      []trial
+		isException bool
+		want        verdict
+	}{
+		"better":                 {[]trial{run(stopSeconds, 1, 9)}, false, noWorse},
+		"a slightly longer stop": {[]trial{run(stopSeconds, 3, 1)}, false, noWorse},
+		"a longer stop":          {always(run(stopSeconds, 3.1, 1)), false, worse},
+		"few more failures":      {[]trial{run(failedPercent, 44, 40)}, false, noWorse},
+		"more failures":          {always(run(failedPercent, 1.5, 0)), false, worse},
+		"only twice the p99":     {[]trial{run(p99Millis, 40, 4)}, false, noWorse},
+		"only 50 ms more":        {[]trial{run(p99Millis, 390, 200)}, false, noWorse},
+		"a higher p99":           {always(run(p99Millis, 410, 200)), false, worse},
+		"an orphaned lock":       {always(run(orphanedLocks, 1, 0)), false, worse},
+		"neither recovers":       {always(run(notRecovered, 1, 1)), false, worse},
+		"one good run of rusd":   {[]trial{bad, bad, run(stopSeconds, 1, 1)}, false, unconfirmed},
+		"overlapping ranges":     {[]trial{bad, run(stopSeconds, 20, 9)}, false, unconfirmed},
+		"different metrics":      {[]trial{bad, run(lostLeases, 1, 0)}, false, unconfirmed},
+		"never valid":            {[]trial{invalid, invalid, invalid}, true, unknown},
+		"no valid confirmation":  {[]trial{bad, invalid, invalid, invalid}, false, unknown},
+		"one invalid run":        {append([]trial{invalid}, always(bad)...), false, worse},
+		"an exception":           {always(bad), true, excepted},
+		"a lasting exception":    {always(run(notRecovered, 1, 0)), true, worse},
+		"a loss in any run":      {[]trial{{Rusd: observation{Invalid: "late", Lost: []string{"k"}}}}, true, lostWrites},
+	} {
+		rules := criteria{defaultP99Margin, c.isException}
+		for n := range c.trials {
+			if got, _ := rules.judge(c.trials[:n]); got != undecided {
+				t.Errorf("%s: %q after only %d runs", name, got, n)
+			}
+		}
+		if got, details := rules.judge(c.trials); got != c.want {
+			t.Errorf("%s: %q %q, want %q", name, got, details, c.want)
+		}
+	}
+}
+
+func TestScoresShowAStopOfPutsWhileGetsSucceed(t *testing.T) {
+	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
+	for failsUntil, want := range map[int]map[string]float64{
+		0:  {failedPercent: 0, stopSeconds: 1, p99Millis: 1000, notRecovered: 0},
+		15: {failedPercent: 12.5, stopSeconds: 6, p99Millis: 10_000, notRecovered: 0},
+		30: {failedPercent: 50, stopSeconds: 20, p99Millis: 10_000, notRecovered: 1},
+	} {
+		var calls []localCall
+		for second := range 30 {
+			get := localCall{kind: "get", due: at(second), done: at(second + 1), revision: 1}
+			put := get
+			if put.kind = "put"; second < failsUntil {
+				put.revision = 0
+			}
+			calls = append(calls, get, put)
+		}
+		if got := scoreCalls(calls, at(10), at(30)); !maps.Equal(got, want) {
+			t.Errorf("puts fail until %d: %v, want %v", failsUntil, got, want)
+		}
+	}
+}
+
+func TestMissingWritesAreFound(t *testing.T) {
+	put := localCall{kind: "put", revision: 5}
+	calls := map[string]localCall{"kept": put, "gone": put, "altered": put, "reapplied": put, "failed": {kind: "put"}, "read": {kind: "get", revision: 5}}
+	got := missingWrites(calls, []*mvccpb.KeyValue{
+		{Key: []byte("kept"), Value: []byte(valueFor("kept")), ModRevision: 5},
+		{Key: []byte("altered"), Value: []byte(valueFor("kept")), ModRevision: 5},
+		{Key: []byte("reapplied"), Value: []byte(valueFor("reapplied")), ModRevision: 6},
+	})
+	if !slices.Equal(got, []string{"altered", "gone", "reapplied"}) {
+		t.Error(got)
+	}
+}
+
+func TestAnUndialableMemberIsAnExceptionOnlyIfTheQuorumNeedsItsRestart(t *testing.T) {
+	for name, want := range map[string]bool{
+		"stopped@other+undialable@follower+restarted@follower": true,
+		"stopped@other+restarted@follower+undialable@follower": false,
+		"stopped@other+undialable@follower+restarted@leader":   false,
+		"undialable@follower+restarted@follower":               false,
+	} {
+		if got := isException(h.Need(parseSchedule(name, 1))(t)); got != want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+func TestTheManualListsTheSameExceptions(t *testing.T) {
+	var listed, want []string
+	page := h.Need(os.ReadFile(filepath.Join(h.Root(), "docs/reference/deliberate-stops.md")))(t)
+	_, rows, _ := strings.Cut(string(page), "---|\n")
+	for row := range strings.Lines(rows) {
+		if cells := strings.Split(row, "|"); len(cells) > 2 {
+			listed = append(listed, strings.TrimSpace(cells[1]), strings.TrimSpace(cells[2]))
+		}
+	}
+	for _, e := range exceptions {
+		want = append(want, e.fault, e.prevents)
+	}
+	if !slices.Equal(listed, want) {
+		t.Errorf("the manual has\n%q\nand compare_exceptions.go has\n%q", listed, want)
+	}
+}

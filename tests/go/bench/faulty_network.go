@@ -1,0 +1,132 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// sandbox starts a process in new namespaces. Go makes the mounts of an unshared namespace private.
+var sandbox = syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+
+// enterSandbox prepares the namespaces of such a process, and keeps its temporary files in memory.
+func enterSandbox() error {
+	if lo, err := net.InterfaceByName("lo"); err != nil || lo.Flags&net.FlagUp != 0 {
+		return errors.New("this is not a new network namespace: run compare-faults instead")
+	}
+	if _, err := configure("ip", "link set lo up mtu 1500"); err != nil {
+		return err
+	}
+	return mountTmpfs(os.TempDir(), 0, diskBytes)
+}
+
+// configure runs a program once for each command, and returns the last output.
+func configure(program string, commands ...string) (output string, err error) {
+	for _, command := range commands {
+		out, err := exec.Command(program, strings.Fields(command)...).CombinedOutput()
+		if output = string(out); err != nil {
+			return "", fmt.Errorf("%s %s: %w: %s", program, command, err, out)
+		}
+	}
+	return output, nil
+}
+
+// group is the group ID by which nftables recognizes the member's sockets.
+func (h *host) group() int { return 7000 + h.number }
+
+// bit is set in the mark of each peer connection from or to the member.
+func (h *host) bit() int { return 1 << h.number }
+
+func (h *host) links() string { return fmt.Sprintf("ct mark & %d != 0", h.bit()) }
+
+// markLinks marks each peer connection with both of its ends. It must run before the members start.
+func (f *faulty) markLinks() error {
+	var rules strings.Builder
+	for _, from := range f.hosts {
+		for _, m := range f.without(from.Member) {
+			to := f.hosts[m]
+			fmt.Fprintf(&rules, "meta skgid %d tcp dport %d ct mark set %d; ", from.group(), to.peerPort, from.bit()|to.bit())
+		}
+	}
+	if _, err := configure("nft", "table ip marks { chain c { type filter hook output priority -150; "+rules.String()+"}; }"); err != nil {
+		return err
+	}
+	_, err := configure("tc", "qdisc add dev lo root handle 1: htb")
+	return err
+}
+
+var filterTables atomic.Int64
+
+// filter applies an action of nftables to the matching packets, until the context ends.
+// A drop belongs in the hook "input". In "output", the sender would get an error.
+func filter(ctx context.Context, hook, match, action string) error {
+	table := fmt.Sprint("table ip fault", filterTables.Add(1))
+	if _, err := configure("nft", fmt.Sprintf("%s { chain c { type filter hook %s priority 0; %s counter %s; }; }", table, hook, match, action)); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	listing, listErr := configure("nft", "list "+table)
+	_, deleteErr := configure("nft", "delete "+table)
+	return errors.Join(listErr, deleteErr, affected(numberAfter("counter packets", listing), "packet"))
+}
+
+// numberAfter returns 0 if the text has no such number.
+func numberAfter(label, text string) (number int64) {
+	_, rest, _ := strings.Cut(text, label)
+	fmt.Sscan(rest, &number)
+	return number
+}
+
+func losePackets(percent int) injector {
+	return func(ctx context.Context, _ *faulty, h *host) error {
+		return filter(ctx, "input", fmt.Sprintf("%s numgen random mod 100 <= %d", h.links(), percent-1), "drop")
+	}
+}
+
+// cutNextLink drops all packets between a member and the next one.
+func cutNextLink(ctx context.Context, f *faulty, h *host) error {
+	next := f.hosts[f.Members[(slices.Index(f.Members, h.Member)+1)%len(f.Members)]]
+	return filter(ctx, "input", fmt.Sprint("ct mark ", h.bit()|next.bit()), "drop")
+}
+
+// refuseDials resets all connections to a member's peer port. Resets pass, so that both ends close.
+func refuseDials(ctx context.Context, _ *faulty, h *host) error {
+	return filter(ctx, "input", fmt.Sprintf("tcp dport %d tcp flags & rst == 0", h.peerPort), "reject with tcp reset")
+}
+
+// limitRate makes all of a member's peer traffic share one queue.
+func limitRate(rate string) injector {
+	return func(ctx context.Context, _ *faulty, h *host) error {
+		class := fmt.Sprint("1:", h.number)
+		_, err := configure("tc", "class add dev lo parent 1: classid "+class+" htb rate "+rate, "qdisc add dev lo parent "+class+" bfifo limit 64000")
+		if err != nil {
+			return err
+		}
+		err = filter(ctx, "output", h.links(), fmt.Sprintf("meta priority set %q", class))
+		statistics, showErr := configure("tc", "-s class show dev lo classid "+class)
+		return errors.Join(err, showErr, affected(numberAfter("overlimits", statistics), "packet's rate"))
+	}
+}
+
+// addRoundTrip delays a member's links, which must be relayed.
+func addRoundTrip(roundTrip time.Duration) injector {
+	return func(ctx context.Context, f *faulty, h *host) error {
+		d := &delay{each: roundTrip / 2}
+		d.end, _ = ctx.Deadline()
+		f.distances.Store(link{0, h.Member}, d)
+		for _, peer := range f.without(h.Member) {
+			f.distances.Store(link{h.ID, peer}, d)
+			f.distances.Store(link{peer.ID, h.Member}, d)
+		}
+		<-ctx.Done()
+		return affected(d.hits.Load(), "message")
+	}
+}
