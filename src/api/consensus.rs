@@ -5,8 +5,8 @@ use super::stalls::Stalls;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::ReadIndex;
 use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus};
-use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::{Code, EtcdError};
 use rusd_storage::{ReadAt, Views};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -25,6 +25,15 @@ handles! {
         ask_leader: &'a Port<AskLeader> = &context.ports.ask_leader,
         read_index: &'a Port<ReadIndex> = &context.ports.read_index,
         stalls: &'a Stalls = &context.stalls,
+    }
+}
+
+/// The error of a member that cannot follow the log. After this text, etcd's Go client and the proxy repeat any call at
+/// their next endpoint. So a call must not get it once it has proposed something.
+pub(crate) fn refusal() -> EtcdError {
+    EtcdError::Unreadable {
+        code: Code::Unavailable,
+        text: "there is no connection available".to_owned(),
     }
 }
 
@@ -70,7 +79,10 @@ impl Consensus<'_> {
         self.in_time(async {
             let index = match leased {
                 Some(index) => index,
-                None => ask(self.read_index(), |reply| ReadIndex { reply }).await?,
+                None => match ask(self.read_index(), |reply| ReadIndex { reply }).await {
+                    Err(EtcdError::Unhealthy) => return Err(refusal()),
+                    index => index?,
+                },
             };
             if *self.applied().borrow() >= index {
                 return Ok(());
@@ -86,20 +98,19 @@ impl Consensus<'_> {
         tokio::select! {
             biased;
             waited = applied.wait_for(|applied| *applied >= index) => waited.map(drop).map_err(|_| EtcdError::Stopped),
-            error = self.until_unable() => Err(error),
+            _ = self.until_unable() => Err(refusal()),
         }
     }
 
-    /// Fails while this member cannot follow the log. Clients retry this error at another endpoint. The proxy also
-    /// retries a write, so a write must not get it after its proposal.
+    /// Fails with the [`refusal`] while this member cannot follow the log.
     pub(super) fn check_serving(self) -> Result<(), EtcdError> {
         match self.raft().vitals.can_serve() {
             true => Ok(()),
-            false => Err(EtcdError::Unhealthy),
+            false => Err(refusal()),
         }
     }
 
-    /// Resolves when [`check_serving`](Self::check_serving) begins to fail.
+    /// Resolves when [`check_serving`](Self::check_serving) begins to fail, with the error that ends a stream.
     pub(super) async fn until_unable(self) -> EtcdError {
         let vitals = &self.raft().vitals;
         tokio::select! {

@@ -58,7 +58,14 @@ async fn a_member_at_its_bounds_refuses_requests_and_ends_watches_until_it_has_c
             .await
             .unwrap();
     }
-    let is_refusal = |error: Error| error.to_string().contains("etcdserver: unhealthy cluster");
+    cluster
+        .server(sick)
+        .wait_for_log("too slow to follow the cluster");
+    let is_refusal = |error: Error| {
+        error
+            .to_string()
+            .contains("there is no connection available")
+    };
     assert!(is_refusal(client.get("k", None).await.unwrap_err()));
     assert!(is_refusal(
         client.put("refused", "v", None).await.unwrap_err()
@@ -67,12 +74,11 @@ async fn a_member_at_its_bounds_refuses_requests_and_ends_watches_until_it_has_c
         while watch.message().await?.is_some() {}
         Ok(())
     };
-    assert!(is_refusal(
-        tokio::time::timeout(PATIENCE, ended)
-            .await
-            .unwrap()
-            .unwrap_err()
-    ));
+    let ended: Error = tokio::time::timeout(PATIENCE, ended)
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert!(ended.to_string().contains("unhealthy cluster"), "{ended}");
 
     cluster.mend_disk(sick);
     insist(&cluster, &[sick], "k", "v").await;

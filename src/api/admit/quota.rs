@@ -2,7 +2,7 @@
 
 use crate::api::admit::disk_budget::{Admitted, Refusal};
 use crate::api::auth::Authorizer;
-use crate::api::consensus::Consensus;
+use crate::api::consensus::{Consensus, refusal};
 use crate::api::{Caller, DiskBudget};
 use arc_swap::ArcSwap;
 use rusd_messages::members::RaiseAlarm;
@@ -63,7 +63,7 @@ impl Quota<'_> {
             Ok(admitted) => Ok(Some(admitted)),
             Err(Refusal::Alarm) => Ok(None),
             Err(Refusal::NoQuorum) => Err(EtcdError::NoSpace),
-            Err(Refusal::Paused) => Err(EtcdError::Unhealthy),
+            Err(Refusal::Paused) => Err(refusal()),
         }
     }
 

@@ -35,6 +35,12 @@ const largestValue = 1572864 - 64
 
 type request = pb.InternalRaftRequest
 
+// isRefusal says whether an error promises that the request was not proposed.
+func isRefusal(err error) bool {
+	says := func(text string) bool { return strings.Contains(err.Error(), text) }
+	return says("too many requests") || says("too large") || says("there is no connection available")
+}
+
 // ask makes a call, and records it in the model.
 func (w *world) ask(ctx context.Context, m *member, r *request) (*h.Call, error) {
 	call := &h.Call{Member: m.Name, Request: r}
@@ -44,7 +50,7 @@ func (w *world) ask(ctx context.Context, m *member, r *request) (*h.Call, error)
 	err := call.Make(ctx, m.Conn, w.model.nowUs)
 	if digest(r); err == nil {
 		digest(call.Reply)
-	} else if r.Put != nil && (strings.Contains(err.Error(), "too many requests") || strings.Contains(err.Error(), "too large")) {
+	} else if r.Put != nil && isRefusal(err) {
 		w.model.mu.Lock()
 		w.model.refused[string(r.Put.Value)] = true
 		w.model.mu.Unlock()

@@ -3,7 +3,7 @@
 //! * Committed entries are applied in memory before the local sync. Membership changes wait for it. raft-rs and the
 //!   storage engine see no further than the synced log.
 //! * Receipts keep the leader sending, until the entries that wait for the disk fill one batch.
-//! * A member that falls behind despite that is *overrun*. It fails requests at once, until it has caught up.
+//! * A member that lags by a request timeout despite that is *overrun*. It takes no requests until it has caught up.
 
 use super::Core;
 use crate::gate::receipt_for;
@@ -159,11 +159,8 @@ impl Core {
             !has_applied || lag_ms >= election_ms
         } else {
             // If the others have committed nothing that this disk lacks, a client gains nothing by moving.
-            let is_hopeless =
-                self.write_ms() >= election_ms || lag_ms >= self.config.request_timeout_ms();
             !has_applied
-                && lag_ms >= election_ms
-                && is_hopeless
+                && lag_ms >= self.config.request_timeout_ms()
                 && committed > self.gate.persisted_through()
         };
         let has_too_many = self.newest_ready.0 - self.persisted_through.0 > UNSYNCED_READIES_MAX;
@@ -175,13 +172,12 @@ impl Core {
         if is_overrun {
             tracing::warn!(
                 write_ms = self.write_ms(),
-                "writes to the Raft log are too slow to follow the cluster; refusing requests and ending watches. \
-                 Check the disk and the CPU limit"
+                "writes to the Raft log are too slow to follow the cluster; check the disk and the CPU limit"
             );
-            self.proposals.fail_all(&EtcdError::Timeout);
+            // Another member can answer a read. A proposal may still succeed within its own timeout.
             self.reads.fail_all(&EtcdError::Unhealthy);
         } else {
-            tracing::info!("the Raft log has caught up; serving requests again");
+            tracing::info!("the Raft log has caught up");
         }
     }
 }

@@ -222,6 +222,8 @@ fn is_refusal(error: &EtcdError) -> bool {
 /// etcd's own errors have the code Unknown here, as in etcd. rusd's have the same code on every route.
 fn outcome(error: EtcdError) -> EtcdError {
     match error {
+        // An earlier step may have written, so clients must not repeat the call.
+        _ if error == crate::api::consensus::refusal() => failure(EtcdError::Unhealthy),
         EtcdError::Unreadable { .. } | EtcdError::ReplyTooLarge(_) => error,
         _ => failure(error),
     }
