@@ -67,7 +67,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         .ok_or("a command is missing")?;
     let mut settings = Settings::of(args)?;
     let timeout: Duration = args.get_one("timeout").copied().unwrap_or_default();
-    let (mut client, mut member) = Client::open(&settings, Client::has_quorum).await?;
+    let (mut client, mut member) = Client::open(&settings, Client::follows_log).await?;
     let mut request = BackupNowRequest {
         ticket: 0,
         take_over: args.get_flag("take-over"),
@@ -86,7 +86,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
                 let error = other.err().unwrap_or_else(|| lacks_command(&member));
                 settings.endpoints.retain(|url| *url != member.url);
                 if settings.endpoints.is_empty()
-                    || has_refused && client.has_quorum(&member).await.is_ok()
+                    || has_refused && client.follows_log(&member).await.is_ok()
                 {
                     return Err(error);
                 }
@@ -95,7 +95,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
                     member.url,
                     text::printable(&error)
                 );
-                (client, member) = Client::open(&settings, Client::has_quorum).await?;
+                (client, member) = Client::open(&settings, Client::follows_log).await?;
                 request.ticket = 0;
                 continue;
             }

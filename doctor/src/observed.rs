@@ -42,6 +42,17 @@ pub const TLS_RELOAD_FAILING: &str = "rusd_tls_reload_failing";
 /// The metric whose label `version` is rusd's own version. Releases before 1.0.0 lack it.
 pub const BUILD_INFO: &str = "rusd_build_info";
 
+/// The start of the error that a relaying member lists in its status. The cause follows.
+pub const RELAYING: &str = "relaying: ";
+
+/// Why a member does not follow the log. Its linearizable reads prove nothing then, because a peer answers them.
+pub fn relaying_cause(status: &pb::StatusResponse) -> Option<&str> {
+    status
+        .errors
+        .iter()
+        .find_map(|it| it.strip_prefix(RELAYING))
+}
+
 /// Part of the error of a [`Chain`] that has a certificate which rusd rejects.
 pub const MALFORMED_CERTIFICATE: &str = "is malformed";
 
@@ -228,6 +239,11 @@ impl Member {
     pub fn is_healthy(&self) -> bool {
         self.probe.as_ref().is_ok_and(|probe| probe.health.is_ok())
             && self.stall_seconds().is_none()
+            && self.relaying_cause().is_none()
+    }
+
+    pub(crate) fn relaying_cause(&self) -> Option<&str> {
+        relaying_cause(self.status()?)
     }
 
     /// A member with a hung disk still serves reads.

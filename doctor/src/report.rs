@@ -35,6 +35,7 @@ pub struct MemberReport {
     pub role: &'static str,
     /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it. A member that serves but
     /// is sick has `full-disk`, `broken-link`, `starved` or `slow-disk`.
+    /// One that does not follow the log has `relaying`.
     pub health: &'static str,
     /// Committed entries that it has not applied.
     pub lag_entries: Option<u64>,

@@ -38,7 +38,20 @@ impl fmt::Debug for Caller {
 /// the certificate, so the certificate can stay on the connection for the audit log.
 pub(super) const NO_CREDENTIALS: &[u8] = b"(no credentials)";
 
+/// With a proven user, which no client can set, this token marks a call that a peer has authorized.
+const AUTHORIZED_BY_PEER: &[u8] = b"(authorized by a peer)";
+
 impl Caller {
+    /// For one local call at a relaying member, whose own users and roles may be stale.
+    pub(crate) fn set_authorized_by_peer(&mut self, user: Arc<str>) {
+        self.token = Some(Bytes::from_static(AUTHORIZED_BY_PEER));
+        self.proven_user = Some(user);
+    }
+
+    pub(super) fn is_authorized_by_peer(&self) -> bool {
+        self.proven_user.is_some() && self.token.as_deref() == Some(AUTHORIZED_BY_PEER)
+    }
+
     /// For a forwarded call: the certificate is that of a proxy or a browser, and does not authenticate.
     pub(crate) fn ignore_certificate(&mut self) {
         if self.token.is_none() && self.peer.certificate.is_some() {

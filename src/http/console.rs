@@ -1,8 +1,10 @@
 //! The web console at `/ui/`.
 
 use super::{Body, Origins, gateway, metrics};
+use crate::api::relaying::AnyRpc;
 use crate::api::{Context, Peer, Rpc};
 use crate::config::EtcdUrl;
+use crate::rpc::relay::Link;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use rusd_console::{Config, Mode, Warning, guard};
@@ -47,7 +49,10 @@ async fn serve(
     }
     if rusd_console::needs_login(request.uri().path()) {
         // Decoding reads no key, but takes CPU and memory. Like Status, it is for any user.
-        let caller = gateway::caller::of(request.headers(), peer)?;
+        let mut caller = gateway::caller::of(request.headers(), peer)?;
+        if let Some(link) = request.extensions().get::<Arc<Link>>() {
+            link.route(AnyRpc::Etcd(Rpc::Status), &mut caller).await?;
+        }
         context.authorize_call(Rpc::Status, &caller).await?;
     }
     let (config, accepts_gzip) = (

@@ -313,14 +313,7 @@ async fn peer_links(context: &Context) -> Result<(), String> {
 
 /// Fails while this member cannot follow the cluster's log.
 fn follows_log(context: &Context) -> Result<(), &'static str> {
-    let vitals = &context.raft.vitals;
-    match (vitals.appends_paused.get(), vitals.can_serve()) {
-        (true, _) => {
-            Err("full_disk: the Raft log accepts no entries until the disk has free space")
-        }
-        (_, false) => Err("slow_disk: too many entries wait for the disk"),
-        _ => Ok(()),
-    }
+    crate::api::relaying::cause(&context.raft).map_or(Ok(()), Err)
 }
 
 /// As the call, and besides fails when a write would stand still, which the read may do without.

@@ -68,9 +68,9 @@ const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// `h2` also derives from it how many small frames may wait to be read (half of it, at up to 256 bytes a frame), and
 /// ends a connection that has more. A client that renews or watches by the thousand fills the window of its stream
 /// with small frames while the server is busy; this is room for a dozen such streams.
-const CONNECTION_WINDOW_BYTES: u32 = 128 * 1024 * 1024;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 128 * 1024 * 1024;
 /// The headers of a call: tokens and tracing baggage. etcd takes 16 MiB; this is ample, and bounds what waits.
-const HEADERS_BYTES_MAX: u32 = 1024 * 1024;
+pub(crate) const HEADERS_BYTES_MAX: u32 = 1024 * 1024;
 /// Calls that a client has opened and abandoned before they were looked at; with more, `h2` ends the connection. One
 /// cancelled context may abandon hundreds at once.
 const ABANDONED_CALLS_MAX: usize = 1024;
@@ -405,6 +405,25 @@ pub(crate) async fn serve_on<S: ConnectionService>(
     }
     drop(listener);
     open.closed().await;
+}
+
+/// Serves a connection that no listener has accepted.
+pub(crate) async fn serve_one(
+    io: Box<dyn Stream>,
+    peer: Arc<Peer>,
+    service: impl ConnectionService,
+    options: Arc<ServeOptions>,
+    stop: watch::Receiver<bool>,
+) {
+    let told = Arc::default();
+    let serving = Serving {
+        peer,
+        service,
+        options,
+        stop,
+        told,
+    };
+    serving.run(io).await;
 }
 
 /// The next connection. None if the limit's semaphore is closed.

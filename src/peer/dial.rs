@@ -143,7 +143,7 @@ where
     let io = io.map_err(|_| DialError::Timeout(timeout))??;
     let (sender, connection) = http1::handshake(TokioIo::new(io)).await?;
     // Ends with the last answer's body.
-    tokio::spawn(connection);
+    tokio::spawn(connection.with_upgrades());
     Ok(sender)
 }
 

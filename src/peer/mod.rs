@@ -22,6 +22,7 @@
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `tunnels` | the connections on which a member relays its clients' calls |
 //! | `policy_gate` | peers that do not support quotas and rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
 //! | `leadership` | the notices of `--leader-priority` |
@@ -59,6 +60,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod tunnels;
 mod vetting;
 mod visit;
 
@@ -81,4 +83,5 @@ pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
 pub use survey::Survey;
 pub(crate) use trust::poll_former_peers;
+pub(crate) use tunnels::{Tunnels, Upgrading};
 pub(crate) use vetting::Vetting;

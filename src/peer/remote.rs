@@ -286,6 +286,10 @@ impl Remote {
         urls.get(at).cloned()
     }
 
+    pub(super) fn request_headers(&self) -> HeaderMap {
+        self.vetted.request_headers()
+    }
+
     fn try_next_url(&self) {
         self.url.fetch_add(1, Ordering::Relaxed);
     }

@@ -99,7 +99,7 @@ impl PeerServer {
         }
     }
 
-    fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {
+    pub(super) fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {
         let reason = refusal.body;
         metrics::REFUSED.with_label_values(&[reason]).inc();
         if let Some(times) = self.told.due(reason, 1) {
@@ -250,7 +250,7 @@ impl PeerServer {
     }
 
     /// The same for a request that changes something.
-    async fn vetted_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
+    pub(super) async fn vetted_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
         let from = self.rusd_sender(headers)?;
         self.admit(from, headers).await.map(|()| from)
     }

@@ -9,6 +9,7 @@ mod metadata;
 #[cfg(feature = "otlp")]
 pub mod otlp;
 mod own;
+pub(crate) mod relay;
 mod services;
 mod status;
 mod streams;
@@ -120,6 +121,15 @@ impl Connection {
         request: Request<Incoming>,
         call: Arc<memory::Call>,
     ) -> impl Future<Output = Response<Sent>> + Send + use<> {
+        self.respond_with(Metadata::read(request.headers(), &self.peer), request, call)
+    }
+
+    fn respond_with(
+        &self,
+        metadata: Result<Metadata, Status>,
+        request: Request<Incoming>,
+        call: Arc<memory::Call>,
+    ) -> impl Future<Output = Response<Sent>> + Send + use<> {
         let rpc = Rpc::at(request.uri().path());
         let is_stream = match rpc {
             Some(rpc) => rpc.kind() != CallType::Unary,
@@ -129,7 +139,7 @@ impl Connection {
             rpc,
             Some(Rpc::Range | Rpc::Put | Rpc::Txn | Rpc::DeleteRange)
         );
-        let (mut answer, timed): (Answer, _) = match Metadata::read(request.headers(), &self.peer) {
+        let (mut answer, timed): (Answer, _) = match metadata {
             Err(refusal) => (Box::pin(std::future::ready(Ok(refusal.into_http()))), None),
             Ok(metadata) => {
                 is_short &= !metadata.is_compressed;

@@ -9,7 +9,7 @@ pub(super) fn status(error: EtcdError) -> Status {
     Status::new(Code::from_i32(error.code() as i32), error.to_string())
 }
 
-/// What tonic says of a client's stream of messages: that the client cancelled it, or why a message could not be read.
+/// The error for a status: that of a relayed call, or what tonic says of a client's stream of messages.
 pub(super) fn error(status: Status) -> EtcdError {
     use rusd_proto::Code as Etcd;
     let status = go_compat::oversized(&status).unwrap_or(status);
@@ -24,7 +24,10 @@ pub(super) fn error(status: Status) -> EtcdError {
         Code::Internal => Etcd::Internal,
         Code::Unavailable => Etcd::Unavailable,
         Code::DataLoss => Etcd::DataLoss,
-        // tonic has no other code for what it reads.
+        Code::NotFound => Etcd::NotFound,
+        Code::FailedPrecondition => Etcd::FailedPrecondition,
+        Code::Unauthenticated => Etcd::Unauthenticated,
+        // Neither has another code.
         _ => Etcd::Unknown,
     };
     EtcdError::Unreadable {

@@ -1,18 +1,18 @@
 //! Accepts connections on the bound listeners, and drains them at shutdown.
 
 use super::bind::{Bound, Listeners, announce};
-use super::dispatch::{App, PeerApp};
+use super::dispatch::{App, Hop, PeerApp};
 use super::limits::{extra_connections, peer_connection_limit, reserve_connections};
 use crate::api::Peer;
-use crate::config::Listen;
+use crate::config::{Listen, Security};
 use crate::http::{Client, Http};
 use crate::listen::guests::Guests;
 use crate::listen::memory::Memory;
 use crate::listen::reserve::{Probes, Reserve};
 use crate::listen::{self, Placement, Sequel, ServeOptions};
 use crate::node::Membership;
-use crate::peer::PeerServer;
-use crate::rpc::{self, Grpc};
+use crate::peer::{PeerServer, Tunnels, Upgrading};
+use crate::rpc::{self, Grpc, relay::Relay};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -41,6 +41,8 @@ pub(super) struct Server {
     /// What answers peers and clients. Listeners may accept before these exist.
     peer_server: watch::Sender<Option<PeerServer>>,
     grpc: Arc<OnceLock<Arc<Grpc>>>,
+    relay: Arc<OnceLock<Arc<Relay>>>,
+    tunnels: Arc<OnceLock<Arc<Tunnels>>>,
 }
 
 impl Server {
@@ -63,6 +65,8 @@ impl Server {
             stop_peers: watch::Sender::new(false),
             peer_server: watch::Sender::new(None),
             grpc: Arc::default(),
+            relay: Arc::default(),
+            tunnels: Arc::default(),
         }
     }
 
@@ -78,6 +82,60 @@ impl Server {
         }
     }
 
+    /// Makes what answers on each client connection.
+    fn apps(
+        &self,
+        grpc: Option<Arc<OnceLock<Arc<Grpc>>>>,
+        http: Option<Http>,
+    ) -> impl Fn(Arc<Peer>, Hop) -> App + use<> {
+        let (memory, probe_memory) = (self.memory.clone(), self.probe_memory.clone());
+        move |peer, hop| {
+            let share = memory.share();
+            let grpc = grpc.as_ref().and_then(|it| it.get().cloned());
+            App {
+                client: Client {
+                    peer: peer.clone(),
+                    sequel: Sequel::default(),
+                },
+                grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
+                http: http.clone(),
+                share,
+                probe_memory: probe_memory.clone(),
+                hop,
+            }
+        }
+    }
+
+    /// Lets this member relay its clients' calls, and serve the tunnels of others.
+    pub(super) fn start_relay(&self, peers: PeerServer, security: &Security) {
+        let (make, stop) = (self.apps(Some(self.grpc.clone()), None), self.stop.clone());
+        let mut options = self.options.clone();
+        // A relaying member pings to detect a frozen peer.
+        options.keep_alive.min_interval = Duration::ZERO;
+        let options = Arc::new(options);
+        let serve = move |client: Peer, upgrading: Upgrading| {
+            let (client, options, stop) = (Arc::new(client), options.clone(), stop.subscribe());
+            let app = make(client.clone(), Hop::Last);
+            let slot = options.connections.clone().try_acquire_owned();
+            if slot.is_err() || app.grpc.is_none() || *stop.borrow() {
+                return false;
+            }
+            tokio::spawn(async move {
+                if let Ok(io) = upgrading.await {
+                    listen::serve_one(io, client, app, options, stop).await;
+                }
+                drop(slot);
+            });
+            true
+        };
+        let (api, connections) = (peers.api.clone(), self.options.connections.clone());
+        let tunnels = self
+            .tunnels
+            .get_or_init(|| Arc::new(Tunnels::new(peers, security, Box::new(serve))));
+        self.relay
+            .get_or_init(|| Relay::start(api, tunnels.clone(), connections));
+    }
+
     /// Serves gRPC, HTTP or both on a listener.
     fn accept(
         &mut self,
@@ -90,20 +148,10 @@ impl Server {
             Some(_) => self.clients.clone(),
             None => Placement::Shared,
         };
-        let (memory, probe_memory) = (self.memory.clone(), self.probe_memory.clone());
+        let (make, relay) = (self.apps(grpc, http), self.relay.clone());
         let app = move |peer: Arc<Peer>| {
-            let share = memory.share();
-            let grpc = grpc.as_ref().and_then(|it| it.get().cloned());
-            App {
-                client: Client {
-                    peer: peer.clone(),
-                    sequel: Sequel::default(),
-                },
-                grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
-                http: http.clone(),
-                share,
-                probe_memory: probe_memory.clone(),
-            }
+            let link = relay.get().map(|it| it.link(peer.clone()));
+            make(peer, link.map_or(Hop::None, Hop::First))
         };
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
         self.served.spawn(listen::serve_on(
@@ -154,7 +202,10 @@ impl Server {
         let stop = self.stop_peers.subscribe();
         // Members say who they are as soon as they are connected, but for those of etcd when they ask something.
         let guests = Guests::new(peer_connection_limit() / 2);
-        let serve = move |_| PeerApp {
+        let tunnels = self.tunnels.clone();
+        let serve = move |peer: Arc<Peer>| PeerApp {
+            tunnels: tunnels.clone(),
+            is_secure: peer.is_secure,
             peers: peers.clone(),
             membership: membership.clone(),
             guest: Arc::new(guests.enter()),
@@ -222,7 +273,11 @@ impl Server {
     /// Accepts no more clients, and lets open calls finish within reason.
     pub(super) async fn drain_clients(&mut self) {
         self.stop.send_replace(true);
-        let drained = async { while self.served.join_next().await.is_some() {} };
+        let drained = async {
+            while self.served.join_next().await.is_some() {}
+            // Each tunnel holds a receiver.
+            self.stop.closed().await;
+        };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             info!("timed out draining client connections; closing the remaining streams");
         }

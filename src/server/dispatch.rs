@@ -6,8 +6,8 @@ use crate::listen::memory::{Call, Full, Memory, Share};
 use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::node::Membership;
-use crate::peer::{Greeter, PeerBody, PeerServer, not_started};
-use crate::rpc;
+use crate::peer::{Greeter, PeerBody, PeerServer, Tunnels, not_started};
+use crate::rpc::{self, relay::Link};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use rusd_messages::Overload;
 use rusd_proto::EtcdError;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -31,6 +31,17 @@ pub(super) struct App {
     pub(super) http: Option<Http>,
     pub(super) share: Arc<Share>,
     pub(super) probe_memory: Arc<Memory>,
+    pub(super) hop: Hop,
+}
+
+/// The part of a connection in relaying.
+pub(super) enum Hop {
+    /// It was accepted before this member served clients.
+    None,
+    /// A client's connection. Its calls are relayed while this member cannot follow the log.
+    First(Arc<Link>),
+    /// A tunnel from a relaying member.
+    Last,
 }
 
 impl App {
@@ -72,7 +83,7 @@ impl hyper::service::Service<Request<Incoming>> for App {
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         let call = match self.share.call().or_else(|Full| self.probe_call(&request)) {
             Ok(call) => call,
             Err(Full) => {
@@ -84,11 +95,17 @@ impl hyper::service::Service<Request<Incoming>> for App {
             }
         };
         match (&self.grpc, &self.http) {
-            (Some(grpc), _) if rpc::is_grpc(&request) => {
-                let response = grpc.respond(request, call);
-                Box::pin(response.map(|response| Ok(response.map(Either::Left))))
-            }
+            (Some(grpc), _) if rpc::is_grpc(&request) => match &self.hop {
+                Hop::First(link) if link.is_needed() => relay(grpc, link, request, call),
+                Hop::Last => respond_to_relayed(grpc, request, call),
+                _ => Box::pin(grpc.respond(request, call).map(from_grpc)),
+            },
             (_, Some(http)) => {
+                if let Hop::First(link) = &self.hop
+                    && link.is_needed()
+                {
+                    request.extensions_mut().insert(link.clone());
+                }
                 let (http, client) = (http.clone(), self.client.clone());
                 // The metrics are a large response, and are needed most while clients wait for memory.
                 let fallback =
@@ -109,12 +126,49 @@ impl hyper::service::Service<Request<Incoming>> for App {
     }
 }
 
+type Answer = Result<Response<AppBody>, Infallible>;
+
+fn from_grpc(response: Response<rpc::Sent>) -> Answer {
+    Ok(response.map(Either::Left))
+}
+
+// These two keep their large futures out of the stack frame of every other call.
+#[cold]
+fn relay(
+    grpc: &rpc::Connection,
+    link: &Arc<Link>,
+    request: Request<Incoming>,
+    call: Arc<Call>,
+) -> BoxFuture<'static, Answer> {
+    Box::pin(
+        grpc.clone()
+            .relay(link.clone(), request, call)
+            .map(from_grpc),
+    )
+}
+
+#[cold]
+fn respond_to_relayed(
+    grpc: &rpc::Connection,
+    request: Request<Incoming>,
+    call: Arc<Call>,
+) -> BoxFuture<'static, Answer> {
+    Box::pin(
+        grpc.clone()
+            .respond_to_relayed(request, call)
+            .map(from_grpc),
+    )
+}
+
 /// What answers on the connection of another member.
 pub(super) struct PeerApp {
     /// None until the node runs. Only `--auto-membership` accepts peers before that.
     pub(super) peers: watch::Receiver<Option<PeerServer>>,
     pub(super) membership: Option<Arc<Membership>>,
     pub(super) guest: Arc<Guest>,
+    /// Set once this member serves clients.
+    pub(super) tunnels: Arc<OnceLock<Arc<Tunnels>>>,
+    pub(super) is_secure: bool,
 }
 
 impl ConnectionService for PeerApp {
@@ -147,6 +201,12 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
                     .answer(request, |it| membership.exchange(it))
                     .await)
             });
+        }
+        if Tunnels::serves(&request)
+            && let Some(tunnels) = self.tunnels.get().cloned()
+        {
+            let is_secure = self.is_secure;
+            return Box::pin(async move { Ok(tunnels.answer(request, is_secure).await) });
         }
         let (mut peers, guest) = (self.peers.clone(), self.guest.clone());
         Box::pin(async move {

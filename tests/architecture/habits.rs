@@ -39,6 +39,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/api/services/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
     ("src/api/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/leader.rs", 4, "one request waits for a leader, until its deadline"),
+    ("src/api/relaying.rs", 1, "repeats a linearizable read until this member has caught up"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
     ("src/api/services/watch/mod.rs", 1, "one stream that requires a leader checks for one"),
     ("src/audit/writer.rs", 1, "retries a write of the audit log"),

@@ -85,7 +85,19 @@ pub async fn first_write(cluster: &Cluster, members: &[usize]) -> Duration {
 
 /// The hash of everything through a revision, once this member has it.
 pub async fn hash(client: &mut Client, revision: i64) -> u32 {
-    let newest = client.get("any", None).await.unwrap();
+    // A member refuses this read while it is relaying.
+    let deadline = Instant::now() + PATIENCE;
+    let newest = loop {
+        match client.get("health", None).await {
+            Err(error)
+                if error.to_string().contains("no connection available")
+                    && Instant::now() < deadline =>
+            {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            newest => break newest.unwrap(),
+        }
+    };
     assert!(newest.header().unwrap().revision() >= revision);
     let hash = client.maintenance_client().hash_kv(revision).await;
     hash.unwrap().hash()

@@ -1,6 +1,6 @@
 //! Clients do not notice a stalled disk or a lost leader. No client here repeats a request.
 
-use crate::behaviour::{hash, insist, others, read};
+use crate::behaviour::{hash, others, read};
 use crate::support::PATIENCE;
 use crate::support::cluster::Cluster;
 use crate::watcher::Watcher;
@@ -44,7 +44,7 @@ async fn a_member_serves_while_its_disk_stalls_and_restarts_without_the_unsynced
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_at_its_bounds_refuses_requests_and_ends_watches_until_it_has_caught_up() {
+async fn a_member_at_its_bounds_ends_watches_and_relays_requests_until_it_has_caught_up() {
     let mut cluster = Cluster::start_on(true, 3, &["--memory-limit=256MiB"]);
     let leader = cluster.leader().await;
     let sick = others(&cluster, leader)[0];
@@ -58,18 +58,6 @@ async fn a_member_at_its_bounds_refuses_requests_and_ends_watches_until_it_has_c
             .await
             .unwrap();
     }
-    cluster
-        .server(sick)
-        .wait_for_log("too slow to follow the cluster");
-    let is_refusal = |error: Error| {
-        error
-            .to_string()
-            .contains("there is no connection available")
-    };
-    assert!(is_refusal(client.get("k", None).await.unwrap_err()));
-    assert!(is_refusal(
-        client.put("refused", "v", None).await.unwrap_err()
-    ));
     let ended = async {
         while watch.message().await?.is_some() {}
         Ok(())
@@ -80,9 +68,14 @@ async fn a_member_at_its_bounds_refuses_requests_and_ends_watches_until_it_has_c
         .unwrap_err();
     assert!(ended.to_string().contains("unhealthy cluster"), "{ended}");
 
+    let revision = write_and_read(&mut client, 20).await;
+    assert!(cluster.server(sick).http("/readyz").contains("slow_disk"));
+
     cluster.mend_disk(sick);
-    insist(&cluster, &[sick], "k", "v").await;
-    assert_eq!(read(&mut client, "refused").await, None);
+    assert_eq!(
+        hash(&mut client, revision).await,
+        hash(&mut writer, revision).await
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -115,6 +115,14 @@ impl Client {
             .map_err(|error| format!("a linearizable read failed: {error}"))
     }
 
+    /// The same for a command that needs the member's own state to be current.
+    pub async fn follows_log(&self, to: &Connection) -> Result<()> {
+        self.has_quorum(to).await?;
+        let status = self.status(to).await?;
+        let cause = rusd_doctor::observed::relaying_cause(&status);
+        cause.map_or(Ok(()), |it| Err(format!("the member is relaying ({it})")))
+    }
+
     pub async fn identify(&self, connection: Result<Connection>) -> Result<Contact> {
         let connection = connection?;
         let status = self.status(&connection).await?;

@@ -327,7 +327,9 @@ async fn hash(
             hash: it.hash,
         },
         Err(error) if !member.is_learner && error.contains("future revision") => {
-            Hash::MissingRevision
+            // It may have begun to relay, so that a peer has answered the read.
+            let follows = client.follows_log(connection).await;
+            follows.map_or_else(Hash::Failed, |()| Hash::MissingRevision)
         }
         Err(error) => Hash::Failed(error),
     }

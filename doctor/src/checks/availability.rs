@@ -112,7 +112,12 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
             }
         };
         let lag = cluster.lag(member).unwrap_or(0);
-        if let Some(seconds) = member.stall_seconds() {
+        if let Some(cause) = member.relaying_cause() {
+            let message =
+                format!("{name} is relaying, and does not count for the quorum ({cause}).");
+            let remedy = "Check the space and the speed of its disk. Restart no other member until it has caught up.";
+            found.add(level, message, remedy);
+        } else if let Some(seconds) = member.stall_seconds() {
             let remedy = "Check the member's disk and CPU. Its log names the step that hangs.";
             found.add(
                 level,

@@ -203,6 +203,7 @@ fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> Me
         health: match (member.probe.is_ok(), member.is_healthy()) {
             _ if cluster.is_unknown(member) => "unknown",
             (false, _) => "unreachable",
+            _ if member.relaying_cause().is_some() => "relaying",
             (_, false) => "unhealthy",
             _ => sickness::causes(member)
                 .next()

@@ -269,6 +269,7 @@ const FULL_INDEX: &str = "rusd_memory_index_bytes 800\nrusd_memory_index_budget_
 const CASES: &[Case] = &[
     (|c| stop(c, 3), Blocker, "health", "m3 is unreachable", "nny"),
     (|c| add_metric(c, 3, "rusd_write_stall_seconds 5"), Blocker, "health", "stalled for 5 s", "nny"),
+    (|c| probe(c, 3).status.errors.push("relaying: full_disk".into()), Blocker, "health", "m3 is relaying", "nny"),
     (|c| probe(c, 3).health = Err("timeout".into()), Blocker, "health", "m3 is unhealthy", "nny"),
     (|c| { stop(c, 2); stop(c, 3); c.list_is_current = false }, Blocker, "quorum", "1 of 3", "nnn"),
     (|c| { hide(c, 2); hide(c, 3) }, Unchecked, "quorum", "has confirmed the quorum", "nnn"),

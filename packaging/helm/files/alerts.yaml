@@ -47,6 +47,14 @@ groups:
         annotations:
           summary: All members wait, and none serves.
           description: '/readyz of each member of "{{ $labels.job }}" has the reason.'
+      - alert: rusdMemberRelaying
+        expr: rusd_member_relaying > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A member does not follow the log, and does not count for the quorum.
+          description: 'Check the disk of {{ $labels.instance }}. Its /readyz has the cause.'
       - alert: rusdMemberSick
         # A cause may come and go with the load.
         expr: avg_over_time(rusd_member_sick[5m]) > 0.5

@@ -37,6 +37,15 @@ pub struct Parent {
 }
 
 impl Parent {
+    /// The value of `traceparent`.
+    pub(crate) fn header(&self) -> String {
+        let (trace_id, flags) = (
+            u128::from_be_bytes(self.trace_id),
+            u8::from(self.is_sampled),
+        );
+        format!("00-{trace_id:032x}-{:016x}-{flags:02x}", self.span_id)
+    }
+
     /// Reads the header `traceparent`. One that is malformed is ignored, as the standard asks.
     pub fn parse(header: &[u8]) -> Option<Self> {
         let mut fields = str::from_utf8(header).ok()?.split('-');

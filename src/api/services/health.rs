@@ -1,14 +1,16 @@
 //! The health service of gRPC (H-01). It knows one service, the empty name, which stands for all of them: that serves,
-//! except while the member defragments, if it was told to stop then (M-03).
+//! except while the member is relaying, or while it defragments, if it was told to stop then (M-03).
 
-use crate::api::{Answers, Api, Caller, Rpc};
+use crate::api::{Answers, Api, Caller, Rpc, relaying};
 use futures_core::stream::BoxStream;
 use futures_util::{StreamExt, stream};
+use rusd_messages::RaftStatus;
 use rusd_proto::EtcdError;
 use rusd_proto::health::health_check_response::ServingStatus;
 use rusd_proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The name that stands for all services.
@@ -55,7 +57,10 @@ impl Api {
     ) -> Result<Answers<States>, EtcdError> {
         self.streaming(Rpc::HealthWatch, caller, async {
             Ok(if request.service == ALL_SERVICES {
-                states(self.context().serving.subscribe())
+                states(
+                    self.context().serving.subscribe(),
+                    self.context().raft.clone(),
+                )
             } else {
                 // It may come to be, for all that the client knows.
                 let unknown = stream::once(async { Ok(state(ServingStatus::ServiceUnknown)) });
@@ -66,22 +71,22 @@ impl Api {
     }
 
     fn health(&self) -> HealthCheckResponse {
-        serving(*self.context().serving.borrow())
+        serving(*self.context().serving.borrow(), &self.context().raft)
     }
 }
 
-fn states(mut changes: watch::Receiver<bool>) -> States {
+fn states(mut changes: watch::Receiver<bool>, raft: Arc<RaftStatus>) -> States {
     changes.mark_changed();
-    stream::unfold(changes, |mut changes| async {
+    stream::unfold((changes, raft), |(mut changes, raft)| async {
         changes.changed().await.ok()?;
         let serves = *changes.borrow_and_update();
-        Some((Ok(serving(serves)), changes))
+        Some((Ok(serving(serves, &raft)), (changes, raft)))
     })
     .boxed()
 }
 
-fn serving(serves: bool) -> HealthCheckResponse {
-    state(match serves {
+fn serving(serves: bool, raft: &RaftStatus) -> HealthCheckResponse {
+    state(match serves && relaying::cause(raft).is_none() {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,
     })

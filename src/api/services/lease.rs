@@ -181,6 +181,8 @@ impl Leases<'_> {
         caller: &Caller,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, EtcdError> {
+        // The client opens the stream again, and that one is relayed.
+        self.consensus().check_serving()?;
         let (header, lease) = (self.consensus().header(), LeaseId(id));
         self.auth()
             .authorize_leases(caller, Access::Write, &[lease])

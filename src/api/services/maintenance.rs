@@ -5,9 +5,10 @@ use crate::api::consensus::Consensus;
 use crate::api::context::{Versions, answered, refused, unfailing};
 use crate::api::reading::{Readers, Step};
 use crate::api::services::cluster::Cluster;
-use crate::api::{Api, Caller, Rpc, durations};
+use crate::api::{Api, Caller, Rpc, durations, relaying};
 use crate::process::MemoryUse;
 use arc_swap::ArcSwap;
+use rusd_doctor::observed::RELAYING;
 use rusd_messages::mvcc::{Defragment, Digest, DigestAt, PinState};
 use rusd_messages::{Index, MemberId, MemoryBudget, Port, Published, Reply};
 use rusd_proto::EtcdError;
@@ -181,6 +182,9 @@ impl Maintenance<'_> {
         if self.consensus().raft().leader().is_none() {
             errors.push(EtcdError::NoLeader.to_string());
         }
+        errors.extend(
+            relaying::cause(self.consensus().raft()).map(|cause| format!("{RELAYING}{cause}")),
+        );
         for alarm in &self.published().load().alarms {
             let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);
             errors.push(format!(

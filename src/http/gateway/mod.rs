@@ -8,6 +8,7 @@
 pub(super) mod caller;
 pub mod json;
 mod metered;
+mod relayed;
 mod replies;
 mod requests;
 mod routes;
@@ -19,8 +20,9 @@ pub use values::Values;
 use super::{AnyBody, Client, Sent, sent, text};
 use crate::api::{Api, CallType, Caller, context::TRANSPORT_OVERHEAD_BYTES};
 use crate::listen::memory::{Call, Sending, Share};
+use crate::rpc::relay::Link;
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -87,6 +89,8 @@ struct Exchange {
     api: Arc<Api>,
     route: Route,
     caller: Caller,
+    /// Set while this member relays.
+    link: Option<Arc<Link>>,
 }
 
 impl Exchange {
@@ -101,6 +105,7 @@ impl Exchange {
             api: api.clone(),
             route: route.ok_or_else(|| refusal(Code::NotFound, "Not Found"))?,
             caller: caller::of(request.headers(), &client.peer)?,
+            link: request.extensions().get().cloned(),
         })
     }
 
@@ -113,11 +118,28 @@ impl Exchange {
         }
     }
 
+    async fn relay(
+        &self,
+        link: &Arc<Link>,
+        call: &Call,
+        requests: Requests,
+    ) -> Result<Answer, EtcdError> {
+        let (rpc, mut caller) = (self.route.rpc, self.caller.clone());
+        match link.route(rpc, &mut caller).await {
+            Ok(Some(tunnel)) => relayed::answer((link, tunnel), rpc, &caller, call, requests).await,
+            Ok(None) => (self.route.handler)(&self.api, &caller, call, requests).await,
+            Err(error) => relayed::refused(rpc, error),
+        }
+    }
+
     async fn respond(&self, text: Text, call: Arc<Call>) -> Result<Response<AnyBody>, EtcdError> {
         let method = self.route.method()?;
         let bytes_max = self.api.context().limits.max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
         let requests = Requests::new(text, method, bytes_max, call.share().clone());
-        let answer = (self.route.handler)(&self.api, &self.caller, &call, requests).await?;
+        let answer = match &self.link {
+            None => (self.route.handler)(&self.api, &self.caller, &call, requests).await?,
+            Some(link) => self.relay(link, &call, requests).boxed().await?,
+        };
         let replies = Replies {
             method,
             call,

@@ -52,17 +52,28 @@ impl Requests {
     }
 
     /// The only request, and the memory that it holds.
-    pub(super) async fn one<M: Message + Default>(
-        mut self,
-    ) -> Result<(M, Option<Held>), EtcdError> {
+    pub(super) async fn one<M: Message + Default>(self) -> Result<(M, Option<Held>), EtcdError> {
+        let (request, held) = self.one_encoded().await?;
+        Ok((M::decode(request).map_err(invalid)?, held))
+    }
+
+    /// The same in protobuf's encoding.
+    pub(super) async fn one_encoded(mut self) -> Result<(Bytes, Option<Held>), EtcdError> {
         while self.receive().await? {}
         let text = self.values.take_rest();
-        Ok((self.decode(text).await?, self.held))
+        Ok((self.encode(text).await?, self.held))
     }
 
     /// All requests. One that cannot be read ends them, and as in etcd those before it stay in force. If there are
     /// none the client is told, rather than left waiting.
     pub(super) fn all<M: Message + Default + 'static>(self) -> Flow<M> {
+        self.all_encoded()
+            .map(|request| M::decode(request?).map_err(invalid))
+            .boxed()
+    }
+
+    /// The same in protobuf's encoding.
+    pub(super) fn all_encoded(self) -> Flow<Bytes> {
         let requests = stream::try_unfold((self, true), |(mut requests, is_first)| async move {
             match requests.next().await {
                 Ok(Some(request)) => Ok(Some((request, (requests, false)))),
@@ -73,7 +84,7 @@ impl Requests {
         requests.boxed()
     }
 
-    async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, EtcdError> {
+    async fn next(&mut self) -> Result<Option<Bytes>, EtcdError> {
         let text = loop {
             if let Some(text) = self.values.take()? {
                 break text;
@@ -87,7 +98,7 @@ impl Requests {
         };
         match text.is_empty() {
             true => Ok(None),
-            false => self.decode(text).await.map(Some),
+            false => self.encode(text).await.map(Some),
         }
     }
 
@@ -110,12 +121,12 @@ impl Requests {
         Ok(true)
     }
 
-    async fn decode<M: Message + Default>(&mut self, text: Bytes) -> Result<M, EtcdError> {
+    async fn encode(&mut self, text: Bytes) -> Result<Bytes, EtcdError> {
         let of = self.method.input();
         let message = translate(&self.share, text.len(), move || read(of, &text)).await?;
         check_size(message.len(), self.message_bytes_max)?;
         rusd_proto::codec::count_received(message.len());
-        M::decode(message).map_err(invalid)
+        Ok(message)
     }
 }
 

@@ -4,6 +4,7 @@ use super::replies::{Answer, check_text, reserve};
 use super::requests::Requests;
 use super::{before, json};
 use crate::api::own::{OwnRpc, own_rpcs};
+use crate::api::relaying::AnyRpc;
 use crate::api::{Api, CallType, Caller, REPLY_COPIES_MAX, Rpc};
 use crate::listen::memory::Call;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -21,23 +22,14 @@ type Handler = for<'a> fn(
 /// Where a path leads.
 #[derive(Clone, Copy)]
 pub(super) struct Route {
-    rpc: AnyRpc,
+    pub(super) rpc: AnyRpc,
     pub(super) handler: Handler,
-}
-
-#[derive(Clone, Copy)]
-enum AnyRpc {
-    Etcd(Rpc),
-    Own(OwnRpc),
 }
 
 impl Route {
     /// How its call streams.
     pub(super) fn kind(self) -> CallType {
-        match self.rpc {
-            AnyRpc::Etcd(rpc) => rpc.kind(),
-            AnyRpc::Own(_) => CallType::Unary,
-        }
+        self.rpc.kind()
     }
 
     /// The types of its request and response.

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"rusd/tests/harness"
 	"rusd/tests/namespace"
@@ -57,8 +55,8 @@ func fullDiskInCluster(t *testing.T) {
 	awaitSame(t, victim, other)
 }
 
-// TestOneFullDiskStopsNoWrites fills the small disk of a leader. It hands over, pauses its log, refuses its own
-// clients, survives a restart, and resumes when it has space.
+// TestOneFullDiskStopsNoWrites fills the small disk of a leader. It hands over, pauses its log, relays its clients'
+// calls, survives a restart, and resumes when it has space.
 func TestOneFullDiskStopsNoWrites(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		const diskBytes = 32 * mib
@@ -81,7 +79,7 @@ func TestOneFullDiskStopsNoWrites(t *testing.T) {
 		}
 		awaitPause()
 		noAlarms(t, other)
-		if _, err := putLarge(t, kv(t, victim.Server), 0, 0); status.Code(err) != codes.Unavailable {
+		if _, err := putLarge(t, kv(t, victim.Server), 0, 0); err != nil {
 			t.Errorf("a put to the full member: %v", err)
 		}
 		leader := harness.Need(c.Leader())(t)
@@ -144,7 +142,8 @@ func same(one, other *harness.Member) error {
 	// A hash that times out begins again, so one attempt must have enough time on a busy machine.
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
 	defer cancel()
-	newest, err := pb.NewKVClient(one.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")})
+	// A read of this key is not relayed.
+	newest, err := pb.NewKVClient(one.Conn).Range(ctx, &pb.RangeRequest{Key: []byte("health")})
 	if err != nil {
 		return err
 	}

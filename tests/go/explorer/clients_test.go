@@ -246,7 +246,7 @@ func (w *world) compete(ctx context.Context, t turn, m *member) {
 	}
 }
 
-// probe writes a new key through every member.
+// probe writes a new key through every member. It fails at a member that only relays the write.
 func (w *world) probe() error { return w.probeWith(0) }
 
 func (w *world) probeWith(valueBytes int) error {
@@ -256,6 +256,9 @@ func (w *world) probeWith(valueBytes int) error {
 	for _, m := range w.members {
 		if _, err := w.ask(w.within(attempt), m, &request{Put: w.put(fmt.Sprint(appPrefix, "probe/", w.model.unique()), valueBytes)}); err != nil {
 			return fmt.Errorf("a put at %s: %w", m.Name, err)
+		}
+		if status, _ := m.Status(); strings.Contains(fmt.Sprint(status.GetErrors()), "relaying: ") {
+			return fmt.Errorf("%s reports %v", m.Name, status.Errors)
 		}
 	}
 	return nil

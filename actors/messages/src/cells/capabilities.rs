@@ -24,6 +24,8 @@ pub enum Capability {
     Receipts,
     /// Forwarded proposals that are bound to a term.
     BoundProposals,
+    /// Tunnels for the clients of a member that cannot follow the log.
+    Relay,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -37,6 +39,7 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::Health, "health"),
     (Capability::Receipts, "receipts"),
     (Capability::BoundProposals, "bound-proposals"),
+    (Capability::Relay, "relay"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

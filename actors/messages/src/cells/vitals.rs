@@ -78,6 +78,8 @@ pub struct Vitals {
     pub snapshot_refused: Moment,
     /// The entries that wait for the disk have reached their bound. Raft writes it.
     pub overrun: Flag,
+    /// The log was paused or overrun, and this member has not caught up since. The relay writes it.
+    pub relaying: Flag,
     /// The log's writer adds to it.
     pub syncs: Syncs,
     /// The log compresses large records. Its writer sets this at the start.

@@ -153,7 +153,7 @@ export function overviewView({ period }, signal) {
   const isFailing = () =>
     state.error ||
     !state.cluster?.members.length ||
-    state.cluster.members.some(({ health }) => health === "unhealthy" || health === "unreachable");
+    state.cluster.members.some(({ health = "" }) => ["unhealthy", "unreachable", "relaying"].includes(health));
   poll(
     signal,
     () => (isFailing() ? 2000 : 10_000),

@@ -24,6 +24,7 @@ tests:
       - {series: 'rusd_member_waiting{job="empty",instance="b"}', values: 1+0x20}
 
       - {series: 'rusd_member_waiting{job="ill",instance="a"}', values: 0+0x20}
+      - {series: 'rusd_member_relaying{job="ill",instance="a"}', values: 1+0x20}
       - {series: 'rusd_member_waiting{job="ill",instance="b"}', values: 1+0x20}
       - {series: 'rusd_member_sick{job="ill",instance="a",cause="slow_disk"}', values: 1+0x12 0 1+0x6}
       - {series: 'rusd_member_sick{job="ill",instance="a",cause="starved"}', values: 0+0x20}
@@ -39,6 +40,7 @@ tests:
           - {value: 1, labels: '{job="lost",alertname="rusdMemberDown"}'}
           - {value: 1, labels: '{job="gone",alertname="rusdAllMembersDown"}'}
           - {value: 1, labels: '{job="empty",alertname="rusdAllMembersWaiting"}'}
+          - {value: 1, labels: '{job="ill",alertname="rusdMemberRelaying",instance="a"}'}
           - {value: 1, labels: '{job="ill",alertname="rusdMemberWaiting",instance="b"}'}
           - {value: 1, labels: '{job="ill",alertname="rusdMemberSick",instance="a",cause="slow_disk"}'}
           - {value: 1, labels: '{job="ill",alertname="rusdFrequentElections"}'}

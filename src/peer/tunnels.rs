@@ -1,0 +1,247 @@
+//! The handshake of a tunnel, through which a member relays the calls of one client connection.
+//!
+//! The headers of a peer request prove nothing. So the request carries only a random nonce. The healthy member dials
+//! the sender's recorded peer URL, and exchanges the nonce there for the client's identity.
+
+use super::dial;
+use super::handshake::{self, Refusal, refusal};
+use super::responses::{Answer, PeerBody, empty, json};
+use super::server::PeerServer;
+use crate::config::Security;
+use crate::net::{Certificate, Peer, PeerAddress};
+use crate::rpc::relay::Dial;
+use crate::tls::Stream;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
+use http::header::{CONNECTION, UPGRADE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use rusd_messages::MemberId;
+use rusd_messages::cells::capabilities::Capability;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const PREFIX: &str = "/rusd/relay/";
+/// Both are followed by the nonce.
+const OPEN_PATH: &str = "/rusd/relay/open/";
+const CLAIM_PATH: &str = "/rusd/relay/claim/";
+
+const UNCLAIMED: Refusal = refusal(
+    StatusCode::PRECONDITION_FAILED,
+    "the member at the sender's recorded peer URL has not confirmed this tunnel",
+);
+const UNVERIFIED: Refusal = refusal(
+    StatusCode::PRECONDITION_FAILED,
+    "the client has a certificate, and the members do not verify each other's: use peer TLS with \
+     --peer-trusted-ca-file",
+);
+const UNFIT: Refusal = refusal(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "the member is relaying, behind, stopping or at its limit of client connections",
+);
+
+/// A connection that is available once the response to its upgrade has been sent.
+pub(crate) type Upgrading = BoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+/// Serves a tunnel as a connection of this client. False if there is no capacity for it.
+type Serve = Box<dyn Fn(Peer, Upgrading) -> bool + Send + Sync>;
+
+/// What the relaying member knows of its client.
+#[derive(Deserialize, Serialize)]
+struct Claim {
+    /// An IP address with a port, or the path of a Unix socket.
+    address: String,
+    is_secure: bool,
+    common_name: Option<String>,
+    /// The healthy member must have reached it.
+    revision: i64,
+}
+
+impl From<Claim> for Peer {
+    fn from(claim: Claim) -> Self {
+        let address = claim.address.parse::<SocketAddr>();
+        Self {
+            address: address.map_or_else(
+                |_| PeerAddress::Unix(claim.address.into()),
+                PeerAddress::Tcp,
+            ),
+            is_secure: claim.is_secure,
+            certificate: claim
+                .common_name
+                .map(|common_name| Certificate { common_name }),
+        }
+    }
+}
+
+/// Both ends of the handshake.
+pub(crate) struct Tunnels {
+    server: PeerServer,
+    /// Whether this member verifies the certificates of its peers, as a TLS client and as a TLS server.
+    verifies_peers: bool,
+    serve: Serve,
+    /// One for each dial in flight, by its nonce.
+    claims: Mutex<HashMap<u128, Claim>>,
+}
+
+/// Withdraws a claim when its dial ends.
+struct Offer<'a>(&'a Tunnels, u128);
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.0.claims().remove(&self.1);
+    }
+}
+
+impl Tunnels {
+    pub(crate) fn new(server: PeerServer, security: &Security, serve: Serve) -> Self {
+        Self {
+            server,
+            verifies_peers: security.is_mutual() && !security.skips_verification,
+            serve,
+            claims: Mutex::default(),
+        }
+    }
+
+    fn claims(&self) -> MutexGuard<'_, HashMap<u128, Claim>> {
+        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn serves(request: &Request<Incoming>) -> bool {
+        request.uri().path().starts_with(PREFIX)
+    }
+
+    /// `is_secure` says whether the request came over TLS.
+    pub(crate) async fn answer(
+        &self,
+        mut request: Request<Incoming>,
+        is_secure: bool,
+    ) -> Response<PeerBody> {
+        let upgrade = hyper::upgrade::on(&mut request);
+        let (path, headers) = (request.uri().path(), request.headers());
+        let nonce = |prefix| path.strip_prefix(prefix)?.parse::<u128>().ok();
+        let answer = match (nonce(OPEN_PATH), nonce(CLAIM_PATH)) {
+            (Some(nonce), _) => self.accept(nonce, headers, is_secure, upgrade).await,
+            (_, Some(nonce)) => {
+                let claim = self.claims().remove(&nonce);
+                claim
+                    .and_then(|it| serde_json::to_string(&it).ok())
+                    .map(json)
+                    .ok_or(UNCLAIMED)
+            }
+            _ => Err(handshake::BAD_PATH),
+        };
+        answer.unwrap_or_else(|refusal| self.server.refused(headers, refusal))
+    }
+
+    async fn accept(
+        &self,
+        nonce: u128,
+        headers: &HeaderMap,
+        is_secure: bool,
+        upgrade: OnUpgrade,
+    ) -> Answer {
+        let (from, api) = (self.server.vetted_sender(headers).await?, &self.server.api);
+        // A sender that is not listed has named its URL itself.
+        let is_listed = api.context().members().iter().any(|it| it.id == from.0);
+        let remote = self.server.peers.remote(from).filter(|_| is_listed);
+        let remote = remote.ok_or(handshake::STRANGER)?;
+        let path = format!("{CLAIM_PATH}{nonce}");
+        let Ok((StatusCode::OK, claim)) = remote.ask(Method::GET, &path, Bytes::new()).await else {
+            return Err(UNCLAIMED);
+        };
+        let claim: Claim = serde_json::from_slice(&claim).map_err(|_| UNCLAIMED)?;
+        let has_tls = is_secure && remote.url().is_some_and(|it| it.scheme().is_tls());
+        if claim.common_name.is_some() && !(has_tls && self.verifies_peers) {
+            return Err(UNVERIFIED);
+        }
+        if !api.serves_revision(claim.revision).await
+            || !(self.serve)(claim.into(), upgraded(upgrade).boxed())
+        {
+            return Err(UNFIT);
+        }
+        let mut response = empty(StatusCode::SWITCHING_PROTOCOLS);
+        add_upgrade(response.headers_mut());
+        Ok(response)
+    }
+
+    async fn open(
+        &self,
+        peer: MemberId,
+        client: &Peer,
+        revision: i64,
+    ) -> io::Result<(Box<dyn Stream>, bool)> {
+        let remote = self.server.peers.remote(peer);
+        let found = remote.and_then(|it| Some((it.url()?, it.request_headers())));
+        let (url, mut headers) =
+            found.ok_or_else(|| io::Error::other(dial::DialError::NoAddress))?;
+        let has_tls = url.scheme().is_tls();
+        if client.certificate.is_some() && !(has_tls && self.verifies_peers) {
+            return Err(io::Error::other(UNVERIFIED.body));
+        }
+        let claim = Claim {
+            address: client.address.to_string(),
+            is_secure: client.is_secure,
+            common_name: client.certificate.clone().map(|it| it.common_name),
+            revision,
+        };
+        let offer = Offer(self, rand::random());
+        self.claims().insert(offer.1, claim);
+        add_upgrade(&mut headers);
+        let path = format!("{OPEN_PATH}{}", offer.1);
+        let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new())
+            .map_err(io::Error::other)?;
+        let (connector, timeout) = (
+            &self.server.identity.connector,
+            self.server.peers.shared().dial_timeout,
+        );
+        let response = dial::request(connector, &url, request, timeout)
+            .await
+            .map_err(io::Error::other)?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            let body = dial::small_body(response).await.map_err(io::Error::other)?;
+            return Err(io::Error::other(dial::reason(&body)));
+        }
+        Ok((upgraded(hyper::upgrade::on(response)).await?, has_tls))
+    }
+}
+
+impl Dial for Tunnels {
+    /// The leader comes first, because it has every revision and saves a hop.
+    fn peers(&self) -> Vec<MemberId> {
+        let context = self.server.api.context();
+        let (published, leader) = (context.published.load(), context.raft.leader());
+        let voters = published
+            .members
+            .iter()
+            .filter(|it| !it.is_learner || leader == Some(MemberId(it.id)));
+        let mut peers: Vec<_> = voters.map(|it| MemberId(it.id)).collect();
+        peers.retain(|it| context.connections.supports(*it, Capability::Relay));
+        peers.sort_by_key(|it| Some(*it) != leader);
+        peers
+    }
+
+    fn dial<'a>(
+        &'a self,
+        peer: MemberId,
+        client: &'a Peer,
+        revision: i64,
+    ) -> BoxFuture<'a, io::Result<(Box<dyn Stream>, bool)>> {
+        self.open(peer, client, revision).boxed()
+    }
+}
+
+fn add_upgrade(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("rusd-relay"));
+}
+
+async fn upgraded(upgrade: OnUpgrade) -> io::Result<Box<dyn Stream>> {
+    Ok(Box::new(TokioIo::new(
+        upgrade.await.map_err(io::Error::other)?,
+    )))
+}
