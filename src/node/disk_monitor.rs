@@ -345,7 +345,7 @@ impl Monitor {
             (None, _) => info!(%path, free_bytes, "writes are accepted again"),
             (_, true) => warn!(
                 %path, free_bytes,
-                "the data does not fit on the disk; this member takes no entries and refuses requests until it has \
+                "the data does not fit on the disk; this member takes no entries until it has \
                  room. Free space or enlarge the volume"
             ),
             (Some(Refusal::Alarm), _) => warn!(

@@ -17,7 +17,7 @@
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} ListedMember */
 /**
  * @typedef {{header: Header, version?: string, leader?: string, raftTerm?: string, dbSize?: string,
- *   dbSizeInUse?: string, dbSizeQuota?: string}} Status
+ *   dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status
  */
 /**
  * @typedef {{name?: string, id: string, endpoint?: string, kind?: string, version?: string, role?: string,

@@ -25,7 +25,7 @@ fn report_full(name: &str, amounts: &str, is_paused: bool, found: &mut Findings)
     if is_paused {
         found.add(
             Level::Blocker,
-            format!("The disk of {name} is full, so it takes no entries and refuses requests: {amounts}."),
+            format!("The disk of {name} is full, so it takes no entries: {amounts}."),
             "Free space or enlarge the volume. The member then resumes by itself. If its data directory has \
              `membership/replaced`, that may be deleted. If much is free, check the inodes and the user's quota. \
              A snapshot that did not fit is offered again within 30 s.",

@@ -235,7 +235,7 @@ func TestRelayReturnsNoOlderRevisionWithoutPeers(t *testing.T) {
 		says(t, failure(kv.Range(c.ctx, read)), refusal)
 		says(t, failure(kv.Put(c.ctx, put)), refusal)
 		says(t, failure(h.Need(pb.NewMaintenanceClient(c.full.Conn).Snapshot(c.ctx, &pb.SnapshotRequest{}))(t).Recv()), refusal)
-		h.Need(c.full.List())(t)
+		h.Need(pb.NewClusterClient(c.full.Conn).MemberList(c.ctx, &pb.MemberListRequest{}))(t)
 	})
 }
 

@@ -37,7 +37,12 @@ async function readAsUser(signal) {
     const remedy = "Check that most members are running.";
     findings.push({ level: "blocker", check: "quorum", message: "This member has no leader.", remedy });
   }
-  const own = { health: "answering", version: status.version, db_bytes: status.dbSize ?? "0" };
+  const relaying = status.errors?.find((error) => error.startsWith("relaying: "));
+  if (relaying) {
+    const remedy = "Ask an administrator to check its disk.";
+    findings.push({ level: "blocker", check: "health", message: `This member is ${relaying}.`, remedy });
+  }
+  const own = { health: relaying ? "relaying" : "answering", version: status.version, db_bytes: status.dbSize ?? "0" };
   return {
     isChecked: false,
     status,
