@@ -22,11 +22,9 @@ use rusd_messages::{MemberId, Seldom};
 use rusd_proto::{Code, EtcdError};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-/// How long a local call waits for a peer to check its caller. It is below the timeouts of `etcdctl` and `doctor`.
-const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The error of a call whose tunnel broke after it was sent. Its outcome is unknown.
 const LOST: EtcdError = EtcdError::TimeoutConnectionLost;
 
@@ -156,7 +154,9 @@ impl Link {
             let ask = |tunnel: Arc<Tunnel>| async move { tunnel.authorize(rpc, asking).await };
             Some(self.with_failover(first, rpc, ask).await)
         };
-        let verdict = tokio::time::timeout(AUTHORIZE_TIMEOUT, verdict).await;
+        // By default, this is below the timeouts of `etcdctl` and `doctor`.
+        let limit = 2 * self.relay.api.context().limits.election_timeout;
+        let verdict = tokio::time::timeout(limit, verdict).await;
         let denials = [
             Code::Unauthenticated,
             Code::PermissionDenied,
