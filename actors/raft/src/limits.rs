@@ -122,8 +122,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// would else be sent whatever it lacks, at once. While the window is full, what is proposed shares messages.
 pub const INFLIGHT_MESSAGES_MAX: usize = AMPLE.inflight_messages;
 
-/// So many heartbeats are answered by a follower with a full window, of which it acknowledges nothing, before it is
-/// sent no more than the first message again.
+/// The most heartbeat intervals between two resends to a follower that drops its entries.
 pub const FULL_WINDOW_HEARTBEATS: usize = 10;
 
 /// No election leads to such a term, and no write to such an index: there is room above them to count on.

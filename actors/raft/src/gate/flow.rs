@@ -1,85 +1,148 @@
-//! What is on its way to a follower is bounded by messages and by the size of a message (`limits`). raft-rs gives up
-//! one message of a full window with each heartbeat that is answered, as it may have been lost, and sends another
-//! one. A follower that answers, and whose disk hangs, would so be sent more without end.
+//! Sends each entry to a follower about once.
 //!
-//! raft-rs also repeats a probe for each answered heartbeat, and every read round has one. A probe may read a megabyte
-//! of the log. So a follower that does not acknowledge it, as with a full disk, gets it once in a heartbeat interval.
+//! A follower is *paused* while its window is full, or while its probe is unanswered. raft-rs sends it more entries
+//! for each heartbeat response, and every read round has one. But heartbeats overtake entries, so their responses are
+//! no evidence of a loss.
+//!
+//! Here a paused follower gets one empty append per heartbeat interval. That append queues behind the entries, so its
+//! response shows whether they have arrived. Entries that the follower keeps dropping are resent with back-off.
 
-use super::Gate;
+use super::{Gate, receipts};
 use crate::limits;
+use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
-use raft::{Progress, ProgressState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A follower with a full window.
-#[derive(Clone, Copy)]
-struct Full {
-    matched: u64,
-    heartbeats: usize,
+/// The resends to one follower since its last progress.
+struct BackOff {
+    /// The leader's term, and the follower's matched index.
+    position: (u64, u64),
+    wait_ticks: usize,
+    elapsed_ticks: usize,
 }
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct Flow {
-    full: BTreeMap<u64, Full>,
-    /// The followers whose probe was repeated in this heartbeat interval.
+    back_offs: BTreeMap<u64, BackOff>,
+    /// The followers that were probed in this heartbeat interval.
     probed: BTreeSet<u64>,
-}
-
-impl Gate {
-    /// Gives a message to raft-rs, without a probe that would come too soon.
-    pub(super) fn step_paced(&mut self, message: Message) -> raft::Result<()> {
-        let from = message.from;
-        let is_answer = message.get_msg_type() == MessageType::MsgHeartbeatResponse
-            && self.leads()
-            && message.term == self.raft().term;
-        if !is_answer {
-            return self.node.step(message);
-        }
-        let progress = self.node.raft.mut_prs().get_mut(from);
-        let Some(progress) = progress.filter(|it| {
-            it.state == ProgressState::Probe && it.paused && !self.flow.probed.insert(from)
-        }) else {
-            return self.node.step(message);
-        };
-        // In this state raft-rs sends no entries, and still counts the answer for reads and for the quorum check.
-        progress.state = ProgressState::Snapshot;
-        let stepped = self.node.step(message);
-        if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
-            (progress.state, progress.paused) = (ProgressState::Probe, true);
-        }
-        stepped
-    }
 }
 
 impl Flow {
     /// A heartbeat interval has passed.
     pub(super) fn tick(&mut self) {
         self.probed.clear();
+        for back_off in self.back_offs.values_mut() {
+            back_off.elapsed_ticks = back_off.elapsed_ticks.saturating_add(1);
+        }
+    }
+}
+
+impl Gate {
+    /// Gives a message to raft-rs, which then sends nothing to a paused follower for a heartbeat response.
+    pub(super) fn step_paced(&mut self, message: Message) -> raft::Result<()> {
+        let from = message.from;
+        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeatResponse
+            && self.leads()
+            && message.term == self.raft().term;
+        if !is_heartbeat {
+            self.resend_if_lost(&message);
+            return self.node.step(message);
+        }
+        let progress = self.node.raft.mut_prs().get_mut(from);
+        let Some(progress) =
+            progress.filter(|it| it.is_paused() && it.state != ProgressState::Snapshot)
+        else {
+            return self.node.step(message);
+        };
+        let before = (progress.state, progress.paused);
+        // In this state raft-rs sends no entries, and still counts the answer for reads and for the quorum check.
+        progress.state = ProgressState::Snapshot;
+        let stepped = self.node.step(message);
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(from) {
+            (progress.state, progress.paused) = before;
+        }
+        if self.flow.probed.insert(from) {
+            self.probe(from);
+        }
+        stepped
     }
 
-    /// A follower has answered a heartbeat. If its window has been full for a while and nothing of it was acknowledged,
-    /// it gets the first message of it again, and nothing else before it has acknowledged that.
-    pub(super) fn heard_from(&mut self, follower: u64, progress: &mut Progress) {
-        if progress.state != ProgressState::Replicate || !progress.ins.full() {
-            self.full.remove(&follower);
-            return;
-        }
-        let matched = progress.matched;
-        let full = self.full.entry(follower).or_insert(Full {
-            matched,
-            heartbeats: 0,
+    /// Finds out what a paused follower has received.
+    fn probe(&mut self, follower: u64) {
+        let (raft, back_offs) = (&mut self.node.raft, &mut self.flow.back_offs);
+        back_offs.retain(|id, it| {
+            raft.prs().get(*id).map(|it| (raft.term, it.matched)) == Some(it.position)
         });
-        if full.matched != matched {
-            *full = Full {
-                matched,
-                heartbeats: 0,
+        let Some(progress) = raft.prs().get(follower) else {
+            return;
+        };
+        // The first repetition needs no evidence. A follower that was down has certainly missed its probe.
+        if progress.state == ProgressState::Probe && !back_offs.contains_key(&follower) {
+            let back_off = BackOff {
+                position: (raft.term, progress.matched),
+                wait_ticks: 1,
+                elapsed_ticks: 0,
             };
+            back_offs.insert(follower, back_off);
+            return self.resend(follower, limits::MESSAGE_BYTES_MAX);
         }
-        full.heartbeats += 1;
-        if full.heartbeats > limits::FULL_WINDOW_HEARTBEATS {
-            self.full.remove(&follower);
-            progress.become_probe();
+        let (log, index) = (&raft.raft_log, progress.next_idx.saturating_sub(1));
+        let Some(log_term) = log
+            .term(index)
+            .ok()
+            .filter(|_| index + 1 >= log.first_index())
+        else {
+            // The log is truncated there, so raft-rs asks for a snapshot.
+            return self.resend(follower, 0);
+        };
+        let empty = Message {
+            msg_type: MessageType::MsgAppend,
+            from: raft.id,
+            to: follower,
+            term: raft.term,
+            index,
+            log_term,
+            commit: log.committed,
+            ..Message::default()
+        };
+        raft.msgs.push(empty);
+    }
+
+    /// A probed follower that accepts an append without progress lacks the entries that were sent before it. raft-rs
+    /// ignores that response. One entry is enough to find out whether the follower takes entries again.
+    pub(super) fn resend_if_lost(&mut self, response: &Message) {
+        let index = match response.get_msg_type() {
+            MessageType::MsgAppendResponse if !response.reject => response.index,
+            _ if receipts::is_receipt(response) => response.reject_hint,
+            _ => return,
+        };
+        let (raft, follower) = (&self.node.raft, response.from);
+        if self.leads()
+            && let Some(back_off) = self.flow.back_offs.get_mut(&follower)
+            && let Some(progress) = raft.prs().get(follower)
+            && progress.state == ProgressState::Probe
+            && progress.paused
+            && (response.term, index) == (raft.term, progress.matched)
+            && back_off.elapsed_ticks >= back_off.wait_ticks
+        {
+            back_off.wait_ticks = (2 * back_off.wait_ticks).min(limits::FULL_WINDOW_HEARTBEATS);
+            back_off.elapsed_ticks = 0;
+            self.resend(follower, 0);
         }
+    }
+
+    /// Sends one message to a paused follower. It has at least one entry, if the follower lacks any.
+    fn resend(&mut self, follower: u64, bytes_max: u64) {
+        let raft = &mut self.node.raft;
+        match raft.mut_prs().get_mut(follower) {
+            Some(progress) if progress.state == ProgressState::Probe => progress.resume(),
+            Some(progress) => progress.become_probe(),
+            None => return,
+        }
+        let usual = std::mem::replace(&mut raft.max_msg_size, bytes_max);
+        raft.send_append(follower);
+        raft.max_msg_size = usual;
     }
 }

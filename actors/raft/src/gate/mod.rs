@@ -17,7 +17,7 @@
 //! * It acknowledges appends that only announce a commit. `acks` leaves those responses out.
 //! * It holds back all messages of a follower until its disk has caught up. `ready` does so with those that promise
 //!   something.
-//! * It goes on sending to a follower whose window is full and stays so. `flow` has it begin again.
+//! * It sends entries for every heartbeat response, also beyond a full window. `flow` sends an empty append instead.
 //! * It frees that window only for synced entries. `receipts` frees it for received ones.
 //! * It replaces a dead leader after one to two election timeouts. `failover` is faster.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
@@ -181,11 +181,6 @@ impl Gate {
 
     fn before_step(&mut self, message: &mut Message) {
         match message.get_msg_type() {
-            MessageType::MsgHeartbeatResponse => {
-                if let Some(progress) = self.node.raft.mut_prs().get_mut(message.from) {
-                    self.flow.heard_from(message.from, progress);
-                }
-            }
             MessageType::MsgReadIndex if self.leads() => self.rounds.wrap(message),
             // A log that rusdutl restored begins after one more entry of term 1 than a bootstrap writes. A leader that
             // etcdutl restored has its first entry there, with a later term. Both entries are empty, so they match.

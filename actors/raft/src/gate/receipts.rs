@@ -36,6 +36,7 @@ impl Gate {
         if !self.leads() || receipt.term != self.raft().term || index > last {
             return;
         }
+        self.resend_if_lost(receipt);
         let raft = &mut self.node.raft;
         let Some(progress) = raft.mut_prs().get_mut(follower) else {
             return;

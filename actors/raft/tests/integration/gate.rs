@@ -477,8 +477,8 @@ fn what_is_on_its_way_to_a_follower_is_bounded() {
         }
         leader.step(message(MessageType::MsgHeartbeatResponse, 0xa2, 2));
     }
-    assert!(more <= most / 2, "{more} bytes more");
-    let sent = leader.step(acknowledgement(0xa3, 2, 5));
+    assert_eq!(more, 0);
+    let sent = leader.step(acknowledgement(0xa3, 2, 60));
     assert!(
         to_follower(&sent) > most / 2,
         "it goes on as soon as something is acknowledged"

@@ -52,3 +52,70 @@ fn reads_do_not_multiply_the_probes_of_a_follower_that_takes_no_entries() {
         leader.tick();
     }
 }
+
+/// The appends that 0xa3 gets in one heartbeat interval with many read rounds.
+fn interval(leader: &mut Node) -> Vec<Message> {
+    let mut sent = leader.tick();
+    for from in [0xa2, 0xa3].repeat(20) {
+        sent.extend(leader.step(message(MessageType::MsgHeartbeatResponse, from, 2)));
+    }
+    sent.retain(|it| it.to == 0xa3 && it.get_msg_type() == MessageType::MsgAppend);
+    sent
+}
+
+fn indexes(sent: &[Message]) -> Vec<u64> {
+    sent.iter()
+        .flat_map(|it| &it.entries)
+        .map(|it| it.index)
+        .collect()
+}
+
+/// Its log ends at 14. Each follower has acknowledged 4, and has 5 to 8 in flight.
+fn leader_with_full_windows() -> Node {
+    let mut leader = small_node();
+    leader.lead(&[0xa2, 0xa3]);
+    for id in 1..=10 {
+        leader.propose(id, 10);
+    }
+    leader
+}
+
+#[test]
+fn a_full_window_is_sent_again_only_after_a_rejection() {
+    let mut leader = leader_with_full_windows();
+    for _ in 0..50 {
+        let sent = interval(&mut leader);
+        let sent: Vec<_> = sent
+            .iter()
+            .map(|it| (it.index, it.log_term, it.entries.len()))
+            .collect();
+        assert_eq!(sent, [(8, 2, 0)]);
+    }
+    let mut rejection = acknowledgement(0xa3, 2, 8);
+    (rejection.reject, rejection.reject_hint, rejection.log_term) = (true, 4, 2);
+    assert_eq!(indexes(&leader.step(rejection)), Vec::from_iter(5..=14));
+}
+
+#[test]
+fn dropped_entries_are_resent_with_back_off_and_slow_ones_are_not() {
+    let mut leader = leader_with_full_windows();
+    leader.core.unreachable(MemberId(0xa3));
+    assert!(!indexes(&interval(&mut leader)).is_empty());
+    let mut resent_at = Vec::new();
+    for tick in 1..=40 {
+        assert!(indexes(&interval(&mut leader)).is_empty());
+        let resent = indexes(&leader.step(acknowledgement(0xa3, 2, 4)));
+        resent_at.extend(resent.into_iter().map(|index| (tick, index)));
+    }
+    assert_eq!(resent_at, [1, 3, 7, 15, 25, 35].map(|tick| (tick, 5)));
+    for _ in 0..40 {
+        assert!(
+            indexes(&interval(&mut leader)).is_empty(),
+            "no probe was answered"
+        );
+    }
+    assert_eq!(
+        indexes(&leader.step(acknowledgement(0xa3, 2, 5))),
+        Vec::from_iter(6..=14)
+    );
+}
