@@ -47,6 +47,8 @@ mod opening;
 mod overlay;
 mod packed;
 mod redb;
+#[cfg(target_os = "linux")]
+mod reserved_blocks;
 mod sled;
 mod small_file;
 mod store;

@@ -111,21 +111,9 @@ impl Volume {
     }
 }
 
-/// Whether this process is the host's root, on ext2, ext3 or ext4. A user namespace's root gets no reserved blocks.
 #[cfg(target_os = "linux")]
 fn may_use_reserved_blocks(path: &Path, stats: &fs2::FsStats) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    static IS_HOST_ROOT: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
-        let map = std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-        map.split_whitespace().eq(["0", "0", "4294967295"])
-            && Path::new("/proc/self")
-                .metadata()
-                .is_ok_and(|it| it.uid() == 0)
-    });
-    stats.free_space() > stats.available_space()
-        && *IS_HOST_ROOT
-        && rustix::fs::statfs(path)
-            .is_ok_and(|it| i128::from(it.f_type) == i128::from(libc::EXT4_SUPER_MAGIC))
+    stats.free_space() > stats.available_space() && super::reserved_blocks::are_usable(path)
 }
 
 #[cfg(not(target_os = "linux"))]
