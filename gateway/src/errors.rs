@@ -49,9 +49,13 @@ pub fn response(error: &EtcdError) -> Response<Full<Bytes>> {
     response
 }
 
-/// The last line of a stream that failed.
+/// The last line of a stream that failed. It names its HTTP status, because lua-resty-etcd raises an exception on an
+/// error without `http_code` or `http_status`.
 pub fn line(error: &EtcdError) -> Bytes {
-    format!("{}\n", json!({ "error": object(error) })).into()
+    let (mut fields, status) = (object(error), status(error));
+    fields["http_code"] = status.as_u16().into();
+    fields["http_status"] = status.canonical_reason().unwrap_or_default().into();
+    format!("{}\n", json!({ "error": fields })).into()
 }
 
 fn object(error: &EtcdError) -> Value {
@@ -76,5 +80,20 @@ pub fn status(error: &EtcdError) -> StatusCode {
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_error_of_a_stream_names_its_http_status() {
+        let mut fields = json!({ "code": 14, "message": "etcdserver: no leader" });
+        assert_eq!(object(&EtcdError::NoLeader), fields);
+        fields["http_code"] = 503.into();
+        fields["http_status"] = "Service Unavailable".into();
+        let sent = serde_json::from_slice::<Value>(&line(&EtcdError::NoLeader));
+        assert_eq!(sent.ok(), Some(json!({ "error": fields })));
     }
 }

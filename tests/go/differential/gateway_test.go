@@ -86,7 +86,7 @@ func (b *browser) askCode(request string, headers ...string) {
 
 // plainJSON takes from each line what may differ: order, spaces and ids.
 func plainJSON(text string) string {
-	lines := strings.Split(text, "\n")
+	lines := strings.Split(harness.WithoutHTTPStatus(text), "\n")
 	for i, line := range lines {
 		var value any
 		if json.Unmarshal([]byte(line), &value) == nil {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"github.com/gorilla/websocket"
@@ -197,7 +198,12 @@ func (s *lines) RecvMsg(reply any) error {
 		return err
 	}
 	if line["error"] != nil {
-		return readError(line["error"])
+		return readError([]byte(WithoutHTTPStatus(string(line["error"]))))
 	}
 	return readExactly(line["result"], reply.(proto.Message))
 }
+
+var httpStatus = regexp.MustCompile(`,"http_code":\d{3},"http_status":"[A-Za-z ]*"`)
+
+// WithoutHTTPStatus removes the two fields that rusd adds to the error of a stream.
+func WithoutHTTPStatus(line string) string { return httpStatus.ReplaceAllString(line, "") }
