@@ -23,6 +23,8 @@ pub struct Extensions {
     pub backup: Option<Backup>,
     /// `--enable-console`.
     pub has_console: bool,
+    /// `--readyz-peer-links`.
+    pub(crate) readyz_peer_links: bool,
     /// `--auto-membership`, if it is set.
     pub auto_membership: Option<AutoMembership>,
     /// Whether `--raft-log-compression` asks for compression. None with `auto`.
@@ -42,6 +44,7 @@ impl Extensions {
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,
             has_console: settings.get("enable-console")?,
+            readyz_peer_links: settings.get("readyz-peer-links")?,
             auto_membership: super::membership::read(settings)?,
         })
     }

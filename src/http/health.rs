@@ -90,6 +90,10 @@ pub async fn health(context: Option<&Context>, query: &Query) -> Response<Body> 
         None => Some("RAFT NO LEADER".to_owned()),
         Some(context) => unhealthy(context, query).await,
     };
+    verdict(reason)
+}
+
+fn verdict(reason: Option<String>) -> Response<Body> {
     let healthy = reason.is_none();
     if healthy {
         &*HEALTH_SUCCESS
@@ -208,9 +212,13 @@ impl Probe {
     }
 }
 
-/// Why a member has not joined yet, if a restart would not help it.
+/// What a started member waits for before it is ready. A restart would not help it, so it is alive meanwhile.
 #[derive(Clone, Default)]
 pub(crate) struct Waiting {
+    /// Set once the storage is open. The checks that need no quorum can pass from then on.
+    pub(crate) opened: Arc<OnceLock<Arc<Context>>>,
+    /// Whether `/readyz` has the check `peer_links`.
+    pub(crate) for_links: bool,
     /// With `--auto-membership`.
     pub(crate) membership: Option<Arc<dyn Fn() -> String + Send + Sync>>,
     /// Set if the disk was full after the start. Joining needs an entry in the log.
@@ -232,7 +240,38 @@ impl Waiting {
         }
     }
 
-    pub(super) fn answer(&self, probe: Probe) -> Option<Response<Body>> {
+    /// Answers `/health`, before or after the member has joined.
+    pub(super) async fn health(&self, joined: Option<&Context>, query: &Query) -> Response<Body> {
+        let opened = self.opened.get().filter(|_| query.serializable);
+        match joined.or(opened.map(Arc::as_ref)) {
+            None if query.serializable && self.reason().is_some() => verdict(None),
+            context => health(context, query).await,
+        }
+    }
+
+    /// Answers `/livez` or `/readyz`, before or after the member has joined.
+    pub(super) async fn probe(
+        &self,
+        joined: Option<&Context>,
+        asked: Probe,
+        mut query: Query,
+    ) -> Response<Body> {
+        if joined.is_none()
+            && let Some(answer) = self.answer(asked)
+        {
+            return answer;
+        }
+        if !self.for_links {
+            query.excluded.push("peer_links".to_owned());
+        }
+        let read = Check::LinearizableRead;
+        let needs_quorum =
+            asked.checks.contains(&read) && (asked.single || !query.excludes(read.name()));
+        let opened = self.opened.get().filter(|_| !needs_quorum);
+        probe(joined.or(opened.map(Arc::as_ref)), asked, &query).await
+    }
+
+    fn answer(&self, probe: Probe) -> Option<Response<Body>> {
         let reason = self.reason()?;
         Some(not_sniffed(match probe.kind {
             "livez" => text(StatusCode::OK, "ok\n"),
@@ -424,6 +463,29 @@ mod tests {
         assert!(escaped.excludes("linearizable_read") && escaped.serializable);
         assert_eq!(escaped.excluded.len(), 1);
         assert_eq!(Query::parse(""), Query::default());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_waits_for_links_only_on_request() {
+        let world = World::new();
+        let context = world.api.context();
+        context
+            .connections
+            .health()
+            .awaited
+            .set(vec![rusd_messages::MemberId(0xab)]);
+        for (for_links, status) in [(false, 200), (true, 503)] {
+            let waiting = Waiting {
+                for_links,
+                ..Waiting::default()
+            };
+            let answer = waiting.probe(
+                Some(context),
+                Probe::at("/readyz").unwrap(),
+                Query::default(),
+            );
+            assert_eq!(answer.await.status(), status);
+        }
     }
 
     #[test]

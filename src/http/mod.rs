@@ -49,7 +49,7 @@ pub enum Surface {
     Metrics,
 }
 
-/// The handlers. Before the member has joined only the metrics surface answers, and its probes fail.
+/// The handlers. Before the member has joined only the metrics surface answers, and it is not ready.
 #[derive(Clone, Debug)]
 pub struct Http {
     /// Set once the member has joined.
@@ -185,7 +185,7 @@ impl Http {
             metrics::show_waiting(context.is_none() && self.waiting.reason().is_some());
         }
         match path {
-            "/health" => health::health(context, &query).await,
+            "/health" => self.waiting.health(context, &query).await,
             "/metrics" => match self.api.get() {
                 Some(api) => {
                     let usage = api.usage_metrics().await;
@@ -199,10 +199,7 @@ impl Http {
             "/version" if self.surface == Surface::Client => json(StatusCode::OK, version(context)),
             "/debug/vars" if self.surface == Surface::Client => metrics::vars(),
             _ => match Probe::at(path) {
-                Some(probe) => match context.map_or_else(|| self.waiting.answer(probe), |_| None) {
-                    Some(answer) => answer,
-                    None => health::probe(context, probe, &query).await,
-                },
+                Some(probe) => self.waiting.probe(context, probe, query).await,
                 None => self
                     .redirect(request.uri())
                     .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "404 page not found\n")),

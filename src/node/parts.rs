@@ -44,6 +44,7 @@ pub(crate) struct Parts {
     pub(crate) memory_limit_bytes: Option<u64>,
     pub(crate) adopts_etcd_data: bool,
     pub(crate) has_console: bool,
+    pub(crate) readyz_peer_links: bool,
     pub(crate) auto_membership: Option<config::AutoMembership>,
     pub(crate) operations: (config::Operations, config::Values),
     pub(crate) node: NodeParts,
@@ -138,7 +139,7 @@ impl Parts {
         let version = (config.reported_version, config.given_version().is_some());
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console, auto_membership, log_compression,
+            has_console, readyz_peer_links, auto_membership, log_compression,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -182,6 +183,7 @@ impl Parts {
             memory_limit_bytes,
             adopts_etcd_data,
             has_console,
+            readyz_peer_links: readyz_peer_links || auto_membership.is_some(),
             auto_membership,
             operations: (operations, values),
             node,

@@ -130,10 +130,10 @@ async fn serve(
     let connector = tls.connector.with_local_address(parts.local_address);
     let launch = locked.start(&connector)?;
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
-    let waiting = waiting(membership.clone());
+    let waiting = waiting(membership.clone(), parts.readyz_peer_links);
     let http =
         |surface| Http::new(joined.clone(), surface, origins.clone()).with_waiting(waiting.clone());
-    // Health and metrics answer while the member still starts: its probes fail until it has joined (O-13).
+    // Health and metrics answer while the member still starts: it is not ready until it has joined (O-13).
     server.accept_metrics(&mut listeners, &http(Surface::Metrics));
     let http = http(Surface::Client)
         .with_gateway(parts.listen.gateway)
@@ -161,7 +161,7 @@ async fn serve(
     // Others may have to be heard before this member has joined them.
     server.serve_peers(&mut listeners, node.peers());
     end.removed = node.removed();
-    let context = node.context();
+    let context = waiting.opened.get_or_init(|| node.context()).clone();
     let when_full = async {
         context.raft.vitals.appends_paused.raised().await;
         waiting.full.get_or_init(move || context);
@@ -185,8 +185,9 @@ async fn serve(
     Ok(ended)
 }
 
-fn waiting(membership: Option<Arc<Membership>>) -> Waiting {
+fn waiting(membership: Option<Arc<Membership>>, for_links: bool) -> Waiting {
     Waiting {
+        for_links,
         membership: membership.map(|it| Arc::new(move || it.waiting()) as _),
         ..Waiting::default()
     }

@@ -19,6 +19,7 @@
 //! invisible  a stalled disk and a lost leader, which clients do not notice
 //! load       clients who remember what they asked and were told
 //! logs       the log lines that scripts wait for
+//! probes     liveness and readiness before the first quorum
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
 //! ```
@@ -38,6 +39,7 @@ mod load;
 mod logs;
 mod lost_data;
 mod membership;
+mod probes;
 mod read_lease;
 mod rolling;
 #[path = "../support/mod.rs"]

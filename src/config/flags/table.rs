@@ -310,6 +310,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "backup-verify-interval", Duration, "24h", Works,
             "Interval at which one member restores the newest point and compares it with its own data. 0: never.";
         "enable-console", Bool, "true", Works, "Serve the web console at /ui/ wherever the JSON gateway is served.";
+        "readyz-peer-links", Bool, "false", Works,
+            "After a start, fail /readyz for up to 60s until the other voters are linked. Always on with \
+             --auto-membership.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
              no audit log.";
