@@ -127,6 +127,17 @@ impl Consensus<'_> {
         self.reply::<pb::CompactionRequest>(timed, answer)
     }
 
+    /// Proposes although this member cannot follow the log. It times out unless the member catches up.
+    pub(super) async fn propose_while_behind<P: Proposal>(
+        self,
+        who: &Principal,
+        request: P,
+    ) -> Result<P::Reply, EtcdError> {
+        let applied = answered(self.proposer().propose(entry(who, request))?);
+        let timed = Timed::proposal(P::KIND);
+        self.reply::<P>(timed, self.in_time(applied).await)
+    }
+
     /// The complete reply for what applying a request came to.
     fn reply<P: Proposal>(self, timed: Timed, answer: ApplyResult) -> Result<P::Reply, EtcdError> {
         timed.applied(&answer);

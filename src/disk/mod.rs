@@ -375,7 +375,7 @@ fn begin(
         data_dir.allow_compression()?;
     }
     let incarnation =
-        log.begin_incarnation(rusd_state::policy::Support::OWN.mark(rand::random()))?;
+        log.begin_incarnation(rusd_state::policy::Support::own_mark(rand::random()))?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);
         let room = Volume::of(&data_dir.log).map_or(0, space::purge_bytes_max);

@@ -8,6 +8,8 @@ use rusd_proto::Incarnation;
 
 /// The upper 24 bits of a mark that states its support. The next 8 bits are the level.
 const TAG: u64 = 0x70_6f_6c;
+/// The level of a build that has all policies, and puts the key of a lock again when a call adopts it.
+const ADOPTION_LEVEL: u64 = 3;
 
 /// Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +41,16 @@ impl Support {
         (TAG << 40) | ((self as u64) << 32) | u64::from(random)
     }
 
+    /// The mark for a new incarnation of this build.
+    pub fn own_mark(random: u32) -> u64 {
+        Self::Nothing.mark(random) | (ADOPTION_LEVEL << 32)
+    }
+
+    /// Whether a start of a member has stated that its `Lock` and `Campaign` put an adopted key again.
+    pub fn puts_adopted_keys(incarnation: Incarnation) -> bool {
+        incarnation.mark >> 40 == TAG && (incarnation.mark >> 32) & 0xff >= ADOPTION_LEVEL
+    }
+
     /// What a start of a member has stated. Releases through 2ff4538 state nothing.
     pub fn stated_by(incarnation: Incarnation) -> Option<Self> {
         let level = match (incarnation.mark >> 32) & 0xff {
@@ -59,6 +71,8 @@ mod tests {
         let stated = |mark| Support::stated_by(Incarnation { number: 1, mark });
         assert_eq!(Support::OWN.mark(7), 0x706f_6c02_0000_0007);
         assert_eq!(stated(Support::OWN.mark(u32::MAX)), Some(Support::OWN));
+        assert_eq!(Support::own_mark(7), 0x706f_6c03_0000_0007);
+        assert_eq!(stated(Support::own_mark(7)), Some(Support::OWN));
         assert_eq!(stated(0x706f_6c09_0000_0007), Some(Support::OWN));
         assert_eq!(stated(0x00c0_ff02_00c0_ffee), None);
     }

@@ -164,3 +164,32 @@ func TestACandidateWhoseLeaseEndedDoesNotWin_X03(t *testing.T) {
 		return nil
 	})
 }
+
+// The two differ on purpose: rusd puts an adopted key again, so that a late clean-up spares it.
+func TestASecondCallAdoptsTheKeyOfItsLease(t *testing.T) {
+	for _, call := range []string{`Lock name:"n" lease:1`, `Campaign name:"n" lease:1 value:"v"`} {
+		t.Run(strings.Fields(call)[0], func(t *testing.T) {
+			contests(t, func(c *contest) error {
+				c.change(`Campaign name:"n" lease:1 value:"v"`)
+				if got := c.run(Step{Text: call}); !strings.Contains(got, `key:"n/1"`) {
+					return fmt.Errorf("the second call: %s", got)
+				}
+				queue, err := c.client.Get(c.ctx, "n/", clientv3.WithPrefix())
+				if err != nil {
+					return err
+				}
+				for _, kv := range queue.Kvs {
+					c.log.add("%s=%s on lease %d since %d", kv.Key, kv.Value, kv.Lease, kv.CreateRevision)
+				}
+				want := int64(3)
+				if c.side.Label == "etcd" || harness.SelfCheck() {
+					want = 2
+				}
+				if queue.Header.Revision != want {
+					return fmt.Errorf("revision %d, want %d", queue.Header.Revision, want)
+				}
+				return nil
+			})
+		})
+	}
+}

@@ -27,16 +27,13 @@ impl Api {
     ) -> Result<pb::CampaignResponse, EtcdError> {
         let pb::CampaignRequest { name, lease, value } = request;
         self.follow(Rpc::Campaign, caller, |agent| async move {
-            let (mut place, lease) = agent.enqueue(&name, lease, value.clone()).await?;
+            let (mut place, lease) = agent.enqueue(&name, lease, Some(value)).await?;
             let leader = LeaderKey {
                 name,
                 key: place.key.clone(),
                 rev: place.created,
                 lease,
             };
-            if place.found.as_ref().is_some_and(|kv| kv.value != value) {
-                agent.proclaim(&leader, value).await?;
-            }
             // etcd tells a candidate whose key is gone that it has won, and then two believe that they lead.
             place.turn().await?.ok_or_else(|| failure(NOT_LEADER))?;
             Ok(pb::CampaignResponse {

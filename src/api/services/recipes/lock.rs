@@ -2,7 +2,6 @@
 
 use super::{delete, failure};
 use crate::api::{Api, Caller, Rpc};
-use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use std::sync::Arc;
@@ -15,9 +14,7 @@ impl Api {
         request: LockRequest,
     ) -> Result<LockResponse, EtcdError> {
         self.follow(Rpc::Lock, caller, |agent| async move {
-            let (mut place, _) = agent
-                .enqueue(&request.name, request.lease, Bytes::new())
-                .await?;
+            let (mut place, _) = agent.enqueue(&request.name, request.lease, None).await?;
             match place.turn().await? {
                 None => Err(failure("mutex: session is expired")),
                 header => Ok(LockResponse {

@@ -6,8 +6,11 @@
 //! Every step is a call of [`Api`] as the caller. So a recipe has no state, and no rights, of its own.
 
 mod election;
+mod faults;
 mod lock;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 pub use election::Leaders;
 
@@ -61,7 +64,7 @@ impl Agent {
         &self,
         name: &[u8],
         given_lease: i64,
-        value: Bytes,
+        value: Option<Bytes>,
     ) -> Result<(Place, i64), EtcdError> {
         let id = self.lease_or_default(given_lease).await?;
         let place = Queue::named(name).join(self, id, value).await;
@@ -100,19 +103,11 @@ impl Agent {
         then: Vec<Request>,
         otherwise: Vec<Request>,
     ) -> Result<pb::TxnResponse, EtcdError> {
-        let operation = |request| pb::RequestOp {
-            request: Some(request),
-        };
-        let txn = pb::TxnRequest {
-            compare: vec![pb::Compare {
-                key: key.clone(),
-                target: compare::CompareTarget::Create.into(),
-                target_union: Some(compare::TargetUnion::CreateRevision(revision)),
-                ..Default::default()
-            }],
-            success: then.into_iter().map(operation).collect(),
-            failure: otherwise.into_iter().map(operation).collect(),
-        };
+        let created = (
+            compare::CompareTarget::Create,
+            compare::TargetUnion::CreateRevision(revision),
+        );
+        let txn = conditional(key, created, then, otherwise);
         self.api.txn(&self.caller, txn).await
     }
 
@@ -177,6 +172,28 @@ impl Changes {
             self.header = response.header.unwrap_or_default();
             self.events = response.events.into_iter();
         }
+    }
+}
+
+/// A transaction on whether a field of `key` has a value.
+fn conditional(
+    key: &Bytes,
+    (field, value): (compare::CompareTarget, compare::TargetUnion),
+    then: Vec<Request>,
+    otherwise: Vec<Request>,
+) -> pb::TxnRequest {
+    let operation = |request| pb::RequestOp {
+        request: Some(request),
+    };
+    pb::TxnRequest {
+        compare: vec![pb::Compare {
+            key: key.clone(),
+            target: field.into(),
+            target_union: Some(value),
+            ..Default::default()
+        }],
+        success: then.into_iter().map(operation).collect(),
+        failure: otherwise.into_iter().map(operation).collect(),
     }
 }
 

@@ -1,13 +1,23 @@
 //! Those who want one lock, or to lead one election, in the order in which they came.
+//!
+//! Calls with the same lease share a key, at any member, and the clean-up of a failed call may come late. It must not
+//! delete a key that holds the lock. So a call wins only with a key that it has put last, and a clean-up deletes only
+//! a key that its own call has put last.
 
-use super::{Agent, first_record, only, put};
+use super::faults::{is_ambiguous, pause};
+use super::{Agent, failure, first_record, only, put};
 use bytes::Bytes;
+use rusd_messages::Seldom;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use rusd_proto::mvccpb::KeyValue;
 use rusd_storage::KeyRange;
-use tracing::debug;
+use std::sync::LazyLock;
+
+/// How often a call begins again because its key was deleted before it could adopt it.
+const JOIN_ATTEMPTS_MAX: usize = 4;
+const LOGGED_KEY_BYTES_MAX: usize = 256;
 
 /// The keys under a name.
 #[derive(Clone)]
@@ -49,53 +59,94 @@ impl Queue {
         [&self.prefix, lease.as_bytes()].concat().into()
     }
 
-    /// Takes the last place, or finds the one that the lease has already.
+    /// Takes the last place, or adopts the one that the lease has. Without `value`, an adopted key keeps its own.
     pub(super) async fn join(
         self,
         agent: &Agent,
         lease: i64,
-        value: Bytes,
+        value: Option<Bytes>,
     ) -> Result<Place, EtcdError> {
         // A write goes on when its caller has left. So does a task, whose place is then dropped, and so given up.
-        let joined = tokio::spawn(self.take_place(agent.clone(), lease, value));
-        joined.await.unwrap_or(Err(EtcdError::Stopped))
+        let attempt = || async {
+            let joined = tokio::spawn(self.clone().take_place(agent.clone(), lease, value.clone()));
+            joined.await.unwrap_or(Err(EtcdError::Stopped))
+        };
+        match attempt().await {
+            // If the key was written, failing would leave it in the queue. Another call may own it, so it is adopted.
+            Err(error) if is_ambiguous(&error) => {
+                let own = agent.outlast(|| agent.get(only(&self.key_of(lease)))).await;
+                match own.is_ok_and(|it| it.kv.is_some()) {
+                    true => attempt().await.or(Err(error)),
+                    false => Err(error),
+                }
+            }
+            joined => joined,
+        }
     }
 
     async fn take_place(
         self,
         mut agent: Agent,
         lease: i64,
-        value: Bytes,
+        value: Option<Bytes>,
     ) -> Result<Place, EtcdError> {
         let key = self.key_of(lease);
-        let front = Request::RequestRange(self.front());
-        let create = vec![put(&key, value, lease), front.clone()];
-        let find = vec![Request::RequestRange(only(&key)), front];
-        let txn = agent.if_created_at(&key, 0, create, find).await?;
-        // Or a waiter whose token has run out could neither win nor leave. What the user may is checked at each step.
-        agent.caller.proven_user = agent.api.context().user_of(&agent.caller);
-        let record = |at: usize| match txn.responses.get(at).and_then(|op| op.response.as_ref()) {
-            Some(Response::ResponseRange(range)) => first_record(range),
-            _ => Ok(None),
-        };
-        let (found, front) = (record(0)?, record(1)?);
-        let header = txn.header.unwrap_or_default();
-        let created = found
-            .as_ref()
-            .map_or(header.revision, |kv| kv.create_revision);
-        let is_first = front.is_none_or(|kv| kv.create_revision == created);
-        Ok(Place {
-            // What an earlier call has won is not lost by giving up this one.
-            is_kept: is_first && found.is_some(),
-            agent,
-            queue: self,
-            key,
-            created,
-            header,
-            found,
-            is_first,
-        })
+        let with_front = |request| vec![request, Request::RequestRange(self.front())];
+        for _ in 0..JOIN_ATTEMPTS_MAX {
+            let create = with_front(put(&key, value.clone().unwrap_or_default(), lease));
+            let find = vec![Request::RequestRange(only(&key))];
+            let mut txn = agent.if_created_at(&key, 0, create, find).await?;
+            // Or a waiter whose token has run out could neither win nor leave. Each step still checks its permissions.
+            agent.caller.proven_user = agent.api.context().user_of(&agent.caller);
+            let header = txn.header.unwrap_or_default();
+            let found = record(&txn, 0)?.map(|kv| kv.create_revision);
+            if let Some(created) = found {
+                let adopt = value
+                    .clone()
+                    .map_or_else(|| touch(&key), |value| put(&key, value, lease));
+                txn = agent
+                    .if_created_at(&key, created, with_front(adopt), vec![])
+                    .await?;
+            }
+            if !txn.succeeded {
+                continue;
+            }
+            let created = found.unwrap_or(header.revision);
+            let is_first = record(&txn, 1)?.is_none_or(|kv| kv.create_revision == created);
+            return Ok(Place {
+                // What an earlier call has won is not lost by giving up this one.
+                is_kept: is_first && found.is_some(),
+                agent,
+                queue: self,
+                key,
+                created,
+                header,
+                written: txn.header.unwrap_or_default(),
+                is_first,
+            });
+        }
+        Err(failure(
+            "the key of this lease was deleted at each attempt to adopt it: call again",
+        ))
     }
+}
+
+/// The first record that an operation of a transaction has read.
+fn record(txn: &pb::TxnResponse, at: usize) -> Result<Option<KeyValue>, EtcdError> {
+    match txn.responses.get(at).and_then(|op| op.response.as_ref()) {
+        Some(Response::ResponseRange(range)) => first_record(range),
+        _ => Ok(None),
+    }
+}
+
+/// A put that keeps the key's value and lease.
+fn touch(key: &Bytes) -> Request {
+    Request::RequestPut(pb::PutRequest {
+        key: key.clone(),
+        ignore_value: true,
+        ignore_lease: true,
+        ..Default::default()
+    })
 }
 
 /// A place in a queue. Dropped before its turn has come, it is given up.
@@ -107,8 +158,8 @@ pub(super) struct Place {
     pub(super) created: i64,
     /// When it was taken, or found.
     pub(super) header: pb::ResponseHeader,
-    /// The record, if it was there before.
-    pub(super) found: Option<KeyValue>,
+    /// When this call put the key.
+    written: pb::ResponseHeader,
     is_first: bool,
     is_kept: bool,
 }
@@ -117,7 +168,7 @@ impl Place {
     /// Waits until it is the first, and says when that was seen. None if it was lost meanwhile, as with its lease.
     pub(super) async fn turn(&mut self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
         let turn = match self.is_first {
-            true => Some(self.header),
+            true => Some(self.written),
             false => self.outwait_others().await?,
         };
         self.is_kept = true;
@@ -127,17 +178,40 @@ impl Place {
     async fn outwait_others(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
         let agent = &self.agent;
         loop {
-            let seen = agent.get(self.queue.before(self.created)).await?;
-            let Some(ahead) = seen.kv else { break };
-            let mut changes = agent
-                .changes(only(&ahead.key), seen.header.revision)
+            let seen = agent
+                .outlast(|| agent.get(self.queue.before(self.created)))
                 .await?;
-            while changes.next_put().await?.is_some() {}
+            let Some(ahead) = seen.kv else {
+                return agent.outlast(|| self.claim()).await;
+            };
+            match self.until_deleted(&ahead.key, seen.header.revision).await {
+                Err(error) if agent.is_transient(&error) => pause(1).await,
+                deleted => deleted?,
+            }
         }
+    }
+
+    async fn until_deleted(&self, key: &Bytes, after: i64) -> Result<(), EtcdError> {
+        let mut changes = self.agent.changes(only(key), after).await?;
+        while changes.next_put().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Confirms that the key still exists, and that no other call's clean-up can delete it.
+    async fn claim(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
+        let (agent, key) = (&self.agent, &self.key);
+        let own = agent.get(only(key)).await?;
         // A key of the same name that was made anew stands further back.
-        let own = agent.get(only(&self.key)).await?;
-        let stands = own.kv.is_some_and(|kv| kv.create_revision == self.created);
-        Ok(stands.then_some(own.header))
+        match own.kv.filter(|kv| kv.create_revision == self.created) {
+            None => Ok(None),
+            Some(kv) if kv.mod_revision == self.written.revision => Ok(Some(own.header)),
+            Some(_) => {
+                let txn = agent
+                    .if_created_at(key, self.created, vec![touch(key)], vec![])
+                    .await?;
+                Ok(txn.header.filter(|_| txn.succeeded))
+            }
+        }
     }
 }
 
@@ -146,10 +220,18 @@ impl Drop for Place {
         let (false, Ok(runtime)) = (self.is_kept, tokio::runtime::Handle::try_current()) else {
             return;
         };
-        let (agent, key, created) = (self.agent.clone(), self.key.clone(), self.created);
+        let (agent, key, written) = (self.agent.clone(), self.key.clone(), self.written.revision);
         runtime.spawn(async move {
-            if let Err(error) = agent.withdraw(&key, created).await {
-                debug!(%error, ?key, "failed to delete a canceled waiter's key; it remains until its lease expires");
+            static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
+            if let Err(error) = agent.clean_up(&key, written).await
+                && let Some(times) = LOGGED.due("waiter", 1)
+            {
+                tracing::warn!(
+                    %error,
+                    key = ?key.slice(..key.len().min(LOGGED_KEY_BYTES_MAX)),
+                    times,
+                    "failed to delete the key of a waiter that has left; it can block the lock until its lease ends"
+                );
             }
         });
     }
