@@ -34,7 +34,7 @@ pub struct MemberReport {
     /// `leader`, `voter` or `learner`.
     pub role: &'static str,
     /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it. A member that serves but
-    /// is sick has `full-disk`, `broken-link`, `starved` or `slow-disk`.
+    /// is sick has `full-disk`, `broken-link`, `starved`, `slow-disk` or `slow-network`.
     /// One that does not follow the log has `relaying`.
     pub health: &'static str,
     /// Committed entries that it has not applied.

@@ -12,6 +12,8 @@ use super::literal::parse_bool;
 
 /// The gate of automatic defragmentation. It is not a [`Gate`], because programs may match that enum exhaustively.
 const AUTO_DEFRAG: &str = "AutoDefrag";
+/// The gate of lease times across a handover. It is not a [`Gate`] either.
+const LEASE_HANDOVER: &str = "LeaseHandover";
 
 choice! {
     /// One feature gate, under etcd's name.
@@ -86,6 +88,7 @@ pub struct FeatureGates {
     all_alpha: Option<bool>,
     all_beta: Option<bool>,
     auto_defrag: Option<bool>,
+    lease_handover: Option<bool>,
 }
 
 impl FeatureGates {
@@ -107,6 +110,7 @@ impl FeatureGates {
                 "AllAlpha" => gates.all_alpha = Some(enabled),
                 "AllBeta" => gates.all_beta = Some(enabled),
                 AUTO_DEFRAG => gates.auto_defrag = Some(enabled),
+                LEASE_HANDOVER => gates.lease_handover = Some(enabled),
                 _ => {
                     let gate = Gate::of_word(name)
                         .ok_or_else(|| format!("unknown feature gate {name:?}"))?;
@@ -144,6 +148,11 @@ impl FeatureGates {
         self.auto_defrag.unwrap_or(true)
     }
 
+    /// Whether leases keep their remaining time across a handover. It is on unless it is switched off by name.
+    pub(crate) fn lease_handover(&self) -> bool {
+        self.lease_handover.unwrap_or(true)
+    }
+
     /// The gates that were named one by one.
     pub(super) fn named(&self) -> impl Iterator<Item = (Gate, bool)> + '_ {
         self.named.iter().map(|(gate, enabled)| (*gate, *enabled))
@@ -175,6 +184,7 @@ impl fmt::Display for FeatureGates {
             ("AllAlpha", self.all_alpha),
             ("AllBeta", self.all_beta),
             (AUTO_DEFRAG, self.auto_defrag),
+            (LEASE_HANDOVER, self.lease_handover),
         ];
         let groups = groups
             .into_iter()

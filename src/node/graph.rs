@@ -8,7 +8,7 @@ use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
 use crate::api::auth::Credentials;
 use crate::disk::{Disk, PromiseMarker};
-use crate::peer::snapshot;
+use crate::peer::{LeaseTimesLink, snapshot};
 use rusd_compactor as compactor;
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
 use rusd_lease as lease;
@@ -47,6 +47,7 @@ pub struct Unlinked {
     pub(super) mvcc: mvcc::Started,
     watch: watch::Started,
     lease: lease::Started,
+    lease_times: Option<LeaseTimesLink>,
     compactor: compactor::Started,
     consistency: consistency::Started,
     pub(super) members: members::Started,
@@ -80,6 +81,8 @@ pub struct Graph {
     pub watch: watch::Ports,
     /// The lease timer.
     pub lease: lease::Ports,
+    /// None without the feature gate `LeaseHandover`.
+    pub(super) lease_times: Option<LeaseTimesLink>,
     /// The compactor.
     pub compactor: compactor::Ports,
     /// The corruption checks.
@@ -125,6 +128,7 @@ impl Unlinked {
             reader_threads,
             watch,
             lease,
+            lease_handover,
             compactor,
             checks_ms,
             members,
@@ -144,6 +148,9 @@ impl Unlinked {
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         let (auth, credentials) = auth.start(&threads.auth);
+        let live = publications.live_leases.clone();
+        let lease = lease::start(&threads.timers, lease, live, clock);
+        let exchange = |send| lease.exchange_times(status.clone(), send);
         Ok(Self {
             auth,
             credentials,
@@ -152,12 +159,8 @@ impl Unlinked {
             raft_runtime: threads.raft_runtime.clone(),
             mvcc,
             watch: watch::start(&threads.watch, watch),
-            lease: lease::start(
-                &threads.timers,
-                lease,
-                publications.live_leases.clone(),
-                clock,
-            ),
+            lease_times: lease_handover.then(|| LeaseTimesLink::new(exchange)),
+            lease,
             compactor: compactor::start(&threads.timers, compactor, request_ids.clone()),
             consistency: consistency::start(&threads.timers, checker),
             members: members::start(
@@ -271,6 +274,7 @@ impl Unlinked {
             mvcc,
             watch,
             lease,
+            lease_times: self.lease_times,
             compactor,
             consistency,
             collections,
@@ -291,7 +295,7 @@ impl Unlinked {
 impl Graph {
     /// In which order they stop. From the edge inwards: what still answers clients goes last.
     pub fn stops(&self) -> Vec<Port<Stop>> {
-        vec![
+        let mut stops = vec![
             self.auth.stop.clone(),
             self.watch.stop.clone(),
             self.compactor.stop.clone(),
@@ -301,7 +305,9 @@ impl Graph {
             self.raft.stop.clone(),
             self.mvcc.stop.clone(),
             self.snapshot.ports.stop.clone(),
-        ]
+        ];
+        stops.extend(self.lease_times.iter().map(|it| it.stop.clone()));
+        stops
     }
 }
 

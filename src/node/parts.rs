@@ -88,6 +88,8 @@ pub(super) struct ActorParts {
     pub(super) reader_threads: usize,
     pub(super) watch: WatchConfig,
     pub(super) lease: LeaseConfig,
+    /// Whether leases keep their remaining time across a handover.
+    pub(super) lease_handover: bool,
     pub(super) compactor: CompactorConfig,
     /// The corruption checks that are enabled, and their intervals.
     pub(super) checks_ms: BTreeMap<Check, u64>,
@@ -156,6 +158,7 @@ impl Parts {
             reader_threads,
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),
+            lease_handover: gates.lease_handover(),
             compactor: compactor_config(compaction),
             checks_ms: checks_ms(&cluster, &gates),
             members: members_parts(&name, &cluster, reported_version, leader_priority),

@@ -178,9 +178,13 @@ fn supervised_peers(
         .reporting_to(verdicts)
         .forced(was_forced)
         .gated_by(modes)
+        .taking_lease_times(graph.lease_times.clone())
         .notifying(heard);
     let peers = Arc::new(peers);
     tokio::spawn(peer::send_notices(peers.clone(), outgoing));
+    if let Some(link) = graph.lease_times.clone() {
+        tokio::spawn(link.run(peers.clone()));
+    }
     peers
 }
 

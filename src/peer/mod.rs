@@ -25,7 +25,7 @@
 //! | `tunnels` | the connections on which a member relays its clients' calls |
 //! | `policy_gate` | peers that do not support quotas and rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
-//! | `leadership` | the notices of `--leader-priority` |
+//! | `leadership`, `lease_times` | the notices of `--leader-priority`; the times of leases after a handover |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
@@ -39,6 +39,7 @@ mod greeting;
 mod handshake;
 mod join;
 mod leadership;
+mod lease_times;
 mod messages;
 mod metrics;
 pub mod mixed;
@@ -71,6 +72,7 @@ pub use handshake::Identity;
 pub(crate) use join::join_with_survey;
 pub use join::{JoinError, join};
 pub(crate) use leadership::send_notices;
+pub(crate) use lease_times::LeaseTimesLink;
 pub(crate) use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;

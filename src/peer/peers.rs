@@ -1,6 +1,7 @@
 //! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
 //! yet.
 
+use super::lease_times::LeaseTimesLink;
 use super::modes::ModeGate;
 use super::remote::Remote;
 use super::shared::Shared;
@@ -39,6 +40,7 @@ pub struct Peers {
     was_forced: bool,
     modes: Arc<ModeGate>,
     notices: Option<Port<Notice>>,
+    pub(super) lease_times: Option<LeaseTimesLink>,
     reading: Option<Handle>,
     /// The member list that this member got when it joined.
     listed: Vec<MemberJson>,
@@ -65,6 +67,7 @@ impl Peers {
             was_forced: false,
             modes: Arc::default(),
             notices: None,
+            lease_times: None,
             reading: None,
             listed: Vec::new(),
             outbox,
@@ -100,6 +103,12 @@ impl Peers {
     /// Refuses the peers that cannot follow the apply mode.
     pub(crate) fn gated_by(mut self, modes: Arc<ModeGate>) -> Self {
         self.modes = modes;
+        self
+    }
+
+    /// Sends the lease times of a former leader to the lease timer.
+    pub(crate) fn taking_lease_times(mut self, link: Option<LeaseTimesLink>) -> Self {
+        self.lease_times = link;
         self
     }
 

@@ -272,7 +272,7 @@ impl Remote {
     pub fn connect(self: &Arc<Self>, queue: &Arc<PeerQueue>) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for kind in Kind::ALL {
-            tasks.spawn(self.clone().receive(kind));
+            tasks.spawn(self.clone().receive(kind, queue.clone()));
         }
         tasks.spawn(self.clone().send_requests(queue.attach(Link::Requests)));
         tasks.spawn(self.clone().probe());
@@ -306,7 +306,7 @@ impl Remote {
     }
 
     /// Dials a stream, again and again.
-    async fn receive(self: Arc<Self>, kind: Kind) {
+    async fn receive(self: Arc<Self>, kind: Kind, queue: Arc<PeerQueue>) {
         let (mut logged, mut pause) = (Logged::default(), None);
         loop {
             let (at, began) = (self.url.load(Ordering::Relaxed), Instant::now());
@@ -315,7 +315,7 @@ impl Remote {
                 Err(StreamEnd::Stopping) => return,
                 Err(end) => end,
             };
-            self.report_refusal(&end);
+            self.report_refusal(&end, &queue);
             self.log_end(kind, &end, &mut logged);
             *self.failure() = end.has_cause().then(|| end.to_string());
             // Both streams fail at the same URL, and must not skip the next one between them.
@@ -342,11 +342,12 @@ impl Remote {
     }
 
     /// Tells Raft that the peer's process seems to have died. It is told once, because a firewall can refuse for ever.
-    fn report_refusal(&self, end: &StreamEnd) {
+    fn report_refusal(&self, end: &StreamEnd, queue: &PeerQueue) {
         let is_gone =
             matches!(end, StreamEnd::Dial(error) if error.is_refused()) && *self.streams() == 0;
         self.absence.dialled(is_gone);
-        if is_gone && self.was_connected.swap(false, Ordering::Relaxed) {
+        // A peer whose own connections are open still runs. A proxy in front of its port may be restarting.
+        if is_gone && !queue.is_dialled() && self.was_connected.swap(false, Ordering::Relaxed) {
             self.shared.connections.note_refusal(self.id);
             self.tell(PeerReport::Unreachable(self.id));
         }

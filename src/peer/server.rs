@@ -1,6 +1,7 @@
 //! The peer port: what other members ask of this one.
 
 use super::handshake::{self, Identity, Refusal, refusal};
+use super::lease_times;
 use super::peers::Peers;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
 use super::stream::{Kind, Outgoing};
@@ -114,7 +115,7 @@ impl PeerServer {
         let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
         let wanted = match path.as_str() {
             "/raft" | snapshot::IMAGE_PATH | "/leases" | "/leases/internal" => Method::POST,
-            leadership::PATH => Method::POST,
+            leadership::PATH | lease_times::PATH => Method::POST,
             _ if promoted.or(caught_up).is_some() || path == snapshot::PAGE_PATH => Method::POST,
             _ => Method::GET,
         };
@@ -149,6 +150,10 @@ impl PeerServer {
             leadership::PATH => {
                 let from = self.vetted_sender(request.headers()).await?;
                 leadership::receive(&self.peers, from, read(request).await?)
+            }
+            lease_times::PATH => {
+                self.vetted_sender(request.headers()).await?;
+                lease_times::receive(&self.peers, read(request).await?)
             }
             "/leases" => answers::renew(self.api.context(), read(request).await?).await,
             "/leases/internal" => {

@@ -17,6 +17,7 @@
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
 //! invisible  a stalled disk and a lost leader, which clients do not notice
+//! leadership when the leader stays, and what a handover keeps
 //! load       clients who remember what they asked and were told
 //! logs       the log lines that scripts wait for
 //! probes     liveness and readiness before the first quorum
@@ -35,6 +36,7 @@ mod faults;
 mod forced;
 mod hostile;
 mod invisible;
+mod leadership;
 mod load;
 mod logs;
 mod lost_data;

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinHandle, JoinSet};
 
 /// Connections at a time; further ones wait.
 const CONNECTIONS_MAX: usize = 512;
@@ -39,6 +40,7 @@ type Flows = Vec<Vec<Flow>>;
 pub struct Relay {
     runtime: Option<Runtime>,
     flows: watch::Sender<Flows>,
+    listening: Vec<JoinHandle<()>>,
     /// What the members are to advertise.
     pub urls: Vec<String>,
 }
@@ -77,13 +79,15 @@ impl Relay {
                 .collect(),
             flows: receiver,
         });
+        let mut listening = Vec::new();
         for (to, listener) in listeners.into_iter().enumerate() {
             listener.set_nonblocking(true).unwrap();
-            runtime.spawn(network.clone().listen(listener, to));
+            listening.push(runtime.spawn(network.clone().listen(listener, to)));
         }
         Self {
             runtime: Some(runtime),
             flows,
+            listening,
             urls,
         }
     }
@@ -111,6 +115,11 @@ impl Relay {
         self.set_between(&[member], &all, flow);
     }
 
+    /// Closes the connections to a member, and refuses new ones for good. Those that it has dialled stay.
+    pub fn close_port(&self, member: usize) {
+        self.listening[member].abort();
+    }
+
     /// Lets everything pass again.
     pub fn heal(&self) {
         self.flows.send_modify(|flows| {
@@ -134,12 +143,14 @@ impl Network {
     async fn listen(self: Arc<Self>, listener: std::net::TcpListener, to: usize) {
         let listener = TcpListener::from_std(listener).unwrap();
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let mut connections = JoinSet::new();
         while let Ok(permit) = room.clone().acquire_owned().await {
             let Ok((dialler, _)) = listener.accept().await else {
-                return;
+                return connections.detach_all();
             };
+            while connections.try_join_next().is_some() {}
             let network = self.clone();
-            tokio::spawn(async move {
+            connections.spawn(async move {
                 // However it ends, both sides see it, and that is all there is to tell.
                 let _ended = network.connect(dialler, to).await;
                 drop(permit);

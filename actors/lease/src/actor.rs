@@ -1,5 +1,6 @@
 //! The shell: messages in, proposals and answers out.
 
+pub(crate) mod handover;
 mod ticking;
 
 use crate::metrics;
@@ -8,7 +9,9 @@ use crate::start::Links;
 use crate::timer::{LeaseTimer, Renewal, Settled};
 use crate::waiting::Waiting;
 use actix::{Actor, ActorContext, Context, Handler};
-use rusd_messages::lease::{KeepAlive, LeaseChange, LeasesChanged, ListLeases, TimeToLive};
+use rusd_messages::lease::{
+    KeepAlive, LeaseChange, LeaseTimes, LeasesChanged, ListLeases, TimeToLive,
+};
 use rusd_messages::ticker::Ticker;
 use rusd_messages::{Clock, LeaseId, Pending, Role, RoleChanged, Stop, Term, receive};
 use rusd_proto::{ApplyResult, EtcdError};
@@ -21,6 +24,7 @@ pub(crate) struct Lease {
     clock: Clock,
     waiting: Waiting,
     links: Option<Links>,
+    handover: Option<handover::HandoverLinks>,
     /// What is proposed, is proposed as the leader of this term.
     term: Term,
     /// The newest revocation of each lease that is on its way out, to learn early that Raft was too busy for it.
@@ -54,6 +58,7 @@ impl Lease {
             clock,
             waiting: Waiting::default(),
             links: None,
+            handover: None,
             term: Term::default(),
             proposed: HashMap::new(),
         }
@@ -126,6 +131,9 @@ impl Lease {
 
 receive! { ticking Lease:
     LeasesChanged => |lease, changed, context| {
+        if let Some(links) = &lease.handover {
+            lease.timer.note_commit(links.raft.committed());
+        }
         changed.changes.into_iter().for_each(|change| lease.change(change, changed.at_ms));
         lease.propose();
     };
@@ -135,7 +143,9 @@ receive! { ticking Lease:
         question.reply.send(remaining.ok_or(EtcdError::NotPrimary));
     };
     ListLeases => |lease, question, context| question.reply.send(lease.timer.list());
+    LeaseTimes => |lease, times, context| lease.timer.adopt_times(times, lease.clock.now_ms());
     RoleChanged => |lease, changed, context| {
+        lease.pass_times(&changed);
         lease.term = changed.term;
         let leads = (changed.role == Role::Leader).then_some(changed.term);
         if lease.timer.lead(leads, lease.clock.now_ms()) {

@@ -1,12 +1,13 @@
 //! How the lease timer is started and connected, and what it receives.
 
+use crate::actor::handover::HandoverLinks;
 use crate::actor::{Connect, Lease};
 use crate::metrics;
 use crate::timer::{LeaseConfig, LeaseTimer};
 use actix::{Actor, Addr, ArbiterHandle};
-use rusd_messages::lease::{KeepAlive, LeasesChanged, ListLeases, TimeToLive};
+use rusd_messages::lease::{KeepAlive, LeaseTimes, LeasesChanged, ListLeases, TimeToLive};
 use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, LiveLeases, Port, Proposer, RoleChanged, Stop, Tick};
+use rusd_messages::{Clock, LiveLeases, Port, Proposer, RaftStatus, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
 /// Batches of changes. The credits of Apply bound them; this only names the bound.
@@ -15,6 +16,8 @@ const CHANGES_QUEUE: usize = 4_096;
 const REQUESTS_QUEUE: usize = 16_384;
 /// Listings cost in proportion to the leases, and nobody needs many at a time.
 const LISTINGS_QUEUE: usize = 64;
+/// Pages of remaining times. Those of a million leases fit while the actor is busy with its new term.
+const TIMES_QUEUE: usize = 512;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
 
@@ -70,6 +73,17 @@ impl Started {
     /// The port that makes it tick itself.
     pub fn ticker(&self) -> Port<StartTicking> {
         Port::new("lease_ticker", 1, &self.address)
+    }
+
+    /// Has it pass the remaining times of leases to `send` after a handover. Returns the port for those of peers.
+    /// Call it before the state machine is connected.
+    pub fn exchange_times(
+        &self,
+        raft: Arc<RaftStatus>,
+        send: Port<LeaseTimes>,
+    ) -> Port<LeaseTimes> {
+        self.address.do_send(HandoverLinks { raft, send });
+        Port::new("lease_times", TIMES_QUEUE, &self.address)
     }
 
     /// Connects it. Do so before anything is told to it.

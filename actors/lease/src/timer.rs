@@ -28,12 +28,14 @@
 //!
 //! **Leadership.** A new leader knows no deadlines: every lease gets its full time again (or what the last
 //! checkpoint left of it) and an election timeout on top, for the clients that have to find the leader first.
+//! After a handover, `handover` shortens that to what remained at the old leader.
 //!
 //! **Checkpoints** say what is left of a lease, and a renewal makes that wrong. So from when one is proposed the lease
 //! is closed, and a renewal is answered only when a later entry has taken the checkpoint back: whichever of them is the
 //! last that a new leader finds, it gives the lease at least what its owner was told.
 
 mod entry;
+mod handover;
 mod proposals;
 
 use crate::spread::Spread;
@@ -115,6 +117,7 @@ pub struct LeaseTimer {
     /// Their checkpoint is to be taken back.
     resets: BTreeSet<LeaseId>,
     in_flight: usize,
+    handover: handover::Handover,
 }
 
 impl LeaseTimer {
@@ -132,6 +135,7 @@ impl LeaseTimer {
             checkpoints: Schedule::default(),
             resets: BTreeSet::new(),
             in_flight: 0,
+            handover: Default::default(),
         }
     }
 
@@ -172,7 +176,8 @@ impl LeaseTimer {
             .get(id)
             .unwrap_or_else(|| Arc::new(LiveLease::closed(ttl_s)));
         self.last_order += 1;
-        let entry = Entry::new(ttl_s, remaining_ttl_s, live, self.last_order);
+        let mut entry = Entry::new(ttl_s, remaining_ttl_s, live, self.last_order);
+        entry.granted_by = self.handover.committed;
         self.leases.insert(id, entry);
     }
 
@@ -269,6 +274,7 @@ impl LeaseTimer {
         }
         if leads.is_some() {
             self.inherit_all(since_ms.max(self.now_ms));
+            self.adopt_early_times(since_ms.max(self.now_ms));
         }
         led
     }
@@ -333,7 +339,9 @@ impl LeaseTimer {
         self.reach(at_ms);
         self.leads?;
         Some(self.leases.get(&id).map(|entry| {
-            let left_ms = entry.deadline_ms().unwrap_or(0).saturating_sub(self.now_ms);
+            let deadline_ms = entry.deadline_ms().unwrap_or(0);
+            entry.live.promise(deadline_ms);
+            let left_ms = deadline_ms.saturating_sub(self.now_ms);
             // The clock shows whole milliseconds: some time has passed, if only a moment.
             let left_ms = left_ms.min(ms(entry.ttl_s)).saturating_sub(1);
             Remaining {

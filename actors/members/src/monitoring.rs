@@ -2,8 +2,8 @@
 
 use crate::actor::Members;
 use crate::health::{Cause, Facts, Health};
-use crate::metrics;
 use crate::prioritizing::Prioritizing;
+use crate::{metrics, report};
 use actix::{AsyncContext, Context, Handler};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::outbox::Outbox;
@@ -58,6 +58,9 @@ impl Handler<Monitor> for Members {
         let waker = || notifier.clone().into();
         links.connections.health().wake_on_change(waker());
         links.raft.vitals.short_of_space.wake_on_change(waker());
+        links.raft.vitals.appends_paused.wake_on_change(waker());
+        links.raft.succession.outpaced.wake_on_change(waker());
+        links.raft.succession.leaving.wake_on_change(waker());
         let core = Health::new(*config);
         self.monitoring = Some(Monitoring {
             core,
@@ -92,7 +95,10 @@ impl Monitoring {
         leading: &mut Prioritizing,
     ) {
         self.notifier.is_pending.swap(false, Ordering::AcqRel);
-        let facts = facts(now_ms, has_joined, published, leading);
+        let leaving = leading.links.raft.succession.take_request();
+        let mut facts = facts(now_ms, has_joined, published, leading);
+        facts.is_leaving = leaving.is_some();
+        let term = facts.raft.term;
         let peers = facts.reporting.clone();
         let before = Cause::ALL.map(|it| (it, self.core.has(it)));
         let effects = self.core.tick(now_ms, facts);
@@ -119,10 +125,12 @@ impl Monitoring {
             // Reports are repeated, so one may be lost.
             self.outbox.post(messages.collect());
         }
-        if let Some((target, cause)) = effects.transfer {
-            warn!(%target, cause = cause.name(), "transferring leadership because this member is sick");
-            metrics::sick_transfer(cause);
-            leading.start_transfer(target);
+        if let Some(decided) = effects.transfer {
+            report::leader_move(&decided);
+            match decided.target {
+                Some(target) => leading.start_transfer(target, leaving),
+                None => leading.links.raft.succession.resign(term),
+            }
         }
     }
 }
@@ -142,6 +150,10 @@ fn facts(now_ms: u64, has_joined: bool, published: &Published, leading: &Priorit
         syncs: raft.vitals.syncs.totals(),
         writing_since_ms: raft.writing.get(),
         is_short: raft.vitals.short_of_space.get() || raft.vitals.appends_paused.get(),
+        is_paused: raft.vitals.appends_paused.get(),
+        is_outpaced: raft.succession.outpaced.get(),
+        is_leaving: false,
+        busy_ms: raft.succession.busy_ms(),
         is_overrun: raft.vitals.overrun.get(),
     }
 }

@@ -1,17 +1,18 @@
 //! The shell around the core [`Priorities`]: gathers its facts, and performs its effects.
 
 use crate::actor::Members;
-use crate::metrics;
+use crate::health::{Health, Move, Reason};
 use crate::priority::{Facts, Priorities, PriorityConfig};
+use crate::{metrics, report};
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::leadership::{Notice, NoticeKind};
+use rusd_messages::leadership::Notice;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::ticker::Ticking;
 use rusd_messages::{MemberId, Pending, Port, Published, RaftStatus, Reply, receive};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::AlarmType;
 use std::sync::Arc;
-use tracing::{info, warn};
+use tracing::warn;
 
 /// What the members actor needs for `--leader-priority`.
 #[derive(Debug)]
@@ -49,10 +50,8 @@ impl actix::Handler<Prioritizing> for Members {
 receive! { Members:
     Notice => |members, notice, context| {
         members.timed(context, |members, _| {
-            let is_fit = members.monitoring.as_ref().is_none_or(|it| it.core.is_fit(notice.peer));
-            if is_fit || notice.kind == NoticeKind::Hold {
-                members.prioritizing.iter_mut().for_each(|it| it.heard(notice));
-            }
+            let health = members.monitoring.as_ref().map(|it| &it.core);
+            members.prioritizing.iter_mut().for_each(|it| it.heard(notice, health));
         });
     };
 }
@@ -121,21 +120,38 @@ impl Prioritizing {
         self.transfer.is_none() && self.core.is_settled(self.links.raft.leader_move())
     }
 
-    fn heard(&mut self, notice: Notice) {
+    fn heard(&mut self, notice: Notice, health: Option<&Health>) {
         // The leader's own health does not count.
         let facts = self.facts(true);
-        let Some(target) = self.core.heard(notice, &facts) else {
-            return;
+        let decided = match health {
+            Some(health) => health.hear_notice(notice, &mut self.core, &facts),
+            // A program may start the actor without the monitoring.
+            None => self.core.heard(notice, &facts).map(|target| Move {
+                target: Some(target),
+                reason: Reason::Priority,
+                estimates_ms: (None, None),
+            }),
         };
-        info!(%target, "transferring leadership to a member with a higher priority");
-        metrics::priority_transfer();
-        self.start_transfer(target);
+        if let Some(target) = decided
+            .inspect(report::leader_move)
+            .and_then(|it| it.target)
+        {
+            self.start_transfer(target, None);
+        }
     }
 
-    pub(crate) fn start_transfer(&mut self, target: MemberId) {
-        let (reply, pending) = Reply::channel();
+    /// The outcome goes to `caller`. Without one, a failure is logged.
+    pub(crate) fn start_transfer(
+        &mut self,
+        target: MemberId,
+        caller: Option<Reply<Result<(), EtcdError>>>,
+    ) {
+        let reply = caller.unwrap_or_else(|| {
+            let (reply, pending) = Reply::channel();
+            self.transfer = Some((target, pending));
+            reply
+        });
         // If Raft refuses the message, the transfer is retried after the backoff.
-        let told = self.links.transfer.tell(TransferLeader { target, reply });
-        self.transfer = told.ok().map(|()| (target, pending));
+        let _full = self.links.transfer.tell(TransferLeader { target, reply });
     }
 }

@@ -1,9 +1,11 @@
 //! What operators read in the log about members, alarms and the cluster version.
 
-use crate::metrics::kind_name;
+use crate::health::{Cause, Move, Reason};
+use crate::metrics::{self, kind_name};
 use crate::reconciler::{MembersConfig, TooOld};
 use rusd_messages::members::AlarmChange;
 use rusd_messages::{MemberId, Published, fatal};
+use tracing::{info, warn};
 
 /// The replicated state says `now` what it did not say `before`.
 pub(crate) fn changes(before: &Published, now: &Published) {
@@ -100,6 +102,39 @@ pub(crate) fn refuse(TooOld { cluster, member }: TooOld) -> ! {
          start it as version {cluster} or later"
     );
     fatal("joining the cluster", &error)
+}
+
+/// Logs and counts a decision to give up leadership. An unknown estimate is left out.
+pub(crate) fn leader_move(decided: &Move) {
+    let (target, cause) = (decided.target.map(tracing::field::display), decided.cause());
+    let (commit_ms, successor_commit_ms) = decided.estimates_ms;
+    let action = match target {
+        Some(_) => "transferring leadership",
+        None => "stepping down as leader",
+    };
+    let healthy = |why| {
+        info!(
+            target,
+            cause, commit_ms, successor_commit_ms, "{action} {why}"
+        )
+    };
+    let sick = |counted| {
+        metrics::sick_transfer(counted);
+        warn!(
+            target,
+            cause, commit_ms, successor_commit_ms, "{action} because this member is sick"
+        );
+    };
+    match decided.reason {
+        Reason::Sick(cause) => sick(cause),
+        Reason::StalledDisk => sick(Cause::SlowDisk),
+        Reason::Shutdown => healthy("before the shutdown"),
+        Reason::Distance => healthy("to a member that is closer to a quorum"),
+        Reason::Priority => {
+            metrics::priority_transfer();
+            healthy("to a member with a higher priority");
+        }
+    }
 }
 
 #[cfg(test)]

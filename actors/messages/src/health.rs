@@ -6,11 +6,12 @@
 use crate::MemberId;
 use prost::Message as _;
 use rusd_proto::raftpb::Message;
+use std::collections::BTreeMap;
 
 const MSG_BEAT: i32 = 1;
 /// The envelope's context is this prefix and the encoded report.
 const PREFIX: &[u8] = b"health:";
-/// A larger report is ignored. This holds the links of several hundred members.
+/// A larger report is ignored. This holds the links of two hundred members.
 const BYTES_MAX: usize = 16 << 10;
 
 /// See the module.
@@ -29,6 +30,18 @@ pub struct Report {
     /// The milliseconds per second for which it has recently waited to run.
     #[prost(uint64, optional, tag = "4")]
     pub delay_ms: Option<u64>,
+    /// The sender's clock. None from rusd 1.1.0, which measures no round trips.
+    #[prost(uint64, optional, tag = "5")]
+    pub sent_ms: Option<u64>,
+    /// For each peer: `sent_ms` of its newest report, plus the time since that report arrived.
+    #[prost(btree_map = "fixed64, uint64", tag = "6")]
+    pub echoes_ms: BTreeMap<u64, u64>,
+    /// The sender's recent round trip to each peer.
+    #[prost(btree_map = "fixed64, uint64", tag = "7")]
+    pub round_trips_ms: BTreeMap<u64, u64>,
+    /// How much of a round trip the sender's own load may explain.
+    #[prost(uint64, tag = "8")]
+    pub queueing_ms: u64,
 }
 
 /// A part of a [`Report`].
@@ -47,7 +60,7 @@ pub struct Condition {
     /// Whether its disk is short of space.
     #[prost(bool, tag = "4")]
     pub is_short: bool,
-    /// Whether it has a slow disk or is starved.
+    /// Whether it has a slow disk or network, or is starved.
     #[prost(bool, tag = "5")]
     pub is_slow: bool,
     /// Whether it could take over leadership.

@@ -85,3 +85,24 @@ pub struct ListLeases {
     /// Every lease that exists, once.
     pub reply: Reply<Vec<LeaseId>>,
 }
+
+/// What remained of some leases after their leader had handed over.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct LeaseTimes {
+    /// The term of the new leader. The sender led in the term before.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The new leader.
+    #[prost(fixed64, tag = "2")]
+    pub leader: u64,
+    /// The sender knew all grants through this index. A later grant may have reused an ID.
+    #[prost(uint64, tag = "3")]
+    pub applied: u64,
+    /// The leases.
+    #[prost(sfixed64, repeated, tag = "4")]
+    pub ids: Vec<i64>,
+    /// The remaining time of each.
+    #[prost(uint64, repeated, tag = "5")]
+    pub remaining_ms: Vec<u64>,
+}

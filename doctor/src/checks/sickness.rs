@@ -16,7 +16,7 @@ pub(super) struct Cause {
 const BROKEN_LINK: &str = "broken_link";
 
 /// The most serious first.
-static CAUSES: [Cause; 4] = [
+static CAUSES: [Cause; 5] = [
     Cause {
         label: "full_disk",
         health: "full-disk",
@@ -40,6 +40,12 @@ static CAUSES: [Cause; 4] = [
         health: "slow-disk",
         symptom: "its disk syncs much more slowly than a peer's",
         remedy: "Check the member's disk, its I/O limits, and what else uses it.",
+    },
+    Cause {
+        label: "slow_network",
+        health: "slow-network",
+        symptom: "its round trips to all peers have risen",
+        remedy: "Check the member's network for lost packets and congestion.",
     },
 ];
 

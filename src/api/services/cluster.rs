@@ -293,29 +293,19 @@ impl Cluster<'_> {
 
     /// Hands leadership to another member, if this one has it and there is another.
     pub(in crate::api) async fn hand_over(self) {
-        let unfit = self.connections().health().unfit.get();
-        let successor = self.with_view(|view| {
-            let connected_since_ms =
-                &|id| (view.connected_since_ms)(id).filter(|_| !unfit.contains(&id));
-            let fit = View {
-                connected_since_ms,
-                ..*view
-            };
-            fit.successor().or_else(|| view.successor())
-        });
-        let Some(successor) = successor else {
-            return;
-        };
-        if !self.consensus().is_leader() {
+        if !self.consensus().is_leader() || self.with_view(|view| view.successor()).is_none() {
             return;
         }
+        let (reply, transferred) = Reply::channel();
+        let raft = self.consensus().raft();
+        raft.succession.request_handover(reply);
         // After that time the others elect a leader by themselves.
-        let transferred = self.transfer_leader(successor);
         let limit = self.consensus().limits().election_timeout;
         match tokio::time::timeout(limit, transferred).await {
-            Ok(Ok(())) => tracing::info!(%successor, "leadership transferred"),
-            Ok(Err(error)) => tracing::warn!(%successor, %error, "leadership transfer failed"),
-            Err(_) => tracing::warn!(%successor, "leadership transfer timed out"),
+            Ok(Ok(Ok(()))) => tracing::info!("leadership transferred"),
+            Ok(Ok(Err(error))) => tracing::warn!(%error, "leadership transfer failed"),
+            Ok(Err(_)) => tracing::info!("no member can take over leadership"),
+            Err(_) => tracing::warn!("leadership transfer timed out"),
         }
     }
 }

@@ -22,6 +22,7 @@ mod clock;
 mod disk;
 mod engine;
 mod host;
+pub mod leadership;
 mod member;
 pub mod membership;
 mod network;

@@ -1,8 +1,8 @@
 //! One lease, and how far it is on its way from being counted to being revoked.
 
 use super::ms;
-use rusd_messages::LeaseId;
 use rusd_messages::live_leases::LiveLease;
+use rusd_messages::{Index, LeaseId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -84,6 +84,8 @@ pub(super) struct Entry {
     pub(super) live: Arc<LiveLease>,
     /// Among leases of one deadline, the later it was granted, the higher.
     pub(super) order: u64,
+    /// Its grant is at this index or before it.
+    pub(super) granted_by: Index,
     pub(super) phase: Phase,
 }
 
@@ -104,6 +106,7 @@ impl Entry {
             checkpoint: Checkpoint::found(remaining_ttl_s),
             live,
             order,
+            granted_by: Index::default(),
             phase: Phase::Uncounted,
         }
     }
@@ -128,6 +131,7 @@ impl Entry {
             renewed = *closed_deadline_ms > at_ms && ends_ms > now_ms;
             if renewed {
                 *closed_deadline_ms = ends_ms;
+                self.live.promise(ends_ms);
             }
         }
         self.open();

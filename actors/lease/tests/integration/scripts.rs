@@ -2,6 +2,7 @@
 //!
 //! Commands: `new [checkpoint=SECONDS]`, `restore ID TTL [REMAINING]`, `grant ID TTL [count=N]`, `revoke ID [count=N]`,
 //! `checkpointed ID REMAINING`, `lead TERM`, `follow`, `tick MS`, `refused ID`, `renew ID`, `ttl ID`, `list`, `size`.
+//! For handovers: `commit INDEX`, `role TERM [leader=ID] [handed=INDEX]`, `times ID MS term=TERM [applied=INDEX]`.
 //! Ids with a count go up from the first. Everything happens at the time of the last tick, or so much later as
 //! `after=MS` says. Proposals are shown after each tick and each change; more than eight of them as a range. The
 //! election timeout is 1 s, the request timeout 7 s.
@@ -12,9 +13,9 @@ use goldenscript::{Command, Context};
 use rusd_kit::Args;
 use rusd_lease::timer::{LeaseTimer, Settled};
 use rusd_lease::{LeaseConfig, Proposal};
-use rusd_messages::lease::LeaseChange;
+use rusd_messages::lease::{LeaseChange, LeaseTimes};
 use rusd_messages::live_leases::InPlace;
-use rusd_messages::{LeaseId, LiveLeases, Term};
+use rusd_messages::{Index, LeaseId, LiveLeases, MemberId, Role, RoleChanged, Term};
 use std::error::Error;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -186,6 +187,26 @@ impl goldenscript::Runner for Runner {
             "renew" => writeln!(output, "{}", self.renew(id(), at_ms))?,
             "ttl" => writeln!(output, "{}", self.ttl(id(), at_ms))?,
             "list" => writeln!(output, "{}", self.list())?,
+            "commit" => self.timer.note_commit(Index(args.number(0))),
+            "role" => {
+                let given = |key| Some(args.option::<u64>(key)).filter(|it| *it > 0);
+                let role = RoleChanged {
+                    role: Role::Follower,
+                    term: Term(args.number(0)),
+                    leader: given("leader").map(MemberId),
+                };
+                let times = self
+                    .timer
+                    .pass_times(&role, |_| given("handed").map(Index), at_ms);
+                self.timer.lead(None, at_ms);
+                writeln!(output, "{times:?}")?;
+            }
+            "times" => {
+                let mut times = LeaseTimes::default();
+                (times.term, times.applied) = (args.option("term"), args.option("applied"));
+                (times.ids, times.remaining_ms) = (vec![id().0], vec![args.number(1)]);
+                self.timer.adopt_times(times, at_ms);
+            }
             "size" => {
                 let (leases, in_flight) = (self.timer.len(), self.timer.in_flight());
                 writeln!(output, "{leases} leases, {in_flight} in flight")?;
@@ -210,6 +231,7 @@ rusd_kit::run_dir!("tests/scripts", Runner::new(0), [
     l_09_mass_expiry
     l_09_retries
     l_10_checkpoints
+    l_10_handover
     l_10_new_leader
     l_10_renewal_takes_back_a_checkpoint
     l_11_restart

@@ -1,4 +1,4 @@
-//! The core that decides whether this member is sick, and whether a sick leader hands over.
+//! The core that decides whether this member is sick, and whether a leader hands over.
 //!
 //! Time passes in *rounds* of a second. After each, a member compares its measurements with the reports of its peers,
 //! and sends its own report. Each member judges only itself.
@@ -8,21 +8,28 @@
 //! | `symptom` | whether a measurement has been much worse than a peer's for long enough |
 //! | `delay` | when to tick, and how long the process has waited to run |
 //! | `links` | which links work, and which are broken |
+//! | `trips` | how long a round trip to each peer takes |
+//! | `estimate` | how long a commit would take with each leader |
 //! | `placement` | who should lead |
 //! | `readiness` | which links a started member waits for |
 
 mod delay;
+mod estimate;
 mod links;
 mod placement;
 mod readiness;
 mod symptom;
 #[cfg(test)]
 mod tests;
+mod trips;
+
+pub use placement::Move;
+pub(crate) use placement::Reason;
 
 use crate::priority::{self, PriorityConfig};
 use rusd_messages::MemberId;
 use rusd_messages::cells::peer_health::Reports;
-use rusd_messages::health::{Condition, Report};
+use rusd_messages::health::Report;
 use std::collections::{BTreeMap, BTreeSet};
 use symptom::Symptom;
 
@@ -32,6 +39,10 @@ const ROUND_MS: u64 = 1_000;
 const SYNC_MARGIN_MS: u64 = 20;
 /// Smaller differences between the delays per second do not count.
 const DELAY_MARGIN_MS: u64 = 250;
+/// A smaller rise of the round trips does not count.
+const TRIP_MARGIN_MS: u64 = 50;
+/// While there are writes, a tick sends a report if the last one is so old. Each is a sample of the round trips.
+const SAMPLE_MS: u64 = 250;
 
 /// Why a member is sick, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,14 +51,16 @@ pub(crate) enum Cause {
     BrokenLink,
     Starved,
     SlowDisk,
+    SlowNetwork,
 }
 
 impl Cause {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::FullDisk,
         Self::BrokenLink,
         Self::Starved,
         Self::SlowDisk,
+        Self::SlowNetwork,
     ];
 
     /// Its name in metrics and in the log.
@@ -57,40 +70,57 @@ impl Cause {
             Self::BrokenLink => "broken_link",
             Self::Starved => "starved",
             Self::SlowDisk => "slow_disk",
+            Self::SlowNetwork => "slow_network",
         }
     }
 }
 
 /// The state of this member at a tick.
 #[derive(Debug, Default)]
-pub(crate) struct Facts {
-    pub(crate) raft: priority::Facts,
-    pub(crate) has_joined: bool,
-    pub(crate) voters: BTreeSet<MemberId>,
+#[non_exhaustive]
+pub struct Facts {
+    /// What Raft publishes.
+    pub raft: priority::Facts,
+    /// Whether it has published itself through the log.
+    pub has_joined: bool,
+    /// All voters.
+    pub voters: BTreeSet<MemberId>,
     /// The connected peers that support reports.
-    pub(crate) reporting: BTreeSet<MemberId>,
+    pub reporting: BTreeSet<MemberId>,
     /// The other connected peers: etcd, and rusd up to 1.0.0.
     pub(crate) legacy: BTreeSet<MemberId>,
-    pub(crate) reports: Reports,
+    /// The newest report of each peer.
+    pub reports: Reports,
     /// The number of the log's syncs since the start, and their total microseconds.
-    pub(crate) syncs: (u64, u64),
-    pub(crate) writing_since_ms: Option<u64>,
+    pub syncs: (u64, u64),
+    /// When the running write began.
+    pub writing_since_ms: Option<u64>,
+    /// How long Raft's thread has worked since the start.
+    pub(crate) busy_ms: u64,
     pub(crate) is_short: bool,
-    pub(crate) is_overrun: bool,
+    /// Whether the log takes no entries, for lack of space.
+    pub(crate) is_paused: bool,
+    /// Whether its disk cannot keep up with the log.
+    pub is_overrun: bool,
+    /// Whether its write is stalled, while a quorum of the others syncs in time.
+    pub is_outpaced: bool,
+    /// Whether a shutdown asks for a handover now.
+    pub is_leaving: bool,
 }
 
 /// What to do after a tick.
 #[derive(Debug)]
-pub(crate) struct Effects {
+#[non_exhaustive]
+pub struct Effects {
     /// For all peers that support reports.
-    pub(crate) report: Option<Report>,
-    /// The new leader, and why.
-    pub(crate) transfer: Option<(MemberId, Cause)>,
+    pub report: Option<Report>,
+    /// The change of leader to start.
+    pub transfer: Option<Move>,
 }
 
 /// See the module.
 #[derive(Debug)]
-pub(crate) struct Health {
+pub struct Health {
     config: PriorityConfig,
     now_ms: u64,
     /// Those of the last tick, without outdated reports.
@@ -99,11 +129,14 @@ pub(crate) struct Health {
     syncs: (u64, u64),
     disk: Symptom,
     scheduling: Symptom,
+    network: Symptom,
+    trips: trips::Trips,
     delay: delay::Delay,
     links: links::Links,
     placement: placement::Placement,
     readiness: readiness::Readiness,
-    sent: Condition,
+    /// The last report. Peers judge by the same numbers.
+    sent: Report,
 }
 
 impl Facts {
@@ -119,24 +152,27 @@ impl Facts {
 }
 
 impl Health {
-    pub(crate) fn new(config: PriorityConfig) -> Self {
+    /// A member that has just started.
+    pub fn new(config: PriorityConfig) -> Self {
         Self {
             config,
             now_ms: 0,
             facts: Facts::default(),
             syncs: (0, 0),
-            disk: Symptom::new(SYNC_MARGIN_MS),
-            scheduling: Symptom::new(DELAY_MARGIN_MS),
+            disk: Symptom::new(4, SYNC_MARGIN_MS),
+            scheduling: Symptom::new(4, DELAY_MARGIN_MS),
+            network: Symptom::new(3, TRIP_MARGIN_MS),
+            trips: Default::default(),
             delay: Default::default(),
             links: Default::default(),
             placement: Default::default(),
             readiness: Default::default(),
-            sent: Condition::default(),
+            sent: Report::default(),
         }
     }
 
     /// Time has passed, or the facts have changed.
-    pub(crate) fn tick(&mut self, now_ms: u64, mut facts: Facts) -> Effects {
+    pub fn tick(&mut self, now_ms: u64, mut facts: Facts) -> Effects {
         let (own, now_ms) = (self.config.member, self.now_ms.max(now_ms));
         let silence_ms = self.config.interval_ms.max(ROUND_MS) * 5 / 2;
         facts.reports.retain(|_, it| now_ms <= it.0 + silence_ms);
@@ -145,19 +181,29 @@ impl Health {
         (self.now_ms, self.facts) = (now_ms, facts);
 
         self.delay.ticked(now_ms);
+        self.trips.update(own, &self.facts);
         self.links.update(own, &self.facts, ends_round);
         self.readiness.update(own, now_ms, &self.facts, &self.links);
         if ends_round {
             self.end_round();
         }
-        self.delay
-            .schedule(now_ms, &self.facts, self.disk.recent().is_some());
-        let transfer = self.place_leader();
+        let has_writes = self.disk.recent().is_some();
+        self.delay.schedule(now_ms, &self.facts, has_writes);
         let report = self.report();
-        let is_due = ends_round || has_new_peer || report.condition != self.sent;
-        self.sent.clone_from(&report.condition);
+        let samples = has_writes && self.sent.sent_ms <= now_ms.checked_sub(SAMPLE_MS);
+        let is_due =
+            ends_round || has_new_peer || samples || report.condition != self.sent.condition;
+        if is_due {
+            self.sent = report;
+        }
+        if ends_round {
+            self.weigh_distance();
+        }
+        let transfer = self.place_leader();
+        // The successor must know of the backoff when it begins to lead.
+        self.sent.condition.is_backing_off = self.placement.is_backing_off(now_ms);
         Effects {
-            report: is_due.then_some(report),
+            report: (is_due || transfer.is_some()).then(|| self.report()),
             transfer,
         }
     }
@@ -186,7 +232,11 @@ impl Health {
         // A write that waits for space says nothing either.
         let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !facts.is_short);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
-        self.placement.end_round(facts.raft.committed);
+
+        let delay_ms = self.scheduling.recent().unwrap_or(0);
+        self.trips.end_round(self.now_ms, delay_ms, facts);
+        let (recent_ms, usual_ms) = self.trips.least_risen(self.network.holds()).unzip();
+        self.network.end_round(recent_ms, usual_ms);
     }
 
     fn report(&self) -> Report {
@@ -194,13 +244,25 @@ impl Health {
         report.applied = facts.raft.applied.0;
         report.sync_ms = self.disk.recent();
         report.delay_ms = self.scheduling.recent();
+        report.sent_ms = Some(self.now_ms);
+        let echoes = facts.reports.iter().filter_map(|(id, (arrived_ms, it))| {
+            Some((
+                id.0,
+                it.sent_ms?
+                    .checked_add(self.now_ms)?
+                    .checked_sub(*arrived_ms)?,
+            ))
+        });
+        report.echoes_ms = echoes.collect();
+        report.round_trips_ms = self.trips.recent();
+        report.queueing_ms = self.trips.queueing_ms;
         let serves = facts.raft.is_healthy && !facts.raft.is_stopping && !facts.is_overrun;
         let condition = &mut report.condition;
         condition.hears = facts.reports.keys().map(|it| it.0).collect();
         condition.linked = self.links.working().map(|it| it.0).collect();
         condition.steady = self.links.steady().map(|it| it.0).collect();
         condition.is_short = facts.is_short;
-        condition.is_slow = self.disk.holds() || self.scheduling.holds();
+        condition.is_slow = self.disk.holds() || self.scheduling.holds() || self.network.holds();
         // A candidate must sync its vote before the transfer times out.
         condition.can_lead = serves && report.sync_ms < Some(self.config.interval_ms);
         condition.is_backing_off = self.placement.is_backing_off(self.now_ms);
@@ -210,9 +272,11 @@ impl Health {
     }
 
     /// When a tick is needed, if that is before the end of the round.
-    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+    pub fn next_tick_ms(&self) -> Option<u64> {
         match self.readiness.has_passed() {
-            true => self.delay.due_ms(),
+            true => (self.delay.due_ms().into_iter())
+                .chain(self.placement.due_ms(self.now_ms))
+                .min(),
             false => Some(0),
         }
     }
@@ -224,6 +288,7 @@ impl Health {
             Cause::BrokenLink => self.links.broken().next().is_some(),
             Cause::Starved => self.scheduling.holds(),
             Cause::SlowDisk => self.disk.holds(),
+            Cause::SlowNetwork => self.network.holds(),
         }
     }
 
@@ -249,6 +314,12 @@ impl Health {
             Cause::SlowDisk => {
                 let (own, best) = self.disk.compared();
                 format!("its syncs take {own} ms, and those of a peer {best} ms; check its disk")
+            }
+            Cause::SlowNetwork => {
+                let (own, usual) = self.network.compared();
+                format!(
+                    "its round trips have risen from {usual} ms to {own} ms; check its network for lost packets"
+                )
             }
         }
     }

@@ -1,7 +1,5 @@
 //! Whether a measurement has been much worse than a peer's for long enough.
 
-/// A much worse value is so many times the best. Half of such a value keeps a member sick.
-const FACTOR: u64 = 4;
 /// The score at which a member is sick. A bad round adds one, and a good round subtracts two.
 const ONSET: u32 = 5;
 /// So many good rounds in a row end the sickness.
@@ -11,6 +9,7 @@ const EXPIRY: u32 = 300;
 
 #[derive(Debug, Default)]
 pub(super) struct Symptom {
+    factor: u64,
     margin: u64,
     /// The values of the last two rounds, the newest first.
     values: [Option<u64>; 2],
@@ -24,9 +23,10 @@ pub(super) struct Symptom {
 }
 
 impl Symptom {
-    /// Differences below `margin` do not count.
-    pub(super) fn new(margin: u64) -> Self {
+    /// A much worse value is `factor` times the best, and `margin` more. Half of such a value keeps a member sick.
+    pub(super) fn new(factor: u64, margin: u64) -> Self {
         Self {
+            factor,
             margin,
             ..Self::default()
         }
@@ -47,7 +47,7 @@ impl Symptom {
     }
 
     fn exceeds(&self, value: u64, other: u64) -> bool {
-        value / FACTOR >= other && value.saturating_sub(other) >= self.margin
+        value / self.factor >= other && value.saturating_sub(other) >= self.margin
     }
 
     /// Whether this member is known to be much worse than a peer now.

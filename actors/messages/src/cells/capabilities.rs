@@ -26,6 +26,8 @@ pub enum Capability {
     BoundProposals,
     /// Tunnels for the clients of a member that cannot follow the log.
     Relay,
+    /// The remaining times of leases after a handover.
+    LeaseTimes,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -36,6 +38,7 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::LeaderPriority, "leader-priority"),
     (Capability::HistoryBounds, "history-bounds"),
     (Capability::Membership, "membership"),
+    (Capability::LeaseTimes, "lease-times"),
     (Capability::Health, "health"),
     (Capability::Receipts, "receipts"),
     (Capability::BoundProposals, "bound-proposals"),

@@ -30,6 +30,7 @@ const CLOSED: u64 = u64::MAX;
 pub struct LiveLease {
     ttl_s: i64,
     deadline_ms: AtomicU64,
+    promised_ms: AtomicU64,
 }
 
 impl LiveLease {
@@ -38,6 +39,7 @@ impl LiveLease {
         Self {
             ttl_s,
             deadline_ms: AtomicU64::new(CLOSED),
+            promised_ms: AtomicU64::new(0),
         }
     }
 
@@ -57,11 +59,23 @@ impl LiveLease {
         Some(self.deadline_ms.load(Ordering::Acquire)).filter(|at| *at != CLOSED)
     }
 
+    /// Records that a client is told that it lasts until then.
+    pub fn promise(&self, until_ms: u64) {
+        self.promised_ms.fetch_max(until_ms, Ordering::Relaxed);
+    }
+
+    /// The latest such time on this member. After [`close`](Self::close), it includes every renewal in place.
+    pub fn promised_ms(&self) -> u64 {
+        self.promised_ms.load(Ordering::Relaxed)
+    }
+
     /// Moves the deadline to the full time from `now_ms` on, unless it is later already. False if it is closed, or
     /// the time is over.
     fn renew(&self, now_ms: u64) -> bool {
         let ttl_ms = u64::try_from(self.ttl_s).unwrap_or(0).saturating_mul(1_000);
         let wanted_ms = now_ms.saturating_add(ttl_ms).min(CLOSED - 1);
+        // Before the deadline, whose update publishes it.
+        self.promise(wanted_ms);
         let moved = self
             .deadline_ms
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |at_ms| {

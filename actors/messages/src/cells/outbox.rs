@@ -175,6 +175,14 @@ impl PeerQueue {
         }
     }
 
+    /// Whether a stream that the member has dialled is open.
+    pub fn is_dialled(&self) -> bool {
+        let attached = self.lock().attached;
+        attached[Link::Messages as usize]
+            .or(attached[Link::Appends as usize])
+            .is_some()
+    }
+
     fn close(&self) {
         let wakers = {
             let mut queue = self.lock();

@@ -2,6 +2,7 @@
 
 use super::apply_load::ApplyLoad;
 use super::moment::Moment;
+use super::succession::Succession;
 use super::synced_log::SyncedLog;
 use super::vitals::Vitals;
 use crate::leadership::LeaderMove;
@@ -55,6 +56,8 @@ pub struct RaftStatus {
     pub lease_expiry: Moment,
     /// What becomes of committed entries. The state machine writes it.
     pub apply_load: ApplyLoad,
+    /// The facts and requests around a voluntary change of leader.
+    pub succession: Succession,
     /// The health of this member.
     pub vitals: Vitals,
 }

@@ -4,6 +4,7 @@ use super::Raft;
 use actix::Context;
 use rusd_messages::Moment;
 use rusd_messages::ticker::{Ticker, Ticking};
+use tokio::runtime::Handle;
 
 impl Ticking for Raft {
     fn ticker(&mut self) -> &mut Ticker {
@@ -14,6 +15,9 @@ impl Ticking for Raft {
         // Before the deferred inputs, which are dated by the last tick.
         if let Some(running) = &mut self.running {
             running.core.tick(now_ms);
+            let busy = Handle::current().metrics().worker_total_busy_duration(0);
+            let succession = &running.core.status().succession;
+            succession.set_busy_ms(busy.as_millis() as u64);
         }
         self.releasing().input(0, context, |_| {});
     }

@@ -25,16 +25,15 @@ impl Core {
         }
     }
 
-    /// Whether a full disk keeps this member from leading. Call it once per heartbeat. When the pause begins, it fails
-    /// the requests in flight, because this member would not see their outcome.
+    /// Whether a full disk keeps this member from campaigning. Call it once per heartbeat. When the pause begins, it
+    /// fails the requests in flight, because this member would not see their outcome.
     pub(super) fn disk_is_full(&mut self) -> bool {
         let is_paused = self.status.vitals.appends_paused.get() && !self.is_sole_voter();
         if !std::mem::replace(&mut self.was_paused, is_paused) && is_paused {
             self.proposals.fail_all(&EtcdError::Timeout);
             self.reads.fail_all(&EtcdError::Unhealthy);
         }
-        // A leader that is handing over appends nothing. Calling a second successor would split the vote.
-        is_paused && (!self.gate.leads() || self.gate.takes_proposals())
+        is_paused
     }
 
     /// Whether more entries could fill the disk before the engine has persisted these. The leader sends them again.

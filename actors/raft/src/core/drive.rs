@@ -6,7 +6,7 @@ use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
 use raft::eraftpb::{Entry, Message, MessageType};
-use rusd_messages::{Index, MemberId, Role, RoleChanged};
+use rusd_messages::{Index, MemberId, Role, RoleChanged, Term};
 
 impl Core {
     /// Does everything that the inputs since the last call have made possible.
@@ -210,6 +210,8 @@ impl Core {
                 let truncated = Index(message.get_snapshot().get_metadata().index);
                 self.kept_log
                     .sends_snapshot(MemberId(message.to), truncated);
+            } else if message.get_msg_type() == MessageType::MsgTimeoutNow {
+                self.called = Some((Term(message.term), self.now_ms));
             }
         }
         if !ready.promises.is_empty() && self.is_disk_slow() {
@@ -355,6 +357,7 @@ impl Core {
         let changed = RoleChanged { role, term, leader };
         if self.announced != Some(changed) {
             self.announced = Some(changed);
+            self.publish_handover();
             self.status.set_leadership(term, leader);
             self.status.set_is_learner(role == Role::Learner);
             effects.push(Effect::RoleChanged(changed));

@@ -21,6 +21,15 @@ fn bytes(message: &Message) -> usize {
 }
 
 impl Core {
+    /// Call it when the role changes. A term that outlasts the call by two election timeouts has ended otherwise.
+    pub(super) fn publish_handover(&mut self) {
+        if let Some((term, called_ms)) = self.called.take_if(|_| !self.gate.leads())
+            && self.now_ms <= called_ms + 2 * self.config.election_ms
+        {
+            self.status.succession.set_handed_over(term, self.applied);
+        }
+    }
+
     pub(super) fn awaits_handover(&self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgPropose => {

@@ -152,6 +152,8 @@ pub struct Core {
     led_term: Option<Term>,
     announced: Option<RoleChanged>,
     transfer: Option<Transfer>,
+    /// The term and the time at which this member last told a successor to campaign.
+    called: Option<(Term, u64)>,
     install: Option<Install>,
     stopping: bool,
     stopped: Option<Reply<()>>,
@@ -223,6 +225,7 @@ impl Core {
             led_term: None,
             announced: None,
             transfer: None,
+            called: None,
             install: None,
             stopping: false,
             stopped: None,

@@ -28,9 +28,9 @@ pub(super) struct SlowDisk {
     heard: Index,
     /// A committed entry, and the time since which it is known.
     awaited: (Index, u64),
-    /// The end of this leader's log at the last heartbeat.
-    last_at_heartbeat: Index,
-    /// Since when a quorum of followers syncs each entry within a heartbeat, and ahead of this leader.
+    /// The end of this leader's log at an earlier time, and that time.
+    sent: (Index, u64),
+    /// Since when a quorum of followers syncs each entry within half an election timeout, and ahead of this leader.
     outpaced_ms: Option<u64>,
 }
 
@@ -125,25 +125,28 @@ impl Core {
         }
     }
 
-    /// Whether this member should neither lead nor campaign. Call it once per heartbeat. A leader stays unless a faster
-    /// quorum exists without it, because an election that needs a slow disk would only add to the stall.
-    pub(super) fn disk_hangs(&mut self) -> bool {
-        let (age_ms, election_ms) = (self.write_age_ms(), self.config.election_ms);
-        if !self.disk.applies_early || !self.gate.leads() {
-            self.disk.outpaced_ms = None;
-            return age_ms >= election_ms;
-        }
-        let sent = std::mem::replace(&mut self.disk.last_at_heartbeat, self.gate.last());
+    /// Whether a write has taken an election timeout.
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.write_age_ms() >= self.config.election_ms
+    }
+
+    /// Publishes whether this leader's disk hangs while a quorum keeps up without it. Call it once per heartbeat.
+    pub(super) fn check_outpaced(&mut self) {
+        let (now_ms, limit_ms) = (self.now_ms, self.config.election_ms / 2);
         let voters = &self.gate.membership().conf().state.voters;
-        let matched = voters
-            .iter()
-            .filter_map(|id| self.gate.matched(MemberId(*id)));
-        let ahead = matched.filter(|it| *it >= sent && *it > self.gate.persisted_through());
-        let is_outpaced = ahead.count() > voters.len() / 2;
-        let since_ms = self.disk.outpaced_ms.unwrap_or(self.now_ms);
-        self.disk.outpaced_ms = is_outpaced.then_some(since_ms);
-        age_ms >= election_ms && self.now_ms - since_ms >= election_ms / 2
-            || age_ms >= self.config.request_timeout_ms()
+        let quorum_has = |index: Index| {
+            let matched = voters.iter().map(|id| self.gate.matched(MemberId(*id)));
+            matched.filter(|it| *it >= Some(index)).count() > voters.len() / 2
+        };
+        let is_ahead = quorum_has(Index(self.gate.persisted_through().0 + 1));
+        if !is_ahead || quorum_has(self.disk.sent.0) {
+            self.disk.sent = (self.gate.last(), now_ms);
+        }
+        let keeps_up = is_ahead && now_ms - self.disk.sent.1 < limit_ms;
+        let since_ms = self.disk.outpaced_ms.unwrap_or(now_ms);
+        self.disk.outpaced_ms = keeps_up.then_some(since_ms);
+        let is_outpaced = keeps_up && now_ms - since_ms >= limit_ms && self.disk_hangs();
+        self.status.succession.outpaced.set(is_outpaced);
     }
 
     /// Publishes whether this member is overrun. Call it once per heartbeat.

@@ -10,8 +10,10 @@ use rusd_messages::MemberId;
 /// See the module.
 pub(super) struct Elections {
     seed: u64,
-    /// Whether the log cannot be written now: then this member neither leads nor wants to.
-    disk_hangs: bool,
+    /// Whether the log cannot be written now: then this member does not campaign.
+    pub(super) disk_hangs: bool,
+    /// For so many ticks, a leader that has stepped down leaves the election to the others.
+    abstains: usize,
     /// Whether the wait before the first election is to be shortened, which happens once.
     advance: bool,
 }
@@ -21,6 +23,7 @@ impl Elections {
         Self {
             seed: config.member.0 ^ config.incarnation,
             disk_hangs: false,
+            abstains: 0,
             advance: config.initial_election_tick_advance,
         }
     }
@@ -45,16 +48,23 @@ impl Gate {
     pub(crate) fn tick(&mut self) {
         self.flow.tick();
         self.forget_silent_leader();
+        self.elections.abstains = self.elections.abstains.saturating_sub(1);
+        if self.raft().leader_id != INVALID_ID {
+            (self.elections.abstains, self.candidacy) = Default::default();
+        }
         if self.can_fail_over() {
             self.node.raft.election_elapsed += 1;
             return;
         }
         let may_campaign = self.may_campaign() && !self.promise.holds();
-        let raft = &mut self.node.raft;
-        if raft.state != StateRole::Leader {
-            let timeout = self
-                .elections
-                .timeout_ticks(raft.term, raft.election_timeout());
+        if !self.leads() {
+            let (term, least) = (self.raft().term, self.raft().election_timeout());
+            let timeout = self.elections.timeout_ticks(term, least);
+            if self.waits_for_votes(timeout) {
+                self.node.raft.election_elapsed += 1;
+                return;
+            }
+            let raft = &mut self.node.raft;
             raft.set_randomized_election_timeout(timeout);
             if !may_campaign && raft.election_elapsed + 1 >= timeout {
                 // The leader is gone, and others may have this member's vote.
@@ -66,14 +76,15 @@ impl Gate {
         self.node.tick();
     }
 
-    /// A leader whose disk hangs lets another member lead. A sole voter waits for its disk.
+    /// A member whose disk hangs does not campaign. A sole voter waits for its disk.
     pub(crate) fn mind_the_disk(&mut self, hangs: bool) {
-        let has_company = !self.membership.is_sole_voter();
-        self.elections.disk_hangs = hangs && has_company;
-        if self.elections.disk_hangs && self.leads() {
-            tracing::warn!(
-                "Raft log writes are stalled, or the disk is full; stepping down as leader"
-            );
+        self.elections.disk_hangs = hangs && !self.membership.is_sole_voter();
+    }
+
+    /// Resigns, and gives the others time for two elections. With the longest log, this member would win again.
+    pub(crate) fn step_down(&mut self) {
+        if !self.membership.is_sole_voter() {
+            self.elections.abstains = 4 * self.raft().election_timeout();
             self.resign();
         }
     }
@@ -94,6 +105,7 @@ impl Gate {
     pub(super) fn may_campaign(&self) -> bool {
         let log = &self.raft().raft_log;
         !self.elections.disk_hangs
+            && self.elections.abstains == 0
             && log.committed.saturating_sub(log.applied) <= limits::CAMPAIGN_GAP_MAX
             && (!self.membership.is_sole_voter() || log.persisted == log.last_index())
     }

@@ -1,8 +1,10 @@
 //! The first election after a leader is lost. It needs pre-vote.
 //!
-//! A voter forgets its leader when its own connection is refused, or after one election timeout of silence. The voters
-//! then ask for pre-votes in the order of their IDs, and repeat the request until the others have noticed too. If two
-//! ask at once, the one with the shorter log or the higher ID gives way, so the vote does not split.
+//! A voter forgets its leader when all their connections have closed and a new one is refused, or after one election
+//! timeout of silence.
+//!
+//! The voters then ask for pre-votes in the order of their IDs, and repeat the request until the others have noticed
+//! too. If two ask at once, the one with the shorter log or the higher ID gives way, so the vote does not split.
 //!
 //! Only the timing of pre-votes changes, so a wrong signal costs no safety. A voter that still hears the leader ignores
 //! them. If this election fails, the randomized timeouts of `elections` take over.

@@ -20,10 +20,12 @@
 //! * It sends entries for every heartbeat response, also beyond a full window. `flow` sends an empty append instead.
 //! * It frees that window only for synced entries. `receipts` frees it for received ones.
 //! * It replaces a dead leader after one to two election timeouts. `failover` is faster.
+//! * It abandons an election before a slow disk has synced its vote. `candidacy` waits longer each time.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
 
 mod acks;
 mod admission;
+mod candidacy;
 mod elections;
 mod failover;
 mod flow;
@@ -69,6 +71,7 @@ pub(crate) struct Gate {
     /// Members that a connection stands with, whether the configuration has them yet or not.
     connected: BTreeSet<MemberId>,
     acks: Acks,
+    candidacy: candidacy::Candidacy,
     elections: Elections,
     failover: failover::Failover,
     flow: Flow,
@@ -100,6 +103,7 @@ impl Gate {
             membership,
             connected: BTreeSet::new(),
             acks: Acks::default(),
+            candidacy: Default::default(),
             elections: Elections::new(config),
             failover: failover::Failover::new(config),
             flow: Flow::default(),

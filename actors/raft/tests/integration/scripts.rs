@@ -479,6 +479,7 @@ impl World {
                         .peer_announced(MemberId(member(name)), announced.unwrap_or_default());
                 }
             }
+            "resign" => self.status.succession.resign(self.status.term()),
             "enable-lease" => self.core().enable_read_lease(),
             "inherit-promise" => self.core().inherit_promise(now_ms),
             "announces" => {
@@ -553,6 +554,15 @@ impl Runner for World {
                 }
             }
             "status" => out = self.show_status(),
+            "succession" => {
+                let it = &self.status.succession;
+                writeln!(
+                    out,
+                    "outpaced {}, left term 2 at {:?}",
+                    it.outpaced.get(),
+                    it.handed_over(Term(2))
+                )?;
+            }
             "lease" => out = self.show_lease(),
             _ => {
                 self.input(command)?;
@@ -580,6 +590,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_restart_goes_by_the_members_table
     a_slow_follower
     a_slow_leader
+    a_slow_vote
     failover
     proposals_are_carried_over
     apply_is_withheld_without_credit

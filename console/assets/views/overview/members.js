@@ -14,7 +14,7 @@ const unknown = () => muted("–");
 const capital = (word) => word.charAt(0).toUpperCase() + word.slice(1);
 
 /** The health of a member that serves, but is sick. */
-const SICK = ["full-disk", "broken-link", "starved", "slow-disk"];
+const SICK = ["full-disk", "broken-link", "starved", "slow-disk", "slow-network"];
 
 /** @param {Member} member */
 function versions({ kind, version, rusd_version: own }) {

@@ -29,6 +29,11 @@ impl Promises {
         self.check(lease);
     }
 
+    /// The ID of a lease that may have ended is granted again.
+    pub(crate) fn reuses(&mut self, lease: i64) {
+        self.ended.remove(&lease);
+    }
+
     /// A lease timer proposes a revocation.
     pub fn expires(&mut self, id: RequestId) {
         self.expiries.insert(id);

@@ -24,7 +24,13 @@ fn heal(world: &mut World) {
 #[test]
 fn a_sick_leader_hands_over_once_and_its_priority_counts_again_after_recovery() {
     type Case = (fn(&mut World), Cause, &'static [usize], u64);
-    let cases: [Case; 7] = [
+    let cases: [Case; 8] = [
+        (
+            |it| it.members[0].faults.distance_ms = 300,
+            Cause::SlowNetwork,
+            &[0],
+            9,
+        ),
         (
             |it| it.members[0].faults.sync_ms = 50,
             Cause::SlowDisk,
@@ -127,6 +133,38 @@ fn shared_trouble_and_a_dead_peer_make_nobody_sick() {
             );
         }
     }
+}
+
+#[test]
+fn load_and_a_short_delay_do_not_count_as_distance() {
+    for (is_busy, seconds) in [(true, 30), (false, 2)] {
+        for mut world in worlds(&[0; 3]) {
+            let faults = &mut world.members[0].faults;
+            (faults.is_busy, faults.distance_ms) = (is_busy, 500);
+            let during = world.run(seconds);
+            heal(&mut world);
+            assert_eq!((during, world.run(10), world.sick_ticks), (0, 0, 0));
+        }
+    }
+}
+
+#[test]
+fn a_steady_distance_moves_the_leader_and_makes_nobody_sick() {
+    let mut world = World::new(0, &[0; 3]);
+    world.members = (0..3).map(|at| world.start(at, 0)).collect();
+    world.members[0].faults.distance_ms = 100;
+    assert_eq!((world.run(60), world.sick_ticks), (1, 0));
+}
+
+#[test]
+fn a_full_leader_without_a_quorum_of_others_stays_until_its_log_pauses() {
+    let mut world = World::new(0, &[0; 3]);
+    world.members[2].faults.is_down = true;
+    world.run(5);
+    world.members[0].faults.is_short = true;
+    assert_eq!((world.run(10), world.resignations), (0, 0));
+    world.members[0].faults.is_paused = true;
+    assert_eq!((world.run(1), world.resignations), (0, 1));
 }
 
 #[test]

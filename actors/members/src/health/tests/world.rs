@@ -15,6 +15,11 @@ pub struct Faults {
     /// It runs for the first third of each such period.
     pub throttle_ms: u64,
     pub is_short: bool,
+    pub is_paused: bool,
+    /// What its links add to a round trip.
+    pub distance_ms: u64,
+    /// Whether its Raft thread never rests.
+    pub is_busy: bool,
     pub is_down: bool,
     /// A transfer to it fails.
     pub refuses: bool,
@@ -47,6 +52,8 @@ pub struct World {
     pub write_ms: u64,
     /// How often a member was sick at a tick.
     pub sick_ticks: u64,
+    /// How often a leader was told to step down. The model then elects it again.
+    pub resignations: usize,
     transfers: usize,
     now_ms: u64,
     term: Term,
@@ -169,16 +176,23 @@ impl World {
             syncs: member.syncs,
             writing_since_ms: member.writing.map(|it| it.0),
             is_short: member.faults.is_short,
+            is_paused: member.faults.is_paused,
+            busy_ms: now_ms * u64::from(member.faults.is_busy),
             ..Facts::default()
         };
         let effects = member.core.tick(now_ms, facts);
         let bid = member.priorities.tick(now_ms, &raft);
         member.ticks += 1;
+        let distance_ms = member.faults.distance_ms;
         self.sick_ticks += u64::from(Cause::ALL.iter().any(|it| member.core.has(*it)));
         for to in all.filter(|to| *to != at && !self.cuts.contains(&(at, *to))) {
             let (peer, Some(report)) = (&mut self.members[to], &effects.report) else {
                 break;
             };
+            let mut report = report.clone();
+            for echo_ms in report.echoes_ms.values_mut() {
+                *echo_ms = echo_ms.saturating_sub(distance_ms + peer.faults.distance_ms);
+            }
             let before = peer
                 .reports
                 .insert(id(at), (self.now_ms + peer.offset_ms, report.clone()));
@@ -187,14 +201,16 @@ impl World {
             }
         }
         let leader = &mut self.members[self.leader];
-        let bid =
-            bid.filter(|_| !self.cuts.contains(&(at, self.leader)) && leader.core.is_fit(id(at)));
+        let bid = bid.filter(|_| !self.cuts.contains(&(at, self.leader)));
         let preferred = bid.and_then(|it| {
+            let notice = Notice { peer: id(at), ..it };
             leader
-                .priorities
-                .heard(Notice { peer: id(at), ..it }, &raft)
+                .core
+                .hear_notice(notice, &mut leader.priorities, &raft)
         });
-        if let Some(target) = effects.transfer.map(|it| it.0).or(preferred) {
+        let decided = effects.transfer.or(preferred);
+        self.resignations += usize::from(decided.is_some_and(|it| it.target.is_none()));
+        if let Some(target) = decided.and_then(|it| it.target) {
             self.transfers += 1;
             let target = target.0 as usize - 1;
             if !self.members[target].faults.refuses {

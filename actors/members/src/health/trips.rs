@@ -1,0 +1,135 @@
+//! Measures the round trip to each peer, by the timestamps in reports.
+//!
+//! Reports share a stream with Raft's messages, so a sample includes the retransmission of lost packets. It also
+//! includes the time for which a busy member does not read. Load follows the leader, so it must not look like distance:
+//! a sample raises a round trip only as far as the load at both ends cannot explain it.
+
+use super::{Facts, ROUND_MS, SAMPLE_MS};
+use rusd_messages::MemberId;
+use std::collections::{BTreeMap, VecDeque};
+
+/// A round trip is the mean of so many rounds, without the worst.
+const ROUNDS: usize = 4;
+/// A member with writes ticks at least so often. It may skip a report that follows another closely.
+const WRITING_GAP_MS: u64 = 400;
+/// The usual round trip is the shortest in the current and the previous period of this length.
+const PERIOD_MS: u64 = 3_600_000;
+
+#[derive(Debug, Default)]
+struct Trip {
+    /// When the last sampled report arrived.
+    sampled_ms: u64,
+    /// When the next one is due.
+    due_ms: Option<u64>,
+    /// The number and the sum of this round's samples.
+    samples: (u64, u64),
+    rounds: VecDeque<u64>,
+    recent_ms: Option<u64>,
+    shortest_ms: [Option<u64>; 2],
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Trips {
+    peers: BTreeMap<MemberId, Trip>,
+    /// When this round began, and [`Facts::busy_ms`] then.
+    round: (u64, u64),
+    /// How much of a round trip this member's load may explain.
+    pub(super) queueing_ms: u64,
+}
+
+impl Trip {
+    /// The reports behind a stall arrive together, and only the newest is kept. So their lateness counts too.
+    fn overdue_ms(&self, now_ms: u64) -> u64 {
+        self.due_ms.map_or(0, |it| now_ms.saturating_sub(it))
+    }
+
+    fn end_round(&mut self, now_ms: u64, queueing_ms: u64) {
+        let (count, sum_ms) = std::mem::take(&mut self.samples);
+        let overdue_ms = Some(self.overdue_ms(now_ms)).filter(|it| *it > 0);
+        let Some(mean_ms) = sum_ms.checked_div(count).or(overdue_ms) else {
+            return;
+        };
+        let before_ms = self.recent_ms.unwrap_or(mean_ms);
+        self.rounds.truncate(ROUNDS - 1);
+        self.rounds
+            .push_front(before_ms.clamp(mean_ms.saturating_sub(queueing_ms), mean_ms));
+        let worst_ms = self.rounds.iter().max().unwrap_or(&0);
+        let others_ms = self.rounds.iter().sum::<u64>() - worst_ms;
+        self.recent_ms = others_ms.checked_div(self.rounds.len() as u64 - 1);
+        self.shortest_ms[0] = self.recent_ms.into_iter().chain(self.shortest_ms[0]).min();
+    }
+}
+
+impl Trips {
+    /// Takes a sample from each new report of a voter.
+    pub(super) fn update(&mut self, own: MemberId, facts: &Facts) {
+        // A stopped peer and a partition say nothing about the round trips afterwards.
+        for (id, trip) in &mut self.peers {
+            if facts.reports.is_empty() || !facts.reporting.contains(id) {
+                *trip = Trip {
+                    shortest_ms: trip.shortest_ms,
+                    ..Trip::default()
+                };
+            }
+        }
+        let reports = facts
+            .reports
+            .iter()
+            .filter(|it| facts.voters.contains(it.0));
+        for (id, (arrived_ms, report)) in reports.filter(|it| it.1.1.sent_ms.is_some()) {
+            let trip = self.peers.entry(*id).or_default();
+            if std::mem::replace(&mut trip.sampled_ms, *arrived_ms) == *arrived_ms {
+                continue;
+            }
+            // A later time is from the clock of an earlier process. Two clocks may round by a millisecond each.
+            if let Some(echo_ms) = report
+                .echoes_ms
+                .get(&own.0)
+                .filter(|it| **it <= arrived_ms + 2)
+            {
+                trip.samples.0 += 1;
+                trip.samples.1 += arrived_ms
+                    .saturating_sub(*echo_ms)
+                    .max(trip.overdue_ms(*arrived_ms));
+            }
+            let gap_ms = report.sync_ms.map_or(ROUND_MS, |_| WRITING_GAP_MS);
+            trip.due_ms = Some(arrived_ms + gap_ms + SAMPLE_MS);
+        }
+    }
+
+    /// `delay_ms` is the time per second for which this member has waited to run.
+    pub(super) fn end_round(&mut self, now_ms: u64, delay_ms: u64, facts: &Facts) {
+        let (began_ms, was_busy_ms) = std::mem::replace(&mut self.round, (now_ms, facts.busy_ms));
+        let busy_ms = facts.busy_ms.saturating_sub(was_busy_ms);
+        let per_mille = (busy_ms * 1_000 / (now_ms - began_ms).max(1)).min(999);
+        // The wait in a queue grows without bound as its server nears saturation.
+        self.queueing_ms = delay_ms + per_mille * per_mille / (2 * (1_000 - per_mille));
+        self.peers.retain(|id, _| facts.voters.contains(id));
+        for (id, trip) in &mut self.peers {
+            if now_ms / PERIOD_MS > began_ms / PERIOD_MS {
+                trip.shortest_ms = [None, trip.shortest_ms[0]];
+            }
+            let theirs_ms = facts.report(*id).map_or(0, |it| it.queueing_ms);
+            trip.end_round(now_ms, self.queueing_ms.saturating_add(theirs_ms));
+        }
+    }
+
+    pub(super) fn recent(&self) -> BTreeMap<u64, u64> {
+        let peers = self.peers.iter();
+        peers
+            .filter_map(|(id, it)| Some((id.0, it.recent_ms?)))
+            .collect()
+    }
+
+    /// The recent and the usual round trip of the link that has risen least. One bad peer does not raise it.
+    /// Packets are lost at random, so a member that `is_sick` is judged by the worst round.
+    pub(super) fn least_risen(&self, is_sick: bool) -> Option<(u64, u64)> {
+        let measured = self.peers.values().filter_map(|it| {
+            let worst_ms = it.rounds.iter().copied().max().filter(|_| is_sick);
+            worst_ms
+                .or(it.recent_ms)
+                .zip(it.shortest_ms.into_iter().flatten().min())
+        });
+        measured.min_by_key(|(recent_ms, usual_ms)| recent_ms.saturating_sub(*usual_ms))
+    }
+}
