@@ -194,6 +194,15 @@ impl DataDir {
     /// Makes or opens `path`, migrates it if it has format 1, and finishes an interrupted adoption. The log goes to
     /// `log_dir` if that is given.
     pub fn open(path: &Path, log_dir: Option<&Path>) -> Result<Self, DataDirError> {
+        Self::open_with(path, log_dir, migration::complete)
+    }
+
+    /// As [`open`](Self::open). `set_up` gives `member/` its format, as soon as this process has the lock.
+    pub(super) fn open_with(
+        path: &Path,
+        log_dir: Option<&Path>,
+        set_up: impl FnOnce(&Layout) -> Result<(), DataDirError>,
+    ) -> Result<Self, DataDirError> {
         let layout = Layout::new(path, log_dir);
         adoption::resume(&layout)?;
         // A refusal comes before anything is created.
@@ -206,7 +215,7 @@ impl DataDir {
         let _old_lock = old_lock(&layout, &found)?;
         make_dir(&layout.member)?;
         let lock = lock(&layout.member, path)?;
-        migration::complete(&layout)?;
+        set_up(&layout)?;
         let log = log_dir.map_or_else(|| layout.place(Part::Log), Path::to_owned);
         let store = layout.place(Part::Store);
         let sharing = Sharing::begin(&layout);

@@ -13,6 +13,8 @@ pub(super) const FORMAT_FILE: &str = small_files::FORMAT.name;
 pub(super) const LOCK_FILE: &str = small_files::LOCK.name;
 /// The file that keeps a server from a directory until its restore is complete.
 pub(super) const UNFINISHED: &str = small_files::RESTORING.name;
+/// That file while it is written. Release 1.1.0 may have left one beside data that it then served.
+pub(super) const UNFINISHED_TMP: &str = "RESTORING.tmp";
 
 /// The content of `member/FORMAT`.
 pub(super) const FORMAT: &str = "rusd data format 2\n";
@@ -151,7 +153,9 @@ impl Layout {
             has_etcd_data: is_file(&db)? || has_etcd_log(&wal)? || has_etcd_dirs && !is_ours,
             wal_dir_has_log,
             wal_dir_has_etcd_log: wal_dir.map_or(Ok(false), has_etcd_log)?,
-            is_restoring: has(UNFINISHED) || self.root.join(UNFINISHED).exists(),
+            is_restoring: has(UNFINISHED)
+                || has(UNFINISHED_TMP) && !is_ours
+                || self.root.join(UNFINISHED).exists(),
         })
     }
 

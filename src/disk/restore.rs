@@ -3,12 +3,13 @@
 //! Its log begins behind the state, as that of a member which was sent one. So there are no entries from which another
 //! member could come to the data, and each that joins is sent the state in turn.
 
+use super::data_dir::io_error;
 use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, has_log};
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, UNFINISHED_TMP, has_log};
 use super::offline::{Offline, OfflineError};
-use super::plan::Part;
+use super::plan::{Part, Step};
 use super::small_files::Place;
-use super::{DataDir, identity, lineage, own_files};
+use super::{DataDir, DataDirError, identity, lineage, migration, own_files};
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
@@ -82,6 +83,20 @@ fn unattended_mark(log_dir: Option<&Path>) -> Vec<u8> {
     [UNATTENDED, log_dir.as_encoded_bytes()].concat()
 }
 
+/// Marks a new `member/` as unfinished, and then gives it its format. Without the mark, a server would bootstrap an
+/// empty cluster in it.
+fn set_up(layout: &Layout, mark: &[u8]) -> Result<(), DataDirError> {
+    let path = layout.member.join(UNFINISHED);
+    let marked = match mark {
+        // A temporary file would pass for the server's own restore, which a start may discard.
+        [] => File::create_new(&path).and_then(|it| it.sync_all()),
+        text => replace_file(&layout.member, UNFINISHED, text),
+    };
+    marked.map_err(|source| io_error("create", &path, source))?;
+    migration::perform(layout, Step::Prepare)?;
+    migration::perform(layout, Step::WriteFormat)
+}
+
 /// Removes all that a restore has made. Others may have added files since it began.
 fn undo(member: &Path, dir: &DataDir) -> Result<(), OfflineError> {
     own_files::clear(&dir.log, Place::Log)?;
@@ -117,7 +132,7 @@ impl Restoring {
                 "FORMAT.tmp",
                 "FORMAT.crc",
                 "FORMAT.crc.tmp",
-                "RESTORING.tmp",
+                UNFINISHED_TMP,
                 "snap",
                 "wal",
             ]
@@ -148,7 +163,8 @@ impl Restoring {
         path: &Path,
         log_dir: Option<&Path>,
     ) -> Result<bool, OfflineError> {
-        Ok(path.join("member").join(UNFINISHED).exists() && Self::clear_if_unused(path, log_dir)?)
+        let has = |name| path.join("member").join(name).exists();
+        Ok((has(UNFINISHED) || has(UNFINISHED_TMP)) && Self::clear_if_unused(path, log_dir)?)
     }
 
     /// As [`begin`](Self::begin), but the next start discards this restore if it is interrupted.
@@ -230,12 +246,18 @@ impl Restoring {
                 return Err(OfflineError::NotEmpty(flag, dir.to_owned()));
             }
         }
+        let mut was_locked = false;
+        let opened = DataDir::open_with(path, log_dir, |layout| {
+            was_locked = true;
+            set_up(layout, mark)
+        });
         // A full disk can stop this halfway, and the next attempt needs an empty directory.
-        let dir = DataDir::open(path, log_dir)
-            .inspect_err(|_| drop(Self::clear_if_unused(path, log_dir)))?;
+        let dir = opened.inspect_err(|_| match was_locked {
+            true => drop(own_files::delete(&path.join("member"), Place::Member)),
+            false => drop(Self::clear_if_unused(path, log_dir)),
+        })?;
         let path = path.join("member");
-        let marked = replace_file(&path, UNFINISHED, mark).map_err(OfflineError::at(&path));
-        let engines = marked.and_then(|()| Ok(EngineDir::open(&dir.store, options)?));
+        let engines = EngineDir::open(&dir.store, options);
         let engines = engines.inspect_err(|_| drop(undo(&path, &dir)))?;
         Ok(Self { path, dir, engines })
     }
@@ -299,6 +321,43 @@ impl Restoring {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    fn is_refused(path: &Path) -> bool {
+        matches!(
+            DataDir::open(path, None),
+            Err(DataDirError::Unfinished { .. })
+        )
+    }
+
+    #[test]
+    fn a_restore_that_ends_before_it_has_a_format_is_refused() {
+        for mark in [&[], UNATTENDED] {
+            let base = tempfile::tempdir().unwrap();
+            let obstacle = base.path().join("member/snap");
+            let interrupted = |layout: &Layout| {
+                fs::write(&obstacle, "").unwrap();
+                set_up(layout, mark)
+            };
+            DataDir::open_with(base.path(), None, interrupted).unwrap_err();
+            fs::remove_file(&obstacle).unwrap();
+            assert!(is_refused(base.path()));
+            Restoring::clear_if_interrupted(base.path(), None).unwrap();
+            assert_eq!(is_refused(base.path()), mark.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_half_written_mark_counts_only_in_a_new_directory() {
+        let base = tempfile::tempdir().unwrap();
+        let member = base.path().join("member");
+        fs::create_dir(&member).unwrap();
+        fs::write(member.join(UNFINISHED_TMP), "").unwrap();
+        assert!(is_refused(base.path()));
+        assert!(Restoring::clear_if_interrupted(base.path(), None).unwrap());
+        drop(DataDir::open(base.path(), None).unwrap());
+        fs::write(member.join(UNFINISHED_TMP), "").unwrap();
+        DataDir::open(base.path(), None).unwrap();
+    }
 
     #[test]
     fn an_unfinished_restore_deletes_only_what_it_has_made() {
