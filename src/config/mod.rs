@@ -167,10 +167,20 @@ pub fn process_env() -> impl Iterator<Item = (String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
+static CONSUMED_FILE: std::sync::OnceLock<std::path::PathBuf> = std::sync::OnceLock::new();
+
+/// The configuration file of this process, if it cannot be read a second time, as with a pipe.
+pub(crate) fn consumed_file() -> Option<&'static Path> {
+    CONSUMED_FILE.get().map(AsRef::as_ref)
+}
+
 /// Reads a file that is not longer than a configuration can be.
 fn read_file(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = std::fs::File::open(path)?;
+    if !file.metadata()?.is_file() && path != Path::new("/dev/null") {
+        CONSUMED_FILE.get_or_init(|| path.to_owned());
+    }
     file.take(CONFIG_FILE_BYTES_MAX + 1)
         .read_to_string(&mut text)?;
     if text.len() as u64 > CONFIG_FILE_BYTES_MAX {

@@ -4,6 +4,7 @@
 //! A new process image holds no file, thread or metric of the old member. It keeps the process ID, so a supervisor
 //! sees no exit and applies no backoff.
 
+use crate::config::consumed_file;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,7 @@ pub fn set_restartable(is_restartable: bool) {
 }
 
 pub(crate) fn is_restartable() -> bool {
-    IS_RESTARTABLE.load(Ordering::SeqCst)
+    IS_RESTARTABLE.load(Ordering::SeqCst) && consumed_file().is_none()
 }
 
 pub(crate) fn allow_restart(is_allowed: bool) {
@@ -41,6 +42,16 @@ pub(crate) fn restart_in_place(purpose: &str) {
     crate::audit::flush();
     if !super::signals::hold_stop_signals() {
         return;
+    }
+    if let Some(path) = consumed_file() {
+        // The pipe is empty now. With the defaults, the new process would bootstrap an empty cluster.
+        tracing::error!(
+            fatal = true,
+            path = %path.display(),
+            "cannot restart in place {purpose}, because the configuration is not a regular file: start the member again"
+        );
+        crate::logging::flush();
+        std::process::exit(1);
     }
     tracing::info!("restarting in place, {purpose}");
     crate::logging::flush();
