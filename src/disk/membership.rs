@@ -181,7 +181,8 @@ impl MembershipFiles {
     /// the rest of that member set aside.
     pub(crate) fn has_outdated_volume(&self) -> bool {
         let is_set_aside = |dir: &Path, on: &Path| {
-            owner_at(dir).is_some_and(|it| replaced::copy_of(on, it.member).exists())
+            owner_at(dir)
+                .is_some_and(|it| matches!(replaced::last_number(on, it.member), Ok(Some(_))))
         };
         self.layout.own_wal_dir().is_some_and(|wal_dir| {
             is_set_aside(&wal_dir.join(DIR), &self.layout.root)

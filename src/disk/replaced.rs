@@ -5,10 +5,13 @@
 //! <wal-dir>/membership/replaced/<id>/           its log
 //! ```
 //!
-//! The data may have writes that the cluster lacks, so a lack of space never deletes it. The member waits instead.
+//! An earlier copy with the same ID is renamed to `<id>.<number>`.
+//!
+//! The data may have writes that the cluster lacks, so only `rusdutl discard` deletes it. A member that lacks space
+//! waits.
 
 use super::data_dir::{DataDirError, io_error, lock, make_dir};
-use super::layout::{LOCK_FILE, Layout, names};
+use super::layout::{LOCK_FILE, Layout, is_dir, names};
 use super::migration::sync;
 use super::small_files::Place;
 use super::stopped::DEPTH_MAX;
@@ -30,19 +33,38 @@ fn home(volume: &Path) -> PathBuf {
     volume.join(membership::DIR).join("replaced")
 }
 
-pub(super) fn copy_of(volume: &Path, member: u64) -> PathBuf {
+fn copy_of(volume: &Path, member: u64) -> PathBuf {
     home(volume).join(format!("{member:016x}"))
 }
 
+/// The member's ID and the number in the name of a copy. The newest copy of a member has the number 0.
+fn parse(copy: &Path) -> Option<(u64, u64)> {
+    let hex = |text: &str, digits| {
+        let number = u64::from_str_radix(text, 16).ok()?;
+        (format!("{number:0digits$x}") == text).then_some(number)
+    };
+    let name = copy.file_name()?.to_str()?;
+    match name.split_once('.') {
+        Some((id, number)) => hex(id, 16).zip(hex(number, 8)),
+        None => Some((hex(name, 16)?, 0)),
+    }
+}
+
+/// The newest is first.
 pub(super) fn copies(volume: &Path) -> Result<Vec<PathBuf>> {
-    let (home, is_id) = (home(volume), |name: &String| {
-        name.len() == 16 && name.bytes().all(|it| it.is_ascii_hexdigit())
+    let home = home(volume);
+    let mut paths = Vec::from_iter(names(&home)?.iter().map(|it| home.join(it)));
+    paths.retain(|it| parse(it).is_some() && !it.is_symlink());
+    paths.sort_by_cached_key(|it| {
+        std::cmp::Reverse(it.metadata().and_then(|it| it.modified()).ok())
     });
-    let paths = names(&home)?
-        .into_iter()
-        .filter(is_id)
-        .map(|it| home.join(it));
-    Ok(paths.filter(|it| !it.is_symlink()).collect())
+    Ok(paths)
+}
+
+/// The highest number among the copies of a member. None if it has no copy.
+pub(super) fn last_number(volume: &Path, member: u64) -> Result<Option<u64>> {
+    let parsed = copies(volume)?.into_iter().filter_map(|it| parse(&it));
+    Ok(parsed.filter(|it| it.0 == member).map(|it| it.1).max())
 }
 
 /// The directories of a copy, the inner one first. What a link leads to is not a part of it.
@@ -65,10 +87,11 @@ fn taken_bytes(volume: &Path) -> Result<u64> {
         .sum()
 }
 
-/// The size of the largest engine that is set aside.
+/// The size of the largest engine, in use or set aside.
 fn engine_bytes(volume: &Path) -> Result<u64> {
     let mut largest = 0;
-    for store in copies(volume)?.iter().map(|it| it.join("member/snap/db")) {
+    let roots = copies(volume)?.into_iter().chain([volume.to_owned()]);
+    for store in roots.map(|it| it.join("member/snap/db")) {
         for name in names(&store)? {
             if naming::role(&name) == Some("engine") {
                 largest = largest.max(own_files::tree_bytes(&store.join(name), DEPTH_MAX)?);
@@ -91,26 +114,25 @@ fn move_to(from: &Path, to: &Path) -> Result {
     fs::rename(from, to).map_err(|source| io_error("move aside", from, source))
 }
 
-/// Moves entries of `volume` into the copy of `member`, and deletes the copies before it.
+/// Frees the name of a member's copy for a newer one.
+fn renumber(volume: &Path, member: u64) -> Result {
+    let copy = copy_of(volume, member);
+    if !is_dir(&copy)? {
+        return Ok(());
+    }
+    let number = last_number(volume, member)?.unwrap_or(0).saturating_add(1);
+    move_to(&copy, &copy.with_extension(format!("{number:08x}")))?;
+    sync(&home(volume))
+}
+
+/// Moves entries of `volume` into the copy of `member`. It overwrites no data.
 fn move_aside(volume: &Path, entries: &[String], member: u64) -> Result {
     let kept = copy_of(volume, member);
-    // An older volume of the same member may have been set aside before.
-    let is_taken = || {
-        entries
-            .iter()
-            .any(|it| it != LOCK_FILE && kept.join(it).exists())
-    };
-    for old in copies(volume)? {
-        if old != kept || is_taken() {
-            delete(&old)?;
-        }
-    }
-    if is_taken() {
-        // Only the files of others are left in it.
-        move_to(
-            &kept,
-            &kept.with_extension(format!("{:08x}", rand::random::<u32>())),
-        )?;
+    if names(&kept)?
+        .iter()
+        .any(|it| it != LOCK_FILE && entries.contains(it))
+    {
+        renumber(volume, member)?;
     }
     make_dir(&kept)?;
     kept.ancestors().skip(1).take(3).try_for_each(sync)?;
@@ -158,6 +180,13 @@ impl Replaced {
             .then(|| lock(member, root))
             .transpose()?;
         let has_data = |names: &[String]| names.iter().any(|it| it != LOCK_FILE);
+        if has_data(&found) && is_dir(&copy_of(root, id).join("member"))? {
+            // Another volume of this member was set aside before, and the two logs must not mix. The data directory
+            // is last, so that a repetition takes this branch again.
+            for volume in self.0.own_wal_dir().into_iter().chain([root.as_path()]) {
+                renumber(volume, id)?;
+            }
+        }
         if let Some(wal_dir) = self.0.own_wal_dir() {
             let files = own_files::list(wal_dir, Place::Log)?;
             if has_data(&files) {
@@ -197,9 +226,14 @@ impl Replaced {
         self.shortage(needed_bytes)
     }
 
-    /// How the data adds to a running member's lack of space.
+    /// How the data adds to a running member's lack of space, or would block its next replacement.
     pub(crate) fn crowds_the_member(&self) -> Result<Option<String>> {
-        self.shortage(|_, volume| volume.margin_bytes())
+        match self.shortage(|_, volume| volume.margin_bytes())? {
+            None => Ok(self
+                .blocks_joining()?
+                .map(|it| format!("{it} to replace the member again"))),
+            shortage => Ok(shortage),
+        }
     }
 
     pub(crate) fn remedy(&self) -> String {
@@ -231,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_is_kept_and_no_file_of_another_is_deleted() {
+    fn every_copy_is_kept_and_no_file_of_another_is_deleted() {
         let base = tempfile::tempdir().unwrap();
         let (data, wal) = (base.path().join("data"), base.path().join("wal"));
         let replaced = Replaced::of(&data, Some(&wal));
@@ -253,15 +287,41 @@ mod tests {
                 assert!(!data.join("member").exists() && !wal.join(SEGMENT).exists());
             }
         }
-        assert!(!copy_of(&wal, 1).exists() && !copy_of(&data, 1).join("member/snap/db").exists());
+        for (volume, file) in [(&wal, SEGMENT), (&data, "member/snap/db/CURRENT")] {
+            let kept = copies(volume).unwrap().into_iter();
+            assert_eq!(kept.filter(|it| it.join(file).exists()).count(), 3);
+        }
         assert!(replaced.shortage(|_, _| u64::MAX).unwrap().is_some());
-        assert_eq!(replaced.discard().unwrap().1.len(), 3);
+        assert_eq!(replaced.discard().unwrap().1.len(), 4);
         assert_eq!(replaced.shortage(|_, _| u64::MAX).unwrap(), None);
         let inside = names(&home(&data)).unwrap().into_iter();
         let inside =
             inside.filter(|it| home(&data).join(it).join("member/snap/backup.db").exists());
         assert_eq!(inside.count(), 3);
         assert!(beside.iter().all(|it| it.exists()));
+    }
+
+    #[test]
+    fn two_logs_of_one_member_stay_apart() {
+        const LATER: &str = "0000000000000002.raftlog";
+        for has_data_dir in [true, false] {
+            let base = tempfile::tempdir().unwrap();
+            let (data, wal) = (base.path().join("data"), base.path().join("wal"));
+            let second = if has_data_dir { LATER } else { SEGMENT };
+            for segment in [SEGMENT, second] {
+                write(wal.join(segment));
+                if has_data_dir {
+                    write(data.join("member/snap/db/CURRENT"));
+                }
+                Replaced::of(&data, Some(&wal)).add(1).unwrap();
+            }
+            let newest = copy_of(&wal, 1);
+            assert_eq!(names(&newest).unwrap(), [second]);
+            assert_eq!(
+                names(&newest.with_extension("00000001")).unwrap(),
+                [SEGMENT]
+            );
+        }
     }
 
     #[test]

@@ -93,7 +93,7 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	w.checkHistory(m...)
 }
 
-func TestADamagedLogIsSetAsideAndOneCopyIsKept(t *testing.T) {
+func TestADamagedLogIsSetAsideAndEveryCopyIsKept(t *testing.T) {
 	w, m := threeMembers(t)
 	w.stop(m[2])
 	first := w.damageLog(logDir(m[2]))
@@ -116,8 +116,8 @@ func TestADamagedLogIsSetAsideAndOneCopyIsKept(t *testing.T) {
 	if took := time.Since(began); took < 2*silence {
 		t.Errorf("the second replacement came after only %v", took)
 	}
-	if hasFile(m[2].DataDir(), first) || !hasFile(setAside(m[2]), second) {
-		t.Error("only the second copy should be kept")
+	if !hasFile(setAside(m[2]), first) || !hasFile(setAside(m[2]), second) {
+		t.Error("both copies should be kept")
 	}
 	w.checkHistory(m...)
 }

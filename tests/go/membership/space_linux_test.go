@@ -34,6 +34,11 @@ func TestAMemberJoinsOnlyIfItFitsBesideItsOldData(t *testing.T) {
 		w.unchanged(m[0])
 		w.succeeds(w.command(h.RusdutlBin(), "discard", "--data-dir", dir))
 		w.settle(m...)
+		// This leaves enough space to run, but not for another replacement.
+		old := filepath.Join(setAside(m[1]), "00000000000000a1/member/snap/db/engine-000001-store")
+		h.Check(t, os.MkdirAll(old, 0o700))
+		h.Check(t, os.WriteFile(filepath.Join(old, "data"), make([]byte, 56<<20), 0o600))
+		w.doctorFinds("warning", "to replace the member again", "rusdutl discard")
 		w.checkHistory(m...)
 	})
 }
