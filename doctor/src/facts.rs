@@ -34,6 +34,10 @@ pub struct Details {
     pub set_aside: Option<(String, String)>,
     /// What it knows to be wrong with other members, by name.
     pub peer_faults: Vec<(String, PeerFault)>,
+    /// The IDs of the connected members to which a new connection fails.
+    pub undialable: Vec<u64>,
+    /// The IDs of the members that reject its `--auto-membership-token`.
+    pub other_tokens: Vec<u64>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
     /// The machine that it runs on, from its variable `NODE_NAME`.

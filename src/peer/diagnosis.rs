@@ -34,6 +34,22 @@ pub(super) const FACTS_PATH: &str = "/rusd/facts";
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For a request of a member to itself, which is part of such a request.
 const SELF_TIMEOUT: Duration = Duration::from_secs(2);
+/// For each of two dials of a peer, which are also part of such a request.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+const URLS_MAX: usize = 8;
+
+/// Whether a new connection succeeds. A firewall or a stale DNS record leaves established streams intact.
+async fn can_dial(connector: &Connector, url: EtcdUrl) -> bool {
+    // A peer logs a connection without a request as rejected, so a request comes first. It can also fail because the
+    // peer is busy. Its kernel then still accepts a socket.
+    let request = dial::get(connector, &url, "/version", Bytes::new(), DIAL_TIMEOUT);
+    let has_responded = matches!(timeout(DIAL_TIMEOUT, request).await, Ok(Ok(_)));
+    has_responded
+        || matches!(
+            timeout(DIAL_TIMEOUT, connector.open_socket(&url, None)).await,
+            Ok(Ok(_))
+        )
+}
 
 /// Responds to another member.
 pub(super) async fn report(api: &Api) -> Response<PeerBody> {
@@ -71,6 +87,23 @@ impl Observe for Peers {
 
     fn peer_faults(&self) -> Vec<(String, PeerFault)> {
         self.faults()
+    }
+
+    fn undialable(&self) -> BoxFuture<'_, Vec<u64>> {
+        let shared = self.shared();
+        let fails = |member: pb::Member| async move {
+            shared.connections.is_etcd(MemberId(member.id))?;
+            let dial = |url: &String| Some(can_dial(&shared.identity.connector, url.parse().ok()?));
+            let dials: Vec<_> = member
+                .peer_ur_ls
+                .iter()
+                .take(URLS_MAX)
+                .filter_map(dial)
+                .collect();
+            (!join_all(dials).await.contains(&true)).then_some(member.id)
+        };
+        let all = join_all(shared.published.load().members.iter().cloned().map(fails));
+        Box::pin(async { all.await.into_iter().flatten().collect() })
     }
 
     fn reach_self<'a>(&'a self, api: &'a Api, url: &'a EtcdUrl) -> BoxFuture<'a, Result<()>> {

@@ -118,6 +118,17 @@ impl Greeter {
         answer.unwrap_or_else(|refusal| text(refusal.status, format!("{}\n", refusal.body)))
     }
 
+    /// Whether the process at `url` rejects this token. The request has no report, so it changes nothing there.
+    pub(crate) async fn is_rejected_at(
+        &self,
+        connector: &Connector,
+        url: EtcdUrl,
+        timeout: Duration,
+    ) -> bool {
+        let greeted = self.greet(connector, (url, None), Bytes::new(), timeout);
+        matches!(tokio::time::timeout(timeout, greeted).await, Ok(Err(error)) if error == WRONG_TOKEN.body)
+    }
+
     /// The caller bounds the whole exchange. `timeout` is for a dial.
     pub(crate) async fn greet(
         &self,

@@ -61,26 +61,7 @@ impl Connector {
         url: &EtcdUrl,
         runtime: Option<&Handle>,
     ) -> io::Result<Box<dyn Stream>> {
-        fn boxed(
-            socket: impl Stream + Reregister,
-            runtime: Option<&Handle>,
-        ) -> io::Result<Box<dyn Stream>> {
-            Ok(Box::new(match runtime {
-                Some(runtime) => socket.reregister(runtime)?,
-                None => socket,
-            }))
-        }
-        let stream = match url.unix_path() {
-            Some(path) => boxed(UnixStream::connect(path).await?, runtime)?,
-            None => {
-                let address = self.2.map(|it| it.to_string());
-                let (host, port) = (
-                    address.as_deref().or(url.host()).unwrap_or_default(),
-                    url.port().unwrap_or_default(),
-                );
-                boxed(crate::net::connect(host, port, self.1).await?, runtime)?
-            }
-        };
+        let stream = self.open_socket(url, runtime).await?;
         if !url.scheme().is_tls() {
             return Ok(stream);
         }
@@ -98,6 +79,34 @@ impl Connector {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => Err(io::Error::new(error.kind(), Reason::of(&error).text)),
         }
+    }
+
+    /// Connects without a TLS handshake.
+    pub(crate) async fn open_socket(
+        &self,
+        url: &EtcdUrl,
+        runtime: Option<&Handle>,
+    ) -> io::Result<Box<dyn Stream>> {
+        fn boxed(
+            socket: impl Stream + Reregister,
+            runtime: Option<&Handle>,
+        ) -> io::Result<Box<dyn Stream>> {
+            Ok(Box::new(match runtime {
+                Some(runtime) => socket.reregister(runtime)?,
+                None => socket,
+            }))
+        }
+        Ok(match url.unix_path() {
+            Some(path) => boxed(UnixStream::connect(path).await?, runtime)?,
+            None => {
+                let address = self.2.map(|it| it.to_string());
+                let (host, port) = (
+                    address.as_deref().or(url.host()).unwrap_or_default(),
+                    url.port().unwrap_or_default(),
+                );
+                boxed(crate::net::connect(host, port, self.1).await?, runtime)?
+            }
+        })
     }
 
     fn config(&self, server_name: &str) -> io::Result<ClientConfig> {

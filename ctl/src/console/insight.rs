@@ -130,9 +130,14 @@ impl Insight {
         let known = known.filter(|it| it.0.elapsed() < HANDSHAKES_INTERVAL);
         let known = known.as_ref().map(|it| &*it.1);
         let client = upstream.client(token);
-        let (mut cluster, details) =
-            collect::cluster(client, &upstream.settings, !compare_data, known).await;
-        cluster.observer = Observer::Console;
+        let (cluster, details) = collect::cluster(
+            Observer::Console,
+            client,
+            &upstream.settings,
+            !compare_data,
+            known,
+        )
+        .await;
         if known.is_none() && cluster.reachable().next().is_some() {
             let made = (Instant::now(), Rc::new(Handshakes::of(&cluster)));
             self.handshakes.replace(Some(made));

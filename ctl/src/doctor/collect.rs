@@ -7,7 +7,7 @@ use crate::client::{Client, Connection, Contact, Given, MEMBERS_MAX, URLS_MAX, U
 use crate::tls::expiries;
 use futures_util::future::join_all;
 use rusd_doctor::facts::DetailsById;
-use rusd_doctor::observed::{Chain, Cluster, Exposure, Hash, Hashes, Member, Probe};
+use rusd_doctor::observed::{Chain, Cluster, Exposure, Hash, Hashes, Member, Observer, Probe};
 use rusd_proto::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,12 +37,14 @@ impl Handshakes {
 
 /// With `known`, those handshakes are not repeated.
 pub async fn cluster(
+    observer: Observer,
     mut client: Client,
     settings: &Settings,
     skip_hash: bool,
     known: Option<&Handshakes>,
 ) -> (Cluster, DetailsById) {
     let mut cluster = Cluster {
+        observer,
         now: jiff::Timestamp::now().as_second(),
         certificates: known
             .map_or_else(|| local_certificates(&client), |it| it.certificates.clone()),
@@ -63,6 +65,9 @@ pub async fn cluster(
         seen
     });
     let mut observed: Vec<Seen> = join_all(observed).await;
+    if observer == Observer::Command {
+        member::settle_links(client, &mut observed, &found).await;
+    }
     let relays = observed.iter().zip(&found).filter(|it| it.0.can_relay);
     if let Some((_, Ok(relay))) = relays.max_by_key(|it| it.0.member.is_healthy()) {
         join_all(

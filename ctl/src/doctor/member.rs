@@ -3,13 +3,17 @@
 use crate::Result;
 use crate::client::{Client, Connection, Contact, Url};
 use crate::metrics::Metrics;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Member, Probe};
 use rusd_doctor::recent::{Counts, SCRAPE_GAP};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::rusdpb::ExamineRequest;
 use rusd_proto::rusdpb::diagnosis_client::DiagnosisClient;
+use std::time::Duration;
+
+/// Twice etcd's default dial timeout, and a second for the precision of a start time.
+const SETTLE_SECONDS: f64 = 5.0;
 
 /// The observations of one member.
 pub struct Seen {
@@ -95,6 +99,38 @@ pub async fn observe(
         chains,
         can_relay,
     }
+}
+
+/// Scrapes all members again if etcd has just started on one. etcd counts a peer that has dialled it as connected,
+/// until its own dial times out.
+pub(super) async fn settle_links(client: &Client, all: &mut [Seen], found: &[Result<Contact>]) {
+    let now = jiff::Timestamp::now().as_duration().as_secs_f64();
+    let remaining = |it: &Seen| {
+        let metrics = it
+            .member
+            .metrics()
+            .filter(|_| it.member.kind() == Some("etcd"))?;
+        let age = (now - metrics.value("process_start_time_seconds")?).max(0.0);
+        Duration::try_from_secs_f64(SETTLE_SECONDS - age).ok()
+    };
+    let Some(wait) = all
+        .iter()
+        .filter_map(remaining)
+        .max()
+        .filter(|_| all.len() > 1)
+    else {
+        return;
+    };
+    tokio::time::sleep(wait).await;
+    join_all(all.iter_mut().zip(found).map(async |(seen, found)| {
+        if let (Ok(probe), Ok(contact)) = (&mut seen.member.probe, found)
+            && let Ok(metrics) =
+                scrape(client, &contact.connection.url, seen.member.listed.id).await
+        {
+            probe.metrics = Ok(metrics);
+        }
+    }))
+    .await;
 }
 
 async fn scrape(client: &Client, url: &Url, member: u64) -> Result<Metrics> {

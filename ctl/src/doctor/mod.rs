@@ -22,8 +22,13 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<(Report, Cluster)> {
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let (cluster, mut details) =
-        runtime.block_on(collect::cluster(client, settings, skip_hash, None));
+    let (cluster, mut details) = runtime.block_on(collect::cluster(
+        rusd_doctor::observed::Observer::Command,
+        client,
+        settings,
+        skip_hash,
+        None,
+    ));
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
     add_local_traces(&cluster, &mut details);

@@ -59,6 +59,7 @@ pub fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
             "Follow that advice, or stop the process if it is not needed.",
         );
     }
+    tokens(cluster, found);
     let (intended, history) = (first.intended.join(", "), &first.history);
     found.otherwise_ok(format!(
         "The members are the intended ones: {intended}. The history ID is {history}."
@@ -67,6 +68,32 @@ pub fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
         list(member, status, &first.intended, found);
     }
     last_decisions(&all, found);
+}
+
+/// Compares with the member whose token the fewest others reject.
+fn tokens(cluster: &Observed<'_>, found: &mut Findings) {
+    let reports = cluster
+        .members
+        .iter()
+        .filter_map(|it| Some((it, &cluster.details(it)?.other_tokens)));
+    let rejected = reports.filter(|it| !it.1.is_empty());
+    if let Some((usual, ids)) = rejected.min_by_key(|it| (it.1.len(), !it.0.is_leader())) {
+        let odd = names(
+            cluster
+                .members
+                .iter()
+                .filter(|it| ids.contains(&it.listed.id)),
+        );
+        found.add(
+            Level::Warning,
+            format!(
+                "--auto-membership-token of {odd} differs from that of {}. A leader cannot replace or move a member \
+                 with another token.",
+                usual.name()
+            ),
+            "Set the same token on all members.",
+        );
+    }
 }
 
 fn last_decisions(all: &[(&Member, &MembershipStatus)], found: &mut Findings) {

@@ -8,6 +8,7 @@ mod data;
 mod exposure;
 mod files;
 mod membership;
+mod one_sided;
 mod peer_urls;
 mod peers;
 mod refusals;

@@ -130,6 +130,7 @@ fn has_slow_peer(cluster: &Observed<'_>, member: &Member) -> bool {
 
 pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
     super::peers::links(cluster, found);
+    super::one_sided::links(cluster, found);
     if cluster.members.len() == 1 {
         return found.ok("A single member has no peers.");
     }

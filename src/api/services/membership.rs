@@ -11,6 +11,9 @@ use std::sync::Arc;
 pub(crate) trait Steering: Send + Sync {
     fn status(&self) -> pb::MembershipStatus;
 
+    /// The connected members that reject this member's `--auto-membership-token`.
+    fn other_tokens(&self) -> BoxFuture<'_, Vec<u64>>;
+
     /// Commits the intended members, and returns their names.
     fn resize(&self, request: pb::ResizeRequest) -> BoxFuture<'_, Result<Vec<String>, EtcdError>>;
 }

@@ -3,7 +3,7 @@
 use super::{Membership, sorted};
 use crate::api::{Context, Steering};
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use rusd_doctor::facts::PeerFault;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Member, Refusal, View};
@@ -16,6 +16,10 @@ use rusd_proto::{Code, EtcdError};
 use rusd_state::intent::{self, IntentView};
 use rusd_state::policy::{Support, error};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// For the comparison of tokens, which is part of a diagnosis.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
     pub(super) context: Arc<Context>,
@@ -157,6 +161,21 @@ impl Cluster {
 impl Steering for Membership {
     fn status(&self) -> MembershipStatus {
         self.published.load().1.clone()
+    }
+
+    fn other_tokens(&self) -> BoxFuture<'_, Vec<u64>> {
+        let cluster = self.cluster.get();
+        let rejects = |member: pb::Member| async move {
+            let remote = cluster?.peers.remote(MemberId(member.id));
+            let url = remote.filter(|it| it.is_rusd())?.url()?;
+            let is_rejected = self
+                .greeter
+                .is_rejected_at(&self.connector, url, TOKEN_TIMEOUT);
+            is_rejected.await.then_some(member.id)
+        };
+        let members = cluster.map(|it| it.context.members()).unwrap_or_default();
+        let all = join_all(members.into_iter().map(rejects));
+        async { all.await.into_iter().flatten().collect() }.boxed()
     }
 
     fn resize(

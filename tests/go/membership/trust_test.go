@@ -30,6 +30,9 @@ func (w *world) staysOut(m *h.Member, flags []string, reason ...string) {
 
 func TestAJoinNeedsTheToken(t *testing.T) {
 	w, m := threeMembers(t, token)
+	w.stop(m[2])
+	w.startWith(m[2], token+"-not")
+	w.doctorFinds("warning", "--auto-membership-token of m3 differs")
 	w.staysOut(m[2], []string{token + "-not"}, "--auto-membership-token")
 	w.staysOut(m[2], []string{"--auto-membership-token="}, "--auto-membership-token")
 	w.replaceDisk(m[2], m...)

@@ -6,7 +6,7 @@ use crate::api::services::maintenance::Maintenance;
 use crate::config::EtcdUrl;
 use crate::disk::Replaced;
 use crate::disk::adoption::tool_traces;
-use futures_util::future::{join, join_all};
+use futures_util::future::{OptionFuture, join_all, join4};
 use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
 use rusd_doctor::recent::{self, Counts};
@@ -83,8 +83,14 @@ impl Api {
     /// None until [`Api::start_insight`], and while the process stops.
     pub(crate) async fn facts(&self) -> Option<Facts> {
         let (setup, peers) = self.insight.started.get()?;
-        let (problem, dead_peer_urls) =
-            join(self.problem(), self.dead_peer_urls(setup, &**peers)).await;
+        let tokens = OptionFuture::from(self.steering.get().map(|it| it.other_tokens()));
+        let (problem, dead_peer_urls, undialable, other_tokens) = join4(
+            self.problem(),
+            self.dead_peer_urls(setup, &**peers),
+            peers.undialable(),
+            tokens,
+        )
+        .await;
         let files = setup.certificates.clone();
         let collect = move || {
             let chains = files.into_iter().map(CertificateFile::read).collect();
@@ -107,6 +113,8 @@ impl Api {
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();
+        details.undialable = undialable;
+        details.other_tokens = other_tokens.unwrap_or_default();
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);
         details.node.clone_from(&setup.node);

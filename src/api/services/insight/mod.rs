@@ -44,6 +44,9 @@ pub(crate) trait Observe: Send + Sync {
     /// What this member knows to be wrong with the others, by name.
     fn peer_faults(&self) -> Vec<(String, rusd_doctor::facts::PeerFault)>;
 
+    /// The connected members to which a new connection fails.
+    fn undialable(&self) -> BoxFuture<'_, Vec<u64>>;
+
     /// Fails if a peer URL is seen not to lead to this member.
     fn reach_self<'a>(
         &'a self,

@@ -1,0 +1,74 @@
+//! Links that only one side can dial, and tokens that differ.
+
+use super::*;
+
+const ETCD: &str = "3.7.1";
+
+fn level_of(report: &Report, text: &str) -> Option<Level> {
+    let found = report.findings.iter().find(|it| it.message.contains(text));
+    found.map(|it| it.level)
+}
+
+#[test]
+fn a_one_sided_link_forbids_a_restart_of_rusd_and_blocks_a_migration() {
+    for (kinds, unable, level, can_restart) in [
+        (["rusd"; 3], &[1, 2][..], Warning, false),
+        ([ETCD; 3], &[1, 2], Blocker, true),
+        ([ETCD; 3], &[2], Warning, true),
+        ([ETCD, "rusd", "rusd"], &[2], Blocker, false),
+        ([ETCD, "rusd", ETCD], &[2], Blocker, true),
+    ] {
+        let mut cluster = of_kinds(&kinds);
+        for id in unable {
+            replace_link(&mut cluster, *id, 3, "");
+        }
+        let report = diagnose(&cluster);
+        assert_eq!(
+            level_of(&report, "m2 cannot dial m3"),
+            Some(level),
+            "{kinds:?}"
+        );
+        assert_eq!(report.members[2].can_restart, can_restart, "{kinds:?}");
+        assert!(level != Blocker || report.members.iter().all(|it| !it.can_adopt));
+    }
+}
+
+#[test]
+fn a_failed_dial_counts_while_the_streams_hold() {
+    for (version, level) in [("1.1.0", Warning), ("1.0.0", Blocker)] {
+        let mut cluster = healthy(3);
+        add_metric(
+            &mut cluster,
+            1,
+            &format!("rusd_build_info{{version=\"{version}\"}} 1"),
+        );
+        let mut details = details(&cluster);
+        details.get_mut(&2).unwrap().undialable = vec![3];
+        let report = crate::diagnose_with(&cluster, &details);
+        assert_eq!(level_of(&report, "m2 cannot dial m3"), Some(level));
+        assert!(report.members[1].can_restart && !report.members[2].can_restart);
+    }
+}
+
+#[test]
+fn a_stopped_member_and_a_partition_are_not_one_sided() {
+    let mut cluster = of_kinds(&[ETCD, "rusd", "stopped"]);
+    replace_link(&mut cluster, 1, 2, "");
+    replace_link(&mut cluster, 2, 1, "");
+    assert_eq!(level_of(&diagnose(&cluster), "cannot dial"), None);
+}
+
+#[test]
+fn the_member_with_the_odd_token_is_named_even_if_it_leads() {
+    let cluster = healthy(3);
+    let mut details = details(&cluster);
+    for (details, others) in details.values_mut().zip([vec![2, 3], vec![1], vec![1]]) {
+        details.membership = Some(Default::default());
+        details.other_tokens = others;
+    }
+    let report = crate::diagnose_with(&cluster, &details);
+    assert_eq!(
+        level_of(&report, "token of m1 differs from that of m2"),
+        Some(Warning)
+    );
+}
