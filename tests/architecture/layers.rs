@@ -508,6 +508,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
+        name: "rusd-model-check",
+        ours: &[],
+        foreign: &[],
+        ours_for_tests: &["rusd-kit", "rusd-raft"],
+    },
+    Room {
         name: "rusd-simulation",
         ours: &[
             "rusd-auth",
@@ -558,6 +564,7 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "protoc-bin-vendored-macos-x86_64"),
     ("rusd", "raft"),
     ("rusd", "zstd"),
+    ("rusd-model-check", "stateright"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),
     ("rusd-x509", "rcgen"),
