@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, rest
 use crate::forks::TAKE_OVER;
 use crate::store::{EPOCH_MS, Store};
 use crate::trust::order;
-use rusd_archive::{Claim, Identities, Kind, Target, time};
+use rusd_archive::{Claim, Identities, Intent, Kind, Target, time};
 use rusd_uploader::{Config, Core, Effect, Head, Job, Outcome, Sample};
 
 pub fn started(store: &Store, size: u64) -> Cluster<'_> {
@@ -186,6 +186,24 @@ fn another_cluster_is_refused_unless_it_was_restored_from_the_archive() {
     other.check_newest();
     let ambiguous = restore(&store, Identities::default(), Target::Revision(2), Some(2));
     assert_eq!(ambiguous.err().unwrap().kind, Kind::Target);
+}
+
+/// The simulation leaves intents out of its count of objects.
+#[test]
+fn intents_do_not_accumulate() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    let kept_seconds = Intent::KEPT_MS / 1_000;
+    for _ in 0..5 * kept_seconds {
+        cluster.write();
+        cluster.run(1_000, 0);
+    }
+    // A deletion covers one period, and follows a whole period after it.
+    let intents = store.names("/intent/").len() as u64;
+    assert!(
+        (kept_seconds..3 * kept_seconds).contains(&intents),
+        "{intents}"
+    );
 }
 
 #[test]
