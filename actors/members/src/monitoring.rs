@@ -61,6 +61,7 @@ impl Handler<Monitor> for Members {
         links.raft.vitals.appends_paused.wake_on_change(waker());
         links.raft.succession.outpaced.wake_on_change(waker());
         links.raft.succession.leaving.wake_on_change(waker());
+        links.raft.succession.monitored.set(true);
         let core = Health::new(*config);
         self.monitoring = Some(Monitoring {
             core,

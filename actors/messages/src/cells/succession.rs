@@ -11,6 +11,8 @@ type Outcome = Reply<Result<(), EtcdError>>;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Succession {
+    /// The members actor decides. A program may embed Raft without it.
+    pub monitored: Flag,
     /// This leader's write is stalled, while a quorum of the others syncs in time. Raft writes it.
     pub outpaced: Flag,
     /// A request to hand over before a shutdown is waiting.

@@ -53,8 +53,7 @@ impl Core {
             let (hangs, is_full) = (self.disk_hangs(), self.disk_is_full());
             self.gate.mind_the_disk(hangs || is_full);
             self.check_outpaced();
-            let term = self.gate.standing().term;
-            if self.gate.leads() && self.status.succession.must_resign(term) {
+            if self.gate.leads() && self.must_resign(is_full) {
                 self.gate.step_down();
             }
             self.gate.tick();

@@ -479,7 +479,9 @@ impl World {
                         .peer_announced(MemberId(member(name)), announced.unwrap_or_default());
                 }
             }
-            "resign" => self.status.succession.resign(self.status.term()),
+            "monitored" => {
+                self.status.succession.monitored.set(true);
+            }
             "enable-lease" => self.core().enable_read_lease(),
             "inherit-promise" => self.core().inherit_promise(now_ms),
             "announces" => {

@@ -81,6 +81,7 @@ impl Member {
             LogDisk::founded(world.plan.size()),
             Arc::<RaftStatus>::default(),
         );
+        status.succession.monitored.set(true);
         let config = CoreConfig {
             member: id(at),
             applied: Index(0),
