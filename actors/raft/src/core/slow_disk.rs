@@ -165,7 +165,9 @@ impl Core {
     pub(super) fn check_overrun(&mut self) {
         let committed = self.disk.heard.max(self.gate.committed());
         let lag_ms = self.now_ms - self.disk.awaited.1;
-        let has_applied = self.applied >= self.disk.awaited.0;
+        // A backlogged follower reads no appends, and heartbeats name only what it has synced. So it misses commits.
+        let is_blocked = self.disk_hangs() && self.is_backlogged() && !self.gate.leads();
+        let has_applied = self.applied >= self.disk.awaited.0 && !is_blocked;
         if has_applied {
             self.disk.awaited = (committed, self.now_ms);
         }

@@ -284,6 +284,7 @@ impl World {
                         entries.push(read_entry(text)?);
                     }
                 }
+                "bytes" => entries.last_mut().ok_or("no entry")?.data = put(1, value.parse()?),
                 "empty-entries" => {
                     for n in 1..=value.parse::<u64>()? {
                         entries.push(read_entry(&format!(
@@ -556,6 +557,7 @@ impl Runner for World {
                 }
             }
             "status" => out = self.show_status(),
+            "overrun" => writeln!(out, "{}", self.status.vitals.overrun.get())?,
             "succession" => {
                 let it = &self.status.succession;
                 writeln!(
@@ -590,6 +592,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_removal_waits_for_its_commit_index
     a_removed_leader_calls_its_successor
     a_restart_goes_by_the_members_table
+    a_backlogged_follower
     a_slow_follower
     a_slow_leader
     a_slow_vote
