@@ -48,7 +48,7 @@ impl Responses {
 
     /// The start of the next message, with this member's ID in its header. None if the call has succeeded.
     pub(crate) async fn begin(&mut self) -> Result<Option<Vec<u8>>, EtcdError> {
-        if !self.fill().await? {
+        if !self.await_message().await? {
             return Ok(None);
         }
         let [0, a, b, c, d] = self.exactly(5).await?[..] else {
@@ -93,6 +93,21 @@ impl Responses {
         match self.fill().await? {
             true => Ok(self.unread.split_to(bytes.min(self.unread.len()))),
             false => Err(LOST),
+        }
+    }
+
+    /// Ends an idle stream that clients resume, once its peer may be frozen. Pings take longer than a short lease.
+    async fn await_message(&mut self) -> Result<bool, EtcdError> {
+        if !matches!(self.rpc, AnyRpc::Etcd(Rpc::Watch | Rpc::LeaseKeepAlive)) {
+            return self.fill().await;
+        }
+        let interval = self.tunnel.relay.api.context().limits.election_timeout / 2;
+        loop {
+            match tokio::time::timeout(interval, self.fill()).await {
+                Ok(filled) => return filled,
+                Err(_) if self.tunnel.has_leader_changed() => return Err(LOST),
+                Err(_) => {}
+            }
         }
     }
 

@@ -105,12 +105,16 @@ impl Tunnel {
         })
     }
 
-    /// An election ends this, because it is the first sign of a frozen or partitioned leader.
-    pub(super) fn takes_calls(&self) -> bool {
+    /// An election is the first sign of a frozen or partitioned leader.
+    pub(super) fn has_leader_changed(&self) -> bool {
         let leader = self.relay.api.context().raft.leader();
+        leader.is_some() && leader != self.leader
+    }
+
+    pub(super) fn takes_calls(&self) -> bool {
         !self.has_failed.load(Ordering::Relaxed)
             && !self.sender.is_closed()
-            && (leader.is_none() || leader == self.leader)
+            && !self.has_leader_changed()
     }
 
     /// The user of a caller who may make this call.

@@ -400,3 +400,20 @@ func (l *traffic) awaitAnswers(more int64) {
 		return nil
 	}))
 }
+
+// The old leader may be frozen, and a lease could expire before a ping finds that out.
+func TestRelayedStreamsEndWhenTheLeaderChanges(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		c.fill()
+		ctx, cancel := context.WithTimeout(c.ctx, h.Patience)
+		defer cancel()
+		watch := h.Need(watchFrom(ctx, c.full.Conn, 0))(t)
+		renewals := h.Need(pb.NewLeaseClient(c.full.Conn).LeaseKeepAlive(ctx))(t)
+		h.Check(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		h.Need(renewals.Recv())(t)
+		h.Check(t, c.Lead(c.Members[2]))
+		says(t, failure(watch.Recv()), "Unavailable")
+		says(t, failure(renewals.Recv()), "Unavailable")
+	})
+}
