@@ -106,6 +106,8 @@ pub struct Api {
     disk: Arc<DiskBudget>,
     backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
     steering: std::sync::OnceLock<Arc<dyn Steering>>,
+    /// True once waiters for locks must leave. Each holds a receiver until it has won, or its key is deleted.
+    waiters_leave: tokio::sync::watch::Sender<bool>,
 }
 
 impl Api {
@@ -126,6 +128,7 @@ impl Api {
             disk: Arc::new(DiskBudget::new().0),
             backup: None,
             steering: Default::default(),
+            waiters_leave: Default::default(),
         }
     }
 

@@ -219,6 +219,7 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         process::notify_service_manager(ServiceState::Stopping);
     }
     server.drain_clients().await;
+    node.api().dismiss_waiters().await;
     if matches!(ended, Ended::Removed) && *node.removed().borrow() {
         node.may_exit().await;
     }

@@ -28,6 +28,13 @@ use std::sync::Arc;
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
 impl Api {
+    /// Fails the waiting calls before a shutdown, and gives the deletes of their keys an election timeout.
+    pub(crate) async fn dismiss_waiters(&self) {
+        self.waiters_leave.send_replace(true);
+        let limit = self.context.limits.election_timeout;
+        let _each_logs_its_failure = tokio::time::timeout(limit, self.waiters_leave.closed()).await;
+    }
+
     /// Answers a call by following a recipe.
     async fn follow<T: Message + 'static, F: Future<Output = Result<T, EtcdError>>>(
         self: &Arc<Self>,

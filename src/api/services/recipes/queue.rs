@@ -8,12 +8,13 @@ use super::faults::{is_ambiguous, pause};
 use super::{Agent, failure, first_record, only, put};
 use bytes::Bytes;
 use rusd_messages::Seldom;
-use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use rusd_proto::mvccpb::KeyValue;
+use rusd_proto::{Code, EtcdError};
 use rusd_storage::KeyRange;
 use std::sync::LazyLock;
+use tokio::sync::watch;
 
 /// How often a call begins again because its key was deleted before it could adopt it.
 const JOIN_ATTEMPTS_MAX: usize = 4;
@@ -116,6 +117,7 @@ impl Queue {
             return Ok(Place {
                 // What an earlier call has won is not lost by giving up this one.
                 is_kept: is_first && found.is_some(),
+                must_leave: agent.api.waiters_leave.subscribe(),
                 agent,
                 queue: self,
                 key,
@@ -162,14 +164,23 @@ pub(super) struct Place {
     written: pb::ResponseHeader,
     is_first: bool,
     is_kept: bool,
+    must_leave: watch::Receiver<bool>,
 }
 
 impl Place {
     /// Waits until it is the first, and says when that was seen. None if it was lost meanwhile, as with its lease.
     pub(super) async fn turn(&mut self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
+        let mut must_leave = self.must_leave.clone();
         let turn = match self.is_first {
             true => Some(self.written),
-            false => self.outwait_others().await?,
+            false => tokio::select! {
+                turn = self.outwait_others() => turn?,
+                () = async { drop(must_leave.wait_for(|it| *it).await) } => {
+                    // As with etcd, whose clients see their connection close.
+                    let (code, text) = (Code::Unavailable, EtcdError::Stopped.to_string());
+                    return Err(EtcdError::Unreadable { code, text });
+                }
+            },
         };
         self.is_kept = true;
         Ok(turn)
@@ -221,7 +232,9 @@ impl Drop for Place {
             return;
         };
         let (agent, key, written) = (self.agent.clone(), self.key.clone(), self.written.revision);
+        let must_leave = self.must_leave.clone();
         runtime.spawn(async move {
+            let _delays_shutdown = must_leave;
             static LOGGED: LazyLock<Seldom> = LazyLock::new(Seldom::default);
             if let Err(error) = agent.clean_up(&key, written).await
                 && let Some(times) = LOGGED.due("waiter", 1)

@@ -243,3 +243,16 @@ async fn a_late_clean_up_spares_a_key_that_another_call_has_won_with() {
         .await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_until_the_keys_of_waiters_are_deleted() {
+    contest(async |member| {
+        let waiter = member.enter(2).await;
+        let before = member.api.revision();
+        member.api.dismiss_waiters().await;
+        assert_eq!(member.api.revision(), before + 1);
+        assert_eq!(waiter.await.unwrap().unwrap_err().code(), Code::Unavailable);
+        assert!(!member.key_stays().await);
+    })
+    .await;
+}
