@@ -97,7 +97,7 @@ step_go() {
 
 step_floods() {
     use_shipped
-    test_go_alone
+    test_go_alone -short=false
 }
 
 step_helm() {

@@ -53,7 +53,7 @@ share_go_builds() {
     export CGO_ENABLED=0 GOFLAGS
 }
 
-# What the Go suites need besides rusd. The argument is that of scripts/older-etcd.sh.
+# What the Go suites need besides rusd. The argument is `usual`, or `all` for every patch release of etcd.
 install_go_tools() {
     # The compiler is faster when it collects less garbage.
     export GOGC=400

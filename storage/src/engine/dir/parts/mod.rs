@@ -73,7 +73,11 @@ impl EngineDir {
         let parts = listed.map_or(Ok(Vec::new()), |named| list::read(&dir, &named));
         let mut parts = parts.unwrap_or_else(|error| {
             let path = dir.display();
-            tracing::warn!(%path, %error, "cannot read the checkpoint's list of parts; the next one copies all records");
+            tracing::warn!(
+                %path,
+                %error,
+                "cannot read the checkpoint's list of parts; the next one copies all records"
+            );
             Vec::new()
         });
         for part in &mut parts {
