@@ -122,11 +122,7 @@ step_explore() {
     RUSD_BIN=$debug/rusd scripts/faults.sh 600
 }
 
-# The debug build optimizes the simulator and Raft.
-step_simulation() {
-    build_debug
-    "$debug/rusd-simulation" --seed $(((RANDOM << 15) + RANDOM)) --seeds 5000
-}
+step_simulation() { scripts/simulate.sh --seed $(((RANDOM << 15) + RANDOM)); }
 
 # The debug build optimizes the engine `store`.
 step_soak() {

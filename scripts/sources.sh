@@ -68,7 +68,7 @@ sources_of() {
         apiserver) $2 "${go[@]}" tests/go/apiserver scripts/helm.sh ;;
         sweep) $2 "${go[@]}" tests/go/sweep ;;
         explore) $2 "${go[@]}" "${rust[@]}" tests/go/explorer scripts/faults.sh ;;
-        simulation) $2 "${rust[@]}" tests/{model,simulation} ;;
+        simulation) $2 "${rust[@]}" tests/{model,simulation} scripts/simulate.sh ;;
         soak) $2 "${go[@]}" tests/go/bench scripts/soak.sh ;;
     esac
 }
