@@ -50,18 +50,18 @@ func startTrio(t *testing.T, clients, peers *h.Certificate, flags ...string) tri
 	// No leader is lost because the machine is busy.
 	c.Cluster = &h.Cluster{Flags: append(flags, "--bcrypt-cost=4", "--election-timeout=3000")}
 	t.Cleanup(c.Close)
-	var founders []string
+	var initial []string
 	for _, own := range [][]string{{"--data-dir=" + c.volume.Dir}, nil, nil} {
 		m := h.Need(c.Reserve(h.Options{Bin: h.SubjectBin(), TLS: clients, Flags: own}))(t)
 		if peers == nil {
 			m.PeerURL = strings.Replace(m.PeerURL, "https", "http", 1)
 		}
-		founders = append(founders, m.Name+"="+m.PeerURL)
+		initial = append(initial, m.Name+"="+m.PeerURL)
 	}
 	if peers != nil {
 		c.Flags = append(c.Flags, peers.Flags("peer-")...)
 	}
-	h.Check(t, c.Found(founders))
+	h.Check(t, c.Found(initial))
 	c.full, c.leader = c.Members[0], c.Members[1]
 	h.Check(t, h.Until(h.Patience, func() error { return c.Lead(c.leader) }))
 	return c
