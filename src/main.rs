@@ -68,6 +68,14 @@ fn refuse(error: &ConfigError) -> ExitCode {
 }
 
 fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
+    if let Err(error) = process::confine_stop_signals() {
+        logging::early(
+            LogLevel::Fatal,
+            "cannot start a thread: raise the limit of processes",
+            &[("error", &error.to_string())],
+        );
+        return ExitCode::FAILURE;
+    }
     let _flushed_last = match logging::init(&config.logging) {
         Ok(guard) => guard,
         Err(error) => {

@@ -30,4 +30,4 @@ pub use notify::{ServiceState, notify_service_manager};
 pub(crate) use pressure::{MemoryUse, Pressure};
 pub(crate) use restart::{allow_restart, is_restartable, may_restart, restart_in_place};
 pub use restart::{restart_if_allowed, set_restartable};
-pub use signals::{StopSignal, ignore_stray_signals, stop_signal};
+pub use signals::{StopSignal, confine_stop_signals, ignore_stray_signals, stop_signal};

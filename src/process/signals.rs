@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
+use std::thread::JoinHandle;
 use tokio::signal::unix::{SignalKind, signal};
 
 const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
@@ -11,6 +12,8 @@ const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
 static WAS_ASKED_TO_STOP: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 /// While this is set, the signal handler exits with 0.
 static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// The thread of [`confine_stop_signals`]. A message makes it unblock them. It ends when the sender is dropped.
+static RECEIVER: Mutex<Option<(mpsc::SyncSender<()>, JoinHandle<()>)>> = Mutex::new(None);
 
 /// A signal that asks the process to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,24 @@ fn stray_signals() -> impl Iterator<Item = libc::c_int> {
     everywhere.into_iter().chain(more)
 }
 
+/// Makes one thread the only receiver of SIGTERM and SIGINT. Call it once, before any other thread starts.
+///
+/// A restart in place ends all other threads. A signal is lost if one of them has taken it, and has not run the handler
+/// yet. So a restart first waits for this thread to end.
+pub fn confine_stop_signals() -> std::io::Result<()> {
+    let (unblock, requests) = mpsc::sync_channel(1);
+    let thread = std::thread::Builder::new()
+        .name("stop-signals".to_owned())
+        .spawn(move || {
+            for () in requests {
+                mask_stop_signals(libc::SIG_UNBLOCK);
+            }
+        })?;
+    mask_stop_signals(libc::SIG_BLOCK);
+    *RECEIVER.lock().unwrap_or_else(PoisonError::into_inner) = Some((unblock, thread));
+    Ok(())
+}
+
 /// Resolves with the signal that asks the process to stop. Must be called inside a tokio runtime; signals are
 /// caught from the first poll on.
 pub async fn stop_signal() -> std::io::Result<StopSignal> {
@@ -93,7 +114,11 @@ pub async fn stop_signal() -> std::io::Result<StopSignal> {
         signal_hook::flag::register_conditional_shutdown(number, 0, IS_RESTARTING.clone())?;
     }
     // A signal that came during a restart in place is pending.
-    mask_stop_signals(libc::SIG_UNBLOCK);
+    match &*RECEIVER.lock().unwrap_or_else(PoisonError::into_inner) {
+        Some((unblock, _)) => unblock.send(()).map_err(std::io::Error::other)?,
+        None if IS_RESTARTING.load(Ordering::SeqCst) => {}
+        None => mask_stop_signals(libc::SIG_UNBLOCK),
+    }
     Ok(tokio::select! {
         _ = terminate.recv() => StopSignal::Terminate,
         _ = interrupt.recv() => StopSignal::Interrupt,
@@ -102,11 +127,16 @@ pub async fn stop_signal() -> std::io::Result<StopSignal> {
 
 /// Prepares this thread to execute a new process image. False if a stop signal has come already.
 ///
-/// A later signal either reaches another thread, which exits, or stays pending until the new image listens. Unblocked,
-/// the first process of a container would drop it, because it has no handler in between.
+/// A later signal stays pending until the new image listens. Unblocked, the first process of a container would drop
+/// it, because it has no handler in between. Without [`confine_stop_signals`], another thread may take it, and exits.
 pub(super) fn hold_stop_signals() -> bool {
     IS_RESTARTING.store(true, Ordering::SeqCst);
     mask_stop_signals(libc::SIG_BLOCK);
+    let mut receiver = RECEIVER.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((unblock, thread)) = receiver.take() {
+        drop(unblock);
+        let _cannot_panic = thread.join();
+    }
     !WAS_ASKED_TO_STOP.load(Ordering::SeqCst)
 }
 

@@ -2,8 +2,11 @@ package membership
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -101,6 +104,10 @@ func TestARemovedMemberReturnsOnlyAfterAResize(t *testing.T) {
 // Kubernetes stops a pod right after its member was removed, which is when the member restarts in place.
 func TestASignalDuringARestartInPlaceStopsTheMember(t *testing.T) {
 	w, m := threeMembers(t)
+	// The restart waits only for this thread. Any other one could take the signal, and end before it runs the handler.
+	if threads := receiversOfSIGTERM(t, m[1].Pid()); slices.ContainsFunc(threads, func(name string) bool { return name != "stop-signals" }) {
+		t.Errorf("these threads receive SIGTERM: %q", threads)
+	}
 	stopped := make(chan error, 1)
 	go func() {
 		for began := time.Now(); time.Since(began) < patience && !strings.Contains(wholeLog(m[1]), "closed the server"); {
@@ -110,6 +117,23 @@ func TestASignalDuringARestartInPlaceStopsTheMember(t *testing.T) {
 	}()
 	w.remove(m[1], m[0])
 	h.Check(t, <-stopped)
+}
+
+func receiversOfSIGTERM(t *testing.T, pid int) (threads []string) {
+	for _, path := range h.Need(filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid)))(t) {
+		status, err := os.ReadFile(path)
+		// A thread that has just ended has no file, or no signal state in it.
+		if err != nil || strings.Contains(string(status), "Threads:\t0") {
+			continue
+		}
+		var blocked uint64
+		_, mask, _ := strings.Cut(string(status), "SigBlk:")
+		h.Need(fmt.Sscanf(mask, "%x", &blocked))(t)
+		if blocked&(1<<(syscall.SIGTERM-1)) == 0 {
+			threads = append(threads, strings.Fields(string(status))[1])
+		}
+	}
+	return threads
 }
 
 func TestAResizeOutlastsItsCommandAndARestartOfAll(t *testing.T) {
