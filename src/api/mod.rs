@@ -106,6 +106,7 @@ pub struct Api {
     disk: Arc<DiskBudget>,
     backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
     steering: std::sync::OnceLock<Arc<dyn Steering>>,
+    detour: std::sync::OnceLock<std::sync::Weak<dyn relaying::Detour>>,
     /// True once waiters for locks must leave. Each holds a receiver until it has won, or its key is deleted.
     waiters_leave: tokio::sync::watch::Sender<bool>,
 }
@@ -128,6 +129,7 @@ impl Api {
             disk: Arc::new(DiskBudget::new().0),
             backup: None,
             steering: Default::default(),
+            detour: Default::default(),
             waiters_leave: Default::default(),
         }
     }

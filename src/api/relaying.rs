@@ -7,6 +7,7 @@ use super::observe::observed::Observed;
 use super::own::OwnRpc;
 use super::{Api, CallType, Caller, Rpc};
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use prometheus::IntGauge;
 use prost::Message;
 use rusd_messages::RaftStatus;
@@ -14,7 +15,7 @@ use rusd_messages::metrics::gauge;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_storage::ReadAt;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -111,7 +112,27 @@ impl AnyRpc {
     }
 }
 
+/// Relays a call that a handler makes for its client.
+pub(crate) trait Detour: Send + Sync {
+    /// The encoded responses to one encoded request. Without a peer, the first item is the [`refusal`].
+    fn call(
+        self: Arc<Self>,
+        rpc: Rpc,
+        caller: Caller,
+        request: Bytes,
+    ) -> BoxStream<'static, Result<Bytes, EtcdError>>;
+}
+
 impl Api {
+    pub(crate) fn set_detour(&self, detour: Weak<dyn Detour>) {
+        self.detour.get_or_init(|| detour);
+    }
+
+    /// None while this member follows the log.
+    pub(super) fn detour(&self) -> Option<Arc<dyn Detour>> {
+        self.detour.get().filter(|_| self.is_relaying())?.upgrade()
+    }
+
     pub(crate) fn is_relaying(&self) -> bool {
         cause(&self.context.raft).is_some()
     }

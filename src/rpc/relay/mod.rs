@@ -6,6 +6,7 @@
 //!
 //! Each client connection has a tunnel of its own. The healthy member serves it as a connection of that client.
 
+mod detour;
 mod grpc;
 mod responses;
 mod tunnel;
@@ -21,7 +22,7 @@ use rusd_messages::metrics::counters;
 use rusd_messages::{MemberId, Seldom};
 use rusd_proto::{Code, EtcdError};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Instant;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
@@ -50,6 +51,8 @@ pub(crate) struct Relay {
     /// The highest revision in a relayed response, or 0.
     returned: AtomicI64,
     ended: Notify,
+    /// At most one for each client connection.
+    detours: std::sync::Mutex<Vec<Weak<Link>>>,
     logged: Seldom,
 }
 
@@ -66,8 +69,10 @@ impl Relay {
             connections,
             returned: AtomicI64::new(0),
             ended: Notify::new(),
+            detours: Default::default(),
             logged: Seldom::default(),
         });
+        relay.api.set_detour(Arc::<Self>::downgrade(&relay));
         let running = relay.clone();
         tokio::spawn(async move {
             loop {

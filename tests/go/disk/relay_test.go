@@ -20,6 +20,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding/gzip"
@@ -415,5 +416,35 @@ func TestRelayedStreamsEndWhenTheLeaderChanges(t *testing.T) {
 		h.Check(t, c.Lead(c.Members[2]))
 		says(t, failure(watch.Recv()), "Unavailable")
 		says(t, failure(renewals.Recv()), "Unavailable")
+	})
+}
+
+func TestRelayPassesALockToEarlierWaitersInOrder(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		c.enableAuth()
+		root, locks := c.logIn(c.full.Conn, "root"), lockpb.NewLockClient(c.full.Conn)
+		winners := make(chan string, 3)
+		for id := int64(1); id <= 3; id++ {
+			h.Need(pb.NewLeaseClient(c.full.Conn).LeaseGrant(root, &pb.LeaseGrantRequest{ID: id, TTL: 3600}))(t)
+			go func() {
+				held, err := locks.Lock(root, &lockpb.LockRequest{Name: []byte("n"), Lease: id})
+				winners <- string(held.GetKey()) + status.Convert(err).Message()
+			}()
+			h.Check(t, h.Until(h.Patience, func() error {
+				own, err := pb.NewKVClient(c.full.Conn).Range(root, &pb.RangeRequest{Key: fmt.Append(nil, "n/", id)})
+				if own.GetCount() != 1 {
+					return fmt.Errorf("lease %d is not in the queue: %v", id, err)
+				}
+				return nil
+			}))
+		}
+		c.fill()
+		for _, key := range []string{"n/1", "n/2", "n/3"} {
+			if winner := <-winners; winner != key || len(winners) > 0 {
+				t.Fatalf("the turn of %s went to %q and %d others", key, winner, len(winners))
+			}
+			h.Need(locks.Unlock(root, &lockpb.UnlockRequest{Key: []byte(key)}))(t)
+		}
 	})
 }

@@ -5,6 +5,7 @@
 //!
 //! Every step is a call of [`Api`] as the caller. So a recipe has no state, and no rights, of its own.
 
+mod detour;
 mod election;
 mod faults;
 mod lock;
@@ -14,7 +15,8 @@ mod tests;
 
 pub use election::Leaders;
 
-use crate::api::{Answers, Api, Caller, Rpc, watch};
+use crate::api::consensus::Consensus;
+use crate::api::{Api, Caller, Rpc};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use prost::Message;
@@ -95,7 +97,10 @@ impl Agent {
 
     /// The first record of a range.
     async fn get(&self, range: pb::RangeRequest) -> Result<Seen, EtcdError> {
-        let response = self.api.range(&self.caller, range).await?;
+        let response = match self.at_peer(Rpc::Range, &range).await {
+            Some(response) => response?,
+            None => self.api.range(&self.caller, range).await?,
+        };
         Ok(Seen {
             kv: first_record(&response)?,
             header: response.header.unwrap_or_default(),
@@ -115,7 +120,10 @@ impl Agent {
             compare::TargetUnion::CreateRevision(revision),
         );
         let txn = conditional(key, created, then, otherwise);
-        self.api.txn(&self.caller, txn).await
+        match self.at_peer(Rpc::Txn, &txn).await {
+            Some(response) => response,
+            None => self.api.txn(&self.caller, txn).await,
+        }
     }
 
     /// Deletes a key, unless it has been made anew since.
@@ -133,9 +141,17 @@ impl Agent {
             ..Default::default()
         };
         let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
-        let requests = stream::iter([Ok(pb::WatchRequest { request_union })]);
+        let request = pb::WatchRequest { request_union };
+        let responses = match self.watch_at_peer(&request).await {
+            Some(responses) => responses,
+            None => {
+                Consensus::of(self.api.context()).check_serving()?;
+                let requests = stream::iter([Ok(request)]);
+                self.api.watch(&self.caller, requests).await?.boxed()
+            }
+        };
         Ok(Changes {
-            responses: self.api.watch(&self.caller, requests).await?,
+            responses,
             header: pb::ResponseHeader::default(),
             events: Vec::new().into_iter(),
         })
@@ -150,7 +166,7 @@ struct Seen {
 
 /// A watch, event by event.
 struct Changes {
-    responses: Answers<watch::Responses>,
+    responses: detour::Replies<pb::WatchResponse>,
     header: pb::ResponseHeader,
     events: std::vec::IntoIter<Bytes>,
 }

@@ -195,17 +195,25 @@ impl Place {
             let Some(ahead) = seen.kv else {
                 return agent.outlast(|| self.claim()).await;
             };
-            match self.until_deleted(&ahead.key, seen.header.revision).await {
-                Err(error) if agent.is_transient(&error) => pause(1).await,
-                deleted => deleted?,
-            }
+            self.until_deleted(&ahead.key, seen.header.revision).await?;
         }
     }
 
-    async fn until_deleted(&self, key: &Bytes, after: i64) -> Result<(), EtcdError> {
-        let mut changes = self.agent.changes(only(key), after).await?;
-        while changes.next_put().await?.is_some() {}
-        Ok(())
+    /// Resumes a watch that a fault has ended. Unlike a read, that needs no quorum.
+    async fn until_deleted(&self, key: &Bytes, mut after: i64) -> Result<(), EtcdError> {
+        let agent = &self.agent;
+        loop {
+            let mut changes = agent.outlast(|| agent.changes(only(key), after)).await?;
+            loop {
+                match changes.next_put().await {
+                    Ok(Some((_, kv))) => after = kv.mod_revision,
+                    Ok(None) => return Ok(()),
+                    Err(error) if agent.is_transient(&error) => break,
+                    Err(error) => return Err(error),
+                }
+            }
+            pause(1).await;
+        }
     }
 
     /// Confirms that the key still exists, and that no other call's clean-up can delete it.
