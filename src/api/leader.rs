@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 /// How often a member that knows of no leader looks for one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Polls without a leader, one per election timeout, after which a stream that requires one ends (G-04).
+const LEADERLESS_POLLS_MAX: u32 = 3;
 
 impl Consensus<'_> {
     pub(super) fn is_leader(self) -> bool {
@@ -92,6 +94,16 @@ impl Consensus<'_> {
         if !wait.is_zero() {
             let _leaderless = tokio::time::timeout(wait, self.leader()).await;
         }
+    }
+
+    /// Resolves with the error that ends a stream whose caller requires a leader.
+    pub(super) async fn until_leaderless(self) -> EtcdError {
+        let mut polls = 0;
+        while polls < LEADERLESS_POLLS_MAX {
+            tokio::time::sleep(self.limits().election_timeout).await;
+            polls = self.raft().leader().map_or(polls + 1, |_| 0);
+        }
+        EtcdError::NoLeader
     }
 
     /// Resolves when this member knows that another one does not lead any more.

@@ -84,6 +84,29 @@ async fn g_02_compact_and_alarm_say_the_revision_of_now() {
     assert_eq!(answer.unwrap().header, header(1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn g_04_three_polls_in_a_row_without_a_leader_end_a_keep_alive_stream() {
+    let (world, mut caller) = (World::new(), caller());
+    caller.requires_leader = true;
+    let renewed = world.api.lease_keep_alive(&caller, tokio_stream::pending());
+    let mut renewed = renewed.await.unwrap();
+    let poll = world.api.context().limits.election_timeout;
+    tokio::time::timeout(poll / 2, renewed.next())
+        .await
+        .unwrap_err();
+    for has_leader in [true, false, false, true, false, false] {
+        world
+            .raft
+            .set_leadership(Term(3), has_leader.then_some(MemberId(8)));
+        tokio::time::timeout(poll, renewed.next())
+            .await
+            .unwrap_err();
+    }
+    let ended = tokio::time::timeout(poll, renewed.next()).await;
+    assert_eq!(ended, Ok(Some(Err(EtcdError::NoLeader))));
+    assert_eq!(renewed.next().await, None);
+}
+
 #[tokio::test]
 async fn g_04_without_a_leader_whoever_requires_one_is_refused_on_every_kind_of_call() {
     let world = World::new();

@@ -4,7 +4,7 @@ use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::context::{answered, ask, refused, unfailing};
 use crate::api::observe::metrics::Received;
-use crate::api::{Answers, Api, Caller, REPLY_COPIES_MAX, Rpc, check_reply};
+use crate::api::{Answers, Api, Caller, Context, REPLY_COPIES_MAX, Rpc, check_reply};
 use bytes::Bytes;
 use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
@@ -15,6 +15,8 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::Access;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
 use tokio_stream::StreamExt;
 
 /// The longest time to live, in seconds (L-01).
@@ -25,6 +27,23 @@ const NO_LEASE_TTL: i64 = -1;
 /// What comes of a stream of renewals.
 pub type Renewed =
     Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, EtcdError>> + Send>>;
+
+/// Ends a stream on a member without a leader, so that its client renews at another one in time (G-04).
+fn while_led(mut renewed: Renewed, context: Arc<Context>) -> Renewed {
+    let mut lost = Some(Box::pin(async move {
+        Consensus::of(&context).until_leaderless().await
+    }));
+    Box::pin(futures_util::stream::poll_fn(move |task| {
+        match lost.as_mut().map(|it| it.as_mut().poll(task)) {
+            Some(Poll::Pending) => renewed.as_mut().poll_next(task),
+            Some(Poll::Ready(error)) => {
+                lost = None;
+                Poll::Ready(Some(Err(error)))
+            }
+            None => Poll::Ready(None),
+        }
+    }))
+}
 
 /// Checks the TTL of a grant, raises it to this member's minimum, and chooses an ID if there is none.
 pub(in crate::api) fn complete_grant(
@@ -74,6 +93,7 @@ impl Api {
         let context = self.context.clone();
         self.streaming(Rpc::LeaseKeepAlive, caller, async {
             let received = Received::on(Rpc::LeaseKeepAlive);
+            let requires_leader = caller.requires_leader;
             let (requests, caller) = (self.metered(caller, requests), caller.clone());
             let renewed: Renewed = Box::pin(requests.then(move |request| {
                 let (context, caller) = (context.clone(), caller.clone());
@@ -82,7 +102,10 @@ impl Api {
                 }
                 async move { Leases::of(&context).renew(&caller, request?.id).await }
             }));
-            Ok(renewed)
+            Ok(match requires_leader {
+                true => while_led(renewed, self.context.clone()),
+                false => renewed,
+            })
         })
         .await
     }

@@ -18,11 +18,11 @@ use crate::api::observe::observed::Observed;
 use crate::api::observe::usage::Creating;
 use crate::api::{Answers, Api, Caller, Context, Rpc};
 use futures_core::Stream;
+use rusd_messages::Port;
 use rusd_messages::watch::{
     Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
     WakeThrough, WatchRefusal, part_of_one, pieces, sink,
 };
-use rusd_messages::{Port, RaftStatus};
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use rusd_proto::{Code, EtcdError};
@@ -31,11 +31,8 @@ use rusd_storage::{ReadAt, Views};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use std::time::Duration;
 use tokio_stream::StreamExt;
 
-/// Polls without a leader, one per election timeout, after which a stream that requires one ends (G-04).
-const LEADERLESS_POLLS_MAX: u32 = 3;
 /// Never the bound in force: each stream is in at most one message.
 const WAKE_QUEUE: usize = 1024;
 
@@ -54,7 +51,6 @@ handles! {
     Watches<'a>(context) {
         consensus: Consensus<'a> = Consensus::of(context),
         hub: &'a WatchPorts = &context.ports.watch,
-        raft: &'a Arc<RaftStatus> = &context.raft,
         views: &'a Views = &context.views,
         limits: &'a Limits = &context.limits,
     }
@@ -107,10 +103,7 @@ impl Api {
             caller: caller.clone(),
             context: context.clone(),
         };
-        let leader = caller
-            .requires_leader
-            .then(|| (watches.raft().clone(), watches.limits().election_timeout));
-        let over = tokio::spawn(until_over(requests, leader));
+        let over = tokio::spawn(until_over(requests));
         Ok(Responses::new(
             (stream, reader),
             over,
@@ -139,49 +132,15 @@ fn wake_streams_from_here(wake_through: &Port<WakeThrough>) {
 }
 
 /// Resolves to the reason when the stream is to end before its client goes away.
-async fn until_over<R>(
-    requests: Requests<R>,
-    leader: Option<(Arc<RaftStatus>, Duration)>,
-) -> EtcdError
+async fn until_over<R>(requests: Requests<R>) -> EtcdError
 where
     R: Stream<Item = Result<WatchRequest, EtcdError>> + Unpin,
 {
-    let context = requests.context.clone();
+    let (context, requires_leader) = (requests.context.clone(), requests.caller.requires_leader);
     tokio::select! {
         error = requests.take_all() => error,
         error = Consensus::of(&context).until_unable() => error,
-        () = leader_lost(leader) => EtcdError::NoLeader,
-    }
-}
-
-async fn leader_lost(required: Option<(Arc<RaftStatus>, Duration)>) {
-    let Some((raft, election_timeout)) = required else {
-        return std::future::pending().await;
-    };
-    let mut grace = LeaderGrace::default();
-    loop {
-        tokio::time::sleep(election_timeout).await;
-        if !grace.goes_on(raft.leader().is_some()) {
-            return;
-        }
-    }
-}
-
-/// How long a stream that requires a leader has been without.
-#[derive(Debug, Default)]
-struct LeaderGrace {
-    leaderless_polls: u32,
-}
-
-impl LeaderGrace {
-    /// Counts a poll; false when there were too many without a leader in a row.
-    fn goes_on(&mut self, has_leader: bool) -> bool {
-        self.leaderless_polls = if has_leader {
-            0
-        } else {
-            self.leaderless_polls + 1
-        };
-        self.leaderless_polls < LEADERLESS_POLLS_MAX
+        error = Consensus::of(&context).until_leaderless(), if requires_leader => error,
     }
 }
 
@@ -285,20 +244,4 @@ async fn refusal(
         EtcdError::UserEmpty => WatchRefusal::UserEmpty,
         _ => WatchRefusal::PermissionDenied,
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn g_04_three_polls_in_a_row_without_a_leader_are_too_many() {
-        let mut grace = LeaderGrace::default();
-        let polls = [true, false, false, true, false, false, false];
-        let goes_on: Vec<bool> = polls
-            .into_iter()
-            .map(|has_leader| grace.goes_on(has_leader))
-            .collect();
-        assert_eq!(goes_on, [true, true, true, true, true, true, false]);
-    }
 }
