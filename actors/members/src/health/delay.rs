@@ -22,6 +22,8 @@ pub(super) struct Delay {
     dense_until_ms: u64,
     round_since_ms: u64,
     late_ms: u64,
+    /// The longest lateness in this round and in the two before.
+    longest_ms: [u64; 3],
 }
 
 impl Delay {
@@ -33,12 +35,19 @@ impl Delay {
         let late_ms = self.due_ms.map_or(0, |it| now_ms.saturating_sub(it));
         if late_ms >= LATE_MS {
             self.late_ms += late_ms;
+            self.longest_ms[0] = self.longest_ms[0].max(late_ms);
             self.dense_until_ms = now_ms + DENSE_MS;
         }
     }
 
+    /// The longest recent wait.
+    pub(super) fn pause_ms(&self) -> u64 {
+        self.longest_ms.into_iter().max().unwrap_or(0)
+    }
+
     /// Returns the milliseconds of delay per second.
     pub(super) fn end_round(&mut self, now_ms: u64) -> u64 {
+        self.longest_ms = [0, self.longest_ms[0], self.longest_ms[1]];
         let length_ms = now_ms - std::mem::replace(&mut self.round_since_ms, now_ms);
         std::mem::take(&mut self.late_ms) * 1_000 / length_ms.max(1)
     }

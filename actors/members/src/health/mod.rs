@@ -161,7 +161,7 @@ impl Health {
             syncs: (0, 0),
             disk: Symptom::new(4, SYNC_MARGIN_MS),
             scheduling: Symptom::new(4, DELAY_MARGIN_MS),
-            network: Symptom::new(3, TRIP_MARGIN_MS),
+            network: Symptom::new(3, TRIP_MARGIN_MS).at_once(),
             trips: Default::default(),
             delay: Default::default(),
             links: Default::default(),
@@ -233,8 +233,8 @@ impl Health {
         let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !facts.is_short);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
 
-        let delay_ms = self.scheduling.recent().unwrap_or(0);
-        self.trips.end_round(self.now_ms, delay_ms, facts);
+        self.trips
+            .end_round(self.now_ms, self.delay.pause_ms(), facts);
         let (recent_ms, usual_ms) = self.trips.least_risen(self.network.holds()).unzip();
         self.network.end_round(recent_ms, usual_ms);
     }

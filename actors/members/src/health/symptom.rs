@@ -11,6 +11,7 @@ const EXPIRY: u32 = 300;
 pub(super) struct Symptom {
     factor: u64,
     margin: u64,
+    onset: u32,
     /// The values of the last two rounds, the newest first.
     values: [Option<u64>; 2],
     /// The last value, if no peer had one. A peer's value for the same write may arrive a round later.
@@ -28,8 +29,14 @@ impl Symptom {
         Self {
             factor,
             margin,
+            onset: ONSET,
             ..Self::default()
         }
+    }
+
+    /// For a value that already covers several rounds.
+    pub(super) fn at_once(self) -> Self {
+        Self { onset: 1, ..self }
     }
 
     pub(super) fn holds(&self) -> bool {
@@ -84,7 +91,7 @@ impl Symptom {
             true if self.exceeds(own.saturating_mul(2), best) => 0,
             true => self.score + 1,
         };
-        if self.score >= if self.holds { RECOVERY } else { ONSET } {
+        if self.score >= if self.holds { RECOVERY } else { self.onset } {
             (self.score, self.holds) = (0, !self.holds);
         }
     }

@@ -3,13 +3,18 @@
 //! Reports share a stream with Raft's messages, so a sample includes the retransmission of lost packets. It also
 //! includes the time for which a busy member does not read. Load follows the leader, so it must not look like distance:
 //! a sample raises a round trip only as far as the load at both ends cannot explain it.
+//!
+//! Packet loss delays only some samples, and stalls each link at other times. A mean of a few seconds hides that. So a
+//! link also has a *tail*: the delay that the slowest sample has reached in most of the recent rounds.
 
-use super::{Facts, ROUND_MS, SAMPLE_MS};
+use super::{Facts, ROUND_MS, SAMPLE_MS, TRIP_MARGIN_MS};
 use rusd_messages::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A round trip is the mean of so many rounds, without the worst.
 const ROUNDS: usize = 4;
+/// The tail is the median of so many rounds.
+const TAIL_ROUNDS: usize = 9;
 /// A member with writes ticks at least so often. It may skip a report that follows another closely.
 const WRITING_GAP_MS: u64 = 400;
 /// The usual round trip is the shortest in the current and the previous period of this length.
@@ -23,7 +28,11 @@ struct Trip {
     due_ms: Option<u64>,
     /// The number and the sum of this round's samples.
     samples: (u64, u64),
+    /// The slowest of them.
+    peak_ms: u64,
     rounds: VecDeque<u64>,
+    /// The slowest sample of each round, less what load explains. The newest is first.
+    peaks_ms: [u64; TAIL_ROUNDS],
     recent_ms: Option<u64>,
     shortest_ms: [Option<u64>; 2],
 }
@@ -43,12 +52,25 @@ impl Trip {
         self.due_ms.map_or(0, |it| now_ms.saturating_sub(it))
     }
 
+    /// 0 for ordinary jitter.
+    fn tail_ms(&self) -> u64 {
+        let mut peaks_ms = self.peaks_ms;
+        peaks_ms.sort_unstable();
+        match peaks_ms[TAIL_ROUNDS / 2] {
+            ..TRIP_MARGIN_MS => 0,
+            median_ms => median_ms,
+        }
+    }
+
     fn end_round(&mut self, now_ms: u64, queueing_ms: u64) {
         let (count, sum_ms) = std::mem::take(&mut self.samples);
         let overdue_ms = Some(self.overdue_ms(now_ms)).filter(|it| *it > 0);
         let Some(mean_ms) = sum_ms.checked_div(count).or(overdue_ms) else {
             return;
         };
+        let peak_ms = std::mem::take(&mut self.peak_ms).max(overdue_ms.unwrap_or(0));
+        self.peaks_ms.rotate_right(1);
+        self.peaks_ms[0] = peak_ms.saturating_sub(queueing_ms);
         let before_ms = self.recent_ms.unwrap_or(mean_ms);
         self.rounds.truncate(ROUNDS - 1);
         self.rounds
@@ -87,23 +109,24 @@ impl Trips {
                 .get(&own.0)
                 .filter(|it| **it <= arrived_ms + 2)
             {
-                trip.samples.0 += 1;
-                trip.samples.1 += arrived_ms
+                let sample_ms = arrived_ms
                     .saturating_sub(*echo_ms)
                     .max(trip.overdue_ms(*arrived_ms));
+                trip.samples = (trip.samples.0 + 1, trip.samples.1 + sample_ms);
+                trip.peak_ms = trip.peak_ms.max(sample_ms);
             }
             let gap_ms = report.sync_ms.map_or(ROUND_MS, |_| WRITING_GAP_MS);
             trip.due_ms = Some(arrived_ms + gap_ms + SAMPLE_MS);
         }
     }
 
-    /// `delay_ms` is the time per second for which this member has waited to run.
-    pub(super) fn end_round(&mut self, now_ms: u64, delay_ms: u64, facts: &Facts) {
+    /// `pause_ms` is the longest time for which this member has recently waited to run.
+    pub(super) fn end_round(&mut self, now_ms: u64, pause_ms: u64, facts: &Facts) {
         let (began_ms, was_busy_ms) = std::mem::replace(&mut self.round, (now_ms, facts.busy_ms));
         let busy_ms = facts.busy_ms.saturating_sub(was_busy_ms);
         let per_mille = (busy_ms * 1_000 / (now_ms - began_ms).max(1)).min(999);
-        // The wait in a queue grows without bound as its server nears saturation.
-        self.queueing_ms = delay_ms + per_mille * per_mille / (2 * (1_000 - per_mille));
+        // A round trip passes each member twice. The wait in a queue grows without bound as its server nears saturation.
+        self.queueing_ms = 2 * pause_ms + per_mille * per_mille / (2 * (1_000 - per_mille));
         self.peers.retain(|id, _| facts.voters.contains(id));
         for (id, trip) in &mut self.peers {
             if now_ms / PERIOD_MS > began_ms / PERIOD_MS {
@@ -117,17 +140,16 @@ impl Trips {
     pub(super) fn recent(&self) -> BTreeMap<u64, u64> {
         let peers = self.peers.iter();
         peers
-            .filter_map(|(id, it)| Some((id.0, it.recent_ms?)))
+            .filter_map(|(id, it)| Some((id.0, it.recent_ms?.max(it.tail_ms()))))
             .collect()
     }
 
-    /// The recent and the usual round trip of the link that has risen least. One bad peer does not raise it.
-    /// Packets are lost at random, so a member that `is_sick` is judged by the worst round.
+    /// The tail and the usual round trip of the link that has risen least. One bad peer does not raise it.
+    /// Packets are lost at random, so a member that `is_sick` is also judged by its worst round.
     pub(super) fn least_risen(&self, is_sick: bool) -> Option<(u64, u64)> {
         let measured = self.peers.values().filter_map(|it| {
             let worst_ms = it.rounds.iter().copied().max().filter(|_| is_sick);
-            worst_ms
-                .or(it.recent_ms)
+            (it.recent_ms.map(|_| it.tail_ms()).max(worst_ms))
                 .zip(it.shortest_ms.into_iter().flatten().min())
         });
         measured.min_by_key(|(recent_ms, usual_ms)| recent_ms.saturating_sub(*usual_ms))
