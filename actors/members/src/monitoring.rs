@@ -109,6 +109,7 @@ impl Monitoring {
         let shared = links.connections.health();
         shared.awaited.set(self.core.awaited().to_vec());
         shared.unfit.set(self.core.unfit());
+        links.raft.succession.successors.set(self.core.successors());
         for (cause, had) in before.into_iter().filter(|it| self.core.has(it.0) != it.1) {
             metrics::sick(cause, !had);
             match had {

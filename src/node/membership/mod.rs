@@ -23,6 +23,7 @@ use rusd_members::autopilot::{
     self, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, Report, Task,
 };
 use rusd_members::{PilotLinks, PilotMessage};
+use rusd_messages::cells::peer_health::MemberList;
 use rusd_messages::{Clock, Delivery, Port};
 use rusd_proto::member_json::MemberJson;
 use rusd_proto::rusdpb::MembershipStatus;
@@ -138,7 +139,7 @@ impl Membership {
             Port::to_thread("membership_effects", EFFECTS_QUEUE),
         );
         let publish = Box::new(move |report, status| cell.store(Arc::new((report, status))));
-        let held = core.hold();
+        let (held, successors) = (core.hold(), core.successors());
         let (actor, _alive) = start_actor(core, PilotLinks { effects, publish })?;
         let membership = Arc::new(Self {
             greeter: Greeter::new(&settings.token),
@@ -155,13 +156,18 @@ impl Membership {
             held,
             _alive,
         });
-        tokio::spawn(membership.clone().drive(clock, queued));
+        tokio::spawn(membership.clone().drive(clock, queued, successors));
         tokio::spawn(membership.clone().watch_volumes(arrivals));
         Ok(membership)
     }
 
     /// One task samples all views, so that none overtakes a newer one.
-    async fn drive(self: Arc<Self>, clock: Clock, effects: flume::Receiver<Delivery<Effect>>) {
+    async fn drive(
+        self: Arc<Self>,
+        clock: Clock,
+        effects: flume::Receiver<Delivery<Effect>>,
+        successors: Arc<MemberList>,
+    ) {
         let mut ticks =
             tokio::time::interval(self.config.raft.election_timeout / TICKS_PER_ELECTION);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -184,6 +190,7 @@ impl Membership {
                     .context
                     .connections
                     .set_history(self.owner().history);
+                successors.set(cluster.context.raft.succession.successors.get());
                 self.input(Input::View(cluster.view()));
             }
             outcome.into_iter().for_each(|it| self.input(it));

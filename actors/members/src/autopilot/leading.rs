@@ -3,6 +3,7 @@
 
 use super::{Autopilot, Member, Report, Step, Task, View, draw, quorum};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
+use std::cmp::Reverse;
 
 /// A learner is dropped when it has been unreachable for this many times `--auto-membership-timeout`.
 const LEARNER_TIMEOUTS: u64 = 12;
@@ -167,7 +168,9 @@ impl Autopilot {
         }
         if view.is_leaving(view.member) {
             let healthy = others.filter(|it| self.health.is_healthy(it.id));
-            let successor = healthy.min_by_key(|it| !is_seated(intent, it))?;
+            let ranked = self.successors.get();
+            let rank = |id: u64| Reverse(ranked.iter().position(|it| it.0 == id));
+            let successor = healthy.min_by_key(|it| (!is_seated(intent, it), rank(it.id)))?;
             if is_seated(intent, successor) || member.id == view.member {
                 let decision = format!(
                     "move the leader to {}, because this member is leaving",

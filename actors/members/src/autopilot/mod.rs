@@ -40,6 +40,7 @@ pub use resize::Refusal;
 
 use peers::Peers;
 use rusd_messages::MemberId;
+use rusd_messages::cells::peer_health::MemberList;
 use rusd_proto::derived_ids;
 use rusd_proto::rusdpb::{MembershipDecision, MembershipIntent, MembershipStatus};
 use std::collections::{BTreeSet, VecDeque};
@@ -190,6 +191,7 @@ pub struct Autopilot {
     has_ended: bool,
     waiting: Option<String>,
     hold: Arc<OnceLock<String>>,
+    successors: Arc<MemberList>,
     decisions: VecDeque<(u64, String)>,
     effects: Vec<Effect>,
 }
@@ -251,9 +253,15 @@ impl Autopilot {
             has_ended: false,
             waiting: None,
             hold: Arc::default(),
+            successors: Arc::default(),
             decisions: VecDeque::new(),
             effects: Vec::new(),
         }
+    }
+
+    /// The health core's ranking of this leader's successors, the best last. The shell sets it before each view.
+    pub fn successors(&self) -> Arc<MemberList> {
+        self.successors.clone()
     }
 
     /// Takes an input, and returns what follows from it.

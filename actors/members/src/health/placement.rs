@@ -223,13 +223,25 @@ impl Health {
         }
     }
 
-    /// The best of the voters that `reason` accepts.
+    /// Who should take over if this leader leaves the cluster, the best last. Empty on a follower.
+    pub(crate) fn successors(&self) -> Vec<MemberId> {
+        match self.leads() {
+            true => self.rank(Reason::Shutdown, None),
+            false => Vec::new(),
+        }
+    }
+
     fn successor(&self, reason: Reason, failed: Option<Attempt>) -> Option<MemberId> {
+        self.rank(reason, failed).pop()
+    }
+
+    /// The voters that `reason` accepts, the best last.
+    fn rank(&self, reason: Reason, failed: Option<Attempt>) -> Vec<MemberId> {
         let voters = self.facts.voters.iter().copied();
         let accepted = voters.filter(|id| self.accepts(reason, *id));
-        let candidates: Vec<_> = accepted.map(|id| (id, self.estimate(id))).collect();
+        let mut candidates: Vec<_> = accepted.map(|id| (id, self.estimate(id))).collect();
         let fastest = candidates.iter().filter_map(|it| it.1).min();
-        let best = candidates.into_iter().max_by_key(|(id, estimate)| {
+        candidates.sort_by_cached_key(|(id, estimate)| {
             let report = self.facts.report(*id);
             let condition = report.map(|it| &it.condition);
             (
@@ -249,7 +261,7 @@ impl Health {
                 estimate.map(Reverse),
             )
         });
-        best.map(|it| it.0)
+        candidates.into_iter().map(|it| it.0).collect()
     }
 
     /// Whether a move to a peer serves `reason`.

@@ -1,5 +1,6 @@
 //! The facts and requests around a voluntary change of leader. The members actor decides, and Raft acts.
 
+use super::peer_health::MemberList;
 use super::vitals::Flag;
 use crate::{Index, Reply, Term};
 use rusd_proto::EtcdError;
@@ -17,6 +18,8 @@ pub struct Succession {
     pub outpaced: Flag,
     /// A request to hand over before a shutdown is waiting.
     pub leaving: Flag,
+    /// Who should take over from this leader, the best last. The members actor writes it.
+    pub successors: MemberList,
     request: Mutex<Option<Outcome>>,
     resigned: AtomicU64,
     handover: Mutex<(Term, Index)>,

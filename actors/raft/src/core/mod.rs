@@ -467,8 +467,9 @@ impl Core {
             return;
         }
         let was_member = self.gate.membership().has_me();
+        let successors = self.status.succession.successors.get();
         self.gate
-            .settle(index, barrier.change.filter(|_| !rejected));
+            .settle(index, barrier.change.filter(|_| !rejected), &successors);
         if was_member && !self.gate.membership().has_me() {
             // It goes on for the others. Its own callers had better ask them.
             self.was_removed = true;

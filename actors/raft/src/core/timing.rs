@@ -54,7 +54,8 @@ impl Core {
             self.gate.mind_the_disk(hangs || is_full);
             self.check_outpaced();
             if self.gate.leads() && self.must_resign(is_full) {
-                self.gate.step_down();
+                self.gate
+                    .step_down(&self.status.succession.successors.get());
             }
             self.gate.tick();
         }

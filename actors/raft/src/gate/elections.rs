@@ -82,10 +82,10 @@ impl Gate {
     }
 
     /// Resigns, and gives the others time for two elections. With the longest log, this member would win again.
-    pub(crate) fn step_down(&mut self) {
+    pub(crate) fn step_down(&mut self, successors: &[MemberId]) {
         if !self.membership.is_sole_voter() {
             self.elections.abstains = 4 * self.raft().election_timeout();
-            self.resign();
+            self.resign(successors);
         }
     }
 

@@ -316,7 +316,12 @@ impl Gate {
 
     /// The membership change at `index` is settled. `change` is what it is to Raft: None if it was turned down, or is
     /// nothing to Raft.
-    pub(crate) fn settle(&mut self, index: Index, change: Option<ConfChangeV2>) {
+    pub(crate) fn settle(
+        &mut self,
+        index: Index,
+        change: Option<ConfChangeV2>,
+        successors: &[MemberId],
+    ) {
         let state = change.and_then(|change| match self.node.apply_conf_change(&change) {
             Ok(state) => Some(state),
             Err(error) => {
@@ -331,25 +336,26 @@ impl Gate {
         if self.raft().state != StateRole::Follower
             && !self.membership.is_voter(MemberId(self.raft().id))
         {
-            self.resign();
+            self.resign(successors);
         }
     }
 
     /// Leads no more, nor tries to.
-    pub(super) fn resign(&mut self) {
-        self.call_successor();
+    pub(super) fn resign(&mut self, successors: &[MemberId]) {
+        self.call_successor(successors);
         let raft = &mut self.node.raft;
         raft.become_follower(raft.term, INVALID_ID);
     }
 
     /// A leader that resigns tells the other voter that has most of its log to campaign at once, or the others would
-    /// only notice after an election timeout.
-    fn call_successor(&mut self) {
+    /// only notice after an election timeout. A voter with less could lose. Among equals, the last of `successors` wins.
+    fn call_successor(&mut self, successors: &[MemberId]) {
         let raft = &mut self.node.raft;
         let voters = self.membership.conf().state.voters.iter();
         let voters = voters.filter(|id| **id != raft.id);
-        let known = voters.filter_map(|id| Some((raft.prs().get(*id)?.matched, *id)));
-        if let Some((matched, successor)) = known.max()
+        let rank = |id: u64| successors.iter().position(|it| it.0 == id);
+        let known = voters.filter_map(|id| Some((raft.prs().get(*id)?.matched, rank(*id), *id)));
+        if let Some((matched, _, successor)) = known.max()
             && raft.state == StateRole::Leader
         {
             let mut call = Message::default();

@@ -149,6 +149,32 @@ fn load_and_a_short_delay_do_not_count_as_distance() {
 }
 
 #[test]
+fn delays_of_some_packets_move_the_leader_on_a_noisy_host_too() {
+    for (noise_ms, delay_ms) in [(0, 90), (30, 250)] {
+        for mut world in worlds(&[1, 0, 0]) {
+            world.noise_ms = noise_ms;
+            let mut transfers = 0;
+            for _ in 0..9 {
+                for (distance_ms, span_ms) in [(delay_ms, 450), (0, 550)] {
+                    world.members[0].faults.distance_ms = distance_ms;
+                    transfers += world.run_ms(span_ms);
+                }
+            }
+            assert_eq!((transfers, world.sick(Cause::SlowNetwork)), (1, vec![0]));
+        }
+    }
+}
+
+#[test]
+fn only_the_leader_ranks_successors_and_a_slow_one_is_the_worst() {
+    let mut world = World::new(0, &[0; 3]);
+    world.members[2].faults.sync_ms = 200;
+    world.run(10);
+    assert_eq!(world.members[0].core.successors(), [id(2), id(1)]);
+    assert_eq!(world.members[1].core.successors(), []);
+}
+
+#[test]
 fn a_steady_distance_moves_the_leader_and_makes_nobody_sick() {
     let mut world = World::new(0, &[0; 3]);
     world.members = (0..3).map(|at| world.start(at, 0)).collect();

@@ -118,7 +118,11 @@ impl World {
 
     /// Returns the number of transfers that were started.
     pub fn run(&mut self, seconds: u64) -> usize {
-        for _ in 0..seconds * 1_000 / STEP_MS {
+        self.run_ms(seconds * 1_000)
+    }
+
+    pub fn run_ms(&mut self, span_ms: u64) -> usize {
+        for _ in 0..span_ms / STEP_MS {
             self.now_ms += STEP_MS;
             (0..self.members.len()).for_each(|at| self.step(at));
         }
