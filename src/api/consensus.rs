@@ -64,11 +64,22 @@ impl Consensus<'_> {
     }
 
     /// Returns once the newest view is at least as new as every write acknowledged before the call.
-    pub(super) async fn linearize(self) -> Result<(), EtcdError> {
+    pub(super) fn linearize(self) -> impl Future<Output = Result<(), EtcdError>> {
+        self.read_barrier::<true>()
+    }
+
+    /// The same, even while this member relays its clients' calls. Only the leader can renew a lease.
+    pub(super) fn linearize_as_leader(self) -> impl Future<Output = Result<(), EtcdError>> {
+        self.read_barrier::<false>()
+    }
+
+    async fn read_barrier<const MUST_SERVE: bool>(self) -> Result<(), EtcdError> {
         if self.raft().reads_are_local() {
             return Ok(());
         }
-        self.check_serving()?;
+        if MUST_SERVE || !self.is_leader() {
+            self.check_serving()?;
+        }
         let leased = self.raft().lease_index(|| self.clock().now_ms());
         if let Some(index) = leased {
             super::observe::metrics::read_by_lease();

@@ -189,7 +189,7 @@ impl Leases<'_> {
     async fn confirm_leadership(self) -> Result<(), EtcdError> {
         let raft = self.consensus().raft();
         let term = raft.term();
-        let linearized = self.consensus().linearize().await;
+        let linearized = self.consensus().linearize_as_leader().await;
         // A follower's reads are confirmed too, and its timer may not have heard yet that it leads no more.
         match (linearized, self.consensus().is_leader()) {
             (Ok(()), true) if raft.term() == term => Ok(()),

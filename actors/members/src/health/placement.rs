@@ -165,7 +165,14 @@ impl Health {
     fn choose(&self, failed: Option<Attempt>) -> Option<Move> {
         let facts = &self.facts;
         if facts.is_paused && facts.voters.len() > 1 {
-            // It must append nothing, so it cannot wait for a successor or for a second transfer.
+            // Without a quorum of the others, a new leader could not even confirm reads or renew leases.
+            let is_peer = |id| id != self.config.member;
+            let is_needed = !(self.links.working())
+                .any(|id| facts.voters.contains(&id) && self.has_quorum(id, is_peer));
+            if is_needed && facts.raft.applied >= self.placement.committed[1] {
+                return None;
+            }
+            // It appends nothing, so it cannot wait for a successor or for a second transfer.
             let reason = Reason::Sick(Cause::FullDisk);
             let target = self.successor(reason, None).filter(|_| failed.is_none());
             return Some(self.move_to(target, reason));

@@ -1,5 +1,6 @@
 //! Requests of followers that arrive while leadership moves. raft-rs would drop them, and their clients would wait for
 //! a timeout. Here they wait for the new leader. A bound proposal is never relayed: its sender repeats it.
+//! Proposals also wait here while the leader's log is paused.
 
 use super::Core;
 use super::carry_over::is_bound;
@@ -33,7 +34,7 @@ impl Core {
     pub(super) fn awaits_handover(&self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgPropose => {
-                self.transfer.is_some()
+                (self.transfer.is_some() || self.was_paused && self.gate.leads())
                     && !self.gate.takes_proposals()
                     && !Forwarded::is_change(message)
             }

@@ -136,7 +136,7 @@ impl Core {
         if succession.monitored.get() {
             return succession.must_resign(self.gate.standing().term);
         }
-        is_full && self.gate.takes_proposals()
+        is_full && !self.gate.is_transferring()
             || succession.outpaced.get()
             || self.disk_hangs() && !self.disk.applies_early
             || self.write_age_ms() >= self.config.request_timeout_ms()

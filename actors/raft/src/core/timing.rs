@@ -52,6 +52,7 @@ impl Core {
         if !self.is_passive() {
             let (hangs, is_full) = (self.disk_hangs(), self.disk_is_full());
             self.gate.mind_the_disk(hangs || is_full);
+            self.gate.set_paused(is_full);
             self.check_outpaced();
             if self.gate.leads() && self.must_resign(is_full) {
                 self.gate

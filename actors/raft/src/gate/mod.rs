@@ -72,6 +72,7 @@ pub(crate) struct Gate {
     connected: BTreeSet<MemberId>,
     acks: Acks,
     candidacy: candidacy::Candidacy,
+    is_paused: bool,
     elections: Elections,
     failover: failover::Failover,
     flow: Flow,
@@ -104,6 +105,7 @@ impl Gate {
             connected: BTreeSet::new(),
             acks: Acks::default(),
             candidacy: Default::default(),
+            is_paused: false,
             elections: Elections::new(config),
             failover: failover::Failover::new(config),
             flow: Flow::default(),
@@ -256,8 +258,18 @@ impl Gate {
         raft.leader_id != INVALID_ID
             && raft.lead_transferee.is_none()
             && raft.prs().get(raft.id).is_some()
-            && !(self.leads() && self.membership.is_leaving())
+            && !(self.leads() && (self.membership.is_leaving() || self.is_paused))
             && self.uncommitted_bytes() < limits::UNCOMMITTED_BYTES_MAX
+    }
+
+    /// A leader whose log is paused for lack of space takes no proposals.
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    /// Whether this leader is transferring leadership.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.raft().lead_transferee.is_some()
     }
 
     /// Bytes that this leader has appended and not committed. raft-rs keeps the last count after a leader steps down.

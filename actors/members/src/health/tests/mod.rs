@@ -183,12 +183,25 @@ fn a_steady_distance_moves_the_leader_and_makes_nobody_sick() {
 }
 
 #[test]
-fn a_full_leader_without_a_quorum_of_others_stays_until_its_log_pauses() {
+fn a_full_leader_stays_until_the_others_have_a_quorum() {
     let mut world = World::new(0, &[0; 3]);
     world.members[2].faults.is_down = true;
     world.run(5);
     world.members[0].faults.is_short = true;
     assert_eq!((world.run(10), world.resignations), (0, 0));
+    world.members[0].faults.is_paused = true;
+    assert_eq!((world.run(10), world.resignations), (0, 0));
+    world.members[2].faults.is_down = false;
+    assert_eq!((world.run(2), world.resignations), (1, 0));
+}
+
+#[test]
+fn a_paused_leader_steps_down_for_a_quorum_that_is_only_short_of_space() {
+    let mut world = World::new(0, &[0; 3]);
+    for at in [2, 1, 0] {
+        world.members[at].faults.is_short = true;
+        world.run(2);
+    }
     world.members[0].faults.is_paused = true;
     assert_eq!((world.run(1), world.resignations), (0, 1));
 }
