@@ -4,8 +4,8 @@ use crate::catalog::no_base;
 use crate::replay::{Checks, Observer, Replay};
 use crate::scratch::{Guard, Scratch};
 use crate::{
-    ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Lines, Objects, Point,
-    Provenance, Result, Target, Tie, Window, base, segment,
+    ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Lines, Lister, LogObject,
+    Objects, Point, Provenance, Result, Target, Tie, Window, base, segment,
 };
 use prost::Message;
 use rusd_backup::Progress;
@@ -17,6 +17,7 @@ use rusd_storage::engine::{Engine, Memory, Tree, WriteBatch};
 use rusd_storage::{
     At, Change, ChangeKind, KeyRange, MvccOptions, MvccStore, ReadAt, ReadView, StorageResult,
 };
+use std::cell::OnceCell;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub struct Archive<'a> {
     pub(crate) objects: &'a dyn Objects,
     keys: Identities,
     inventory: Inventory,
+    /// With every log, once a caller has needed that.
+    whole: OnceCell<Inventory>,
     lines: Lines,
     pub(crate) scratch: Scratch<'a>,
     checks: Checks,
@@ -75,19 +78,20 @@ pub struct KeyChange {
 }
 
 impl<'a> Archive<'a> {
-    /// Lists the archive. Temporary files of the size of the data are made below `scratch`.
+    /// Lists the [outline](Self::outline). Temporary files of the size of the data are made below `scratch`.
     pub fn open(objects: &'a dyn Objects, keys: Identities, scratch: &'a Path) -> Result<Self> {
         let mut archive = Self {
             objects,
             keys,
             inventory: Inventory::default(),
+            whole: OnceCell::new(),
             lines: Lines::default(),
             scratch: Scratch::new(scratch),
             checks: Checks::Cheap,
         };
         archive.list_again()?;
         // A listing is not atomic: it may have a new note and lack its object.
-        let newest = archive.catalog().windows().pop();
+        let newest = archive.outline().windows().pop();
         if newest.is_some_and(|it| archive.inventory.check_noted(&it).is_err()) {
             archive.list_again()?;
         }
@@ -105,9 +109,28 @@ impl<'a> Archive<'a> {
     }
 
     pub(crate) fn list_again(&mut self) -> Result<()> {
-        self.inventory = Inventory::new(self.objects.list(None)?);
-        self.lines = Lines::read(self.objects, self.catalog(), &self.lines)?;
+        let mut lister = Lister::new(self.objects);
+        let mut inventory = lister.outline(&self.inventory.ends())?;
+        self.lines = Lines::read(self.objects, &inventory.catalog, &self.lines)?;
+        lister.add_target(&mut inventory, Target::Newest, None)?;
+        for timeline in self.lines.open(&inventory.catalog) {
+            lister.add_newest(&mut inventory, timeline)?;
+        }
+        self.inventory = inventory;
+        if self.whole.take().is_some() {
+            self.list_all()?;
+        }
         Ok(())
+    }
+
+    /// Lists a timeline's log after an index and through another. Returns whether that was missing.
+    pub(crate) fn list_log(&mut self, from: (u32, u64), through: u64) -> Result<bool> {
+        let inventory = self.whole.get_mut().unwrap_or(&mut self.inventory);
+        Lister::new(self.objects).add_log(inventory, from, &|it| it.last() >= through)
+    }
+
+    fn inventory(&self) -> &Inventory {
+        self.whole.get().unwrap_or(&self.inventory)
     }
 
     /// Its lines of history.
@@ -119,7 +142,7 @@ impl<'a> Archive<'a> {
     pub fn provenance_of(&self, restored: &Restored) -> Provenance {
         let mut provenance = Provenance::default();
         for claim in self
-            .catalog()
+            .outline()
             .timelines
             .keys()
             .filter_map(|it| self.lines.claim(*it))
@@ -127,7 +150,7 @@ impl<'a> Archive<'a> {
             provenance.note(
                 Tie::Replaced,
                 &claim,
-                self.lines.end(self.catalog(), claim.timeline).index,
+                self.lines.end(self.outline(), claim.timeline).index,
             );
         }
         provenance.note(Tie::Inherited, &restored.claim, restored.point.index);
@@ -137,7 +160,7 @@ impl<'a> Archive<'a> {
     /// The members in the newest base snapshot of a timeline. It reads only the start of that object.
     pub fn members_of_base(&self, timeline: u32) -> Result<Vec<Member>> {
         let base = self
-            .catalog()
+            .outline()
             .timeline(timeline)
             .bases
             .last()
@@ -156,20 +179,41 @@ impl<'a> Archive<'a> {
     }
 
     /// Fails if another line had a state of its own at that time. A takeover has ended it since.
-    fn check_sole_line(&self, chosen: u32, time_ms: u64) -> Result<()> {
-        let mut windows = self.catalog().windows();
+    fn check_sole_line(&self, catalog: &Catalog, chosen: u32, time_ms: u64) -> Result<()> {
+        let mut windows = catalog.windows();
         windows.retain(|it| {
             (it.start.time_ms..=it.end.time_ms).contains(&time_ms)
-                && !self.lines.follows(self.catalog(), chosen, it.timeline)
+                && !self.lines.follows(catalog, chosen, it.timeline)
         });
         let mut timelines = Vec::from_iter(windows.iter().map(|it| it.timeline));
         timelines.dedup();
-        self.lines.check_single(self.catalog(), &timelines)
+        self.lines.check_single(catalog, &timelines)
     }
 
-    /// Its objects.
+    /// The objects that are listed so far: at least all claims and base snapshots, the end of each log, and the log
+    /// after the newest base snapshot of each open timeline.
+    pub fn outline(&self) -> &Catalog {
+        &self.inventory().catalog
+    }
+
+    /// Its objects. In a large archive, the first call lists every log, and omits the objects that others contain.
+    pub fn list_all(&self) -> Result<&Catalog> {
+        if self.whole.get().is_none() {
+            let mut whole = self.inventory.clone();
+            Lister::new(self.objects).add_all(&mut whole)?;
+            self.whole.get_or_init(|| whole);
+        }
+        Ok(self.outline())
+    }
+
+    /// As [`list_all`](Self::list_all), but returns the [outline](Self::outline) if the store fails.
     pub fn catalog(&self) -> &Catalog {
-        &self.inventory.catalog
+        self.list_all().unwrap_or_else(|_| self.outline())
+    }
+
+    /// The number and the size of the objects that [`list_all`](Self::list_all) has omitted.
+    pub fn redundant(&self) -> (u64, u64) {
+        self.inventory().redundant
     }
 
     /// Whether no cluster has had data here: there are at most claims of empty clusters.
@@ -177,7 +221,7 @@ impl<'a> Archive<'a> {
         if self.inventory.has_had_data() {
             return Ok(false);
         }
-        for (&number, timeline) in &self.catalog().timelines {
+        for (&number, timeline) in &self.outline().timelines {
             if timeline.has_data() || Claim::read(self.objects, number)?.start.point.revision > 1 {
                 return Ok(false);
             }
@@ -186,38 +230,45 @@ impl<'a> Archive<'a> {
     }
 
     /// As [`Catalog::select`], but the newest point does not pass over a lone claim that stands for newer data.
-    pub(crate) fn select(&self, target: Target, only: Option<u32>) -> Result<(Window, Base)> {
+    /// It also returns a listing with the log that the target needs.
+    pub(crate) fn select(
+        &self,
+        target: Target,
+        only: Option<u32>,
+    ) -> Result<(Window, Base, Inventory)> {
         if only.is_none() {
             self.lines
-                .check_single(self.catalog(), &self.lines.open(self.catalog()))?;
+                .check_single(self.outline(), &self.lines.open(self.outline()))?;
         }
         if (target, only) == (Target::Newest, None) {
-            let timelines = self.catalog().timelines.iter().rev();
+            let timelines = self.outline().timelines.iter().rev();
             for (&number, _) in timelines.take_while(|(_, it)| !it.has_data()) {
                 let claim = Claim::read(self.objects, number)?;
                 if !claim.is_restored && claim.start.point.revision > 1 {
-                    return Err(no_base(number, self.catalog().windows().last()));
+                    return Err(no_base(number, self.outline().windows().last()));
                 }
             }
         }
-        let (window, base) = self.catalog().select(target, only)?;
+        let mut listed = self.inventory().clone();
+        Lister::new(self.objects).add_target(&mut listed, target, only)?;
+        let (window, base) = listed.catalog.select(target, only)?;
         match (target, only) {
             (Target::Time(time_ms), None) => {
-                self.inventory.check_overlap(window.timeline, time_ms)?;
-                self.check_sole_line(window.timeline, time_ms)?;
+                listed.check_overlap(window.timeline, time_ms)?;
+                self.check_sole_line(&listed.catalog, window.timeline, time_ms)?;
             }
-            (Target::Newest, _) => self.inventory.check_noted(&window)?,
+            (Target::Newest, _) => listed.check_noted(&window)?,
             _ => {}
         }
-        Ok((window, base))
+        Ok((window, base, listed))
     }
 
     /// The most bytes that a restore reads.
     pub fn bytes_to(&self, target: Target, timeline: Option<u32>) -> Result<u64> {
-        let (window, base) = self.select(target, timeline)?;
+        let (window, base, listed) = self.select(target, timeline)?;
         let mut bytes = base.bytes;
-        for object in self
-            .catalog()
+        for object in listed
+            .catalog
             .timeline(window.timeline)
             .chain(base.point.index)
         {
@@ -238,7 +289,8 @@ impl<'a> Archive<'a> {
         engine: Arc<dyn Engine>,
         progress: Progress<'_>,
     ) -> Result<Restored> {
-        let (window, base) = self.select(target, timeline)?;
+        let (window, base, listed) = self.select(target, timeline)?;
+        self.inventory = listed;
         let mut replay = self.start(&base, engine, self.checks, progress)?;
         self.advance(
             &mut replay,
@@ -246,6 +298,16 @@ impl<'a> Archive<'a> {
             progress,
             &mut |_, _| {},
         )?;
+        // A replay to a time passes undated entries, which can take it to the end of what was listed.
+        let end = (window.timeline, window.end.index);
+        if matches!(target, Target::Time(_))
+            && replay.index() >= end.1
+            && self.list_log(end, u64::MAX)?
+        {
+            let chain = self.outline().timeline(end.0).chain(end.1);
+            let through = chain.last().map_or(end.1, LogObject::last);
+            self.advance(&mut replay, (target, through), progress, &mut |_, _| {})?;
+        }
         if let Target::Revision(revision) = target
             && replay.revision() != revision
         {
@@ -285,7 +347,7 @@ impl<'a> Archive<'a> {
     pub fn revision_reached_without(&self, ignored: &[u32]) -> Result<i64> {
         let mut reached = 0;
         for (&number, timeline) in self
-            .catalog()
+            .outline()
             .timelines
             .iter()
             .filter(|it| !ignored.contains(it.0))
@@ -302,18 +364,18 @@ impl<'a> Archive<'a> {
 
     /// The claim of the newest timeline, if it is readable.
     pub fn newest_claim(&self) -> Option<Claim> {
-        Claim::read(self.objects, *self.catalog().timelines.last_key_value()?.0).ok()
+        Claim::read(self.objects, *self.outline().timelines.last_key_value()?.0).ok()
     }
 
     /// The windows of one timeline or all, each with its bases. Fails if there are none.
     pub(crate) fn windows(&self, only: Option<u32>) -> Result<Vec<(Window, Vec<Base>)>> {
-        let mut windows = self.catalog().windows();
+        let mut windows = self.list_all()?.windows();
         windows.retain(|window| only.is_none_or(|only| only == window.timeline));
         if windows.is_empty() {
             self.select(Target::Newest, only)?;
         }
         let with_bases = |window: Window| {
-            let mut bases = self.catalog().timeline(window.timeline).bases.clone();
+            let mut bases = self.outline().timeline(window.timeline).bases.clone();
             bases.retain(|it| (window.start.index..=window.end.index).contains(&it.point.index));
             (window, bases)
         };
@@ -397,7 +459,7 @@ impl<'a> Archive<'a> {
             Replay::start(claim, base, &read, engine, checks, &self.scratch.guard)
         });
         started.map_err(|error| {
-            let bases = &self.catalog().timeline(base.timeline).bases;
+            let bases = &self.outline().timeline(base.timeline).bases;
             match bases.iter().rfind(|earlier| earlier.point < base.point) {
                 _ if error.kind != Kind::Damaged => error,
                 Some(Base { point, .. }) => error.and(format!(
@@ -435,6 +497,7 @@ impl<'a> Archive<'a> {
                 return Err(error.and(format!("The last good point is {}", replay.good)));
             }
             self.list_again()?;
+            self.list_log((replay.claim.timeline, replay.index()), goal.1)?;
         }
     }
 
@@ -449,10 +512,10 @@ impl<'a> Archive<'a> {
             return Ok(());
         }
         let timeline = replay.claim.timeline;
-        for object in self.catalog().timeline(timeline).chain(replay.index()) {
+        for object in self.outline().timeline(timeline).chain(replay.index()) {
             let name = object.name();
             (self.scratch.guard)()?;
-            replay.plausible_ms = self.inventory.plausible_until(&name);
+            replay.plausible_ms = self.inventory().plausible_until(&name);
             // A pack may begin with segments that the base contains, encrypted to earlier recipients.
             let mut unreadable = None;
             for segment in segment::read(self.objects, &self.keys, replay.claim, object)? {

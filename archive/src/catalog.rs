@@ -47,6 +47,13 @@ pub enum Target {
 }
 
 impl Timeline {
+    pub(crate) fn sort(&mut self) {
+        self.bases.sort_by_key(|it| (it.point, it.is_encrypted));
+        self.logs
+            .sort_by_key(|it| (it.after, std::cmp::Reverse(it.rank())));
+        self.logs.dedup();
+    }
+
     /// The end of its log. None without log objects.
     pub fn tip(&self) -> Option<Tip> {
         self.logs.iter().map(|object| object.tip).max()
@@ -69,18 +76,19 @@ impl Timeline {
     /// Its windows, oldest first. There is more than one if entries are missing.
     pub fn windows(&self) -> Vec<Window> {
         let mut windows: Vec<Window> = Vec::new();
+        let mut points = Vec::from_iter(self.logs.iter().map(|object| object.tip.point));
+        points.extend(self.bases.iter().map(|base| base.point));
+        points.sort();
+        let (mut points, mut end) = (points.into_iter().peekable(), Point::default());
         for base in &self.bases {
             let start = base.point;
             if windows.last().is_some_and(|it| it.end.index >= start.index) {
                 continue;
             }
             let chain = self.chain(start.index);
-            let index = chain.last().map_or(start.index, LogObject::last);
-            let points = self.logs.iter().map(|object| object.tip.point);
-            let points = points.chain(self.bases.iter().map(|base| base.point));
-            let mut end = Point { index, ..start };
+            end.index = chain.last().map_or(start.index, LogObject::last);
             // The last object may know less than an earlier one, if it ends between two marks.
-            for point in points.filter(|point| point.index <= index) {
+            while let Some(point) = points.next_if(|point| point.index <= end.index) {
                 end.time_ms = end.time_ms.max(point.time_ms);
                 end.revision = end.revision.max(point.revision);
             }
@@ -163,23 +171,25 @@ impl Catalog {
     pub fn new(listing: Vec<Listed>) -> Self {
         let mut catalog = Self::default();
         for listed in listing {
-            let timelines = &mut catalog.timelines;
-            match Named::parse(&listed.name, listed.bytes) {
-                Some(Named::Claim(number)) => {
-                    timelines.entry(number).or_default().claimed_ms = Some(listed.stored_ms);
-                }
-                Some(Named::Base(it)) => timelines.entry(it.timeline).or_default().bases.push(it),
-                Some(Named::Log(it)) => timelines.entry(it.timeline).or_default().logs.push(it),
-                None => continue,
+            if let Some(named) = Named::parse(&listed.name, listed.bytes) {
+                catalog.add(named, listed.stored_ms);
             }
-            catalog.stored_ms = catalog.stored_ms.max(listed.stored_ms);
         }
-        for timeline in catalog.timelines.values_mut() {
-            timeline.bases.sort_by_key(|it| (it.point, it.is_encrypted));
-            let order = |it: &LogObject| (it.after, std::cmp::Reverse(it.rank()));
-            timeline.logs.sort_by_key(order);
-        }
+        catalog.timelines.values_mut().for_each(Timeline::sort);
         catalog
+    }
+
+    /// The caller sorts the timeline afterwards.
+    pub(crate) fn add(&mut self, named: Named, stored_ms: u64) {
+        let timelines = &mut self.timelines;
+        match named {
+            Named::Claim(number) => {
+                timelines.entry(number).or_default().claimed_ms = Some(stored_ms)
+            }
+            Named::Base(it) => timelines.entry(it.timeline).or_default().bases.push(it),
+            Named::Log(it) => timelines.entry(it.timeline).or_default().logs.push(it),
+        }
+        self.stored_ms = self.stored_ms.max(stored_ms);
     }
 
     /// The windows of all timelines, oldest first.

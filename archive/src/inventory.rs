@@ -1,15 +1,16 @@
 //! A [`Catalog`] with the notes and the store's times: which objects can be trusted, and how they are encrypted.
 
+use crate::listing::Folded;
 use crate::names::Named;
 use crate::notes::{Note, Remark, Sum};
 use crate::plan::{Plan, Policy};
 use crate::{ArchiveError, Kind, Result, Window, intent, time};
-use crate::{Base, Catalog, Listed, LogObject, Shape};
+use crate::{Base, Catalog, Listed, LogObject, Shape, Timeline};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 /// An object cannot be dated later than it was stored. This much is put down to the skew of two clocks.
-const AHEAD_MS_MAX: u64 = 10_000;
+pub(crate) const AHEAD_MS_MAX: u64 = 10_000;
 
 /// All that a listing says.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,12 @@ pub struct Inventory {
     ahead: BTreeMap<String, u64>,
     /// The timeline and the index of each intent.
     intents: Vec<(u32, u64)>,
+    /// The index from which each timeline's log was listed to its end. Empty if the whole archive was listed.
+    pub(crate) listed_from: BTreeMap<u32, u64>,
+    /// The log object at which a sweep has paused.
+    pub(crate) swept_through: Option<LogObject>,
+    /// The number and the size of the redundant objects in logs that were listed from their start.
+    pub(crate) redundant: (u64, u64),
 }
 
 impl From<Catalog> for Inventory {
@@ -37,29 +44,88 @@ impl From<Catalog> for Inventory {
 impl Inventory {
     /// Sorts a listing.
     pub fn new(listing: Vec<Listed>) -> Self {
-        let mut notes: Vec<Note> = listing
-            .iter()
-            .filter_map(|it| Note::parse(&it.name))
-            .collect();
-        notes.sort();
-        let ahead = |listed: &Listed| {
-            let Named::Log(object) = Named::parse(&listed.name, listed.bytes)? else {
-                return None;
-            };
-            let latest_ms = listed.stored_ms.saturating_add(AHEAD_MS_MAX);
-            // Some archivers reset the times of files to 1970.
-            let is_ahead = listed.stored_ms > AHEAD_MS_MAX && object.tip.point.time_ms > latest_ms;
-            is_ahead.then(|| (listed.name.clone(), latest_ms))
-        };
-        Self {
-            notes,
-            ahead: listing.iter().filter_map(ahead).collect(),
-            intents: listing
-                .iter()
-                .filter_map(|it| intent::parse(&it.name))
-                .collect(),
-            catalog: Catalog::new(listing),
+        let mut inventory = Self::default();
+        listing.into_iter().for_each(|it| inventory.add(&it));
+        inventory.sort();
+        inventory
+    }
+
+    /// The caller sorts afterwards.
+    pub(crate) fn add(&mut self, listed: &Listed) {
+        self.notes.extend(Note::parse(&listed.name));
+        self.intents.extend(intent::parse(&listed.name));
+        if let Some(named) = Named::parse(&listed.name, listed.bytes) {
+            self.add_named(named, listed.stored_ms);
         }
+    }
+
+    /// As [`add`](Self::add), but drops the previous note if this one makes it obsolete.
+    pub(crate) fn add_current(&mut self, listed: &Listed) {
+        if let Some(note) = Note::parse(&listed.name) {
+            self.notes.pop_if(|it| supersedes(&note, it));
+        }
+        self.add(listed);
+    }
+
+    fn add_named(&mut self, named: Named, stored_ms: u64) {
+        let latest_ms = stored_ms.saturating_add(AHEAD_MS_MAX);
+        // Some archivers reset the times of files to 1970.
+        if let Named::Log(object) = named
+            && stored_ms > AHEAD_MS_MAX
+            && object.tip.point.time_ms > latest_ms
+        {
+            self.ahead.insert(object.name(), latest_ms);
+        }
+        self.catalog.add(named, stored_ms);
+    }
+
+    /// Takes a listing of a timeline's log from an index on.
+    pub(crate) fn set_log(&mut self, number: u32, from: u64, log: Folded) {
+        if !log.is_cut {
+            self.listed_from.insert(number, from);
+            self.catalog
+                .timelines
+                .entry(number)
+                .and_modify(|it| it.logs.retain(|object| object.last() < from));
+        }
+        if !log.is_cut && from == 0 {
+            self.redundant = (
+                self.redundant.0 + log.redundant.0,
+                self.redundant.1.saturating_add(log.redundant.1),
+            );
+        }
+        for (object, stored_ms) in log.kept {
+            self.add_named(Named::Log(object), stored_ms);
+        }
+        self.catalog
+            .timelines
+            .entry(number)
+            .and_modify(Timeline::sort);
+    }
+
+    pub(crate) fn sort(&mut self) {
+        self.notes.sort();
+        self.notes.dedup();
+        self.catalog.timelines.values_mut().for_each(Timeline::sort);
+    }
+
+    /// Whether it has the log after a timeline's newest base snapshot.
+    pub fn has_newest(&self, timeline: u32) -> bool {
+        let base = self.catalog.timeline(timeline).bases.last();
+        base.is_none_or(|it| self.has_log(timeline, it.point.index))
+    }
+
+    /// Whether it has the log objects of a timeline that end at an index or later.
+    pub(crate) fn has_log(&self, timeline: u32, from: u64) -> bool {
+        self.listed_from.get(&timeline) <= Some(&from)
+    }
+
+    /// The last index of each timeline's log.
+    pub fn ends(&self) -> BTreeMap<u32, u64> {
+        let timelines = self.catalog.timelines.iter();
+        timelines
+            .filter_map(|(number, it)| Some((*number, it.tip()?.point.index)))
+            .collect()
     }
 
     /// The objects of some timelines.
@@ -113,11 +179,21 @@ impl Inventory {
 
     /// What was uploaded as this base snapshot. Release 2ff4538 did not record it.
     pub fn sum(&self, base: &Base) -> Option<Sum> {
-        self.notes(base.timeline)
-            .find_map(|note| match note.remark {
-                Remark::Sum { sum, .. } if is_about(&note, base) => Some(sum),
-                _ => None,
-            })
+        self.notes_about(base).find_map(|note| match note.remark {
+            Remark::Sum { sum, .. } => Some(sum),
+            _ => None,
+        })
+    }
+
+    fn notes_about(&self, base: &Base) -> impl Iterator<Item = &Note> {
+        let (at, wanted) = ((base.timeline, base.point.time_ms), base.point.index);
+        let first = self
+            .notes
+            .partition_point(|it| (it.timeline, it.time_ms) < at);
+        let notes = self.notes[first..]
+            .iter()
+            .take_while(move |it| (it.timeline, it.time_ms) == at);
+        notes.filter(move |it| base_index(it) == Some(wanted))
     }
 
     /// The latest time that a mark in this object can have, if its name has a later one.
@@ -182,9 +258,8 @@ impl Inventory {
     }
 
     fn is_damaged(&self, base: &Base) -> bool {
-        let is_damage =
-            |note: Note| matches!(note.remark, Remark::Damage { .. }) && is_about(&note, base);
-        self.notes(base.timeline).any(is_damage)
+        let is_damage = |note: &Note| matches!(note.remark, Remark::Damage { .. });
+        self.notes_about(base).any(is_damage)
             || self.sum(base).is_some_and(|sum| sum.bytes != base.bytes)
     }
 
@@ -228,7 +303,15 @@ impl Inventory {
         // A pack would hide that its parts were dated ahead.
         let hides =
             |it: &LogObject| Some(it.timeline) != newest && self.ahead.contains_key(&it.name());
-        plan.merges.retain(|parts| !parts.iter().any(hides));
+        // Its pack may exist in a part of the log that was not listed.
+        let may_be_packed = |it: &LogObject| {
+            !self.has_log(it.timeline, it.last())
+                && self
+                    .swept_through
+                    .is_some_and(|last| policy.may_pack_beyond(it, &last))
+        };
+        plan.merges
+            .retain(|parts| !parts.iter().any(|it| hides(it) || may_be_packed(it)));
         let cutoff_ms = policy.cutoff_ms(&catalog, now_ms);
         for (&number, timeline) in &self.catalog.timelines {
             let replaces = |it: &Base, base: &Base| {
@@ -260,8 +343,6 @@ impl Inventory {
         let Some(timeline) = self.catalog.timelines.get(&note.timeline) else {
             return Some(&note.timeline) < newest;
         };
-        let is_later =
-            |it: Note| it > *note && discriminant(&it.remark) == discriminant(&note.remark);
         match note.remark {
             // A listing may have the note and not yet its base.
             Remark::Sum { index, .. } | Remark::Damage { index } => {
@@ -271,14 +352,23 @@ impl Inventory {
                     .map(|it| (it.point.index, it.point.time_ms));
                 first.is_some_and(|first| first > (index, note.time_ms))
             }
-            _ => self.notes(note.timeline).any(is_later),
+            _ => {
+                let later = &self.notes[self.notes.partition_point(|it| it <= note)..];
+                later.iter().any(|it| supersedes(it, note))
+            }
         }
     }
 }
 
-fn is_about(note: &Note, base: &Base) -> bool {
-    let (Remark::Sum { index, .. } | Remark::Damage { index }) = note.remark else {
-        return false;
-    };
-    (index, note.time_ms) == (base.point.index, base.point.time_ms)
+/// The index of the object that a note is about, if it stays as long as that object.
+fn base_index(note: &Note) -> Option<u64> {
+    match note.remark {
+        Remark::Sum { index, .. } | Remark::Damage { index } => Some(index),
+        _ => None,
+    }
+}
+
+fn supersedes(new: &Note, old: &Note) -> bool {
+    let kind = |it: &Note| (it.timeline, discriminant(&it.remark));
+    new > old && kind(new) == kind(old) && base_index(old).is_none()
 }

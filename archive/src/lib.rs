@@ -15,6 +15,7 @@
 //!   dating     whether the state at a time is known                 scratch  temporary space
 //!   lines      how timelines descend from each other                intent   keeps a timeline to one log
 //!   provenance what a member stores about its timelines             removal  an operator removes a line
+//!   listing    lists only the parts that a task needs
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -30,6 +31,7 @@ mod error;
 mod intent;
 mod inventory;
 mod lines;
+mod listing;
 mod location;
 mod names;
 mod notes;
@@ -54,10 +56,11 @@ pub use error::{ArchiveError, Kind, Result};
 pub use intent::Intent;
 pub use inventory::Inventory;
 pub use lines::{Descent, Lines};
+pub use listing::{Lister, Sweep};
 pub use location::Location;
 pub use names::{Anchor, Base, LogObject, Point, Shape, Tip, log_name_prefix};
 pub use notes::{Note, Remark, Sum};
-pub use objects::{Fill, Listed, Objects};
+pub use objects::{Fill, Listed, Objects, Page};
 pub use provenance::{Provenance, Tie};
 pub use removal::Removal;
 pub use rusd_storage::KeyRange;

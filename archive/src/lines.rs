@@ -194,18 +194,16 @@ impl Lines {
 
     /// Whether `later` follows the present end of `earlier`.
     pub(crate) fn follows(&self, catalog: &Catalog, later: u32, earlier: u32) -> bool {
-        later > earlier && self.follows_point(catalog, later, earlier, self.end(catalog, earlier))
+        let end = self.end(catalog, earlier);
+        later > earlier && (end.index, end.time_ms) <= self.link(catalog, later, earlier).follows
     }
 
-    pub(crate) fn follows_point(
-        &self,
-        catalog: &Catalog,
-        later: u32,
-        earlier: u32,
-        point: Point,
-    ) -> bool {
-        later > earlier
-            && (point.index, point.time_ms) <= self.link(catalog, later, earlier).follows
+    /// The last index and time of a timeline that any later one follows.
+    pub(crate) fn followed(&self, catalog: &Catalog, earlier: u32) -> Option<(u64, u64)> {
+        let later = catalog.timelines.keys().filter(|it| **it > earlier);
+        later
+            .map(|it| self.link(catalog, *it, earlier).follows)
+            .max()
     }
 
     /// The index through which the data of `later` has the entries of `earlier`.

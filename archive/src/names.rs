@@ -101,6 +101,7 @@ pub struct LogObject {
 }
 
 /// An object of the archive.
+#[derive(Clone, Copy)]
 pub(crate) enum Named {
     Claim(u32),
     Base(Base),

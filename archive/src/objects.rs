@@ -5,6 +5,15 @@ use bytes::Bytes;
 use std::io::Write;
 use std::ops::Range;
 
+/// No listing keeps more objects in memory.
+pub(crate) const OBJECTS_MAX: usize = 2_000_000;
+
+pub(crate) fn too_many() -> ArchiveError {
+    ArchiveError::settings(format!(
+        "the archive has more than {OBJECTS_MAX} objects: give it a prefix of its own"
+    ))
+}
+
 /// A line of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
@@ -16,6 +25,33 @@ pub struct Listed {
     pub stored_ms: u64,
 }
 
+/// The response to one request for a listing.
+#[derive(Clone, Debug)]
+pub struct Page {
+    /// In the order of their names.
+    pub(crate) objects: Vec<Listed>,
+    pub(crate) next: Option<String>,
+}
+
+impl Page {
+    /// `next` is the token for the next page, unless this is the last. Any page may be empty.
+    pub fn new(mut objects: Vec<Listed>, next: Option<String>) -> Self {
+        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        Self { objects, next }
+    }
+
+    /// A whole range as one page.
+    pub(crate) fn whole(
+        store: &(impl Objects + ?Sized),
+        prefix: &str,
+        after: &str,
+    ) -> Result<Self> {
+        let mut objects = store.list(Some(after))?;
+        objects.retain(|it| it.name.starts_with(prefix) && it.name.as_str() > after);
+        Ok(Self::new(objects, None))
+    }
+}
+
 /// Writes the contents of an object.
 pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn Write) -> Result<()>;
 
@@ -23,6 +59,11 @@ pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn Write) -> Result<()>;
 pub trait Objects {
     /// All objects, or those whose names sort after `after`, in any order.
     fn list(&self, after: Option<&str>) -> Result<Vec<Listed>>;
+
+    /// The first objects whose names start with `prefix` and sort after `after`. With a page's token, the next ones.
+    fn list_page(&self, prefix: &str, after: &str, _token: Option<&str>) -> Result<Page> {
+        Page::whole(self, prefix, after)
+    }
 
     /// An object, or a range of it.
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes>;

@@ -102,6 +102,16 @@ impl Policy {
         plan
     }
 
+    /// Whether a pack with `object` could end after `last`.
+    pub(crate) fn may_pack_beyond(&self, object: &LogObject, last: &LogObject) -> bool {
+        let longest_ms = self
+            .interval_ms
+            .max(1)
+            .saturating_mul(MERGE_INTERVALS * MERGE_INTERVALS);
+        let period = |it: &LogObject| (it.timeline, it.tip.point.time_ms / longest_ms);
+        period(object) == period(last)
+    }
+
     /// The longest period of an object that is over.
     fn period(&self, object: &LogObject, now_ms: u64) -> Option<(u64, u64)> {
         let short_ms = self.interval_ms.max(1).saturating_mul(MERGE_INTERVALS);

@@ -1,14 +1,20 @@
 //! Removes a line of history on an operator's command. The past that another line shares with it stays.
 
-use crate::names::{Named, claim_name};
+use crate::listing::Pages;
+use crate::names::Named;
 use crate::{
-    ArchiveError, Catalog, Claim, Identities, Intent, Inventory, Kind, Lines, Listed, LogObject,
-    Note, Objects, Remark, Result, Shape, Timeline, Window, intent, segment,
+    ArchiveError, Catalog, Claim, Identities, Intent, Kind, Lines, Listed, Lister, LogObject, Note,
+    Objects, Remark, Result, Shape, Timeline, Window, intent, segment,
 };
 use bytes::Bytes;
+use std::collections::BTreeMap;
 
 /// The objects of one request to delete.
 const BATCH_OBJECTS: usize = 1_000;
+/// A plan keeps the names of so many objects. If more go, they are listed again for their deletion.
+const NAMES_MAX: usize = 100_000;
+/// The starts of names, in the order of deletion. The log goes late, so that an interrupted removal looks incomplete.
+const PARTS: [&str; 5] = ["intent/", "note/", "base/", "log/", "timeline."];
 
 /// What the removal of a timeline deletes, and what it leaves.
 #[derive(Clone, Debug)]
@@ -16,8 +22,10 @@ const BATCH_OBJECTS: usize = 1_000;
 pub struct Removal {
     /// The timeline, in words.
     pub description: String,
-    /// The objects that go, in the order of their deletion.
+    /// The objects that go, in the order of their deletion. It has the first 100,000.
     pub objects: Vec<Listed>,
+    /// The number and the size of all objects that go.
+    pub total: (u64, u64),
     /// The points that go. The first point of one stays if a window in `kept` ends there.
     pub lost: Vec<Window>,
     /// The windows that the archive has afterwards.
@@ -29,26 +37,27 @@ pub struct Removal {
     shared: Option<u64>,
     /// The last entry of its log.
     tip: u64,
+    /// The last index and time that a later timeline follows.
+    followed: Option<(u64, u64)>,
+    /// When the newest object that goes was written.
+    stored_ms: u64,
     /// The shared part of a pack that goes.
     prefix: Option<(LogObject, Bytes)>,
 }
 
-/// The timeline of an object other than an intent, and the last entry that it has or tells of.
-fn position(listed: &Listed) -> Option<(u32, u64)> {
-    if let Some(note) = Note::parse(&listed.name) {
+/// The last entry that an object other than an intent has or tells of.
+fn position(name: &str) -> Option<u64> {
+    if let Some(note) = Note::parse(name) {
         return Some(match note.remark {
-            Remark::Sum { index, .. } | Remark::Damage { index } | Remark::Reach { index } => {
-                (note.timeline, index)
-            }
-            _ => (note.timeline, 0),
+            Remark::Sum { index, .. } | Remark::Damage { index } | Remark::Reach { index } => index,
+            _ => 0,
         });
     }
-    match Named::parse(&listed.name, listed.bytes) {
-        Some(Named::Claim(number)) => Some((number, 0)),
-        Some(Named::Base(base)) => Some((base.timeline, base.point.index)),
-        Some(Named::Log(object)) => Some((object.timeline, object.last())),
-        None => None,
-    }
+    Some(match Named::parse(name, 0)? {
+        Named::Claim(_) => 0,
+        Named::Base(base) => base.point.index,
+        Named::Log(object) => object.last(),
+    })
 }
 
 /// Whether `later` has a shorter retention than `earlier`, and has been restorable for that long.
@@ -130,71 +139,120 @@ fn restorable_through(mut timeline: Timeline, contained: u64) -> Option<u64> {
     timeline.windows().last().map(|it| it.end.index)
 }
 
-/// The log goes late, so that an interrupted removal does not look complete.
-fn deletion_order(listed: &Listed) -> (usize, String) {
-    let kinds = ["/intent/", "/note/", "/base/", "/log/"];
-    let kind = kinds.iter().position(|it| listed.name.contains(it));
-    (kind.unwrap_or(kinds.len()), listed.name.clone())
+/// Visits one of the [`PARTS`] of a timeline.
+fn scan(
+    store: &dyn Objects,
+    (timeline, part): (u32, &str),
+    mut visit: impl FnMut(&[Listed]) -> Result<()>,
+) -> Result<()> {
+    let prefix = format!("{timeline:08}/{part}");
+    Pages::new(store).scan(&prefix, &format!("{prefix}0"), &mut |rows, _| {
+        visit(rows).map(|()| true)
+    })
+}
+
+fn delete<'a>(
+    store: &dyn Objects,
+    objects: impl Iterator<Item = &'a Listed>,
+    progress: &dyn Fn(u64),
+) -> Result<()> {
+    for batch in Vec::from_iter(objects).chunks(BATCH_OBJECTS) {
+        store.delete(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
+        progress(batch.iter().map(|it| it.bytes).sum());
+    }
+    Ok(())
 }
 
 impl Removal {
     /// Reads the archive, and changes nothing. It needs a key only to split an encrypted pack.
     pub fn plan(store: &dyn Objects, keys: &Identities, timeline: u32) -> Result<Self> {
-        let mut listing = store.list(None)?;
-        let before = Catalog::new(listing.clone());
+        let mut lister = Lister::new(store);
+        let mut inventory = lister.outline(&BTreeMap::new())?;
+        lister.add_all(&mut inventory)?;
+        let before = inventory.catalog;
         let lines = Lines::read(store, &before, &Lines::default())?;
         let contained = shared_past(&before, &lines, timeline)?.unwrap_or(0);
         let (claim, own) = (lines.claim(timeline), before.timeline(timeline));
         let prefix = claim.map_or(Ok(None), |it| {
             shared_prefix(store, keys, (it, own), contained)
         })?;
-        listing.extend(prefix.iter().map(|(it, _)| Listed {
-            name: it.name(),
-            bytes: it.bytes,
-            stored_ms: before.stored_ms,
-        }));
-        let shared = restorable_through(
-            Catalog::new(listing.clone()).timeline(timeline).clone(),
-            contained,
-        );
+        let mut rest = own.clone();
+        rest.logs.extend(prefix.iter().map(|it| it.0));
+        rest.sort();
+        let shared = restorable_through(rest.clone(), contained);
         let tip = own.tip().max(claim.map(|it| it.start));
-        let tip = tip.map_or(0, |it| it.point.index);
-        // A copy that has made no write has gone on only by its heartbeats.
-        let is_late = |it: &Listed| {
-            let point = match Named::parse(&it.name, it.bytes) {
-                Some(Named::Base(base)) => base.point,
-                Some(Named::Log(object)) if object.after == object.last() => object.tip.point,
-                _ => return false,
-            };
-            let mut numbers = before.timelines.keys();
-            !numbers.any(|later| lines.follows_point(&before, *later, timeline, point))
+        let mut plan = Self {
+            description: lines.describe(&before, timeline),
+            objects: Vec::new(),
+            total: (0, 0),
+            lost: own.windows(),
+            kept: Vec::new(),
+            open: Vec::new(),
+            timeline,
+            shared,
+            tip: tip.map_or(0, |it| it.point.index),
+            followed: lines.followed(&before, timeline),
+            stored_ms: 0,
+            prefix: prefix.filter(|it| Some(it.0.last()) <= shared),
         };
-        let goes = |it: &Listed| match intent::parse(&it.name) {
-            Some(at) => at.0 == timeline && (at.1 < tip || Some(at.1) <= shared),
-            None => position(it)
-                .is_some_and(|at| at.0 == timeline && (Some(at.1) > shared || is_late(it))),
-        };
-        let (mut objects, rest): (Vec<_>, Vec<_>) = listing.into_iter().partition(goes);
-        objects.sort_by_cached_key(deletion_order);
-        let after = Catalog::new(rest);
-        let (kept, mut lost) = (after.windows(), before.timeline(timeline).windows());
-        lost.retain(|it| !kept.contains(it));
-        if let Some((first, last)) = lost
+        for part in PARTS {
+            scan(store, (timeline, part), |rows| {
+                rows.iter().for_each(|it| plan.count(it));
+                Ok(())
+            })?;
+        }
+        rest.bases.retain(|it| !plan.goes(&it.name()));
+        rest.logs.retain(|it| !plan.goes(&it.name()));
+        let mut after = before;
+        after.timelines.insert(timeline, rest);
+        (plan.kept, plan.open) = (after.windows(), lines.open(&after));
+        plan.lost.retain(|it| !plan.kept.contains(it));
+        if let Some((first, last)) = plan
+            .lost
             .first_mut()
             .zip(after.timeline(timeline).windows().last())
         {
             first.start = first.start.max(last.end);
         }
-        Ok(Self {
-            description: lines.describe(&before, timeline),
-            objects,
-            lost,
-            kept,
-            open: lines.open(&after),
-            timeline,
-            shared,
-            tip,
-            prefix,
+        Ok(plan)
+    }
+
+    /// Whether an object of the timeline goes.
+    fn goes(&self, name: &str) -> bool {
+        if let Some((_, index)) = intent::parse(name) {
+            return index < self.tip || Some(index) <= self.shared;
+        }
+        // A copy that has made no write has gone on only by its heartbeats.
+        let point = match Named::parse(name, 0) {
+            Some(Named::Base(base)) => Some(base.point),
+            Some(Named::Log(object)) if object.after == object.last() => Some(object.tip.point),
+            _ => None,
+        };
+        position(name) > self.shared || point.map(|it| (it.index, it.time_ms)) > self.followed
+    }
+
+    fn count(&mut self, listed: &Listed) {
+        if self.goes(&listed.name) {
+            self.total = (self.total.0 + 1, self.total.1.saturating_add(listed.bytes));
+            self.stored_ms = self.stored_ms.max(listed.stored_ms);
+            if self.objects.len() < NAMES_MAX {
+                self.objects.push(listed.clone());
+            }
+        }
+    }
+
+    /// Deletes the planned objects of one of the [`PARTS`].
+    fn delete_part(&self, store: &dyn Objects, part: &str, progress: &dyn Fn(u64)) -> Result<()> {
+        if self.total.0 <= NAMES_MAX as u64 {
+            return delete(
+                store,
+                self.objects.iter().filter(|it| it.name.contains(part)),
+                progress,
+            );
+        }
+        let is_planned = |it: &&Listed| it.stored_ms <= self.stored_ms && self.goes(&it.name);
+        scan(store, (self.timeline, part), |rows| {
+            delete(store, rows.iter().filter(is_planned), progress)
         })
     }
 
@@ -202,21 +260,13 @@ impl Removal {
     /// interruption, a new plan has the rest.
     pub fn perform(&self, store: &dyn Objects, progress: &dyn Fn(u64)) -> Result<()> {
         let number = self.timeline;
-        let delete = |objects: &[Listed]| -> Result<()> {
-            for batch in objects.chunks(BATCH_OBJECTS) {
-                store.delete(&Vec::from_iter(batch.iter().map(|it| it.name.clone())))?;
-                progress(batch.iter().map(|it| it.bytes).sum());
-            }
-            Ok(())
-        };
+        let [intents, data @ .., claim] = PARTS;
         // A store that is full takes no seal, and no upload either. A timeline that goes whole needs none later.
         let sealed = Intent::seal(store, number, self.tip);
         if self.shared.is_some() {
             sealed?;
         }
-        let listed = Inventory::new(store.list(None)?);
-        let tip = listed.catalog.timeline(number).tip();
-        if tip.is_some_and(|it| it.point.index > self.tip) {
+        if Lister::new(store).has_log_after(number, self.tip)? {
             let text = format!(
                 "nothing was deleted, because timeline {number} has got new writes: stop the cluster that uploads to \
                  it, and check `rusdutl backup list`"
@@ -226,23 +276,23 @@ impl Removal {
         if let Some((object, bytes)) = &self.prefix {
             store.create_once(&object.name(), bytes.clone())?;
         }
-        let count = self
-            .objects
-            .partition_point(|it| intent::parse(&it.name).is_some());
-        let (intents, rest) = self.objects.split_at(count);
-        let (data, claim) = rest.split_at(rest.partition_point(|it| it.name != claim_name(number)));
-        delete(intents)?;
+        self.delete_part(store, intents, progress)?;
         // Members have recorded how far they share this timeline, so it must not get other entries at those indexes.
         if let Some(index) = self.shared {
             Intent::seal(store, number, index)?;
         }
-        delete(data)?;
+        for part in data {
+            self.delete_part(store, part, progress)?;
+        }
         // The number of a timeline that goes whole can be claimed again, so its seal goes too.
         if self.shared.is_none() {
-            store.delete(&listed.intents_through(number, u64::MAX))?;
+            let is_intent = |it: &&Listed| intent::parse(&it.name).is_some();
+            scan(store, (number, intents), |rows| {
+                delete(store, rows.iter().filter(is_intent), &|_| {})
+            })?;
         }
-        delete(claim)?;
-        let catalog = Catalog::new(store.list(None)?);
+        self.delete_part(store, claim, progress)?;
+        let catalog = Lister::new(store).outline(&BTreeMap::new())?.catalog;
         let end = Lines::default().end(&catalog, number).index;
         if catalog.timelines.contains_key(&number) && Some(end) > self.shared {
             let text = format!(

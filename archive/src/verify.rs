@@ -149,11 +149,22 @@ impl Archive<'_> {
     /// Fails if an object is missing in one timeline or any, or if the newest point is not restorable.
     pub fn check_complete(&self, only: Option<u32>) -> Result<()> {
         for (window, _) in self.windows(only)? {
-            self.catalog()
+            self.outline()
                 .timeline(window.timeline)
                 .check_end(&window)?;
         }
         self.select(Target::Newest, only).map(drop)
+    }
+
+    /// The last entry of a timeline's newest window.
+    fn newest_end(&mut self, number: u32) -> Result<Option<u64>> {
+        let base = self.outline().timeline(number).bases.last();
+        self.list_log(
+            (number, base.map_or(u64::MAX, |it| it.point.index)),
+            u64::MAX,
+        )?;
+        let windows = self.outline().timeline(number).windows();
+        Ok(windows.last().map(|it| it.end.index))
     }
 
     /// Replays a timeline from its newest base to a state of the live member, and compares the two. While the archive
@@ -164,22 +175,17 @@ impl Archive<'_> {
         live: &Fingerprint,
         wait: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
-        while self
-            .catalog()
-            .timeline(number)
-            .windows()
-            .last()
-            .is_none_or(|it| it.end.index < live.index)
-        {
+        while self.newest_end(number)? < Some(live.index) {
             wait()?;
             self.list_again()?;
         }
-        let bases = &self.catalog().timeline(number).bases;
+        let bases = &self.outline().timeline(number).bases;
         let base = bases
             .iter()
             .rfind(|it| it.point.index <= live.index)
             .copied();
         let base = base.ok_or_else(|| ArchiveError::new(Kind::Target, no_base(number, None)))?;
+        self.list_log((number, base.point.index), live.index)?;
         let mut replay = self.start(&base, self.scratch.engine()?, Checks::Cheap, &|_| {})?;
         self.advance(
             &mut replay,

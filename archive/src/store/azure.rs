@@ -1,13 +1,13 @@
 //! Configures the client of Azure Blob Storage from the URL and the `AZURE_*` variables.
 
-use super::bucket::Setup;
+use super::bucket::{Clients, Setup};
 use super::checksum::Signer;
 use crate::{ArchiveError, Result};
+use object_store::CredentialProvider;
 use object_store::azure::{
     AzureAuthorizer, AzureConfigKey as Key, AzureCredential, MicrosoftAzureBuilder,
 };
 use object_store::client::HttpRequest;
-use object_store::{CredentialProvider, ObjectStore};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
@@ -24,7 +24,7 @@ const CREDENTIALS: [(&str, &[Key]); 5] = [
     ("client_secret", &[Key::ClientId, Key::AuthorityId, Key::ClientSecret]),
 ];
 
-pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
+pub(super) fn open(setup: &mut Setup<'_>) -> Result<Clients> {
     translate_variables(setup);
     let account = setup
         .bucket
@@ -86,7 +86,7 @@ pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
             })
         });
     }
-    Ok(Box::new(client))
+    Ok((Box::new(client.clone()), Some(Box::new(client))))
 }
 
 /// Gives the variables of Azure's own tools the names that `object_store` knows.

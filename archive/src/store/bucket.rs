@@ -5,6 +5,7 @@ pub(super) use super::transfer::Contact;
 use super::{Access, describe};
 use crate::location::{self, Bucket, Cloud};
 use crate::{ArchiveError, Result};
+use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
@@ -25,12 +26,14 @@ pub(super) struct Setup<'a> {
     access: Access,
 }
 
-/// The client, and the secrets that it was given.
+/// A client, and the same for pages if the bucket lists names in order.
+pub(super) type Clients = (Box<dyn ObjectStore>, Option<Box<dyn PaginatedListStore>>);
+
 pub(super) fn open(
     bucket: &Bucket,
     (access, contact): (Access, Arc<Contact>),
     variables: impl Iterator<Item = (String, String)>,
-) -> Result<(Box<dyn ObjectStore>, Vec<String>)> {
+) -> Result<super::Opened> {
     // A value that was read from a file often ends with a newline.
     let variables = variables.map(|(name, value)| (name, value.trim().to_owned()));
     let mut setup = Setup {
@@ -40,7 +43,7 @@ pub(super) fn open(
         secrets: Vec::new(),
         access,
     };
-    let client = match bucket.cloud {
+    let (client, pages) = match bucket.cloud {
         Cloud::S3 => super::s3::open(&mut setup),
         #[cfg(feature = "azure")]
         Cloud::Azure => super::azure::open(&mut setup),
@@ -50,7 +53,12 @@ pub(super) fn open(
         cloud => Err(cloud.not_built()),
     }?;
     let prefix = Path::from_url_path(&bucket.prefix).map_err(ArchiveError::settings)?;
-    Ok((Box::new(PrefixStore::new(client, prefix)), setup.secrets))
+    let pager = pages.map(|it| (it, format!("{prefix}/").trim_start_matches('/').to_owned()));
+    Ok((
+        Box::new(PrefixStore::new(client, prefix)),
+        pager,
+        setup.secrets,
+    ))
 }
 
 impl Setup<'_> {
@@ -125,12 +133,14 @@ impl Setup<'_> {
     }
 
     pub fn retries(&self) -> RetryConfig {
-        let (max_retries, seconds) = match self.access {
-            Access::Upload => (4, 60),
-            Access::Restore => (3_000, 300),
+        // Google allows one write a second to a name. The pauses are random, but none is shorter than the first.
+        let (max_retries, first_ms, seconds) = match self.access {
+            Access::Upload => (4, 400, 60),
+            Access::Restore => (3_000, 100, 300),
         };
         RetryConfig {
             backoff: BackoffConfig {
+                init_backoff: Duration::from_millis(first_ms),
                 max_backoff: Duration::from_secs(2),
                 ..BackoffConfig::default()
             },

@@ -1,8 +1,7 @@
 //! Configures the client of Google Cloud Storage from the URL and the `GOOGLE_*` variables.
 
-use super::bucket::Setup;
+use super::bucket::{Clients, Setup};
 use crate::Result;
-use object_store::ObjectStore;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 use std::path::Path;
 
@@ -15,7 +14,7 @@ const CREDENTIALS: [Key; 4] = [
 /// What `gcloud auth application-default login` writes below `$HOME`.
 const LOGIN_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
-pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
+pub(super) fn open(setup: &mut Setup<'_>) -> Result<Clients> {
     let login = setup
         .get(&["HOME"])
         .map(|home| format!("{home}/{LOGIN_FILE}"));
@@ -51,5 +50,5 @@ pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
         .with_retry(setup.retries())
         .build()
         .map_err(|error| setup.invalid(&error))?;
-    Ok(Box::new(client))
+    Ok((Box::new(client.clone()), Some(Box::new(client))))
 }

@@ -15,6 +15,7 @@ mod directory;
 mod gcs;
 #[cfg(feature = "s3")]
 mod https;
+mod paging;
 mod probe;
 mod retention;
 #[cfg(feature = "s3")]
@@ -23,6 +24,7 @@ mod s3;
 mod transfer;
 
 use crate::location::Place;
+use crate::objects::{OBJECTS_MAX, Page, too_many};
 use crate::{ArchiveError, Fill, Kind, Listed, Location, Objects, Result};
 use bucket::Contact;
 use bytes::Bytes;
@@ -41,8 +43,6 @@ use tokio::runtime::{Builder, Runtime};
 const PRIVATE: &str = ".rusd";
 /// The size of a part of a multipart upload. S3 accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
-/// A listing with more objects is not that of an archive.
-const OBJECTS_MAX: usize = 2_000_000;
 /// The length at which the text of a store's error is cut.
 const ERROR_CHARS_MAX: usize = 600;
 
@@ -61,9 +61,13 @@ pub type Notice = fn(&str);
 /// Fails if so many more bytes must not be written.
 type SpaceCheck = Box<dyn Fn(u64) -> Result<()> + Send + Sync>;
 
+/// A client, the same for pages, and the secrets that it was given.
+type Opened = (Box<dyn ObjectStore>, Option<paging::Pager>, Vec<String>);
+
 /// An open store. Drop it outside any async runtime.
 pub struct Store {
     inner: Box<dyn ObjectStore>,
+    pager: Option<paging::Pager>,
     /// Texts that no error may contain.
     secrets: Vec<String>,
     /// The directory, if it is one.
@@ -93,8 +97,11 @@ impl Store {
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self> {
         let contact = Arc::<Contact>::default();
-        let ((inner, secrets), root) = match &location.place {
-            Place::Directory(path) => ((directory(path, access)?, Vec::new()), Some(path.clone())),
+        let ((inner, pager, secrets), root) = match &location.place {
+            Place::Directory(path) => (
+                (directory(path, access)?, None, Vec::new()),
+                Some(path.clone()),
+            ),
             Place::Bucket(bucket) => (
                 bucket::open(bucket, (access, contact.clone()), variables)?,
                 None,
@@ -105,6 +112,7 @@ impl Store {
         let runtime = runtime.enable_all().build().map_err(ArchiveError::local)?;
         Ok(Self {
             inner,
+            pager,
             secrets,
             root,
             contact,
@@ -173,11 +181,7 @@ impl Store {
             while listing.len() <= OBJECTS_MAX
                 && let Some(object) = stream.next().await.transpose()?
             {
-                listing.push(Listed {
-                    name: object.location.to_string(),
-                    bytes: object.size,
-                    stored_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
-                });
+                listing.push(listed(object.location.as_ref(), &object));
             }
             Ok(listing)
         })
@@ -207,6 +211,14 @@ impl Store {
     ) -> Result<T> {
         let response = self.runtime.block_on(request);
         response.map_err(|error| self.error(doing, name, &error))
+    }
+}
+
+fn listed(name: &str, object: &object_store::ObjectMeta) -> Listed {
+    Listed {
+        name: name.to_owned(),
+        bytes: object.size,
+        stored_ms: u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
     }
 }
 
@@ -269,10 +281,13 @@ impl Objects for Store {
                 });
                 Ok(listing)
             }
-            false => Err(ArchiveError::settings(format!(
-                "the archive has more than {OBJECTS_MAX} objects: give it a prefix of its own"
-            ))),
+            false => Err(too_many()),
         }
+    }
+
+    fn list_page(&self, prefix: &str, after: &str, token: Option<&str>) -> Result<Page> {
+        let page = self.page(prefix, after, token)?;
+        page.map_or_else(|| Page::whole(self, prefix, after), Ok)
     }
 
     fn is_directory(&self) -> bool {
@@ -328,7 +343,9 @@ impl Objects for Store {
     }
 
     fn delete(&self, names: &[String]) -> Result<()> {
-        self.delete_unlocked(names)
+        // The locked objects of one folder must not use up the attempts of another.
+        let mut folders = names.chunk_by(|a, b| a.split('/').nth(1) == b.split('/').nth(1));
+        folders.try_for_each(|it| self.delete_unlocked(it))
     }
 }
 

@@ -1,12 +1,12 @@
 //! Configures the S3 client from the URL and the `AWS_*` variables.
 
-use super::bucket::Setup;
+use super::bucket::{Clients, Setup};
 use super::checksum::Signer;
 use crate::location::{self, is_word};
 use crate::{ArchiveError, Result};
+use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
-use object_store::{CredentialProvider, ObjectStore};
 use std::sync::{Arc, Weak};
 
 const SECRETS: [&str; 4] = [
@@ -16,7 +16,7 @@ const SECRETS: [&str; 4] = [
     "AWS_SSE_CUSTOMER_KEY_BASE64",
 ];
 
-pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
+pub(super) fn open(setup: &mut Setup<'_>) -> Result<Clients> {
     let bucket = setup.bucket;
     let has = |names: [&str; 2]| names.iter().all(|it| setup.variables.contains_key(*it));
     setup.require_credentials(
@@ -69,7 +69,14 @@ pub(super) fn open(setup: &mut Setup<'_>) -> Result<Box<dyn ObjectStore>> {
             region,
         })
     });
-    Ok(Box::new(client))
+    // A directory bucket of S3 Express lists in any order.
+    let is_ordered = !["--x-s3", "--xa-s3"]
+        .iter()
+        .any(|it| bucket.name.ends_with(it));
+    Ok((
+        Box::new(client.clone()),
+        is_ordered.then(|| Box::new(client) as _),
+    ))
 }
 
 /// AWS Signature Version 4.

@@ -3,7 +3,6 @@
 use super::{Access, Notice};
 use crate::Result;
 use crate::location::Bucket;
-use object_store::ObjectStore;
 use std::sync::{Arc, OnceLock};
 
 #[derive(Default)]
@@ -21,6 +20,6 @@ pub(super) fn open(
     bucket: &Bucket,
     _user: (Access, Arc<Contact>),
     _variables: impl Iterator<Item = (String, String)>,
-) -> Result<(Box<dyn ObjectStore>, Vec<String>)> {
+) -> Result<super::Opened> {
     Err(bucket.cloud.not_built())
 }

@@ -253,7 +253,7 @@ fn list(args: Args<'_>, store: &Store) -> Result {
     let archive = open(args, store, &scratch)?;
     let (mut lines, mut windows, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
     let mut previous: Option<Window> = None;
-    for window in archive.catalog().windows() {
+    for window in archive.list_all()?.windows() {
         if let Some(previous) = previous.filter(|it| it.end.time_ms <= window.start.time_ms) {
             let (from, to) = (
                 time::show(previous.end.time_ms),
@@ -266,20 +266,22 @@ fn list(args: Args<'_>, store: &Store) -> Result {
         windows.push(window_json(&window));
         previous = Some(window);
     }
-    let timelines = archive.catalog().timelines.values();
+    let timelines = archive.list_all()?.timelines.values();
     let objects: usize = timelines
         .clone()
         .map(|it| it.bases.len() + it.logs.len())
         .sum();
     let bases: usize = timelines.clone().map(|it| it.bases.len()).sum();
     let bytes: u64 = timelines.map(|it| it.bytes()).sum();
+    let redundant = archive.redundant();
+    let (objects, bytes) = (objects as u64 + redundant.0, bytes + redundant.1);
     lines.push(format!(
         "{objects} objects, {bases} of them base snapshots, {}",
         size(bytes)
     ));
     let (open, kept) = (
-        archive.lines().open(archive.catalog()),
-        archive.lines().abandoned(archive.catalog()),
+        archive.lines().open(archive.list_all()?),
+        archive.lines().abandoned(archive.list_all()?),
     );
     lines.extend(kept.iter().map(|it| {
         format!("timeline {it} may have writes that no later timeline has: it stays until `rusdutl backup remove`")
@@ -303,10 +305,7 @@ fn list(args: Args<'_>, store: &Store) -> Result {
 fn remove(args: Args<'_>, store: &Store) -> Result {
     let keys = Identities::read_all(args.paths("backup-identity"))?;
     let removal = Removal::plan(store, &keys, *args.get::<u32>("timeline")?)?;
-    let (objects, bytes) = (
-        removal.objects.len(),
-        removal.objects.iter().map(|it| it.bytes).sum(),
-    );
+    let (objects, bytes) = removal.total;
     let mut output = stdout();
     if is_json(args)? {
         let [goes, stays] =
@@ -342,7 +341,7 @@ fn remove(args: Args<'_>, store: &Store) -> Result {
 fn verify(args: Args<'_>, store: &Store) -> Result {
     let (scratch, is_json) = (temp_dir(), is_json(args)?);
     let mut archive = open(args, store, &scratch)?;
-    let mut timelines = archive.catalog().timelines.clone();
+    let mut timelines = archive.list_all()?.timelines.clone();
     timelines.retain(|number, _| timeline(args).is_none_or(|only| only == *number));
     let bytes = timelines.values().map(|it| it.bytes()).sum();
     let verified = with_progress("verifying", Some(bytes), |progress| {

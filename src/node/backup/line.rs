@@ -64,7 +64,7 @@ fn last_members(archive: &mut Archive<'_>, timeline: u32, open: &[u32]) -> Resul
     let mut known = REPLAYED.lock().unwrap_or_else(PoisonError::into_inner);
     let key = (timeline, archive.lines().claim(timeline).map(|it| it.id));
     known.retain(|it, _| open.contains(&it.0) && (it.0 != timeline || *it == key));
-    let index = archive.lines().end(archive.catalog(), timeline).index;
+    let index = archive.lines().end(archive.outline(), timeline).index;
     if let Some(replayed) = known
         .get(&key)
         .filter(|it| it.index == index || it.at.elapsed() < REPLAY_INTERVAL)
@@ -90,7 +90,7 @@ fn last_members(archive: &mut Archive<'_>, timeline: u32, open: &[u32]) -> Resul
 
 /// The timeline to restore. The restore checks its members again.
 pub(super) fn choose(config: &Config, archive: &mut Archive<'_>) -> Result<u32> {
-    let open = archive.lines().open(archive.catalog());
+    let open = archive.lines().open(archive.outline());
     if let [only] = open[..] {
         if check_members(config, &archive.members_of_base(only)?).is_err() {
             check_members(config, &last_members(archive, only, &open)?)?;
@@ -110,7 +110,7 @@ pub(super) fn choose(config: &Config, archive: &mut Archive<'_>) -> Result<u32> 
     }
     let lines = Vec::from_iter(
         open.iter()
-            .map(|it| archive.lines().describe(archive.catalog(), *it)),
+            .map(|it| archive.lines().describe(archive.outline(), *it)),
     );
     Err(format!(
         "the archive has forked, and {} of its lines have this cluster's members: {}. Restore one with `rusdutl backup \

@@ -87,12 +87,12 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
             return Ok(Listing::Empty);
         }
         let no_point = "it has no restorable point: run `rusdutl backup verify`";
-        let mut timeline = archive.catalog().windows().pop().ok_or(no_point)?.timeline;
+        let mut timeline = archive.outline().windows().pop().ok_or(no_point)?.timeline;
         if config.backup().is_some_and(|it| it.restore_if_empty) {
             std::fs::create_dir_all(&config.member.data_dir)?;
             timeline = line::choose(config, archive)?;
         }
-        let catalog = archive.catalog();
+        let catalog = archive.outline();
         let window = catalog.timeline(timeline).windows().pop().ok_or(no_point)?;
         // Another line may go on, and the members must agree on the point.
         let mut others = archive.lines().open(catalog);
@@ -195,7 +195,7 @@ fn source(
     plan: &Plan,
     newest: u32,
 ) -> Result<Option<u32>> {
-    let has_forked = archive.lines().open(archive.catalog()).len() > 1;
+    let has_forked = archive.lines().open(archive.outline()).len() > 1;
     match plan.agreed {
         // A faster member may have started the next timeline already.
         Some(agreed) => {
@@ -211,7 +211,7 @@ fn source(
 fn descent(config: &Config, archive: &Archive<'_>, source: u32, through: u64) -> Descent {
     let retention = config.backup().and_then(|it| it.retention);
     let mut descent = Descent::new(retention.map(crate::node::millis));
-    descent.inherit(archive.lines(), archive.catalog(), source, through);
+    descent.inherit(archive.lines(), archive.outline(), source, through);
     descent
 }
 
@@ -244,7 +244,7 @@ fn restore(
     let mut fill = || -> Result<_> {
         // The claim fails if another cluster starts a timeline after the listing.
         let (&newest, timeline) = archive
-            .catalog()
+            .outline()
             .timelines
             .last_key_value()
             .ok_or(NO_TIMELINE)?;
@@ -252,7 +252,7 @@ fn restore(
         let end_ms = timeline
             .tip()
             .map_or(0, |tip| tip.point.time_ms)
-            .min(archive.catalog().stored_ms);
+            .min(archive.outline().stored_ms);
         let only = source(config, archive, &plan, newest)?;
         let restored = archive.restore((Target::Newest, only), dir.engine(), &|_| {})?;
         line::check_members(config, restored.machine.members().list())?;
