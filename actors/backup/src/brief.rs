@@ -3,7 +3,8 @@
 
 use crate::core::{Belief, Config, Options};
 use crate::relation::Relation;
-use rusd_archive::{Claim, Inventory, Lines, Note, Piece, Remark};
+use rusd_archive::{Claim, Inventory, Lines, Note, Piece, Remark, Sweep};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Another clock, at a moment of the member's monotonic clock.
@@ -37,8 +38,14 @@ pub struct Brief {
     pub(crate) accepted: Option<(Claim, u64)>,
     pub(crate) config: Option<Config>,
     pub(crate) options: Options,
-    /// The claims that the last whole listing found.
+    /// The claims that the last full survey found.
     pub(crate) lines: Arc<Lines>,
+    /// The ends of the logs that it found.
+    pub(crate) ends: Arc<BTreeMap<u32, u64>>,
+    /// Maintenance checks the head's log for holes, so a survey need not delay the uploads to list it.
+    pub(crate) is_maintained: bool,
+    /// Where `List` continues to look for obsolete objects.
+    pub(crate) sweep: Sweep,
     /// When the last survey that succeeded had started.
     pub(crate) surveyed_ms: Option<u64>,
     /// A claim replaces all other lines.
@@ -77,12 +84,15 @@ pub struct Facts {
     /// Of a survey.
     pub(crate) news: Option<News>,
     pub(crate) relation: Option<Relation>,
-    /// Of a survey that has listed everything.
+    /// Of a survey that has listed all timelines.
     pub(crate) overview: Option<Overview>,
     /// The timeline and the index of a log object that has got a note.
     pub(crate) noted: Option<(u32, u64)>,
     /// Of `List`.
     pub(crate) inventory: Option<Inventory>,
+    pub(crate) sweep: Option<Sweep>,
+    /// The pages that a survey or `List` has read.
+    pub(crate) pages: u64,
     /// Of `List`: the IDs of the members, if they are known.
     pub(crate) members: Vec<u64>,
     /// Of `List`: the member's policy, with the longest retention in the cluster.
@@ -127,10 +137,10 @@ impl News {
     }
 }
 
-/// What only a whole listing shows.
+/// What only a full survey shows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overview {
-    pub objects: u64,
+    pub ends: Arc<BTreeMap<u32, u64>>,
     pub last_timeline: u32,
     pub lines: Arc<Lines>,
     /// The number of lines beside the member's.

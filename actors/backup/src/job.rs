@@ -44,7 +44,7 @@ pub enum Job {
         /// Whether to record that for the present time, which a quorum must confirm.
         is_heartbeat: bool,
     },
-    /// List the whole archive.
+    /// List what maintenance needs.
     List,
     /// Upload a base snapshot if one is due and the cluster has a quorum, then merge and delete.
     Maintain {

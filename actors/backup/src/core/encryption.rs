@@ -37,7 +37,7 @@ impl Core {
     pub(super) fn announcement(&self) -> Option<Note> {
         let (own, noted) = (self.options.recipients, self.news.keys);
         let is_noted = own == fingerprint(noted) && (own != 0 || !self.overview.is_encrypted);
-        let is_needed = self.state == State::Uploading && !is_noted && !self.lacks_recipients();
+        let is_needed = self.state.uploads() && !is_noted && !self.lacks_recipients();
         let head = self.head.filter(|_| is_needed)?;
         let latest_ms = (self.overview.base_ms).max(noted.map_or(0, |it| it.time_ms));
         Some(Note {
@@ -52,9 +52,11 @@ impl Core {
 
     /// If the newest base snapshot is older than the recipients: when to start the next, and its earliest time.
     pub(super) fn rekeying(&self, timeline: &Timeline) -> Option<(u64, u64)> {
-        let note = self.news.keys?;
+        let (Some(note), State::Uploading(uploader)) = (self.news.keys, self.state) else {
+            return None;
+        };
         let is_done = (timeline.bases.last()).is_some_and(|it| it.point.time_ms >= note.time_ms);
         let wait_ms = self.paces_ms(HANDOVER_PACES * u64::from(self.sample.members > 1));
-        (!is_done).then_some((self.rival_ms + wait_ms, note.time_ms))
+        (!is_done).then_some((uploader.sole_since_ms + wait_ms, note.time_ms))
     }
 }

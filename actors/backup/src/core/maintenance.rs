@@ -4,12 +4,16 @@ use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::brief::Facts;
 use crate::job::{Head, Job, Maintained};
 use rusd_archive::plan::{MERGE_INTERVALS, Policy};
-use rusd_archive::{Catalog, Claim, Intent, Inventory, Piece, Result};
+use rusd_archive::{Catalog, Claim, Intent, Inventory, Piece, Result, Sweep};
 use rusd_messages::{MemoryBudget, MemoryLimit};
 use tracing::info;
 
 /// The longest pause between two runs.
 const PAUSE_MS_MAX: u64 = 600_000;
+/// The pause has this many upload intervals for each page of the last listing, within these bounds. One run must be
+/// able to merge the segments of the longest pause.
+const INTERVALS_PER_PAGE: u64 = 5;
+const PAUSE_INTERVALS: (u64, u64) = (MERGE_INTERVALS, 10 * MERGE_INTERVALS);
 /// The longest wait of a new cluster's first base snapshot for an anchor.
 const ANCHOR_WAIT_MS: u64 = 5_000;
 /// A run reads back at most so many objects, and on average so many bytes.
@@ -38,6 +42,11 @@ pub(super) struct Maintenance {
     credit_bytes: u64,
     /// The head of an earlier run, and the time of that run.
     passed: (Head, u64),
+    /// The index through which the intents of that head are spent.
+    spent: u64,
+    pub sweep: Sweep,
+    /// Of the last listing.
+    pages: u64,
 }
 
 impl Maintenance {
@@ -45,14 +54,11 @@ impl Maintenance {
     fn spent_intents(&mut self, inventory: &Inventory, head: Head, now_ms: u64) -> Vec<String> {
         let (earlier, since_ms) = self.passed;
         let is_same = earlier.claim == head.claim && earlier.tip <= head.tip;
-        if is_same && now_ms < since_ms + Intent::KEPT_MS {
-            return Vec::new();
+        if !is_same || now_ms >= since_ms + Intent::KEPT_MS {
+            self.passed = (head, now_ms);
+            self.spent = if is_same { earlier.tip.point.index } else { 0 };
         }
-        self.passed = (head, now_ms);
-        inventory.intents_through(
-            head.timeline,
-            if is_same { earlier.tip.point.index } else { 0 },
-        )
+        inventory.intents_through(head.timeline, self.spent)
     }
 
     /// Chooses the next objects of the newest point's chain, which are in log order.
@@ -80,7 +86,7 @@ impl Maintenance {
 
 impl Core {
     fn may_maintain(&self) -> bool {
-        self.state == State::Uploading && !self.is_stopping && self.announcement().is_none()
+        self.state.uploads() && !self.is_stopping && self.announcement().is_none()
     }
 
     /// A new cluster may claim a timeline before its first request. Until the timeline has an anchor, no member could
@@ -88,7 +94,7 @@ impl Core {
     fn awaits_anchor(&self) -> bool {
         self.head.is_some_and(|head| head.tip.anchor.index == 0)
             && self.sample.log_begins_after == 0
-            && self.now_ms < self.rival_ms + ANCHOR_WAIT_MS
+            && matches!(self.state, State::Uploading(it) if self.now_ms < it.sole_since_ms + ANCHOR_WAIT_MS)
     }
 
     pub(super) fn maintain(&mut self) {
@@ -98,8 +104,9 @@ impl Core {
             self.may_maintain() && is_reachable && !self.marks.is_behind() && !self.awaits_anchor();
         if may_start && !self.maintenance.is_running && self.now_ms >= self.maintenance.due_ms {
             self.maintenance.is_running = true;
-            self.maintenance.due_ms =
-                self.now_ms + self.intervals_ms(MERGE_INTERVALS).min(PAUSE_MS_MAX);
+            let intervals = (INTERVALS_PER_PAGE * self.maintenance.pages)
+                .clamp(PAUSE_INTERVALS.0, PAUSE_INTERVALS.1);
+            self.maintenance.due_ms = self.now_ms + self.intervals_ms(intervals).min(PAUSE_MS_MAX);
             self.run(Job::List);
         }
     }
@@ -171,6 +178,8 @@ impl Core {
     }
 
     pub(super) fn take_catalog(&mut self, catalog: Result<Catalog>, facts: Facts) {
+        self.maintenance.pages = facts.pages;
+        self.maintenance.sweep = facts.sweep.unwrap_or_default();
         let has_notes = facts.inventory.is_some();
         let mut inventory = match catalog {
             Ok(catalog) => facts.inventory.unwrap_or_else(|| Inventory::from(catalog)),

@@ -27,35 +27,36 @@ mod proofs;
 mod reach;
 mod request;
 mod sampling;
+mod state;
+mod surveys;
+mod uploads;
 
 pub(crate) use clock::Belief;
 pub use health::Health;
 pub use sampling::Surroundings;
 
 use crate::brief::{Brief, Facts, News, Overview};
-use crate::job::{Head, Job, Outcome, Uploaded};
+use crate::job::{Head, Job, Outcome};
 use crate::lineage::Lineage;
 use clock::Clock;
 use failures::{Activity, Failures};
 use lag::Lag;
 use maintenance::Maintenance;
 use marks::Marks;
-use ownership::State;
 use proofs::Proofs;
 use reach::Reach;
 use request::Request;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::Mark;
-use rusd_archive::{Claim, Kind, Result, Shape, Tip};
+use rusd_archive::{Claim, Kind, Tip};
+use state::State;
+use surveys::Surveys;
 
 /// An active member surveys the archive once in this many upload intervals.
 const SURVEY_INTERVALS: u64 = 5;
 /// An idle cluster records that it is alive once in this many upload intervals, and at least once a minute.
 const HEARTBEAT_INTERVALS: u64 = 60;
 const HEARTBEAT_MS_MAX: u64 = 60_000;
-/// A survey lists the whole archive after this many upload intervals for each page of the listing.
-const FULL_SURVEY_INTERVALS: u64 = 15;
-const PAGE_OBJECTS: u64 = 1_000;
 /// Waits that need not last an upload interval are counted in *paces*: an interval, but at most this.
 const PACE_MS_MAX: u64 = 1_000;
 /// The anchor of a new timeline is searched among this many entries, so the log retains them.
@@ -140,8 +141,7 @@ pub struct Core {
     config: Config,
     options: Options,
     state: State,
-    /// When the state began, or a survey or a claim last failed. The others may have been unable to act until then.
-    waiting_ms: u64,
+    surveys: Surveys,
     now_ms: u64,
     sample: Sample,
     /// The monotonic clock's time at the first sample.
@@ -153,40 +153,21 @@ pub struct Core {
     appended: (u64, u64),
     news: News,
     overview: Overview,
-    /// When to list the whole archive again.
-    full_due_ms: u64,
-    /// When the last survey that succeeded had started.
-    surveyed_ms: Option<u64>,
-    /// When another member was last seen to upload, or this one began to.
-    rival_ms: u64,
     /// The time of the newest restorable point, and when that changed.
     newest: (Option<u64>, u64),
-    /// When a sign of life may follow, if the interval is longer than a heartbeat.
-    alive_due_ms: u64,
     request: Option<Request>,
     proofs: Proofs,
     reach: Reach,
     /// As of the last survey and the uploads after it.
     head: Option<Head>,
-    /// The timeline and the tip that the last survey found.
-    surveyed: Option<(u32, Tip)>,
     /// The last timeline that was known to be of this member's log, and its last entry then.
     accepted: Option<(Claim, u64)>,
-    /// When the last survey started.
-    survey_started_ms: u64,
-    /// When to survey earlier than usual.
-    survey_due_ms: Option<u64>,
     /// When the tip was last seen to change.
     changed_ms: u64,
     /// Since when, after that, the member has been at another index than the tip.
     behind_ms: Option<u64>,
+    /// It outlasts the state, so that a change of state does not raise the rate of uploads.
     upload_due_ms: u64,
-    /// The index that the running upload should reach.
-    upload_goal: u64,
-    /// An idle object follows the last segment, so that a reader notices if that segment is lost.
-    needs_idle: bool,
-    /// Another uploader, or another cluster, has to learn that this member uploads.
-    needs_heartbeat: bool,
     /// Whether a job that is not slow is running.
     is_busy: bool,
     is_stopping: bool,
@@ -212,7 +193,7 @@ impl Core {
             config,
             options,
             state: State::Unsurveyed,
-            waiting_ms: 0,
+            surveys: Surveys::new(),
             now_ms: 0,
             sample: Sample::default(),
             started_ms: None,
@@ -222,25 +203,15 @@ impl Core {
             appended: (0, 0),
             news: News::default(),
             overview: Overview::default(),
-            full_due_ms: 0,
-            surveyed_ms: None,
-            rival_ms: 0,
             newest: (None, 0),
-            alive_due_ms: 0,
             request: None,
             proofs: Proofs::default(),
             reach: Reach::default(),
             head: None,
-            surveyed: None,
             accepted: None,
-            survey_started_ms: 0,
-            survey_due_ms: Some(0),
             changed_ms: 0,
             behind_ms: None,
             upload_due_ms: 0,
-            upload_goal: 0,
-            needs_idle: false,
-            needs_heartbeat: false,
             is_busy: false,
             is_stopping: false,
             hold: Some(log_begins_after),
@@ -262,7 +233,10 @@ impl Core {
             config: Some(self.config),
             options: self.options,
             lines: self.overview.lines.clone(),
-            surveyed_ms: self.surveyed_ms,
+            ends: self.overview.ends.clone(),
+            is_maintained: self.state.uploads() && self.surveys.is_routine,
+            sweep: self.maintenance.sweep.clone(),
+            surveyed_ms: self.surveys.succeeded_ms,
             takes_over: self.takes_over(),
             asks_commit: self.marks.needs_end() && self.sample.leader.is_some(),
             announces: self.announcement(),
@@ -297,7 +271,10 @@ impl Core {
             self.take_noted(position);
         }
         match outcome {
-            Outcome::Surveyed(head) => self.take_survey(head, facts),
+            Outcome::Surveyed(head) => {
+                self.surveys.count_pages(&facts);
+                self.take_survey(head, facts);
+            }
             Outcome::Compared(verdict) => self.take_verdict(verdict),
             Outcome::Claimed(claim) => self.take_claim(claim),
             Outcome::Uploaded(uploaded) => self.take_upload(uploaded),
@@ -315,7 +292,7 @@ impl Core {
 
     /// Whether the uploads that [`stop`](Self::stop) waits for have ended.
     pub fn has_stopped(&self) -> bool {
-        self.is_stopping && !(self.is_busy && self.state == State::Uploading)
+        self.is_stopping && !(self.is_busy && self.state.uploads())
     }
 
     /// The effects since the last call.
@@ -326,7 +303,7 @@ impl Core {
     /// The values of the metrics.
     pub fn status(&self) -> Status {
         Status {
-            is_uploading: self.state == State::Uploading,
+            is_uploading: self.state.uploads(),
             timeline: self.head.map_or(0, |head| head.timeline),
             failure: self.failures.current(),
             ..self.status
@@ -354,17 +331,6 @@ impl Core {
         heartbeat_ms(self.config.policy.interval_ms)
     }
 
-    fn survey_in(&mut self, paces: u64) {
-        let due_ms = self.now_ms + self.paces_ms(paces);
-        self.survey_due_ms = Some(self.survey_due_ms.map_or(due_ms, |it| it.min(due_ms)));
-    }
-
-    /// Lists the whole archive at once.
-    fn survey_all(&mut self) {
-        self.full_due_ms = 0;
-        self.survey_in(0);
-    }
-
     fn run(&mut self, job: Job) {
         self.is_busy |= !job.is_slow();
         self.effects.push(Effect::Run(job));
@@ -384,7 +350,7 @@ impl Core {
         if !self.is_busy {
             if self.is_survey_due() && !self.is_stopping {
                 self.survey();
-            } else if self.state == State::Uploading && self.announcement().is_none() {
+            } else if self.state.uploads() && self.announcement().is_none() {
                 self.upload();
             }
         }
@@ -392,118 +358,6 @@ impl Core {
         let hold = self.hold.unwrap_or(self.recent());
         if self.hold_given.replace(hold) != Some(hold) {
             self.effects.push(Effect::Hold(hold));
-        }
-    }
-
-    fn is_survey_due(&self) -> bool {
-        let is_quiet = self.head.is_some_and(|head| {
-            head.is_restorable
-                && self.behind_ms.is_none()
-                && self.surveyed == Some((head.timeline, head.tip))
-                && self.now_ms <= self.changed_ms + self.heartbeat_ms() + self.intervals_ms(1)
-        });
-        let period_ms = self.intervals_ms(SURVEY_INTERVALS);
-        let pause_ms = match self.state {
-            _ if self.request().is_some() && self.failures.has(Activity::Survey) => {
-                self.paces_ms(2)
-            }
-            State::Unsurveyed | State::Comparing | State::WaitingToClaim => {
-                self.paces_ms(SURVEY_INTERVALS)
-            }
-            State::Foreign => period_ms.min(self.heartbeat_ms()),
-            State::Uploading if self.marks.needs_end() => self.paces_ms(2),
-            State::Following | State::Uploading if is_quiet => period_ms.max(self.heartbeat_ms()),
-            State::Following | State::Uploading => period_ms,
-        };
-        let due_ms = self.survey_started_ms + pause_ms;
-        self.now_ms >= self.survey_due_ms.map_or(due_ms, |it| it.min(due_ms))
-    }
-
-    fn survey(&mut self) {
-        self.survey_due_ms.take_if(|due_ms| *due_ms <= self.now_ms);
-        self.survey_started_ms = self.now_ms;
-        let is_full = self.now_ms >= self.full_due_ms
-            || !self.own_head().is_some_and(|head| head.is_restorable);
-        if is_full {
-            let pages = 1 + self.overview.objects / PAGE_OBJECTS;
-            self.full_due_ms = self.now_ms + self.intervals_ms(FULL_SURVEY_INTERVALS * pages);
-        }
-        self.run(Job::Survey {
-            since: self.surveyed,
-            is_full,
-        });
-    }
-
-    fn upload(&mut self) {
-        let Some((head, claim)) = self.head.and_then(|head| Some((head, head.claim?))) else {
-            return;
-        };
-        let (timeline, tip) = (head.timeline, head.tip);
-        if self.now_ms < self.upload_due_ms && !self.is_stopping {
-            return self.show_life(timeline, tip);
-        }
-        let is_heartbeat = (self.needs_heartbeat
-            || self.now_ms >= self.changed_ms + self.heartbeat_ms())
-            && self.sample.leader.is_some()
-            && !self.is_stopping;
-        self.upload_goal = self.applied();
-        if self.applied() > tip.point.index {
-            let (from, marks) = (tip, self.marks.pending(self.time_ms(), PACE_MS_MAX));
-            self.run(Job::Upload { claim, from, marks });
-        } else if is_heartbeat || self.needs_idle {
-            let is_heartbeat = !self.needs_idle;
-            self.run(Job::Idle {
-                timeline,
-                tip,
-                is_heartbeat,
-            });
-        } else {
-            return;
-        }
-        self.upload_due_ms = self.now_ms + self.intervals_ms(1);
-    }
-
-    /// Between two uploads that are far apart, tells an unattended restore that this cluster still runs.
-    fn show_life(&mut self, timeline: u32, mut tip: Tip) {
-        let due_ms = self.alive_due_ms.max(self.changed_ms + self.heartbeat_ms());
-        let is_needed = self.intervals_ms(1) > self.heartbeat_ms() && self.sample.leader.is_some();
-        if is_needed && self.now_ms >= due_ms {
-            self.alive_due_ms = self.now_ms + self.paces_ms(SURVEY_INTERVALS);
-            let is_heartbeat = self.applied() == tip.point.index;
-            tip.point.time_ms += 1;
-            self.run(Job::Idle {
-                timeline,
-                tip,
-                is_heartbeat,
-            });
-        }
-    }
-
-    fn take_upload(&mut self, uploaded: Result<Uploaded>) {
-        match self.failures.note(Activity::Upload, uploaded, self.now_ms) {
-            Some(Uploaded::Object(object)) => {
-                self.needs_idle = object.shape == Shape::Segment;
-                self.needs_heartbeat = false;
-                self.status.uploaded_bytes += object.bytes;
-                if object.last() < self.upload_goal {
-                    self.upload_due_ms = self.now_ms;
-                }
-                if let Some(mut head) = self.head {
-                    head.tip = object.tip;
-                    if head.is_restorable && !self.failures.has(Activity::Keeping) {
-                        head.newest_ms = head.newest_ms.max(Some(object.tip.point.time_ms));
-                    }
-                    self.set_head(head);
-                    self.accept_head();
-                }
-            }
-            Some(Uploaded::Gone) => {
-                self.enter(State::Comparing);
-                self.upload_due_ms = self.now_ms + self.paces_ms(1);
-                self.survey_in(0);
-            }
-            _ if self.is_stopping => self.follow(),
-            Some(Uploaded::Unconfirmed) | None => {}
         }
     }
 

@@ -1,28 +1,12 @@
-//! The uploader's states: continuing a timeline, giving it up, and starting a new one.
+//! Changes of state: continuing a timeline, giving it up, and starting a new one.
 
+use super::state::{State, Uploader};
 use super::{Activity, Core, SURVEY_INTERVALS};
 use crate::brief::{Facts, News};
 use crate::job::{Head, Job, Verdict};
 use crate::relation::Relation;
 use rusd_archive::{ArchiveError, Claim, Kind, Point, Result, Tip};
 use tracing::{info, warn};
-
-/// What the member does with the archive. Each survey decides it anew.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
-    /// No survey has succeeded yet.
-    Unsurveyed,
-    /// It has no proof that the head is its own. It may get one, or another member may have one.
-    Comparing,
-    /// It has reported that it may not write to the archive.
-    Foreign,
-    /// It may start a timeline, and waits for its turn.
-    WaitingToClaim,
-    /// The head is its own, and another member uploads.
-    Following,
-    /// The head is its own, and it uploads.
-    Uploading,
-}
 
 impl Core {
     pub(super) fn leads(&self) -> bool {
@@ -32,20 +16,11 @@ impl Core {
     /// The head, if it is known to be of this cluster.
     pub(super) fn own_head(&self) -> Option<Head> {
         self.head
-            .filter(|_| matches!(self.state, State::Following | State::Uploading))
-    }
-
-    pub(super) fn enter(&mut self, state: State) {
-        if self.state != state {
-            if self.state == State::Uploading {
-                info!("this member has stopped uploading the backup");
-            }
-            (self.state, self.waiting_ms) = (state, self.now_ms);
-        }
+            .filter(|_| matches!(self.state, State::Following | State::Uploading(_)))
     }
 
     pub(super) fn follow(&mut self) {
-        if self.state == State::Uploading {
+        if self.state.uploads() {
             self.enter(State::Following);
         }
     }
@@ -71,14 +46,14 @@ impl Core {
         let since_ms = self
             .behind_ms
             .map_or(heartbeat_due_ms, |it| it.min(heartbeat_due_ms));
-        let since_ms = since_ms.max(if more > 0 { self.waiting_ms } else { 0 });
-        self.survey_started_ms.saturating_sub(since_ms)
+        let stalled_ms = self.surveys.started_ms.saturating_sub(since_ms);
+        let waited_ms = self.waited_ms().filter(|_| more > 0);
+        stalled_ms.min(waited_ms.unwrap_or(u64::MAX))
             >= period_ms.saturating_mul(self.turn() + more)
     }
 
     fn has_waited(&self, periods: u64) -> bool {
-        self.survey_started_ms.saturating_sub(self.waiting_ms)
-            >= self.paces_ms(SURVEY_INTERVALS * periods)
+        self.waited_ms() >= Some(self.paces_ms(SURVEY_INTERVALS * periods))
     }
 
     pub(super) fn takes_over(&self) -> bool {
@@ -99,10 +74,9 @@ impl Core {
             self.distrust_head();
         }
         let Some(head) = self.failures.note(Activity::Survey, head, self.now_ms) else {
-            self.waiting_ms = self.now_ms;
-            return;
+            return self.restart_wait();
         };
-        if self.state == State::Unsurveyed && head.timeline > 0 {
+        if matches!(self.state, State::Unsurveyed) && head.timeline > 0 {
             self.clock.resume(self.now_ms, head.tip.point.time_ms);
         }
         let last_timeline = facts
@@ -111,12 +85,12 @@ impl Core {
             .map_or(head.timeline, |it| it.last_timeline);
         self.check_kept(&head, last_timeline);
         if self.head.is_none_or(|it| it.claim != head.claim) {
-            self.enter(State::Comparing);
+            self.wait_in(State::Comparing);
             self.reach = Default::default();
         }
-        (self.surveyed, self.surveyed_ms) = (
+        (self.surveys.found, self.surveys.succeeded_ms) = (
             Some((head.timeline, head.tip)),
-            Some(self.survey_started_ms),
+            Some(self.surveys.started_ms),
         );
         self.news = facts.news.unwrap_or_default();
         let (is_whole, forks) = (facts.overview.is_some(), self.overview.forks);
@@ -131,10 +105,6 @@ impl Core {
             );
         }
         self.check_encryption();
-        self.needs_heartbeat = head.has_rival && self.leads() || self.overview.is_replaced;
-        if head.has_rival {
-            self.rival_ms = self.now_ms;
-        }
         if head.has_rival && !self.leads() && self.request().is_none() {
             self.follow();
             self.failures.clear(Activity::Upload);
@@ -155,10 +125,21 @@ impl Core {
                 asks_leader: self.sample.leader.is_some(),
             }),
         }
+        self.note_rival(head.has_rival);
         if is_whole {
             self.confirm_request();
         }
         self.maintain_soon_if_needed();
+    }
+
+    fn note_rival(&mut self, has_rival: bool) {
+        let needs_heartbeat = has_rival && self.leads() || self.overview.is_replaced;
+        if let State::Uploading(uploader) = &mut self.state {
+            uploader.needs_heartbeat = needs_heartbeat;
+            if has_rival {
+                uploader.sole_since_ms = self.now_ms;
+            }
+        }
     }
 
     /// The claim is damaged, so the owner of the timeline is unknown until the operator removes the claim.
@@ -183,7 +164,7 @@ impl Core {
                 );
                 Err(ArchiveError::new(Kind::Damaged, text))
             }
-            _ if self.surveyed == Some((head.timeline, head.tip)) => return,
+            _ if self.surveys.found == Some((head.timeline, head.tip)) => return,
             _ => Ok(()),
         };
         self.failures.note(Activity::Keeping, kept, self.now_ms);
@@ -210,16 +191,16 @@ impl Core {
     /// Chooses the state. Time decides only which member acts, and when a failure is reported.
     fn judge(&mut self, head: &Head, relation: Relation) {
         let is_asked = self.request().is_some();
-        let is_turn = self.state == State::Uploading || is_asked || self.has_stalled(0);
+        let is_turn = self.state.uploads() || is_asked || self.has_stalled(0);
         // The next tip can be compared only if the log keeps its entries.
         if self.hold.is_none() || self.own_head().is_some() {
             self.hold_for(head.tip);
         }
         match relation {
             Relation::Behind if self.own_head().is_some() => self.follow(),
-            Relation::Behind => self.enter(State::Comparing),
+            Relation::Behind => self.wait_in(State::Comparing),
             _ if self.takes_over() && (relation != Relation::Own || self.overview.forks > 0) => {
-                self.enter(State::WaitingToClaim);
+                self.wait_in(State::WaitingToClaim);
                 self.claim(head);
             }
             Relation::Own if is_turn => self.continue_timeline(),
@@ -228,7 +209,7 @@ impl Core {
                 self.accept_head();
             }
             Relation::Gap | Relation::Successor => {
-                self.enter(State::WaitingToClaim);
+                self.wait_in(State::WaitingToClaim);
                 let is_due = match relation {
                     // Another member may still have the entries.
                     Relation::Gap => self.has_waited(1) && self.has_stalled(self.all_turns()),
@@ -249,8 +230,8 @@ impl Core {
 
     /// Reports that the member may not write, once any member with better evidence would have started a timeline.
     fn refuse(&mut self, head: &Head, relation: Relation) {
-        if self.state != State::Foreign {
-            self.enter(State::Comparing);
+        if !self.state.is_foreign() {
+            self.wait_in(State::Comparing);
         }
         self.status.newest_ms = None;
         let is_due = match relation {
@@ -258,12 +239,12 @@ impl Core {
             Relation::Foreign => self.has_waited(self.all_turns()),
             _ => true,
         };
-        if !is_due && self.state != State::Foreign {
+        if !is_due && !self.state.is_foreign() {
             return;
         }
-        self.enter(State::Foreign);
+        self.wait_in(State::Foreign);
         // The entries are of use if the archive comes back, or another member continues it.
-        let goes_on = relation == Relation::Unproven && self.changed_ms >= self.survey_started_ms;
+        let goes_on = relation == Relation::Unproven && self.changed_ms >= self.surveys.started_ms;
         self.hold = self
             .hold
             .filter(|_| goes_on || relation == Relation::Vanished);
@@ -307,10 +288,7 @@ impl Core {
         let claim = match self.failures.note(Activity::Upload, claim, self.now_ms) {
             Some(Some(claim)) => claim,
             Some(None) => return self.survey_in(1),
-            None => {
-                self.waiting_ms = self.now_ms;
-                return;
-            }
+            None => return self.restart_wait(),
         };
         let (timeline, start) = (claim.timeline, claim.start.point);
         let previous = self.head.filter(|head| head.timeline > 0);
@@ -352,11 +330,14 @@ impl Core {
             return self.enter(State::Following);
         };
         let is_outdated = head.claim.is_some() && head.claim == self.maintenance.outdated;
-        if self.state != State::Uploading {
-            self.enter(State::Uploading);
+        if !self.state.uploads() {
+            self.enter(State::Uploading(Uploader {
+                sole_since_ms: self.now_ms,
+                ..Uploader::default()
+            }));
             let (timeline, after_index) = (head.timeline, head.tip.point.index);
             info!(timeline, after_index, "this member now uploads the backup");
-            (self.maintenance.due_ms, self.rival_ms) = (self.now_ms, self.now_ms);
+            self.maintenance.due_ms = self.now_ms;
         } else if (is_outdated || self.is_dated_ahead(&head))
             && self.applied() >= head.tip.point.index
         {
@@ -375,7 +356,7 @@ fn refusal(head: &Head, relation: Relation, advises: bool) -> ArchiveError {
     if relation == Relation::Vanished {
         let state = if head.timeline == 0 { "empty" } else { "new" };
         let text = format!(
-            "the archive is {state}, but this member has had a backup there: mount its file system, or correct \
+            "the archive is {state}, but this cluster has had a backup there: mount its file system, or correct \
              --backup-url. If it is lost for good, start a new one with `rusdctl backup now --take-over` on this member"
         );
         return ArchiveError::new(Kind::Missing, text);

@@ -76,7 +76,7 @@ impl Core {
         };
         let turn_ms = self.now_ms + self.paces_ms(self.turn_paces());
         let (attempt_ms, turn_ms) = *self.proofs.wanted.get_or_insert((due_ms, turn_ms));
-        if self.surveyed_ms >= Some(turn_ms) {
+        if self.surveys.succeeded_ms >= Some(turn_ms) {
             self.proofs.wanted = None;
             (self.proofs.attempted_ms, self.proofs.is_running) = (Some(due_ms), true);
             self.proofs.ready = Some(Proof {
@@ -86,7 +86,7 @@ impl Core {
                 replays: self.can_replay(),
                 interval_ms: self.config.policy.interval_ms,
             });
-        } else if self.now_ms >= turn_ms && self.survey_started_ms < turn_ms {
+        } else if self.now_ms >= turn_ms && self.surveys.started_ms < turn_ms {
             self.survey_in(0);
         }
     }

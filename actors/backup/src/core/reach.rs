@@ -1,7 +1,7 @@
 //! Decides when a note records how far the log has reached. Without it, an archive that has lost the end of its log
 //! would look like that of a cluster which stopped earlier.
 
-use super::Core;
+use super::{Core, State};
 use rusd_archive::Base;
 
 /// Positions are a timeline and an index.
@@ -35,6 +35,9 @@ impl Core {
         self.reach.base = (base.timeline, base.point.index);
         // The log may have passed the base snapshot during its upload.
         let tip = self.head.map(|it| (it.timeline, it.tip.point.index));
-        self.needs_idle |= self.notes_after().is_some_and(|after| tip > Some(after));
+        let is_passed = self.notes_after().is_some_and(|after| tip > Some(after));
+        if let State::Uploading(uploader) = &mut self.state {
+            uploader.needs_idle |= is_passed;
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! `rusdctl backup now`. The member that is asked becomes an uploader, uploads a base snapshot, reads it back, and
 //! lists the archive once more.
 
-use super::{Core, State};
+use super::Core;
 use rusd_archive::{Base, Kind};
 use rusd_messages::backup::{Order, Standing};
 
@@ -47,7 +47,7 @@ impl Core {
             },
             (_, Some(error))
                 if matches!(error.kind, Kind::Foreign | Kind::Settings)
-                    || error.kind == Kind::Missing && self.state == State::Foreign =>
+                    || error.kind == Kind::Missing && self.state.is_foreign() =>
             {
                 Standing::Refused(error.text.clone())
             }
@@ -103,12 +103,14 @@ impl Core {
         }
     }
 
-    /// A survey has listed the whole archive.
+    /// A full survey has succeeded.
     pub(super) fn confirm_request(&mut self) {
         let (Some(head), Some(request)) = (self.own_head(), &mut self.request) else {
             return;
         };
-        let listed = request.base.filter(|(_, at)| *at <= self.survey_started_ms);
+        let listed = request
+            .base
+            .filter(|(_, at)| *at <= self.surveys.started_ms);
         if let Some((base, _)) = listed.filter(|_| !request.is_done) {
             request.is_done = head.timeline == base.timeline && head.is_restorable;
             request.base = request.base.filter(|_| request.is_done);

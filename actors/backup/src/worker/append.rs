@@ -6,7 +6,7 @@ use crate::brief::Brief;
 use crate::job::{Uploaded, Verdict};
 use crate::relation::Bond;
 use rusd_archive::segment::{Entry, Mark, Segment, last_anchor};
-use rusd_archive::{Catalog, Claim, Intent, Result, Tie, Timeline, Tip, log_name_prefix};
+use rusd_archive::{Claim, Intent, Lister, Result, Tie, Tip};
 
 /// A base snapshot races with the member's segments, so it is tried with this many listings.
 const LISTINGS_MAX: usize = 4;
@@ -21,14 +21,6 @@ enum Reserved {
 }
 
 impl Worker<'_> {
-    fn list_from(&self, timeline: u32, index: u64) -> Result<Timeline> {
-        let listing = self.objects.list(Some(&log_name_prefix(timeline, index)))?;
-        Ok(Catalog::new(listing)
-            .timelines
-            .remove(&timeline)
-            .unwrap_or_default())
-    }
-
     /// Reserves the next entries, at most through `goal`. A listing at `listed_ms` had no entry after `from`.
     fn reserve(
         &self,
@@ -69,7 +61,7 @@ impl Worker<'_> {
         let is_recent =
             listed_ms.is_some_and(|it| self.member.now_ms() <= it + Intent::LISTING_VALID_MS);
         if intent != intent_of(&entries)
-            || !is_recent && tip_of(&self.list_from(timeline, after)?, None).point.index > after
+            || !is_recent && Lister::new(self.objects).has_log_after(timeline, after)?
         {
             return Ok(Reserved::Refused);
         }
@@ -108,7 +100,8 @@ impl Worker<'_> {
             {
                 return Ok(true);
             }
-            let (listed_ms, timeline) = (self.member.now_ms(), self.list_from(claim.timeline, 0)?);
+            let (listed_ms, guess) = (self.member.now_ms(), brief.proven(claim).unwrap_or(0));
+            let timeline = Lister::new(self.objects).log_end(claim.timeline, guess)?;
             if self
                 .bond((claim.timeline, &timeline), Some(*claim), brief, false)?
                 .0

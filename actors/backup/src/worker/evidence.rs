@@ -5,7 +5,7 @@ use crate::brief::Brief;
 use crate::job::Verdict;
 use crate::relation::Bond;
 use rusd_archive::{
-    Anchor, Catalog, Claim, Descent, Intent, Kind, Lines, Result, Tie, Timeline, Tip,
+    Anchor, Claim, Descent, Intent, Kind, Lines, Lister, Result, Tie, Timeline, Tip,
 };
 
 /// The end of a timeline's log, or its start if it has none.
@@ -101,7 +101,10 @@ impl Worker<'_> {
     ///
     /// It seals the timelines that another member of this cluster may still continue, which would look like a fork.
     fn descent(&self, next: u32, brief: &Brief) -> Result<Option<Descent>> {
-        let catalog = Catalog::new(self.objects.list(None)?);
+        let mut lister = Lister::new(self.objects);
+        let mut inventory = lister.outline(&brief.ends)?;
+        lister.add_newest(&mut inventory, brief.claim.map_or(0, |it| it.timeline))?;
+        let catalog = inventory.catalog;
         if catalog.timelines.keys().next_back().map_or(1, |it| it + 1) != next {
             return Ok(None);
         }

@@ -12,7 +12,7 @@ use crate::job::{Job, Outcome, Uploaded, Verdict};
 use crate::lineage::Lineage;
 use rusd_archive::segment::{self, Entry, Segment, last_anchor};
 use rusd_archive::{
-    Anchor, ArchiveError, Claim, Guard, Inventory, Kind, LogObject, Note, Objects, Provenance,
+    Anchor, ArchiveError, Claim, Guard, Kind, Lister, LogObject, Note, Objects, Provenance,
     Recipients, Remark, Result, Tip, base,
 };
 use rusd_messages::MemoryBudget;
@@ -65,6 +65,11 @@ pub trait Member {
 
     /// Whether it has stored a [`FormerLog`](crate::FormerLog) with this anchor, and no lineage since then.
     fn had_anchor(&self, _anchor: Anchor) -> bool {
+        false
+    }
+
+    /// Whether another member says that it has had the archive with this [`Provenance::archive_id`].
+    fn peer_had_archive(&self, _archive: u32) -> bool {
         false
     }
 
@@ -124,10 +129,10 @@ impl Worker<'_> {
 
     /// Performs a job.
     pub fn perform_with(&self, job: Job, brief: &Brief) -> (Outcome, Facts) {
-        let mut facts = Facts::default();
+        let (mut facts, mut lister) = (Facts::default(), Lister::new(self.objects));
         let outcome = match job {
             Job::Survey { since, is_full } => {
-                Outcome::Surveyed(self.survey((since, is_full), brief, &mut facts))
+                Outcome::Surveyed(self.survey(&mut lister, (since, is_full), brief, &mut facts))
             }
             Job::Compare {
                 tip,
@@ -146,11 +151,7 @@ impl Worker<'_> {
                 let time_ms = is_heartbeat.then(|| self.time_ms(brief));
                 Outcome::Uploaded(self.if_in_place(brief, || self.idle(timeline, tip, time_ms)))
             }
-            Job::List => Outcome::Listed(self.objects.list(None).map(|listing| {
-                facts.members = self.member.member_ids();
-                let inventory = facts.inventory.insert(Inventory::new(listing));
-                inventory.catalog.clone()
-            })),
+            Job::List => Outcome::Listed(self.list(&mut lister, brief, &mut facts)),
             Job::Maintain {
                 claim,
                 base_from_ms,
@@ -162,6 +163,7 @@ impl Worker<'_> {
         if let Outcome::Uploaded(Ok(Uploaded::Object(object))) = &outcome {
             facts.noted = self.note_reach(object, brief);
         }
+        facts.pages = lister.pages();
         (outcome, facts)
     }
 

@@ -3,8 +3,9 @@
 use super::Worker;
 use crate::job::{Proof, Proved, Verdict};
 use rusd_archive::{
-    Archive, ArchiveError, Guard, Identities, Inventory, Kind, Note, Piece, Remark, Result,
+    Archive, ArchiveError, Guard, Identities, Kind, Lister, Note, Piece, Remark, Result,
 };
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The archive is listed this often, half an interval apart, until it has the member's state.
@@ -75,7 +76,7 @@ impl Worker<'_> {
         }
         // A copy of this cluster may have continued the timeline since the last survey.
         let tip = archive
-            .catalog()
+            .outline()
             .timeline(proof.timeline)
             .tip()
             .unwrap_or_default();
@@ -83,7 +84,7 @@ impl Worker<'_> {
             && self.compare_end(tip.point.index, tip.anchor) != Verdict::Differs
         {
             // Each object is as it was uploaded, so the fault lies in what they hold.
-            let bases = &archive.catalog().timeline(proof.timeline).bases;
+            let bases = &archive.outline().timeline(proof.timeline).bases;
             let same = bases.iter().rfind(|it| it.point.index == index);
             let note = Note {
                 timeline: proof.timeline,
@@ -99,7 +100,9 @@ impl Worker<'_> {
     fn check_sums(&self, number: u32) -> Result<()> {
         let (mut through, mut listings) = (0, 0);
         loop {
-            let inventory = Inventory::new(self.objects.list(None)?);
+            let mut lister = Lister::new(self.objects);
+            let mut inventory = lister.outline(&BTreeMap::new())?;
+            lister.add_newest(&mut inventory, number)?;
             let pieces = Piece::of_newest(&inventory, number);
             let is_whole = inventory.trusted().timeline(number).is_restorable();
             if !is_whole || !matches!(pieces.first(), Some(Piece::Base(..))) {

@@ -6,9 +6,7 @@ use crate::brief::{Brief, Facts, News, Overview, Reading};
 use crate::job::Head;
 use crate::lineage::Lineage;
 use crate::relation::{Bond, Candidate, Relation, Search};
-use rusd_archive::{
-    Catalog, Claim, Inventory, Lines, LogObject, Result, Shape, Tie, Tip, log_name_prefix,
-};
+use rusd_archive::{Catalog, Claim, Inventory, Lines, Lister, LogObject, Result, Shape, Tie, Tip};
 use std::sync::Arc;
 
 /// The timeline that a survey reports, in a listing without the later ones.
@@ -17,11 +15,23 @@ struct Found {
     number: u32,
     claim: Option<Claim>,
     relation: Relation,
+    /// Whether the listing has only what follows a restorable tip.
+    is_tail: bool,
+}
+
+fn last_timeline(inventory: &Inventory) -> u32 {
+    inventory
+        .catalog
+        .timelines
+        .keys()
+        .next_back()
+        .map_or(0, |it| *it)
 }
 
 impl Worker<'_> {
     pub(super) fn survey(
         &self,
+        lister: &mut Lister<'_>,
         (since, is_full): (Option<(u32, Tip)>, bool),
         brief: &Brief,
         facts: &mut Facts,
@@ -35,15 +45,18 @@ impl Worker<'_> {
         {
             note.write(self.objects)?;
         }
-        let tail = since.filter(|_| !is_full).map(|it| self.tail(it, brief));
+        let tail = since
+            .filter(|_| !is_full)
+            .map(|it| self.tail(lister, it, brief));
         let tail = tail.transpose()?.flatten();
-        let is_tail = tail.is_some();
+        let checked = since.filter(|_| is_full && brief.is_maintained);
         let Found {
             inventory,
             number,
             claim,
             relation,
-        } = tail.map_or_else(|| self.whole(brief, facts), Ok)?;
+            is_tail,
+        } = tail.map_or_else(|| self.full(lister, checked, brief, facts), Ok)?;
         let store_ms = self.objects.clock();
         facts.store_clock = store_ms.map(|it| Reading::new(self.member.now_ms(), it));
         (facts.news, facts.relation) = (Some(News::of(&inventory, number)), Some(relation));
@@ -65,12 +78,17 @@ impl Worker<'_> {
     }
 
     /// The objects from a tip on. None unless they continue it without a hole, and nothing else has happened.
-    fn tail(&self, (number, tip): (u32, Tip), brief: &Brief) -> Result<Option<Found>> {
+    fn tail(
+        &self,
+        lister: &mut Lister<'_>,
+        (number, tip): (u32, Tip),
+        brief: &Brief,
+    ) -> Result<Option<Found>> {
         let Some(claim) = brief.claim.filter(|it| it.timeline == number) else {
             return Ok(None);
         };
         let index = tip.point.index;
-        let listed = Inventory::new(self.objects.list(Some(&log_name_prefix(number, index)))?);
+        let listed = lister.tail(number, tip.point, &brief.ends)?;
         let (trusted, news) = (listed.trusted(), News::of(&listed, number));
         let timeline = listed.catalog.timeline(number);
         let reached = (trusted.timeline(number).chain(index).last()).map_or(index, LogObject::last);
@@ -86,26 +104,66 @@ impl Worker<'_> {
             number,
             claim: Some(claim),
             relation: Relation::Own,
+            is_tail: true,
         }))
     }
 
-    fn whole(&self, brief: &Brief, facts: &mut Facts) -> Result<Found> {
-        let list = || {
-            self.objects
-                .list(None)
-                .map(|it| (it.len(), Inventory::new(it)))
-        };
-        let last = |it: &Inventory| it.catalog.timelines.keys().next_back().map_or(0, |it| *it);
-        let (mut objects, mut inventory) = list()?;
-        let expected = brief.claim.map_or(last(&inventory), |it| it.timeline);
+    /// Lists all timelines, and the log of the head's newest point. That is known to be complete through `checked`.
+    fn full(
+        &self,
+        lister: &mut Lister<'_>,
+        checked: Option<(u32, Tip)>,
+        brief: &Brief,
+        facts: &mut Facts,
+    ) -> Result<Found> {
+        let mut inventory = lister.outline(&brief.ends)?;
+        let expected = brief
+            .claim
+            .map_or(last_timeline(&inventory), |it| it.timeline);
+        if let Some(since) = checked.filter(|_| !inventory.has_newest(expected)) {
+            let found = self.identify(&inventory, expected, brief, facts)?;
+            if (found.number, found.relation) == (expected, Relation::Own)
+                && let Some(tail) = self.tail(lister, since, brief)?
+            {
+                return Ok(tail);
+            }
+        }
+        lister.add_newest(&mut inventory, expected)?;
         let timeline = inventory.catalog.timeline(expected);
         // A listing is not atomic: it may have a new object and lack the one before.
         if !timeline.bases.is_empty() && !timeline.is_restorable() {
-            (objects, inventory) = list()?;
+            inventory = lister.outline(&brief.ends)?;
+            lister.add_newest(&mut inventory, expected)?;
         }
+        let mut found = self.identify(&inventory, expected, brief, facts)?;
+        if (found.number, found.relation) == (0, Relation::Successor)
+            && self.member.peer_had_archive(brief.options.archive)
+        {
+            // That member may have started the archive after the listing.
+            inventory = lister.outline(&brief.ends)?;
+            found = self.identify(&inventory, expected, brief, facts)?;
+            if found.number == 0 {
+                found.relation = Relation::Vanished;
+            }
+        }
+        // Each timeline is added once. Its log may have grown, and the new end needs its own evidence.
+        while lister.add_newest(&mut inventory, found.number)? {
+            found = self.identify(&inventory, expected, brief, facts)?;
+        }
+        Ok(found)
+    }
+
+    /// Finds the member's timeline in a listing of all timelines.
+    fn identify(
+        &self,
+        inventory: &Inventory,
+        expected: u32,
+        brief: &Brief,
+        facts: &mut Facts,
+    ) -> Result<Found> {
         let (catalog, last_timeline, mut known) = (
             &inventory.catalog,
-            last(&inventory),
+            last_timeline(inventory),
             Lines::clone(&brief.lines),
         );
         known.forget(expected);
@@ -128,7 +186,7 @@ impl Worker<'_> {
         };
         let own = inventory.only(|it| it == number || lines.is_past_of(catalog, number, it));
         facts.overview = Some(Overview {
-            objects: objects as u64,
+            ends: Arc::new(inventory.ends()),
             last_timeline,
             forks,
             is_replaced: is_own && timeline.has_data() && !open.contains(&number),
@@ -147,11 +205,12 @@ impl Worker<'_> {
             number,
             claim: lines.claim(number),
             relation,
+            is_tail: false,
         })
     }
 
     /// Whether the archive has begun, without a command, after the one that the member has had at this URL. A new
-    /// member knows of no archive, so it starts one below a mount point that is not mounted.
+    /// member that hears of no archive from its peers starts one below a mount point that is not mounted.
     fn is_substitute(&self, lines: &Lines, last_timeline: u32, brief: &Brief) -> bool {
         let provenance = self.member.provenance();
         let is_new = |it: Claim| {

@@ -5,10 +5,31 @@ use crate::brief::{Brief, Facts};
 use crate::job::Maintained;
 use rusd_archive::base::{Prepared, Written};
 use rusd_archive::plan::Plan;
-use rusd_archive::{ArchiveError, Claim, Kind, Piece, Result, segment};
+use rusd_archive::{ArchiveError, Catalog, Claim, Inventory, Kind, Lister, Piece, Result, segment};
 use tracing::info;
 
 impl Worker<'_> {
+    pub(super) fn list(
+        &self,
+        lister: &mut Lister<'_>,
+        brief: &Brief,
+        facts: &mut Facts,
+    ) -> Result<Catalog> {
+        // Without a brief, nothing carries the position of the sweep to the next run.
+        let inventory = match brief.claim {
+            None => Inventory::new(self.objects.list(None)?),
+            Some(claim) => {
+                let sweep = facts.sweep.insert(brief.sweep.clone());
+                let mut inventory = lister.outline(&brief.ends)?;
+                lister.add_newest(&mut inventory, claim.timeline)?;
+                lister.sweep(&mut inventory, sweep)?;
+                inventory
+            }
+        };
+        facts.members = self.member.member_ids();
+        Ok(facts.inventory.insert(inventory).catalog.clone())
+    }
+
     fn prepare(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Prepared> {
         let mut source = self.member.pin()?;
         let time_ms = self.time_ms(brief);
