@@ -193,6 +193,7 @@ impl Node {
         let compactor = graph.compactor.configure.clone();
         let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
         let peering = Peering::start(peers, &requests, start, &connector, links, clock, store);
+        backup.connect(&peering.peers);
         let beside = (&monitor, &backup);
         let (api, joined) = api(requests, identity, graph, clock, &peering, beside)?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());

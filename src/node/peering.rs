@@ -28,7 +28,7 @@ const QUESTIONS_QUEUE: usize = 16_384;
 
 /// See the module.
 pub struct Peering {
-    peers: Arc<Peers>,
+    pub(super) peers: Arc<Peers>,
     pins: Arc<Pins>,
     receiver: Arc<Receiver>,
     collections: flume::Receiver<Delivery<Collect>>,

@@ -22,6 +22,7 @@
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
 //! | `policy_gate` | peers that do not support quotas and rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
@@ -30,6 +31,7 @@
 
 mod answers;
 mod appends;
+mod archives;
 mod comparison;
 mod diagnosis;
 mod dial;
@@ -65,6 +67,7 @@ mod tunnels;
 mod vetting;
 mod visit;
 
+pub(crate) use archives::Archives;
 pub use comparison::{Differs, check as check_data};
 pub use frame::Frame;
 pub(crate) use greeting::{Greeted, Greeter, not_started};

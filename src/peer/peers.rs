@@ -20,7 +20,7 @@ use rusd_messages::{Delivery, MemberId, Port, Published};
 use rusd_proto::member_json::MemberJson;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -41,6 +41,7 @@ pub struct Peers {
     modes: Arc<ModeGate>,
     notices: Option<Port<Notice>>,
     pub(super) lease_times: Option<LeaseTimesLink>,
+    pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
     reading: Option<Handle>,
     /// The member list that this member got when it joined.
     listed: Vec<MemberJson>,
@@ -68,6 +69,7 @@ impl Peers {
             modes: Arc::default(),
             notices: None,
             lease_times: None,
+            archives: OnceLock::new(),
             reading: None,
             listed: Vec::new(),
             outbox,

@@ -1,5 +1,6 @@
 //! The peer port: what other members ask of this one.
 
+use super::archives;
 use super::handshake::{self, Identity, Refusal, refusal};
 use super::lease_times;
 use super::peers::Peers;
@@ -131,6 +132,7 @@ impl PeerServer {
             "/version" => Ok(self.version()),
             "/downgrade/enabled" => Ok(self.downgrade().await),
             comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
+            archives::PATH => self.archives(request.headers()),
             diagnosis::FACTS_PATH => {
                 self.rusd_sender(request.headers())?;
                 Ok(diagnosis::report(&self.api).await)
@@ -231,6 +233,11 @@ impl PeerServer {
             answers::may_promote(self.api.context(), headers).await?;
         }
         answers::promote(self.api.context(), member).await
+    }
+
+    fn archives(&self, headers: &HeaderMap) -> Answer {
+        self.rusd_sender(headers)?;
+        Ok(archives::report(&self.peers))
     }
 
     /// The member that asks for what only members of rusd understand, and means this one.

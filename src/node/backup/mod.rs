@@ -13,6 +13,7 @@ use super::threads::Threads;
 use crate::config;
 use crate::disk::lineage::{Stored, archived};
 use crate::disk::{self, DataDir, Disk};
+use crate::peer::{Archives, Peers};
 use placement::Placement;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
@@ -50,7 +51,7 @@ pub(super) struct BackupParts {
 pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf, Placement)>);
 
 /// The running actor, the period of its ticks, and its port for orders. None without `--backup-url`.
-pub(super) struct Running(Option<(Ports, Duration, Port<BackUp>)>);
+pub(super) struct Running(Option<(Ports, Duration, Port<BackUp>)>, Arc<Archives>);
 
 pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
     Prepared(parts.map(|parts| {
@@ -79,7 +80,7 @@ impl Prepared {
     /// Starts the actor. Raft is not linked yet, so it has truncated nothing that the backup needs.
     pub fn start(self, actors: &Unlinked, threads: &Threads, clock: Clock) -> io::Result<Running> {
         let Some((parts, config, log, store, placement)) = self.0 else {
-            return Ok(Running(None));
+            return Ok(Running(None, Arc::default()));
         };
         let config::Backup {
             location,
@@ -95,6 +96,8 @@ impl Prepared {
         let stored = disk::lineage::read(&store);
         let identity = identities.pop();
         options.lineage = stored.lineage;
+        let archives = Arc::<Archives>::default();
+        archives.publish(stored.provenance.archives());
         let member = LiveMember {
             store,
             lineage: Mutex::new((stored, true)),
@@ -110,6 +113,7 @@ impl Prepared {
             clock,
             placement,
             more_identities: identities,
+            archives: archives.clone(),
         };
         if let Some(last) = member.log.last_index() {
             member.amend(&|it| it.limit_to(last.0));
@@ -126,11 +130,17 @@ impl Prepared {
             (options, identity),
             Arc::new(member),
         )?;
-        Ok(Running(Some((ports, interval.min(COARSE_TICK), orders))))
+        let period = interval.min(COARSE_TICK);
+        Ok(Running(Some((ports, period, orders)), archives))
     }
 }
 
 impl Running {
+    /// Lets the backup ask the other members about their archives, and respond to them.
+    pub fn connect(&self, peers: &Arc<Peers>) {
+        self.1.connect(peers);
+    }
+
     pub fn orders(&self) -> Option<Port<BackUp>> {
         self.0.as_ref().map(|(.., orders)| orders.clone())
     }
@@ -166,6 +176,7 @@ struct LiveMember {
     clock: Clock,
     placement: Placement,
     more_identities: Vec<PathBuf>,
+    archives: Arc<Archives>,
 }
 
 /// Sends a request to an actor and blocks for the reply.
@@ -185,6 +196,7 @@ impl LiveMember {
         if *is_durable && (before.0, &before.1) == (stored.lineage, &stored.provenance) {
             return;
         }
+        self.archives.publish(stored.provenance.archives());
         let written = stored.write(&self.store);
         if let (true, Err(error)) = (std::mem::replace(is_durable, written.is_ok()), written) {
             warn!(%error, "cannot record which backup this member's data belongs to");
@@ -306,6 +318,10 @@ impl Member for LiveMember {
     fn had_anchor(&self, anchor: Anchor) -> bool {
         let stored = self.lineage.lock().unwrap_or_else(PoisonError::into_inner);
         stored.0.former.contains(anchor)
+    }
+
+    fn peer_had_archive(&self, archive: u32) -> bool {
+        self.archives.peer_had(archive)
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {
