@@ -76,6 +76,7 @@ pub fn command() -> Command {
             crate::backup::command(),
             crate::resize::command(),
             crate::undelete::command(),
+            crate::rollback::command(),
             crate::usage::command(),
             crate::top::command(),
             crate::policy::quota::command(),

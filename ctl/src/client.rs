@@ -4,6 +4,7 @@ mod endpoints;
 mod kv;
 
 pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX};
+pub use kv::is_too_large;
 
 use crate::Result;
 use crate::cli::Settings;

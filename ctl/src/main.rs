@@ -12,7 +12,9 @@ mod console;
 mod doctor;
 mod enable_auth;
 mod policy;
+mod recovery;
 mod resize;
+mod rollback;
 mod text;
 mod tls;
 mod top;
@@ -70,6 +72,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             (output, status) = undelete::run(&settings, args)?;
         }
+        Some(("rollback", args)) => (output, status) = rollback::run(args)?,
         Some(("usage", args)) => output = usage::run(&cli::Settings::of(args)?, args)?,
         Some(("top", args)) => (output, status) = top::run(&cli::Settings::of(args)?, args)?,
         Some(("quota", args)) => {

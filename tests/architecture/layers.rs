@@ -460,6 +460,7 @@ const ROOMS: &[Room] = &[
             "rusd-x509",
         ],
         foreign: &[
+            "aws-lc-rs",
             "base64",
             "bytes",
             "clap",
@@ -482,6 +483,7 @@ const ROOMS: &[Room] = &[
             "serde",
             "serde_json",
             "subtle",
+            "tempfile",
             "tokio",
             "tokio-rustls",
             "tonic",

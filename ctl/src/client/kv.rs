@@ -2,6 +2,7 @@
 
 use super::{Client, Connection};
 use crate::Result;
+use bytes::Bytes;
 use prost::Message;
 use rusd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::kv_client::KvClient;
@@ -15,6 +16,16 @@ use std::time::Duration;
 const REFUSALS_MAX: u64 = 6_000;
 /// The shortest wait grows by a millisecond with each refusal, up to this.
 const BACKOFF_MS_MAX: u64 = 110;
+/// What a member and its transport say of a request over their limits.
+const TOO_LARGE: [&str; 3] = [
+    "request is too large",
+    "larger than max",
+    "message length too large",
+];
+
+pub fn is_too_large(error: &str) -> bool {
+    TOO_LARGE.iter().any(|text| error.contains(text))
+}
 
 /// The wait that a rate limit asks for. The text before it quotes a prefix, which may contain anything.
 fn requested_wait_ms(error: &str) -> Option<u64> {
@@ -52,7 +63,17 @@ impl Client {
         to: &Connection,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse> {
-        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(usize::MAX);
+        self.range_within(to, request, usize::MAX).await
+    }
+
+    /// A response over `bytes_max` is not received. Its error [`is_too_large`].
+    pub async fn range_within(
+        &self,
+        to: &Connection,
+        request: pb::RangeRequest,
+        bytes_max: usize,
+    ) -> Result<pb::RangeResponse> {
+        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(bytes_max);
         let range = async || {
             self.call(client.clone().range(self.request(request.clone())))
                 .await
@@ -67,16 +88,40 @@ impl Client {
         put: pb::PutRequest,
         mod_revision: i64,
     ) -> Result<bool> {
+        let (key, put) = (put.key.clone(), request_op::Request::RequestPut(put));
+        self.if_unchanged(to, key, mod_revision, put).await
+    }
+
+    pub async fn delete_if_unchanged(
+        &self,
+        to: &Connection,
+        key: Bytes,
+        mod_revision: i64,
+    ) -> Result<bool> {
+        let delete = request_op::Request::RequestDeleteRange(pb::DeleteRangeRequest {
+            key: key.clone(),
+            ..pb::DeleteRangeRequest::default()
+        });
+        self.if_unchanged(to, key, mod_revision, delete).await
+    }
+
+    async fn if_unchanged(
+        &self,
+        to: &Connection,
+        key: Bytes,
+        mod_revision: i64,
+        write: request_op::Request,
+    ) -> Result<bool> {
         let request = pb::TxnRequest {
             compare: vec![pb::Compare {
                 result: CompareResult::Equal as i32,
                 target: CompareTarget::Mod as i32,
-                key: put.key.clone(),
+                key,
                 target_union: Some(TargetUnion::ModRevision(mod_revision)),
                 ..pb::Compare::default()
             }],
             success: vec![pb::RequestOp {
-                request: Some(request_op::Request::RequestPut(put)),
+                request: Some(write),
             }],
             failure: Vec::new(),
         };
@@ -87,9 +132,24 @@ impl Client {
         Ok(within_rate_limit(txn).await?.succeeded)
     }
 
+    /// For a value of any size. The comparison makes a transaction larger than the put that once wrote the value.
+    pub async fn put_any_if_unchanged(
+        &self,
+        to: &Connection,
+        put: pb::PutRequest,
+        mod_revision: i64,
+    ) -> Result<bool> {
+        match self.put_if_unchanged(to, put.clone(), mod_revision).await {
+            Err(error) if is_too_large(&error) => {
+                self.put_large_if_unchanged(to, put, mod_revision).await
+            }
+            written => written,
+        }
+    }
+
     /// As [`put_if_unchanged`](Self::put_if_unchanged), for a value that is too large for a transaction. If another
     /// client writes the key between the check and the put, its value is written back.
-    pub async fn put_large_if_unchanged(
+    async fn put_large_if_unchanged(
         &self,
         to: &Connection,
         put: pb::PutRequest,

@@ -1,0 +1,77 @@
+//! What `undelete` and `rollback` need to know about the objects that Kubernetes stores.
+
+use crate::text;
+use rusd_console::decode::{Decoded, decode};
+use serde_json::Value;
+
+/// Why a pod should not be overwritten. kube-scheduler exits if an update moves a pod to another node.
+#[derive(Debug, PartialEq)]
+pub enum PodRisk {
+    /// The two values differ in the UID or the node.
+    Replaced,
+    Undecodable,
+}
+
+/// The namespace in a key of the form `ROOT/RESOURCE/NAMESPACE/NAME`.
+fn namespace_in<'a>(key: &'a [u8], resource: &str) -> Option<&'a [u8]> {
+    let mut parts = key.rsplit(|byte| *byte == b'/').skip(1);
+    parts
+        .next()
+        .filter(|_| parts.next() == Some(resource.as_bytes()))
+}
+
+fn uid_and_node(pod: &Decoded) -> Option<[String; 2]> {
+    let pod: Value = serde_json::from_str(pod.text.as_ref()?).ok()?;
+    let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+    Some([pod["metadata"]["uid"].as_str()?, node].map(String::from))
+}
+
+/// The risk of replacing one value of a key with the other.
+pub fn pod_risk(key: &[u8], values: [&[u8]; 2]) -> Option<PodRisk> {
+    namespace_in(key, "pods")?;
+    let decoded = values.map(|value| decode(key, value));
+    // Other programs, and custom resources, can have keys of the same form.
+    let may_be_pod = |it: &Decoded| match &it.kubernetes {
+        Some(object) => object.api_version == "v1" && object.kind == "Pod",
+        None => it.encryption.is_some() || it.note.is_some() || key.starts_with(b"/registry/pods/"),
+    };
+    if !decoded.iter().any(may_be_pod) {
+        return None;
+    }
+    match decoded.each_ref().map(uid_and_node) {
+        [Some(one), Some(other)] => (one != other).then_some(PodRisk::Replaced),
+        _ => Some(PodRisk::Undecodable),
+    }
+}
+
+/// The key up to its last slash. The objects of one directory have the same kind and namespace.
+pub fn directory(key: &[u8]) -> &[u8] {
+    &key[..key
+        .iter()
+        .rposition(|byte| *byte == b'/')
+        .map_or(0, |at| at + 1)]
+}
+
+/// An encrypted value hides its kind. Unless it is a Secret, its directory is returned instead.
+pub fn kind_and_namespace(key: &[u8], value: &[u8]) -> Option<(String, String)> {
+    let decoded = decode(key, value);
+    if let Some(object) = decoded.kubernetes {
+        return Some((object.kind, object.namespace));
+    }
+    decoded
+        .encryption
+        .map(|_| match namespace_in(key, "secrets") {
+            Some(namespace) => ("Secret".into(), text::key_text(namespace)),
+            None => (text::key_text(directory(key)), String::new()),
+        })
+}
+
+/// `PROVIDER:VERSION:NAME` of the key that decrypts the value.
+pub fn encryption_key(value: &[u8]) -> Option<String> {
+    // Any other value would be decoded in full.
+    let key = value
+        .starts_with(b"k8s:enc:")
+        .then(|| decode(b"", value))?
+        .encryption?;
+    Some(format!("{}:{}:{}", key.provider, key.version, key.name))
+}

@@ -1,0 +1,109 @@
+//! What `undelete` and `rollback` share: their flags, the replay of an archive, the connection and the question.
+
+mod cluster;
+pub mod kubernetes;
+
+pub use cluster::Cluster;
+
+use crate::Result;
+use crate::cli::Settings;
+use bytes::Bytes;
+use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
+use rusd_archive::{Access, Archive, Identities, Location, Store, Target, time};
+use std::ffi::OsString;
+use std::io::{IsTerminal, Write, stderr, stdin, stdout};
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub fn flag(name: &'static str, value: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name(value).help(help)
+}
+
+pub fn file_flag(name: &'static str, help: &'static str) -> Arg {
+    flag(name, "FILE", help)
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::FilePath)
+}
+
+pub fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .action(ArgAction::SetTrue)
+        .help(help)
+}
+
+/// The arguments that select the old keys.
+#[rustfmt::skip]
+pub fn source_args() -> [Arg; 6] {
+    [
+        Arg::new("PREFIX").value_parser(value_parser!(OsString)).help("The prefix of the keys"),
+        flag("from", "URL", "The archive, as given to --backup-url"),
+        flag("to-time", "TIME", "The time whose keys to restore, in RFC 3339 or relative like -10m")
+            .allow_hyphen_values(true).requires("from"),
+        flag("to-revision", "REVISION", "The revision whose keys to restore")
+            .value_parser(value_parser!(i64).range(1..)),
+        flag("timeline", "NUMBER", "Use only this timeline").value_parser(value_parser!(u32)).requires("from"),
+        file_flag("backup-identity", "The age private key of an encrypted archive; repeat it for several")
+            .action(ArgAction::Append).requires("from"),
+    ]
+}
+
+pub fn question_args() -> [Arg; 2] {
+    [
+        switch("dry-run", "Print the plan and change nothing"),
+        switch("yes", "Do not ask"),
+    ]
+}
+
+pub fn prefix(args: &ArgMatches) -> Result<Bytes> {
+    let prefix: &OsString = args.get_one("PREFIX").ok_or("PREFIX is missing")?;
+    Ok(prefix.clone().into_vec().into())
+}
+
+pub fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary> {
+    let invalid = |text| rusd_archive::ArchiveError::new(rusd_archive::Kind::Settings, text);
+    let target = match args.get_one::<String>("to-time") {
+        Some(text) => Target::Time(time::parse(text, time::now_ms()).map_err(invalid)?),
+        None => Target::Revision(args.get_one("to-revision").copied().unwrap_or_default()),
+    };
+    let location: Location = args
+        .get_one::<String>("from")
+        .map_or("", String::as_str)
+        .parse()?;
+    let files = args.get_many::<PathBuf>("backup-identity");
+    let keys = Identities::read_all(files.into_iter().flatten())?;
+    let (store, scratch) = (
+        Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}")),
+        std::env::temp_dir(),
+    );
+    let mut archive = Archive::open(&store, keys, &scratch)?;
+    let timeline = args.get_one("timeline").copied();
+    let (total, read) = (archive.bytes_to(target, timeline)?, AtomicU64::new(0));
+    let progress = |bytes| {
+        let read = read.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if stderr().is_terminal() {
+            eprint!("replaying: {}%\r", read.saturating_mul(100) / total.max(1));
+        }
+    };
+    archive.restore_temporary((target, timeline), &progress)
+}
+
+/// Fails if the plan cannot be shown, so that nothing is written then.
+pub fn show_plan(settings: &Settings, plan: &str, asks: bool) -> Result<()> {
+    if !settings.json {
+        let shown = stdout().write_all(plan.as_bytes());
+        shown.map_err(|error| format!("cannot write to standard output: {error}"))?;
+    } else if asks {
+        eprint!("{plan}");
+    }
+    Ok(())
+}
+
+pub fn is_confirmed(question: &str) -> Result<bool> {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    let read = stdin().read_line(&mut answer);
+    read.map_err(|error| format!("cannot read the answer: {error}"))?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}

@@ -1,0 +1,121 @@
+//! Refuses a rollback while a Kubernetes API server uses the prefix. Each one renews a Lease object every 10 s.
+//!
+//! A *root* is the `--etcd-prefix` of an API server, with a trailing slash.
+
+use super::scan::{Scan, current_revision};
+use crate::recovery::{Cluster, kubernetes};
+use crate::{Result, text};
+use bytes::Bytes;
+use rusd_proto::mvccpb::KeyValue;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+pub const OVERRIDE: &str = "allow-running-api-servers";
+const LEASE_DIRECTORY: &[u8] = b"leases/kube-system/";
+const LEASE_NAME: &[u8] = b"apiserver-";
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The Lease of a root that was written last.
+fn newest_lease(cluster: &mut Cluster, root: &[u8]) -> Result<Option<KeyValue>> {
+    let mut leases = Scan::new(&[root, LEASE_DIRECTORY, LEASE_NAME].concat().into(), 0);
+    let mut newest = None;
+    while let Some(lease) = leases.next(cluster)? {
+        newest = newest
+            .into_iter()
+            .chain([lease])
+            .max_by_key(|it| it.mod_revision);
+    }
+    Ok(newest)
+}
+
+fn unknown(error: String) -> String {
+    format!("it is unknown whether an API server runs: {error}. If none does, give --{OVERRIDE}")
+}
+
+pub struct Guard {
+    prefix: Bytes,
+    /// The cluster's revision when the quiet period started.
+    pub revision: i64,
+    started: Instant,
+    roots: BTreeSet<Vec<u8>>,
+}
+
+impl Guard {
+    /// The quiet period runs while the plan is made.
+    pub fn start(cluster: &mut Cluster, prefix: &Bytes) -> Result<Self> {
+        Ok(Self {
+            prefix: prefix.clone(),
+            revision: current_revision(cluster, prefix)?,
+            started: Instant::now(),
+            roots: BTreeSet::new(),
+        })
+    }
+
+    /// Takes each key of the plan. That finds the roots inside the prefix, even if their Leases were deleted.
+    pub fn observe(&mut self, key: &[u8]) {
+        let directory = kubernetes::directory(key);
+        if let Some(root) = directory.strip_suffix(LEASE_DIRECTORY)
+            && key[directory.len()..].starts_with(LEASE_NAME)
+        {
+            self.roots.insert(root.to_vec());
+        }
+    }
+
+    /// Adds the nearest root that contains the prefix. One further out belongs to another tenant.
+    fn find_outer_root(&mut self, cluster: &mut Cluster, has_objects: bool) -> Result<()> {
+        let needs_root = has_objects && self.roots.is_empty();
+        let parents = (1..=self.prefix.len()).rev().map(|end| &self.prefix[..end]);
+        let parents = parents.filter(|it| it.ends_with(b"/"));
+        for root in parents.clone() {
+            match newest_lease(cluster, root) {
+                Ok(None) if !self.roots.contains(root) => {}
+                Ok(_) => {
+                    self.roots.insert(root.to_vec());
+                    return Ok(());
+                }
+                Err(error) if error.contains("permission denied") && !needs_root => {}
+                Err(error) => return Err(unknown(error)),
+            }
+        }
+        if needs_root {
+            eprintln!(
+                "Warning: no API server has a Lease here. One that keeps no Lease is not detected."
+            );
+            self.roots.extend(parents.map(Vec::from));
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of the quiet period, unless there is no sign of Kubernetes.
+    pub fn wait(&mut self, cluster: &mut Cluster, has_objects: bool) -> Result<()> {
+        self.find_outer_root(cluster, has_objects)?;
+        if !self.roots.is_empty() {
+            eprintln!(
+                "Checking for {} s that no API server runs",
+                QUIET_PERIOD.as_secs()
+            );
+            while self.started.elapsed() < QUIET_PERIOD {
+                self.check(cluster)?;
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        self.check(cluster)
+    }
+
+    /// Fails if a Lease has been written since the start.
+    pub fn check(&self, cluster: &mut Cluster) -> Result<()> {
+        for root in &self.roots {
+            let newest = newest_lease(cluster, root).map_err(unknown)?;
+            if let Some(lease) = newest.filter(|it| it.mod_revision > self.revision) {
+                return Err(format!(
+                    "a Kubernetes API server is running: it has just renewed {}. Controllers would act on each \
+                     intermediate state, and can delete volumes. Stop this tenant's control plane, \
+                     or give --{OVERRIDE}",
+                    text::key_text(&lease.key)
+                ));
+            }
+        }
+        Ok(())
+    }
+}
