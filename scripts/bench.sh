@@ -11,6 +11,7 @@
 #                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh pods            pods of 15 kB and their compaction, on one member and on three (ten minutes)
+#   scripts/bench.sh rollback        rolls back 10,000 of 100,000 keys, on etcd and on rusd (a minute)
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
@@ -38,7 +39,7 @@ mkdir -p "$dir" target/bench
 if [[ "${1:-}" == backup || "${1:-}" == isolation ]]; then
     exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
 fi
-if [[ "${1:-}" == usage || "${1:-}" == proxy ]]; then
+if [[ "${1:-}" == usage || "${1:-}" == proxy || "${1:-}" == rollback ]]; then
     exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
 fi
 if [[ "${1:-}" == pods ]]; then

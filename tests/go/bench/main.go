@@ -10,6 +10,7 @@
 //	bench compare-faults reports the faults under which clients fare worse than with etcd
 //	bench membership replaces, resizes and restarts members that have --auto-membership
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
+//	bench rollback  rolls back a prefix with rusdctl, on etcd and on rusd
 //	bench scale     measures what large data costs, and how that grows with its size
 //	bench pods      writes and compacts pods of 15 kB
 //	bench cost      counts instructions and allocations per request, against a budget
@@ -34,7 +35,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|rollback|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -59,6 +60,8 @@ func main() {
 		err = membership(os.Args[2:])
 	case "backup":
 		err = backups(os.Args[2:])
+	case "rollback":
+		err = rollbacks(os.Args[2:])
 	case "scale":
 		err = scale(os.Args[2:])
 	case "pods":
