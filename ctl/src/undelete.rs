@@ -123,7 +123,7 @@ fn plan(
     options: &Options,
 ) -> Result<Vec<Step>> {
     cluster.log_in()?;
-    let (mut steps, mut leases) = (Vec::new(), BTreeMap::from([(0, true)]));
+    let (mut steps, mut leases, mut cluster_id) = (Vec::new(), BTreeMap::from([(0, true)]), None);
     in_batches(restored, range, |batch| {
         cluster.report_progress("compared", steps.len())?;
         let read = |kv: &KeyValue| {
@@ -158,10 +158,13 @@ fn plan(
                 lease_gone: !exists,
                 mod_revision: live.map_or(0, |live| live.mod_revision),
             });
+            cluster_id = response.header.map(|header| header.cluster_id);
         }
         Ok(())
     })?;
-    cluster.warn_if_foreign(restored);
+    if let Some(id) = cluster_id {
+        recovery::warn_if_foreign(restored, id);
+    }
     Ok(steps)
 }
 

@@ -3,7 +3,6 @@
 use crate::cli::Settings;
 use crate::client::{Client, Connection, is_too_large};
 use crate::{Result, text};
-use rusd_archive::Restored;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
@@ -37,7 +36,8 @@ pub struct Cluster<'a> {
     pub client: Client,
     pub connection: Connection,
     pub runtime: Runtime,
-    pub id: u64,
+    /// From the member list, for which a proxy may send 0.
+    id: u64,
     reported: Instant,
 }
 
@@ -85,13 +85,6 @@ impl<'a> Cluster<'a> {
         match self.show_progress(done, keys) {
             true => self.log_in(),
             false => Ok(()),
-        }
-    }
-
-    pub fn warn_if_foreign(&self, restored: &Restored) {
-        let (archived, id) = (restored.claim.cluster, self.id);
-        if archived != id {
-            eprintln!("Warning: the backup is of cluster {archived:x}, and this is cluster {id:x}");
         }
     }
 

@@ -9,7 +9,7 @@ use crate::Result;
 use crate::cli::Settings;
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
-use rusd_archive::{Access, Archive, Identities, Location, Store, Target, time};
+use rusd_archive::{Access, Archive, Identities, Location, Restored, Store, Target, time};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 use std::os::unix::ffi::OsStringExt;
@@ -87,6 +87,15 @@ pub fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary
         }
     };
     archive.restore_temporary((target, timeline), &progress)
+}
+
+pub fn warn_if_foreign(restored: &Restored, cluster_id: u64) {
+    let archived = restored.claim.cluster;
+    if archived != cluster_id {
+        eprintln!(
+            "Warning: the backup is of cluster {archived:x}, and this is cluster {cluster_id:x}"
+        );
+    }
 }
 
 /// Fails if the plan cannot be shown, so that nothing is written then.

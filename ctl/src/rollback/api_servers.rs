@@ -1,8 +1,8 @@
-//! Refuses a rollback while a Kubernetes API server uses the prefix. Each one renews a Lease object every 10 s.
+//! Refuses a rollback while a Kubernetes API server uses the prefix. Each one renews its leases every 10 s.
 //!
 //! A *root* is the `--etcd-prefix` of an API server, with a trailing slash.
 
-use super::scan::{Scan, current_revision};
+use super::scan::Scan;
 use crate::recovery::{Cluster, kubernetes};
 use crate::{Result, text};
 use bytes::Bytes;
@@ -11,20 +11,26 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 pub const OVERRIDE: &str = "allow-running-api-servers";
-const LEASE_DIRECTORY: &[u8] = b"leases/kube-system/";
-const LEASE_NAME: &[u8] = b"apiserver-";
+/// The directory of each kind of lease, and the start of its name. The second kind is also renewed before
+/// Kubernetes 1.26, and while the namespace `kube-system` is missing, as after the deletion of the whole prefix.
+const LEASES: [(&[u8], &[u8]); 2] = [
+    (b"leases/kube-system/", b"apiserver-"),
+    (b"masterleases/", b""),
+];
 const QUIET_PERIOD: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The Lease of a root that was written last.
+/// The lease of a root that was written last.
 fn newest_lease(cluster: &mut Cluster, root: &[u8]) -> Result<Option<KeyValue>> {
-    let mut leases = Scan::new(&[root, LEASE_DIRECTORY, LEASE_NAME].concat().into(), 0);
     let mut newest = None;
-    while let Some(lease) = leases.next(cluster)? {
-        newest = newest
-            .into_iter()
-            .chain([lease])
-            .max_by_key(|it| it.mod_revision);
+    for (directory, name) in LEASES {
+        let mut leases = Scan::new(&[root, directory, name].concat().into(), 0);
+        while let Some(lease) = leases.next(cluster)? {
+            newest = newest
+                .into_iter()
+                .chain([lease])
+                .max_by_key(|it| it.mod_revision);
+        }
     }
     Ok(newest)
 }
@@ -36,29 +42,31 @@ fn unknown(error: String) -> String {
 pub struct Guard {
     prefix: Bytes,
     /// The cluster's revision when the quiet period started.
-    pub revision: i64,
+    revision: i64,
     started: Instant,
     roots: BTreeSet<Vec<u8>>,
 }
 
 impl Guard {
     /// The quiet period runs while the plan is made.
-    pub fn start(cluster: &mut Cluster, prefix: &Bytes) -> Result<Self> {
-        Ok(Self {
+    pub fn new(prefix: &Bytes, current_revision: i64) -> Self {
+        Self {
             prefix: prefix.clone(),
-            revision: current_revision(cluster, prefix)?,
+            revision: current_revision,
             started: Instant::now(),
             roots: BTreeSet::new(),
-        })
+        }
     }
 
-    /// Takes each key of the plan. That finds the roots inside the prefix, even if their Leases were deleted.
+    /// Takes each key of the plan. That finds the roots inside the prefix, even if their leases were deleted.
     pub fn observe(&mut self, key: &[u8]) {
         let directory = kubernetes::directory(key);
-        if let Some(root) = directory.strip_suffix(LEASE_DIRECTORY)
-            && key[directory.len()..].starts_with(LEASE_NAME)
-        {
-            self.roots.insert(root.to_vec());
+        for (suffix, name) in LEASES {
+            if let Some(root) = directory.strip_suffix(suffix)
+                && key[directory.len()..].starts_with(name)
+            {
+                self.roots.insert(root.to_vec());
+            }
         }
     }
 
@@ -80,7 +88,7 @@ impl Guard {
         }
         if needs_root {
             eprintln!(
-                "Warning: no API server has a Lease here. One that keeps no Lease is not detected."
+                "Warning: no API server has a lease here. One that keeps no lease is not detected."
             );
             self.roots.extend(parents.map(Vec::from));
         }
@@ -103,7 +111,7 @@ impl Guard {
         self.check(cluster)
     }
 
-    /// Fails if a Lease has been written since the start.
+    /// Fails if a lease has been written since the start.
     pub fn check(&self, cluster: &mut Cluster) -> Result<()> {
         for root in &self.roots {
             let newest = newest_lease(cluster, root).map_err(unknown)?;

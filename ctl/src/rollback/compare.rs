@@ -1,7 +1,7 @@
 //! Compares the whole prefix with a plan file, at one revision.
 
 use super::file::{Entry, PlanFile};
-use super::scan::{Scan, current_revision, is_compacted};
+use super::scan::{Scan, current, is_compacted};
 use crate::recovery::Cluster;
 use crate::{Result, text};
 use rusd_proto::mvccpb::KeyValue;
@@ -40,7 +40,7 @@ impl Comparison {
 }
 
 fn attempt(cluster: &mut Cluster, file: &mut PlanFile) -> Result<Comparison> {
-    let revision = current_revision(cluster, &file.header.prefix)?;
+    let revision = current(cluster, &file.header.prefix)?.revision;
     let (mut live, mut done) = (Scan::new(&file.header.prefix, revision), 0);
     let mut comparison = Comparison {
         revision,

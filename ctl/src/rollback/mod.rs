@@ -94,24 +94,25 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
     let replayed = args.contains_id("from").then(|| recovery::replay(args));
     let replayed = replayed.transpose().map_err(|error| error.text)?;
     let archived = replayed.as_ref().map(|it| &it.restored);
+    let now = scan::current(cluster, &prefix)?;
     let revision = match archived {
         Some(restored) => {
             eprintln!(
                 "replayed timeline {} to {}",
                 restored.claim.timeline, restored.point
             );
-            cluster.warn_if_foreign(restored);
+            recovery::warn_if_foreign(restored, now.cluster_id);
             restored.point.revision
         }
         None => *args
             .get_one("to-revision")
             .ok_or("--to-time needs --from")?,
     };
-    let mut guard = Guard::start(cluster, &prefix)?;
+    let mut guard = Guard::new(&prefix, now.revision);
     let header = Header {
         prefix,
-        cluster_id: cluster.id,
-        before_revision: guard.revision,
+        cluster_id: now.cluster_id,
+        before_revision: now.revision,
         after_revision: revision,
     };
     let mut report = Report::new(&header);
@@ -144,14 +145,15 @@ fn saved_plan(
     args: &ArgMatches,
     mut file: PlanFile,
 ) -> Result<(Report, Guard, Entries)> {
-    let (path, saved, id) = (file.path.display(), file.header.cluster_id, cluster.id);
+    let now = scan::current(cluster, &file.header.prefix)?;
+    let (path, saved, id) = (file.path.display(), file.header.cluster_id, now.cluster_id);
     if saved != id && !args.get_flag("allow-other-cluster") {
         return Err(format!(
             "{path} is for cluster {saved:x}, and this is cluster {id:x}: \
              check --endpoints, or give --allow-other-cluster"
         ));
     }
-    let mut guard = Guard::start(cluster, &file.header.prefix)?;
+    let mut guard = Guard::new(&file.header.prefix, now.revision);
     let mut report = Report::new(&file.header);
     file.read(|entry| {
         guard.observe(&entry.key);

@@ -27,8 +27,8 @@ fn first_key(prefix: &Bytes) -> Bytes {
     prefix.clone().max(Bytes::from_static(b"\0"))
 }
 
-/// It reads inside the prefix, because the user may have no other permission.
-pub fn current_revision(cluster: &mut Cluster, prefix: &Bytes) -> Result<i64> {
+/// The revision and the cluster ID. It reads inside the prefix, because the user may have no other permission.
+pub fn current(cluster: &mut Cluster, prefix: &Bytes) -> Result<pb::ResponseHeader> {
     let request = pb::RangeRequest {
         key: first_key(prefix),
         count_only: true,
@@ -37,7 +37,7 @@ pub fn current_revision(cluster: &mut Cluster, prefix: &Bytes) -> Result<i64> {
     let response = cluster.retry(async |client, to| client.range(to, request.clone()).await);
     let response =
         response.map_err(|error| format!("cannot read {}: {error}", text::key_text(prefix)))?;
-    Ok(response.header.unwrap_or_default().revision)
+    Ok(response.header.unwrap_or_default())
 }
 
 pub struct Scan {

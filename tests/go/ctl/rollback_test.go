@@ -188,9 +188,9 @@ func TestRollbackFinishesAfterAKillAndACompaction(t *testing.T) {
 	killed.run("rollback /a/ --yes --save=plan --endpoints="+tap+target, -1, "--finish", "--undo")
 	c.has(append(numberedKeys(128, "1"), numberedKeys(200, "2")[128:]...)...)
 	c.compact()
-	// Three reads are for the guard, 200 for the keys and one for the retry. The 206th is the first page of the comparison.
+	// Five reads are for the guard, 200 for the keys and one for the retry. The 208th is the first page of the comparison.
 	tap = h.Tap(t, c.server, func(method string, number int) error {
-		if method == "Range" && number == 206 {
+		if method == "Range" && number == 208 {
 			c.compact()
 		}
 		if method == "Txn" && number == 10 {
@@ -278,6 +278,10 @@ func TestRollbackRefusesWhileAnAPIServerRuns(t *testing.T) {
 	if !testing.Short() {
 		c.run("rollback /t/a/b/ --yes"+running+target, 0, "Checking for 15 s", "1 of 1")
 	}
+	// Without its namespace, an API server cannot create its Lease again.
+	h.Must(c.Client.Delete(c.Ctx, "/t/a/", clientv3.WithPrefix()))
+	running = " --endpoints=" + h.Tap(t, c.server, func(string, int) error { c.setLeased("/t/a/masterleases/ip"); return nil })
+	c.run("rollback /t/a/ --yes"+running+target, 2, "renewed /t/a/masterleases/ip")
 }
 
 func TestRollbackReadsPlanFormat1(t *testing.T) {
