@@ -16,6 +16,11 @@ var exceptions = []exception{
 		covers:   quorumNeedsUndialable,
 	},
 	{
+		fault:    "The quorum needs a member whose free space is below its reserve.",
+		prevents: "Only writes that add data are refused. They would fill the disk and end the quorum. A recovery without a quorum can lose acknowledged writes.",
+		covers:   quorumNeedsReserve,
+	},
+	{
 		fault:    "A member starts from an emptied or outdated data directory.",
 		prevents: "Its vote could elect a leader that lacks acknowledged writes.",
 	},
@@ -33,11 +38,21 @@ var exceptions = []exception{
 	},
 }
 
+// absences take a member out of the quorum until they heal.
+var absences = []string{"stopped", "killed", "frozen", "isolated"}
+
+func findFault(faults []scheduledFault, names ...string) int {
+	return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
+}
+
+// A disk without any free space is no exception, because it stops etcd too.
+func quorumNeedsReserve(faults []scheduledFault) bool {
+	short, lost := findFault(faults, "nearly-full-disk"), findFault(faults, absences...)
+	return min(short, lost) >= 0 && faults[short].role != faults[lost].role
+}
+
 func quorumNeedsUndialable(faults []scheduledFault) bool {
-	find := func(names ...string) int {
-		return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
-	}
-	blocked, restart, lost := find("undialable"), find("restarted"), find("stopped", "killed", "frozen", "isolated")
+	blocked, restart, lost := findFault(faults, "undialable"), findFault(faults, "restarted"), findFault(faults, absences...)
 	return min(blocked, lost) >= 0 && restart > max(blocked, lost) && faults[restart].role == faults[blocked].role
 }
 

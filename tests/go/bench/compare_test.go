@@ -24,11 +24,11 @@ func TestASeedFixesTheSchedules(t *testing.T) {
 	}
 }
 
-func TestDefaultSchedulesAreValidDistinctAndNoExceptions(t *testing.T) {
+func TestDefaultSchedulesAreValidDistinctAndExcusedOnlyByTheReserve(t *testing.T) {
 	seen := map[string]bool{}
 	for seed, name := range defaultSchedules(1, 10_000) {
 		faults := h.Need(parseSchedule(name, uint64(seed)))(t)
-		if seen[name] || isException(faults) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
+		if seen[name] || isException(faults) != quorumNeedsReserve(faults) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
 			t.Errorf("%s: %v", name, faults)
 		}
 		seen[name] = true
@@ -134,11 +134,15 @@ func TestMissingWritesAreFound(t *testing.T) {
 	}
 }
 
-func TestAnUndialableMemberIsAnExceptionOnlyIfTheQuorumNeedsItsRestart(t *testing.T) {
+func TestAFaultIsAnExceptionOnlyIfTheQuorumNeedsItsMember(t *testing.T) {
 	for name, want := range map[string]bool{
 		"stopped@other+undialable@follower+restarted@follower": true,
 		"stopped@other+restarted@follower+undialable@follower": false,
 		"stopped@other+undialable@follower+restarted@leader":   false,
+		"stopped@other+nearly-full-disk@follower":              true,
+		"stopped@other+full-disk@follower":                     false,
+		"nearly-full-disk@follower+stopped@follower":           false,
+		"nearly-full-disk@follower":                            false,
 		"undialable@follower+restarted@follower":               false,
 	} {
 		if got := isException(h.Need(parseSchedule(name, 1))(t)); got != want {
