@@ -20,5 +20,9 @@ export RUSD_BIN ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
 [[ -x "$ETCD_BIN" ]] || scripts/go-tools.sh
 cd tests/go
 [[ ${1:-} != compare ]] || exec go run ./bench compare-faults "${@:2}"
+# The case follower-full mounts a tmpfs. Where namespaces are forbidden, the other cases still run.
+if [[ ${1:-} == faults ]] && unshare --map-root-user --mount true; then
+    exec unshare --map-root-user --mount go run ./bench "$@"
+fi
 [[ ${1:-} != membership && ${1:-} != faults ]] || exec go run ./bench "$@"
 exec go run ./bench cluster "$@"

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"regexp"
@@ -18,6 +19,7 @@ type faultCase struct {
 	// sicken starts a lasting fault, and returns the sick members.
 	sicken    func(f *faulty, leader, follower *harness.Member) []*harness.Member
 	isRelayed bool
+	hasTmpfs  bool
 	signal    syscall.Signal
 }
 
@@ -41,10 +43,15 @@ var (
 		f.cut(leader, follower)
 		return []*harness.Member{follower}
 	}}
+	fullFollower = faultCase{name: "follower-full", hasTmpfs: true, sicken: func(f *faulty, _, follower *harness.Member) []*harness.Member {
+		f.background.Go(func() { f.fillErr = leaveFree(0)(f.ctx, f, f.hosts[follower]) })
+		return []*harness.Member{follower}
+	}}
 	faultCases = []faultCase{
 		{name: "healthy", sicken: func(*faulty, *harness.Member, *harness.Member) []*harness.Member { return nil }},
 		slowDisk("follower", 200*time.Millisecond),
 		slowDisk("follower", 3*time.Second),
+		fullFollower,
 		slowDisk("leader", 50*time.Millisecond),
 		slowDisk("leader", 900*time.Millisecond),
 		slowDisk("every", 200*time.Millisecond),
@@ -105,11 +112,16 @@ func (f *faulty) without(members ...*harness.Member) []*harness.Member {
 
 // run measures the case on a new cluster.
 func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) error {
-	f, err := startFaulty(harness.Options{Bin: bin}, faultyOptions{isRelayed: c.isRelayed})
+	f, err := startFaulty(harness.Options{Bin: bin}, faultyOptions{isRelayed: c.isRelayed, hasTmpfs: c.hasTmpfs})
 	if err != nil {
 		return err
 	}
 	defer f.close()
+	if c.hasTmpfs {
+		if err := harness.Until(localDeadline, func() error { return f.Lead(f.Members[1]) }); err != nil {
+			return err
+		}
+	}
 	leader, err := f.Leader()
 	if err != nil {
 		return err
@@ -153,5 +165,7 @@ func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) e
 	if err == nil {
 		add("elections", "terms", float64(after.RaftTerm-before.RaftTerm))
 	}
-	return err
+	f.cancel()
+	f.background.Wait()
+	return errors.Join(err, f.fillErr)
 }

@@ -41,6 +41,8 @@ type faulty struct {
 	distances sync.Map
 	// background has the goroutines that signal or start members.
 	background sync.WaitGroup
+	// fillErr is why a disk was not kept full.
+	fillErr error
 }
 
 type faultyOptions struct {
@@ -48,6 +50,8 @@ type faultyOptions struct {
 	isRelayed bool
 	// isIsolated gives each member a file system and a group ID of its own. It needs enterSandbox.
 	isIsolated bool
+	// hasTmpfs gives the first member a file system of its own. The others stay on the disk.
+	hasTmpfs bool
 }
 
 // delay is the time that a fault adds to an operation.
@@ -105,6 +109,9 @@ func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
 func (f *faulty) close() {
 	f.cancel()
 	f.background.Wait()
+	if f.hasTmpfs && len(f.Members) > 0 {
+		unix.Unmount(f.Members[0].DataDir(), unix.MNT_DETACH)
+	}
 	f.Close()
 	os.RemoveAll(f.dir)
 }
@@ -129,7 +136,7 @@ func (f *faulty) reserve(kind harness.Options) error {
 		return err
 	}
 	h.Member, f.hosts[m] = m, h
-	if f.isIsolated {
+	if f.isIsolated || f.hasTmpfs && h.number == 1 {
 		if err := mountTmpfs(m.DataDir(), 0, diskBytes); err != nil {
 			return err
 		}
