@@ -60,9 +60,14 @@ impl<'a> Cluster<'a> {
         })
     }
 
+    /// A short phase prints no progress, however long the wait before it was.
+    pub fn start_phase(&mut self) {
+        self.reported = Instant::now();
+    }
+
     /// A token may expire during the replay or the question, so each phase logs in.
     pub fn log_in(&mut self) -> Result<()> {
-        self.reported = Instant::now();
+        self.start_phase();
         let Some((name, password)) = &self.settings.user else {
             return Ok(());
         };

@@ -11,13 +11,15 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 pub const OVERRIDE: &str = "allow-running-api-servers";
-/// The directory of each kind of lease, and the start of its name. The second kind is also renewed before
-/// Kubernetes 1.26, and while the namespace `kube-system` is missing, as after the deletion of the whole prefix.
+/// The directory of each kind of lease, and the start of its name. Before 1.26, Kubernetes has only the second.
 const LEASES: [(&[u8], &[u8]); 2] = [
     (b"leases/kube-system/", b"apiserver-"),
     (b"masterleases/", b""),
 ];
 const QUIET_PERIOD: Duration = Duration::from_secs(15);
+/// After the deletion of its root, an API server cannot write a lease until it has created its namespaces again.
+/// It checks those once a minute.
+const QUIET_PERIOD_AFTER_DELETION: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The lease of a root that was written last.
@@ -97,13 +99,19 @@ impl Guard {
 
     /// Waits for the end of the quiet period, unless there is no sign of Kubernetes.
     pub fn wait(&mut self, cluster: &mut Cluster, has_objects: bool) -> Result<()> {
+        let mut period = QUIET_PERIOD;
+        for root in &self.roots {
+            if newest_lease(cluster, root).map_err(unknown)?.is_none() {
+                period = QUIET_PERIOD_AFTER_DELETION;
+            }
+        }
         self.find_outer_root(cluster, has_objects)?;
         if !self.roots.is_empty() {
             eprintln!(
                 "Checking for {} s that no API server runs",
-                QUIET_PERIOD.as_secs()
+                period.as_secs()
             );
-            while self.started.elapsed() < QUIET_PERIOD {
+            while self.started.elapsed() < period {
                 self.check(cluster)?;
                 std::thread::sleep(POLL_INTERVAL);
             }

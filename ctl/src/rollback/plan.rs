@@ -57,6 +57,7 @@ pub fn make(
     mut emit: impl FnMut(Entry) -> Result<()>,
 ) -> Result<usize> {
     let (mut live, mut old_keys) = (Scan::new(&header.prefix, header.before_revision), 0);
+    cluster.start_phase();
     read_old(cluster, header, archived, |cluster, old| {
         while let Some(new) = live.next_if(cluster, |key| *key < old.key)? {
             emit(entry(&new, Some(&new), None))?;

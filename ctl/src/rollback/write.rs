@@ -73,6 +73,7 @@ fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
 /// The keys that shrink go first, so that the prefix stays within a quota that both states fit into.
 pub fn all(cluster: &mut Cluster, file: &mut PlanFile) -> Result<()> {
     let (size, mut done) = (|value: &Option<Bytes>| value.as_ref().map(Bytes::len), 0);
+    cluster.start_phase();
     for shrinks in [true, false] {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         file.read(|entry| {

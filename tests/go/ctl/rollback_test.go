@@ -278,10 +278,15 @@ func TestRollbackRefusesWhileAnAPIServerRuns(t *testing.T) {
 	if !testing.Short() {
 		c.run("rollback /t/a/b/ --yes"+running+target, 0, "Checking for 15 s", "1 of 1")
 	}
-	// Without its namespace, an API server cannot create its Lease again.
+	// After the deletion of its prefix, an API server is silent at first.
 	h.Must(c.Client.Delete(c.Ctx, "/t/a/", clientv3.WithPrefix()))
-	running = " --endpoints=" + h.Tap(t, c.server, func(string, int) error { c.setLeased("/t/a/masterleases/ip"); return nil })
-	c.run("rollback /t/a/ --yes"+running+target, 2, "renewed /t/a/masterleases/ip")
+	running = " --endpoints=" + h.Tap(t, c.server, func(_ string, number int) error {
+		if number == 10 {
+			c.setLeased("/t/a/masterleases/ip")
+		}
+		return nil
+	})
+	c.run("rollback /t/a/ --yes"+running+target, 2, "for 75 s", "renewed /t/a/masterleases/ip")
 }
 
 func TestRollbackReadsPlanFormat1(t *testing.T) {
