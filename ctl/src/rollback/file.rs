@@ -145,10 +145,11 @@ impl Draft {
                 .create_new(true)
                 .mode(0o600)
                 .open(&path)?;
-            io::copy(&mut draft, &mut named)?;
-            named.write_all(checksum.finish().as_ref())?;
-            named.sync_all()?;
-            File::open(directory(&path))?.sync_all()
+            io::copy(&mut draft, &mut named)
+                .and_then(|_| named.write_all(checksum.finish().as_ref()))
+                .and_then(|()| named.sync_all())
+                .and_then(|()| File::open(directory(&path))?.sync_all())
+                .inspect_err(|_| drop(std::fs::remove_file(&path)))
         };
         copy().map_err(|it| cannot_save(&path, it))?;
         PlanFile::open(&path)
