@@ -41,6 +41,8 @@ const SYNC_MARGIN_MS: u64 = 20;
 const DELAY_MARGIN_MS: u64 = 250;
 /// A smaller rise of the round trips does not count.
 const TRIP_MARGIN_MS: u64 = 50;
+/// Nor does a rise by a smaller factor.
+const TRIP_FACTOR: u64 = 3;
 /// While there are writes, a tick sends a report if the last one is so old. Each is a sample of the round trips.
 const SAMPLE_MS: u64 = 250;
 
@@ -161,7 +163,7 @@ impl Health {
             syncs: (0, 0),
             disk: Symptom::new(4, SYNC_MARGIN_MS),
             scheduling: Symptom::new(4, DELAY_MARGIN_MS),
-            network: Symptom::new(3, TRIP_MARGIN_MS).at_once(),
+            network: Symptom::new(TRIP_FACTOR, TRIP_MARGIN_MS).at_once(),
             trips: Default::default(),
             delay: Default::default(),
             links: Default::default(),

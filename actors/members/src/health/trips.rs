@@ -5,16 +5,18 @@
 //! a sample raises a round trip only as far as the load at both ends cannot explain it.
 //!
 //! Packet loss delays only some samples, and stalls each link at other times. A mean of a few seconds hides that. So a
-//! link also has a *tail*: the delay that the slowest sample has reached in most of the recent rounds.
+//! link also has a *tail*: its second highest recent spike. It counts while spikes on any links are frequent.
 
-use super::{Facts, ROUND_MS, SAMPLE_MS, TRIP_MARGIN_MS};
+use super::{Facts, ROUND_MS, SAMPLE_MS, TRIP_FACTOR, TRIP_MARGIN_MS};
 use rusd_messages::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A round trip is the mean of so many rounds, without the worst.
 const ROUNDS: usize = 4;
-/// The tail is the median of so many rounds.
-const TAIL_ROUNDS: usize = 9;
+/// Spikes are remembered for so many rounds.
+const TAIL_ROUNDS: usize = 12;
+/// They are frequent if so many of these rounds have one.
+const SPIKED_ROUNDS: usize = 5;
 /// A member with writes ticks at least so often. It may skip a report that follows another closely.
 const WRITING_GAP_MS: u64 = 400;
 /// The usual round trip is the shortest in the current and the previous period of this length.
@@ -52,14 +54,12 @@ impl Trip {
         self.due_ms.map_or(0, |it| now_ms.saturating_sub(it))
     }
 
-    /// 0 for ordinary jitter.
-    fn tail_ms(&self) -> u64 {
-        let mut peaks_ms = self.peaks_ms;
-        peaks_ms.sort_unstable();
-        match peaks_ms[TAIL_ROUNDS / 2] {
-            ..TRIP_MARGIN_MS => 0,
-            median_ms => median_ms,
-        }
+    fn usual_ms(&self) -> Option<u64> {
+        self.shortest_ms.into_iter().flatten().min()
+    }
+
+    fn is_spike(&self, peak_ms: u64) -> bool {
+        (self.usual_ms()).is_some_and(|it| peak_ms >= (TRIP_FACTOR * it).max(it + TRIP_MARGIN_MS))
     }
 
     fn end_round(&mut self, now_ms: u64, queueing_ms: u64) {
@@ -137,10 +137,24 @@ impl Trips {
         }
     }
 
+    /// 0 for ordinary jitter, and for one short stall.
+    fn tail_ms(&self, trip: &Trip) -> u64 {
+        let has_spike = |at: &usize| self.peers.values().any(|it| it.is_spike(it.peaks_ms[*at]));
+        let mut peaks_ms = trip.peaks_ms;
+        peaks_ms.sort_unstable();
+        let second_ms = peaks_ms[TAIL_ROUNDS - 2];
+        match trip.is_spike(second_ms)
+            && (0..TAIL_ROUNDS).filter(has_spike).count() >= SPIKED_ROUNDS
+        {
+            true => second_ms,
+            false => 0,
+        }
+    }
+
     pub(super) fn recent(&self) -> BTreeMap<u64, u64> {
         let peers = self.peers.iter();
         peers
-            .filter_map(|(id, it)| Some((id.0, it.recent_ms?.max(it.tail_ms()))))
+            .filter_map(|(id, it)| Some((id.0, it.recent_ms?.max(self.tail_ms(it)))))
             .collect()
     }
 
@@ -149,8 +163,7 @@ impl Trips {
     pub(super) fn least_risen(&self, is_sick: bool) -> Option<(u64, u64)> {
         let measured = self.peers.values().filter_map(|it| {
             let worst_ms = it.rounds.iter().copied().max().filter(|_| is_sick);
-            (it.recent_ms.map(|_| it.tail_ms()).max(worst_ms))
-                .zip(it.shortest_ms.into_iter().flatten().min())
+            (it.recent_ms.map(|_| self.tail_ms(it)).max(worst_ms)).zip(it.usual_ms())
         });
         measured.min_by_key(|(recent_ms, usual_ms)| recent_ms.saturating_sub(*usual_ms))
     }

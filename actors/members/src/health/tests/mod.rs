@@ -166,6 +166,20 @@ fn delays_of_some_packets_move_the_leader_on_a_noisy_host_too() {
 }
 
 #[test]
+fn spikes_count_if_each_link_has_some_even_at_other_times() {
+    for (links, expected) in [([1, 2], true), ([1, 1], false)] {
+        let mut world = World::new(0, &[0; 3]);
+        for at in links.into_iter().cycle().take(6) {
+            world.members[at].faults.distance_ms = 90;
+            world.run_ms(700);
+            heal(&mut world);
+            world.run_ms(1_300);
+        }
+        assert_eq!(world.sick(Cause::SlowNetwork).contains(&0), expected);
+    }
+}
+
+#[test]
 fn only_the_leader_ranks_successors_and_a_slow_one_is_the_worst() {
     let mut world = World::new(0, &[0; 3]);
     world.members[2].faults.sync_ms = 200;
