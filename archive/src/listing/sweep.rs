@@ -6,7 +6,7 @@ use crate::{Inventory, Result};
 /// Each has a cursor of its own, so that the locked objects of one do not delay the others.
 const FOLDERS: [&str; 3] = ["intent", "log", "note"];
 /// For each folder and step. An uploader adds at most about 600 objects to a folder between two steps.
-const STEP_PAGES: usize = 2;
+const STEP_OBJECTS: usize = 2_000;
 
 #[derive(Clone, Debug, Default)]
 struct Cursor {
@@ -21,10 +21,13 @@ struct Cursor {
 pub struct Sweep([Cursor; FOLDERS.len()]);
 
 impl Lister<'_> {
-    /// Adds the next objects of a round to an outline.
+    /// Adds the next objects of a round to an outline. If pages are short or empty, each folder gets as many as the
+    /// outline has taken. So the round speeds up when obsolete objects make listings longer.
     pub fn sweep(&mut self, inventory: &mut Inventory, sweep: &mut Sweep) -> Result<()> {
+        let pages_max = self.pages();
         for (folder, cursor) in FOLDERS.iter().zip(&mut sweep.0) {
-            for _ in 0..STEP_PAGES {
+            let mut objects = 0;
+            for _ in 0..pages_max {
                 let mut timelines = inventory
                     .listed_from
                     .range(cursor.timeline..)
@@ -58,6 +61,10 @@ impl Lister<'_> {
                         timeline: later.unwrap_or(u32::MAX),
                         ..Cursor::default()
                     };
+                }
+                objects += page.objects.len();
+                if objects >= STEP_OBJECTS {
+                    break;
                 }
             }
             if cursor.timeline == u32::MAX {
