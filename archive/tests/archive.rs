@@ -197,6 +197,26 @@ fn only_a_complete_listing_shows_an_empty_archive() {
 }
 
 #[test]
+fn a_member_outlasts_a_store_that_throttles_for_a_second() {
+    static FIRST: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+    let (endpoint, _requests) = mock(|_| {
+        match FIRST
+            .get_or_init(std::time::Instant::now)
+            .elapsed()
+            .as_millis()
+        {
+            ..1_500 => (429, String::new()),
+            _ => (200, "<ListBucketResult></ListBucketResult>".to_owned()),
+        }
+    });
+    let store = open(
+        &format!("gs://b/p?endpoint={endpoint}"),
+        &[("GOOGLE_BEARER_TOKEN", "token")],
+    );
+    assert_eq!(store.unwrap().list(None), Ok(Vec::new()));
+}
+
+#[test]
 fn foreign_names_in_a_directory_are_ignored() {
     use std::os::unix::ffi::OsStrExt;
     let directory = tempfile::tempdir().unwrap();

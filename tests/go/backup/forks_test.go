@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -54,4 +55,24 @@ func TestALostArchiveIsReplacedOnlyByCommandOrAtAnotherURL(t *testing.T) {
 	m.backUp(t, 0, "timeline 1", "--take-over")
 	m.Kill()
 	rusd.start(t, dir, quickBackup, "--backup-url=file://"+t.TempDir()).backUp(t, 0, "timeline 1")
+}
+
+func TestANewMemberReportsTheArchiveOfItsPeersAsMissing(t *testing.T) {
+	t.Parallel()
+	archive, kind := filepath.Join(t.TempDir(), "archive"), h.Options{Bin: rusd.server}
+	// With this interval, no upload races with the loss of the archive.
+	c := h.Need(h.StartCluster([]h.Options{kind}, "--backup-interval=1h", "--backup-url=file://"+archive))(t)
+	t.Cleanup(c.Close)
+	run(t, h.RusdctlBin(), "backup", "now", "--endpoints="+c.Members[0].Addr, "--timeout=3m", "--command-timeout=1m", "--dial-timeout=1m")
+	h.Check(t, os.Rename(archive, archive+".unmounted"))
+
+	fresh := h.Need(c.Reserve(kind))(t)
+	h.Check(t, c.AddLearner(fresh, c.Members[0]))
+	h.Check(t, h.Until(2*h.Patience, func() error {
+		if (member{Server: fresh.Server}).hasLogged("mount its file system") {
+			return nil
+		}
+		return errors.New(fresh.LogTail(20))
+	}))
+	equal(t, "new timelines", len(h.Must(filepath.Glob(archive+"/*/timeline.json"))), 0)
 }

@@ -231,6 +231,12 @@ fn no_uploaded_write_of_a_cluster_or_of_its_copy_is_lost() {
 }
 
 #[test]
+fn no_uploaded_write_is_lost_if_the_archive_is_listed_in_parts() {
+    let forked = (0..3).filter(|seed| run(*seed, |store| store.page_objects.set(40)));
+    assert!(forked.count() > 0, "no seed has forked");
+}
+
+#[test]
 #[should_panic(expected = "two logs in one timeline")]
 fn a_mixed_timeline_is_found_without_intents() {
     for seed in 1..20 {
@@ -603,18 +609,26 @@ fn a_running_cluster_whose_line_is_removed_starts_another() {
 }
 
 #[test]
-fn an_archive_that_a_new_member_starts_below_the_mount_point_needs_a_command() {
-    for is_lost in [false, true] {
+fn a_new_member_replaces_no_archive_that_is_not_mounted_without_a_command() {
+    for (is_lost, is_told) in [(false, false), (true, false), (false, true), (true, true)] {
         let store = Store::new(0);
         store.is_directory.set(true);
         let mut cluster = started(&store, 2);
+        cluster.tells_archives = is_told;
         let mounted = store.objects.take();
         cluster.restart_all();
         cluster.join();
         cluster.run(8_000, 1);
         assert_eq!(
             (failure(&cluster), cluster.uploaders()),
-            (Some(Kind::Missing), vec![3])
+            (Some(Kind::Missing), Vec::from_iter((!is_told).then_some(3)))
+        );
+        assert_eq!(
+            (
+                store.names("").is_empty(),
+                cluster.nodes[2].core.status().failure
+            ),
+            (is_told, is_told.then_some(Kind::Missing))
         );
         if is_lost {
             assert!(matches!(
@@ -629,7 +643,7 @@ fn an_archive_that_a_new_member_starts_below_the_mount_point_needs_a_command() {
         for status in cluster.nodes.iter().map(|it| it.core.status()) {
             assert_eq!(
                 (status.failure, status.timeline),
-                (None, 1 + u32::from(is_lost))
+                (None, 1 + u32::from(is_lost && !is_told))
             );
         }
     }

@@ -9,6 +9,7 @@
 //! trust       who may write to an archive, its encryption, its age, its proofs, and `backup now`
 //! forks       two clusters on one archive, in seeded runs and one situation at a time
 //! damage      missing, altered and foreign objects
+//! locks       what listings cost in a bucket that keeps obsolete objects
 //! shell       the actor and its threads, with a mocked member
 //! ```
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
@@ -17,6 +18,7 @@ mod clocks;
 mod cluster;
 mod damage;
 mod forks;
+mod locks;
 mod scenarios;
 mod shell;
 mod simulation;

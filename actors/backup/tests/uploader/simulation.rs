@@ -197,6 +197,13 @@ fn every_restorable_point_equals_the_model() {
     );
 }
 
+#[test]
+fn every_restorable_point_equals_the_model_if_the_archive_is_listed_in_parts() {
+    for seed in 0..2 {
+        run(seed, |cluster| cluster.store.page_objects.set(40));
+    }
+}
+
 /// One of the first seeds without lost entries must fail with this message.
 fn assert_found(message: &str, plant: fn(&mut Cluster<'_>)) {
     let is_found = |seed| {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use rusd_archive::{ArchiveError, Catalog, Fill, Kind, Listed, Objects, Result};
+use rusd_archive::{ArchiveError, Catalog, Fill, Kind, Listed, Objects, Page, Result};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The wall clock when a run starts.
@@ -29,6 +29,13 @@ pub struct Store {
     /// Writes of names that contain this succeed, and have no effect.
     pub swallowed: Cell<Option<&'static str>>,
     pub is_directory: Cell<bool>,
+    pub page_objects: Cell<usize>,
+    pub pages: Cell<u64>,
+    /// Deletes have no effect.
+    pub is_locked: Cell<bool>,
+    /// Deleted objects keep their places in the pages of a listing.
+    pub deletes_softly: Cell<bool>,
+    deleted: RefCell<BTreeSet<String>>,
     late: RefCell<Vec<(u64, Write)>>,
     random: RefCell<SmallRng>,
 }
@@ -45,6 +52,11 @@ impl Store {
             denied: Cell::new(None),
             swallowed: Cell::new(None),
             is_directory: Cell::new(false),
+            page_objects: Cell::new(1_000),
+            pages: Cell::new(0),
+            is_locked: Cell::new(false),
+            deletes_softly: Cell::new(false),
+            deleted: RefCell::default(),
             late: RefCell::default(),
             random: RefCell::new(SmallRng::seed_from_u64(seed)),
         }
@@ -111,7 +123,13 @@ impl Store {
                 self.writes.set(self.writes.get() + 1);
                 objects.insert(name, (bytes, self.time_ms()))
             }
-            None => objects.remove(&name),
+            None if self.is_locked.get() => None,
+            None => {
+                self.deleted
+                    .borrow_mut()
+                    .extend(self.deletes_softly.get().then(|| name.clone()));
+                objects.remove(&name)
+            }
         };
         Ok(())
     }
@@ -159,6 +177,32 @@ impl Objects for Store {
             stored_ms: *stored_ms,
         });
         Ok(listed.collect())
+    }
+
+    fn list_page(&self, prefix: &str, after: &str, token: Option<&str>) -> Result<Page> {
+        self.pages.set(self.pages.get() + 1);
+        self.count();
+        self.roll()?;
+        let (objects, deleted) = (self.objects.borrow(), self.deleted.borrow());
+        let (start, size) = (
+            format!("{}\0", token.unwrap_or(after).max(prefix)),
+            self.page_objects.get(),
+        );
+        let live = objects.range(start.clone()..).map(|it| it.0).take(size + 1);
+        let mut names = Vec::from_iter(live.chain(deleted.range(start..).take(size + 1)));
+        names.retain(|it| it.starts_with(prefix));
+        names.sort();
+        names.dedup();
+        let next = (names.len() > size).then(|| names[size - 1].clone());
+        let listed = names.into_iter().take(size).filter_map(|name| {
+            let (bytes, stored_ms) = objects.get(name)?;
+            Some(Listed {
+                name: name.clone(),
+                bytes: bytes.len() as u64,
+                stored_ms: *stored_ms,
+            })
+        });
+        Ok(Page::new(listed.collect(), next))
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
