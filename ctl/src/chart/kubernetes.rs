@@ -7,12 +7,10 @@ use crate::tls::Purpose;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// A call is repeated while the API server is unavailable, or does not know a new role yet.
-const ATTEMPTS: usize = 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Kubernetes omits a count of zero.
@@ -23,10 +21,52 @@ pub(super) fn number(value: &Value) -> usize {
         .unwrap_or(0)
 }
 
+pub(super) fn string(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(super) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+pub(super) fn has_condition(object: &Value, kind: &str) -> bool {
+    elements(&object["status"]["conditions"]).any(|it| it["type"] == kind && it["status"] == "True")
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Removal {
+    Delete,
+    /// Subject to the disruption budget.
+    Evict,
+}
+
+/// Of one request.
+pub(super) struct Failure {
+    status: Option<StatusCode>,
+    pub(super) reason: String,
+}
+
+impl Failure {
+    pub(super) fn is_from_budget(&self) -> bool {
+        self.status == Some(StatusCode::TOO_MANY_REQUESTS)
+    }
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Self {
+            status: None,
+            reason,
+        }
+    }
+}
+
 pub(super) struct Kubernetes {
     pub(super) client: Client,
     url: Url,
     namespace: String,
+    /// How long a call is repeated while the API server is unavailable, or does not know a new role yet.
+    retry_for: Duration,
 }
 
 fn account(file: &str) -> Result<String> {
@@ -37,7 +77,7 @@ fn account(file: &str) -> Result<String> {
 }
 
 impl Kubernetes {
-    pub(super) fn of_this_pod() -> Result<Self> {
+    pub(super) fn of_this_pod(retry_for: Duration) -> Result<Self> {
         let variable = |name| {
             std::env::var(name).map_err(|_| format!("{name} is not set: run this command in a pod"))
         };
@@ -56,6 +96,7 @@ impl Kubernetes {
             json: false,
         };
         Ok(Self {
+            retry_for: retry_for.max(TIMEOUT),
             namespace: account("namespace")?,
             client: Client::new(&settings)?,
             url: address(&host, &port, true)?,
@@ -76,10 +117,55 @@ impl Kubernetes {
     }
 
     pub(super) fn job(&self, name: &str) -> String {
-        format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace)
+        let path = format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace);
+        path.trim_end_matches('/').to_owned()
     }
 
-    /// None if the status is one of `expected`. Each call of this module is safe to repeat.
+    pub(super) fn network_policy(&self, name: &str) -> String {
+        format!(
+            "/apis/networking.k8s.io/v1/namespaces/{}/networkpolicies/{name}",
+            self.namespace
+        )
+    }
+
+    /// None if the status is one of `expected`.
+    async fn attempt(
+        &self,
+        method: &Method,
+        path: &str,
+        body: &str,
+        expected: &[StatusCode],
+    ) -> std::result::Result<Option<Value>, Failure> {
+        let kind = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
+        // The kubelet renews the token during a long rollout.
+        let request = http::Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, self.url.authority())
+            .header(CONTENT_TYPE, kind)
+            .header(AUTHORIZATION, format!("Bearer {}", account("token")?));
+        let response = self
+            .client
+            .http(&self.url, Purpose::Http, request, body)
+            .await?;
+        let status = response.status();
+        let reason = match serde_json::from_str::<Value>(response.body()) {
+            Ok(_) if expected.contains(&status) => return Ok(None),
+            Ok(value) if status.is_success() => return Ok(Some(value)),
+            Ok(value) => format!("{status}: {}", string(&value["message"])),
+            Err(error) => format!("{status}: the response is not JSON: {error}"),
+        };
+        Err(Failure {
+            status: Some(status),
+            reason,
+        })
+    }
+
+    /// For requests that are safe to repeat at any later time.
     async fn call(
         &self,
         method: Method,
@@ -87,46 +173,24 @@ impl Kubernetes {
         body: &str,
         expected: &[StatusCode],
     ) -> Result<Option<Value>> {
-        let mut failure = String::new();
-        for _ in 0..ATTEMPTS {
-            let kind = if method == Method::PATCH {
-                "application/merge-patch+json"
-            } else {
-                "application/json"
+        let (began, mut shown) = (Instant::now(), String::new());
+        while began.elapsed() < self.retry_for {
+            let failure = match self.attempt(&method, path, body, expected).await {
+                Ok(value) => return Ok(value),
+                Err(failure) => failure,
             };
-            // The kubelet renews the token during a long rollout.
-            let request = http::Request::builder()
-                .method(&method)
-                .uri(path)
-                .header(HOST, self.url.authority())
-                .header(CONTENT_TYPE, kind)
-                .header(AUTHORIZATION, format!("Bearer {}", account("token")?));
-            match self
-                .client
-                .http(&self.url, Purpose::Http, request, body)
-                .await
-            {
-                Ok(response) if expected.contains(&response.status()) => return Ok(None),
-                Ok(response) => {
-                    let (status, value) = (
-                        response.status(),
-                        serde_json::from_str::<Value>(response.body()),
-                    );
-                    let reason = match value {
-                        Ok(value) if status.is_success() => return Ok(Some(value)),
-                        Ok(value) => value["message"].as_str().unwrap_or_default().to_owned(),
-                        Err(error) => format!("the response is not JSON: {error}"),
-                    };
-                    failure = format!("{status}: {reason}");
-                }
-                Err(error) => failure = error,
+            let text = format!("{method} {}{path} has failed: {}", self.url, failure.reason);
+            if failure.status == Some(StatusCode::UNPROCESSABLE_ENTITY) {
+                return Err(text);
+            }
+            if text != shown {
+                eprintln!("{text}. Retrying.");
+                shown = text;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         Err(format!(
-            "{method} {}{path} has failed: {failure}. Check that the hook's Role exists, and that no network policy \
-             keeps the hook from the API server",
-            self.url
+            "{shown}. Check that the hook's Role exists, and that no network policy keeps the hook from the API server"
         ))
     }
 
@@ -149,19 +213,36 @@ impl Kubernetes {
             .map(drop)
     }
 
-    /// The object remains until its pods are gone.
-    pub(super) async fn delete_with_pods(&self, path: &str) -> Result<()> {
-        let body = json!({"propagationPolicy": "Foreground"}).to_string();
+    /// With the policy `Foreground`, the object remains until its pods are gone.
+    pub(super) async fn delete(&self, path: &str, policy: &str) -> Result<()> {
+        let body = json!({"propagationPolicy": policy}).to_string();
         self.call(Method::DELETE, path, &body, &[StatusCode::NOT_FOUND])
             .await
             .map(drop)
     }
 
-    /// Does nothing if the object is gone, or another one has its name by now.
-    pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<()> {
-        let body = json!({"preconditions": {"uid": uid}}).to_string();
+    /// Sends one request. Does nothing if the pod is gone, or another one has its name by now.
+    pub(super) async fn remove_pod(
+        &self,
+        name: &str,
+        uid: &str,
+        how: Removal,
+    ) -> std::result::Result<(), Failure> {
+        let (path, options) = (
+            self.core("pods", name),
+            json!({"preconditions": {"uid": uid}}),
+        );
+        let (method, path, body) = match how {
+            Removal::Delete => (Method::DELETE, path, options),
+            Removal::Evict => {
+                let eviction = json!({
+                    "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}, "deleteOptions": options,
+                });
+                (Method::POST, path + "/eviction", eviction)
+            }
+        };
         let gone = [StatusCode::NOT_FOUND, StatusCode::CONFLICT];
-        self.call(Method::DELETE, path, &body, &gone)
+        self.attempt(&method, &path, &body.to_string(), &gone)
             .await
             .map(drop)
     }

@@ -6,7 +6,7 @@ use crate::usage::block_on;
 use clap::ArgMatches;
 use std::fs::File;
 use std::io::{self, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -38,7 +38,12 @@ pub(super) fn idle(args: &ArgMatches) -> Result<()> {
 /// Ends at SIGTERM, which the first process of a container would otherwise ignore.
 async fn serve_probes(port: u16) -> io::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+    // In a pod, the first address also accepts IPv4. The second is for a node without IPv6.
+    let addresses: [SocketAddr; 2] = [
+        (Ipv6Addr::UNSPECIFIED, port).into(),
+        (Ipv4Addr::UNSPECIFIED, port).into(),
+    ];
+    let listener = TcpListener::bind(&addresses[..]).await?;
     let respond = hyper::service::service_fn(|request: http::Request<hyper::body::Incoming>| {
         let status = if request.uri().path() == "/livez" {
             200

@@ -1,7 +1,9 @@
 //! `rusdctl chart`: what the Helm chart runs in its pods. `docs/dev/chart.md` describes the design.
 
+mod jobs;
 mod kubernetes;
 mod maintenance;
+mod members;
 mod plan;
 mod prepare;
 mod rollout;
@@ -12,17 +14,22 @@ use crate::usage::block_on;
 use crate::{Result, enable_auth};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use kubernetes::Kubernetes;
+use rollout::{Outcome, Rollout};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The chart's schema allows no more members.
 const REPLICAS_MAX: i64 = 9;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[rustfmt::skip]
 pub fn command() -> Command {
     let name = Arg::new("NAME").required(true).help("The StatefulSet, in the namespace of this pod");
     let timeout = Arg::new("timeout").long("timeout").value_name("DURATION").default_value("4m")
         .value_parser(duration).help("How long to wait for each step");
+    let template = Arg::new("template").long("template").value_name("HASH");
+    let job = Arg::new("job").long("job").value_name("NAME");
+    let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     let file = Arg::new("FILE").required(true).help("A path in this pod");
     Command::new("chart").about("Commands for the pods of the Helm chart").subcommand_required(true).subcommands([
         Command::new("prepare").about("Creates missing Secrets, and resizes the cluster before the StatefulSet changes")
@@ -36,16 +43,23 @@ pub fn command() -> Command {
                     .help("The first member, which must be as installed"),
                 Arg::new("directory").long("directory").value_name("PATH").required(true)
                     .help("The data directory within the volume, which must be as installed"),
-                Arg::new("forced").long("forced").action(ArgAction::SetTrue)
-                    .help("A member will force a new cluster, so refuse if several are ready"),
+                switch("forced").help("A member will force a new cluster, so refuse if several are ready"),
+                template.clone().help("The new pod template. Refuse if its rolling update would cost the quorum"),
+                switch("guarded").requires("template").help("The strategy will be OnDelete, as without --template"),
+                job.clone().help("The Job that will run roll-out. Delete the earlier ones"),
+                switch("no-policy").help("Refuse if the release has a NetworkPolicy"),
             ]),
         Command::new("roll-out")
-            .about("Replaces outdated pods without losing the quorum, and waits until all are ready")
+            .about("Replaces outdated pods that are down, or all with OnDelete, and waits until all are ready")
             .args([
-                name, timeout,
-                Arg::new("enable-auth").long("enable-auth").action(ArgAction::SetTrue)
-                    .help("Then do what `rusdctl enable-auth` does"),
+                name, timeout.clone(),
+                switch("enable-auth").help("Then do what `rusdctl enable-auth` does"),
+                template.help("First wait until the StatefulSet has this pod template"),
+                switch("evict").help("Stop running members by eviction, which respects the disruption budget"),
+                job.help("Record the result in this Job"),
             ]),
+        Command::new("wait").about("Waits for the Job that runs roll-out, and prints its result")
+            .args([Arg::new("JOB").required(true).help("The Job, in the namespace of this pod"), timeout]),
         Command::new("idle").about("Keeps a pod in maintenance alive and unready, or else runs its member").args([
             Arg::new("pod").long("pod").value_name("NAME").required(true).help("This pod"),
             Arg::new("pods").long("pods").value_name("NAMES").required(true).value_delimiter(',')
@@ -72,6 +86,7 @@ pub fn run(args: &ArgMatches) -> Result<String> {
     match args.subcommand() {
         Some(("prepare", args)) => block_on(until_terminated(prepare::run(args))),
         Some(("roll-out", args)) => block_on(until_terminated(roll_out(args))),
+        Some(("wait", args)) => block_on(until_terminated(wait(args))),
         Some(("idle", args)) => maintenance::idle(args).map(|()| String::new()),
         Some(("read", args)) => {
             maintenance::read(required::<String>(args, "FILE")?).map(|()| String::new())
@@ -95,20 +110,51 @@ fn pod_names(set: &str, replicas: u32) -> Vec<String> {
     (0..replicas).map(|it| format!("{set}-{it}")).collect()
 }
 
+/// Retries for as long as the largest cluster's Job may run. Kubernetes ends a smaller one's at its own deadline.
+fn api_until_deadline(timeout: Duration) -> Result<Kubernetes> {
+    let steps = u32::try_from(REPLICAS_MAX + 3).unwrap_or(u32::MAX);
+    Kubernetes::of_this_pod(timeout.saturating_mul(steps))
+}
+
+async fn wait(args: &ArgMatches) -> Result<String> {
+    let timeout = *required(args, "timeout")?;
+    let api = api_until_deadline(timeout)?;
+    jobs::result(&api, required::<String>(args, "JOB")?, timeout).await
+}
+
 async fn roll_out(args: &ArgMatches) -> Result<String> {
-    let (name, timeout): (&String, Duration) =
-        (required(args, "NAME")?, *required(args, "timeout")?);
-    let (settings, api) = (Settings::of(args)?, Kubernetes::of_this_pod()?);
-    let idle = rollout::run(&api, &settings, name, timeout).await?;
-    if !idle.is_empty() {
-        return Ok(format!(
-            "In maintenance: {}. No other setting was rolled out.\n",
-            idle.join(", ")
-        ));
+    let api = api_until_deadline(*required(args, "timeout")?)?;
+    let result = update(&api, args).await;
+    if let Some(job) = args.get_one::<String>("job") {
+        jobs::record(&api, job, &result).await;
     }
-    let mut output = "All pods are up to date and ready.\n".to_owned();
+    result
+}
+
+async fn update(api: &Kubernetes, args: &ArgMatches) -> Result<String> {
+    let settings = &Settings::of(args)?;
+    let rollout = Rollout {
+        api,
+        settings,
+        name: required::<String>(args, "NAME")?,
+        template: args.get_one("template"),
+        evicts: args.get_flag("evict"),
+        timeout: *required(args, "timeout")?,
+    };
+    let mut output = match rollout.run().await? {
+        Outcome::InMaintenance(pods) => {
+            return Ok(format!(
+                "In maintenance: {pods}. No other setting was rolled out.\n"
+            ));
+        }
+        Outcome::Ready => "All members are up to date and ready.\n".to_owned(),
+        Outcome::Unconfirmed(reason) => format!(
+            "Kubernetes reports all members up to date and ready. This Job cannot reach them, so the member list is \
+             unchecked: {reason}\n"
+        ),
+    };
     if args.get_flag("enable-auth") {
-        output += &enable_auth::run(&settings, args).await?;
+        output += &enable_auth::run(settings, args).await?;
     }
     Ok(output)
 }

@@ -11,12 +11,17 @@ pub(super) enum State {
     Idle,
     /// Its member runs, and may be voting.
     Unready,
+    /// Its member is up, whatever the other containers do.
     Ready,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pod {
     pub(super) state: State,
+    /// As the kubelet has last reported the member's container.
+    pub(super) is_container_ready: bool,
+    /// What a rolling update and the disruption budget count.
+    pub(super) is_pod_ready: bool,
     pub(super) is_outdated: bool,
     /// The StatefulSet wants it in maintenance.
     pub(super) must_idle: bool,
@@ -43,6 +48,15 @@ fn is_ready(pod: &Pod) -> bool {
     pod.state == State::Ready
 }
 
+/// One failed probe does not prove that a member is down. The kubelet must agree.
+fn may_be_up(pod: &Pod) -> bool {
+    is_ready(pod) || pod.is_container_ready
+}
+
+fn has_started(pod: &Pod) -> bool {
+    is_ready(pod) && pod.is_container_ready
+}
+
 fn is_due(pod: &Pod) -> bool {
     pod.is_outdated && pod.state != State::Gone
 }
@@ -51,35 +65,76 @@ fn quorum(pods: &[Pod]) -> usize {
     pods.len() / 2 + 1
 }
 
-/// The next step of a rollout.
-pub(super) fn next(pods: &[Pod]) -> Step {
+/// How many others must be up while a member restarts. One or two members cannot keep a quorum.
+fn others_needed(pods: &[Pod]) -> usize {
+    quorum(pods).min(pods.len().saturating_sub(1))
+}
+
+/// The members to repair before Kubernetes may replace the outdated pods. It begins with the highest ordinal, and waits
+/// only for the pods that it has passed.
+pub(super) fn obstacles(pods: &[Pod]) -> Vec<usize> {
+    let ends_maintenance = |it: &Pod| it.must_idle || it.state == State::Idle || it.is_forced;
+    if !pods.iter().any(is_ready) || pods.iter().any(ends_maintenance) {
+        return Vec::new();
+    }
+    let mut down = ordinals(pods, |it| !is_ready(it));
+    for (ordinal, pod) in pods.iter().enumerate().rev() {
+        if pod.is_outdated || !pod.is_pod_ready {
+            down.retain(|it| *it != ordinal);
+        }
+        let may_vote = matches!(pod.state, State::Ready | State::Unready);
+        if pod.is_outdated && may_vote && pods.len() - 1 - down.len() < others_needed(pods) {
+            return down;
+        }
+    }
+    Vec::new()
+}
+
+/// The next step of a rollout. Unless it `is_guarded`, Kubernetes replaces the members that are up.
+pub(super) fn next(pods: &[Pod], is_guarded: bool) -> Step {
     // New settings spread no further until they have worked.
-    let starting = ordinals(pods, |it| it.is_replaced && !is_ready(it));
+    let starting = ordinals(pods, |it| it.is_replaced && !has_started(it));
     if !starting.is_empty() {
         return Step::Await(starting);
     }
     let ready = ordinals(pods, is_ready).len();
     // Ready pods that are no quorum depend on the vote of an unready one.
     let needs_unready = ready > 0 && ready < quorum(pods);
-    let is_free = |it: &Pod| match it.state {
-        State::Ready => it.is_forced,
-        State::Unready => it.is_forced || !needs_unready,
-        _ => true,
-    };
-    let free = ordinals(pods, |it| is_due(it) && is_free(it));
-    let unready = ordinals(pods, |it| !is_ready(it));
+    let is_spared = |it: &Pod| may_be_up(it) || it.state == State::Unready && needs_unready;
+    let free = ordinals(pods, |it| is_due(it) && (it.is_forced || !is_spared(it)));
+    let unready = ordinals(pods, |it| {
+        !is_ready(it) || !it.is_outdated && !has_started(it)
+    });
+    let blocking = ordinals(pods, |it| !it.is_outdated && !it.is_pod_ready);
     match ordinals(pods, is_due).pop() {
         _ if !free.is_empty() => Step::Replace(free),
         _ if !unready.is_empty() => Step::Await(unready),
-        Some(last) => Step::Replace(vec![last]),
+        Some(last) if is_guarded => Step::Replace(vec![last]),
+        Some(last) if blocking.is_empty() => Step::Await(vec![last]),
+        Some(_) => Step::Await(blocking),
         None => Step::Done,
     }
 }
 
-/// The updated pods that fail beside a ready quorum. An earlier rollout may have given them a bad value.
+/// The pods that restart or fail beside a working cluster. They may have got a bad value.
 pub(super) fn suspects(pods: &[Pod]) -> Vec<usize> {
-    let has_quorum = ordinals(pods, is_ready).len() >= quorum(pods);
-    ordinals(pods, |it| has_quorum && !it.is_outdated && !is_ready(it))
+    let works = ordinals(pods, may_be_up).len() >= others_needed(pods);
+    ordinals(pods, |it| works && !is_due(it) && !is_ready(it))
+}
+
+/// The budget would keep a cluster that is down from being repaired.
+pub(super) fn needs_eviction(pod: &Pod) -> bool {
+    may_be_up(pod) && !pod.is_forced
+}
+
+/// Whether the budget has refused the pod `leaving` only for pods in maintenance, or for unready pods that are up.
+pub(super) fn may_ignore_budget(pods: &[Pod], leaving: usize) -> bool {
+    let any_other =
+        |filter: fn(&Pod) -> bool| ordinals(pods, filter).iter().any(|it| *it != leaving);
+    let stops_cluster = ordinals(pods, |it| !it.must_idle).len() < quorum(pods);
+    any_other(|it| !it.is_pod_ready)
+        && (stops_cluster
+            || !any_other(|it| !is_ready(it) && !it.must_idle && it.state != State::Idle))
 }
 
 /// The next step while some pods must be idle. The other members keep running as they are, unless one is `forced`.
@@ -90,7 +145,7 @@ pub(super) fn next_in_maintenance(pods: &[Pod], forced: bool) -> Step {
     let remaining = ordinals(pods, |it| !it.must_idle && is_ready(it)).len();
     // An operator who names a majority means to stop the cluster.
     let costs_quorum = others >= quorum(pods) && remaining < quorum(pods);
-    let stops_member = |it: &Pod| it.must_idle && is_ready(it);
+    let stops_member = |it: &Pod| it.must_idle && may_be_up(it);
     if costs_quorum && pods.iter().any(stops_member) {
         let returning = ordinals(pods, |it| {
             is_due(it) && !it.must_idle && it.state == State::Idle
@@ -117,6 +172,7 @@ mod tests {
     use super::*;
 
     /// A word is a pod: its state's initial, then `o` if outdated, `m` if it must idle, `f` if forced, `n` if replaced.
+    /// With `l`, its status says the opposite of its member. With `s`, a sidecar keeps it unready.
     fn pods(text: &str) -> Vec<Pod> {
         let pod = |word: &str| Pod {
             state: match &word[..1] {
@@ -126,6 +182,8 @@ mod tests {
                 "U" => State::Unready,
                 _ => State::Ready,
             },
+            is_container_ready: word.starts_with('R') != word.contains('l'),
+            is_pod_ready: word.starts_with('R') != word.contains('l') && !word.contains('s'),
             is_outdated: word.contains('o'),
             must_idle: word.contains('m'),
             is_forced: word.contains('f'),
@@ -155,14 +213,71 @@ mod tests {
             ("Uo Uo Sn", Await(vec![2])),
             ("Uo Gn", Await(vec![1])),
             ("Rof Io Io", Replace(vec![0, 1, 2])),
+            ("Ros Ros Rns", Replace(vec![1])),
+            ("Ro Ro Rnl", Await(vec![2])),
+            // An election fails all probes for a moment.
+            ("Uol Uol Uol", Await(vec![0, 1, 2])),
         ] {
-            assert_eq!(next(&pods(text)), step, "{text}");
+            assert_eq!(next(&pods(text), true), step, "{text}");
+        }
+    }
+
+    #[test]
+    fn beside_a_rolling_update_only_members_that_are_down_are_replaced() {
+        for (text, step) in [
+            ("Rs Rs Rs", Done),
+            ("Ro Ro R", Await(vec![1])),
+            ("Ros Ros Rs", Await(vec![2])),
+            ("Rol Rol S", Await(vec![2])),
+            ("Uol Ro Ro", Await(vec![0])),
+            ("So So U", Replace(vec![0, 1])),
+            ("Io Io Go", Replace(vec![0, 1])),
+            ("Uo Uo Sn", Await(vec![2])),
+            ("Rof Io U", Replace(vec![0, 1])),
+        ] {
+            assert_eq!(next(&pods(text), false), step, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rolling_update_is_refused_only_if_it_would_cost_a_working_quorum() {
+        for (text, down) in [
+            ("So Ro Ro", &[0][..]),
+            ("Ro Uol Ro", &[1]),
+            ("Ro So Uo", &[1]),
+            // Kubernetes does not wait for a dead member that it takes for ready.
+            ("Ro Ro Ul", &[2]),
+            ("So So Ro Ro Ro", &[0, 1]),
+            ("Uo Ro", &[0]),
+        ] {
+            assert_eq!(obstacles(&pods(text)), down, "{text}");
+        }
+        let harmless = "Ros Ros Ros,S R R,Ro Ro So,Ro Ro S,Ro So R,So Ro Ro Ro Ro,So Ro Ro Ro So,So Uo Uo,Ro Go Go";
+        let exempt = "Ro,Ro Ro,Ro Iom Ro,So So Rof";
+        for text in harmless.split(',').chain(exempt.split(',')) {
+            assert!(obstacles(&pods(text)).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_budget_counts_while_another_member_is_down() {
+        for (text, is_ignored) in [
+            ("Ro Ros Ros", true),
+            ("Rom Gom Ro Ro Ro", true),
+            ("Rom Rom So", true),
+            ("Ro Ro Ro", false),
+            ("Ro Go Ros", false),
+            ("Ro Uol Ros", false),
+            ("Rom Im Ro Ro Go", false),
+        ] {
+            assert_eq!(may_ignore_budget(&pods(text), 0), is_ignored, "{text}");
         }
     }
 
     #[test]
     fn only_a_pod_that_fails_beside_a_quorum_is_a_suspect() {
         assert_eq!(suspects(&pods("Ro Ro S")), [2]);
+        assert_eq!(suspects(&pods("Uol Go")), [1]);
         assert!(suspects(&pods("Uo Uo U")).is_empty());
         assert!(suspects(&pods("So R R")).is_empty());
     }

@@ -1,16 +1,19 @@
 //! The hook that runs before the release's objects change. If it fails, they stay as they are.
 
 use super::kubernetes::{Kubernetes, number};
-use super::{pod_names, required, secrets};
+use super::members::{Members, TEMPLATE, annotation};
+use super::plan::{self, State};
+use super::{POLL_INTERVAL, jobs, pod_names, required, secrets};
 use crate::cli::Settings;
 use crate::{Result, resize};
 use clap::ArgMatches;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The grace period of a hook's pod. One that remains for longer is on a node that has failed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// `kubectl rollout restart` adds this annotation to the template, and an upgrade keeps it.
+const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
+/// A resize gets at least this long, however long the checks have waited. The Job's deadline allows for it.
+const RESIZE_MIN: Duration = Duration::from_secs(10);
 
 /// The templates refuse the same changes, but only where they can look up the ConfigMap.
 async fn check_fixed_values(api: &Kubernetes, name: &str, args: &ArgMatches) -> Result<()> {
@@ -42,34 +45,80 @@ async fn check_fixed_values(api: &Kubernetes, name: &str, args: &ArgMatches) -> 
     Ok(())
 }
 
-/// The Job of an interrupted upgrade keeps running. It would stop members during the resize, and then undo it.
-async fn stop_rollout(api: &Kubernetes, name: &str) -> Result<()> {
-    let path = api.job(&format!("{name}-rollout"));
-    let job = api.get(&path).await?.unwrap_or_default();
-    if number(&job["status"]["active"]) == 0 {
-        return Ok(());
-    }
-    eprintln!("Stopping the Job {name}-rollout of an earlier upgrade.");
-    api.delete_with_pods(&path).await?;
-    let began = Instant::now();
-    while began.elapsed() < STOP_TIMEOUT && api.get(&path).await?.is_some() {
-        tokio::time::sleep(POLL_INTERVAL).await;
+/// A rendering without a cluster cannot see the installed policy, and a sync would prune it.
+async fn check_no_policy(api: &Kubernetes, name: &str) -> Result<()> {
+    let policy = api
+        .get(&api.network_policy(name))
+        .await?
+        .unwrap_or_default();
+    // A user's own policy may have the same name.
+    let (labels, app) = (&policy["metadata"]["labels"], "app.kubernetes.io/name");
+    if labels["app.kubernetes.io/managed-by"] == "Helm"
+        && !labels[app].is_null()
+        && labels[app] == policy["spec"]["podSelector"]["matchLabels"][app]
+    {
+        return Err(format!(
+            "the release has the NetworkPolicy {name}, but networkPolicy.enabled=auto has rendered none: set it to \
+             true to keep the policy, or to false to remove it"
+        ));
     }
     Ok(())
 }
 
+/// Waits until a rolling update would keep the quorum. Returns the StatefulSet or null, and how many members are up.
+async fn check_quorum(
+    api: &Kubernetes,
+    args: &ArgMatches,
+    began: Instant,
+) -> Result<(Value, usize)> {
+    let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
+    let mut shown = Vec::new();
+    loop {
+        let set = api.get(&api.stateful_set(name)).await?.unwrap_or_default();
+        let ready = number(&set["status"]["readyReplicas"]);
+        // The Role of the chart 1.1.0 cannot read the pods.
+        let Some(hash) = args.get_one::<String>("template") else {
+            return Ok((set, ready));
+        };
+        let members = Members::observe(api, pod_names(name, replicas)).await?;
+        let (mut pods, installed) = (members.facts(&set), &set["spec"]["template"]);
+        for (facts, member) in pods.iter_mut().zip(&members.0) {
+            facts.is_outdated = facts.is_outdated && annotation(installed, TEMPLATE) == hash
+                || annotation(&member.pod, TEMPLATE) != hash
+                || annotation(&member.pod, RESTARTED) != annotation(installed, RESTARTED);
+        }
+        let down = plan::obstacles(&pods);
+        if down.is_empty() || args.get_flag("guarded") {
+            let up = pods.iter().filter(|it| it.state == State::Ready).count();
+            return Ok((set, ready.max(up)));
+        }
+        let awaited = members.explain(&down);
+        if began.elapsed() >= *required::<Duration>(args, "timeout")? {
+            return Err(format!(
+                "a rolling update of {name} would cost its quorum: first repair {awaited}. If the repair needs the \
+                 new values, upgrade with guardedRollout=true, which replaces the members that are down first"
+            ));
+        }
+        if down != shown {
+            eprintln!("Waiting for {awaited}, because a rolling update would cost the quorum.");
+            shown = down;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 pub(super) async fn run(args: &ArgMatches) -> Result<String> {
     let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
-    let timeout: Duration = *required(args, "timeout")?;
+    let (began, timeout): (_, Duration) = (Instant::now(), *required(args, "timeout")?);
     let wanted = serde_json::from_str(required::<String>(args, "secrets")?);
     let wanted =
         wanted.map_err(|error| format!("--secrets is not what the chart renders: {error}"))?;
-    let api = Kubernetes::of_this_pod()?;
+    let api = Kubernetes::of_this_pod(timeout)?;
     check_fixed_values(&api, name, args).await?;
-    let set = api.get(&api.stateful_set(name)).await?;
-    let ready = set
-        .as_ref()
-        .map_or(0, |it| number(&it["status"]["readyReplicas"]));
+    if args.get_flag("no-policy") {
+        check_no_policy(&api, name).await?;
+    }
+    let (set, ready) = check_quorum(&api, args, began).await?;
     // A rollback or a reverted commit can bring the value back after the recovery.
     if args.get_flag("forced") && ready > 1 {
         return Err(format!(
@@ -77,30 +126,38 @@ pub(super) async fn run(args: &ArgMatches) -> Result<String> {
              writes: unset it, or first put all members into maintenance.members"
         ));
     }
+    let surplus = format!("{name}-{replicas}");
+    if set.is_null() && api.get(&api.core("pods", &surplus)).await?.is_some() {
+        return Err(format!(
+            "replicas is {replicas}, but the pod {surplus} exists: install with the current number of members, and \
+             resize afterwards"
+        ));
+    }
     secrets::provide(&api, &wanted).await?;
-    let Some(set) = set else {
-        return match api
-            .get(&api.core("pods", &format!("{name}-{replicas}")))
-            .await?
-        {
-            None => Ok("No cluster is installed yet.\n".into()),
-            Some(_) => Err(format!(
-                "replicas is {replicas}, but the pod {name}-{replicas} exists: install with the current number of \
-                 members, and resize afterwards"
-            )),
-        };
-    };
+    let job = args.get_one("job");
+    // A Job that was running may have stopped a member since the check.
+    if job.is_some() && jobs::delete_earlier(&api, name, job).await? {
+        check_quorum(&api, args, began).await?;
+    }
+    if set.is_null() {
+        return Ok("No cluster is installed yet.\n".into());
+    }
     let settings = Settings::of(args)?;
     // After `kubectl scale`, only the installed endpoints show the number of members.
     let installed = number(&set["spec"]["replicas"]).max(settings.endpoints.len());
     // An upgrade may be the repair of a cluster that is down. Only a shrink has to wait for that cluster.
     let mut output = "No member has to be removed.\n".to_owned();
     if (replicas as usize) < installed || (replicas as usize > installed && ready > 0) {
-        stop_rollout(&api, name).await?;
-        output = resize::until_removed(&settings, pod_names(name, replicas), timeout).await?;
+        if job.is_none() {
+            jobs::delete_earlier(&api, name, None).await?;
+        }
+        let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
+        let left = left.max(RESIZE_MIN.min(timeout));
+        output = resize::until_removed(&settings, pod_names(name, replicas), left).await?;
     }
-    // The API server has added this default, which no apply removes and which `OnDelete` forbids.
-    if !set["spec"]["updateStrategy"]["rollingUpdate"].is_null() {
+    // `OnDelete` forbids this field, and no apply removes what the API server has added to it.
+    let is_on_delete = args.get_flag("guarded") || !args.contains_id("template");
+    if is_on_delete && !set["spec"]["updateStrategy"]["rollingUpdate"].is_null() {
         let patch = json!({"spec": {"updateStrategy": {"rollingUpdate": null}}});
         api.patch(&api.stateful_set(name), &patch).await?;
     }

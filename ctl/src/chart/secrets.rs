@@ -20,7 +20,6 @@ const BACKDATING: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const RANDOM_CHARACTERS: usize = 32;
 /// The annotation with the DNS names of a certificate.
 const NAMES: &str = "rusd/names";
-const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
 
 /// The value of `--secrets`.
 #[derive(Default, Deserialize)]
@@ -123,12 +122,17 @@ async fn ensure(
     (name, names): (&str, &str),
     make: impl FnOnce() -> Result<Value>,
 ) -> Result<Value> {
-    // Argo CD would prune the Secrets that the chart 1.0.0 has rendered.
-    let mut kept = json!({SYNC_OPTIONS: "Prune=false", "argocd.argoproj.io/compare-options": "IgnoreExtraneous"});
+    // Argo CD and Helm would delete a Secret whose name was in an earlier manifest.
+    let mut kept = json!({
+        "argocd.argoproj.io/sync-options": "Prune=false", "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+        "helm.sh/resource-policy": "keep",
+    });
     let path = api.core("secrets", name);
     if let Some(secret) = api.get(&path).await? {
-        if secret["metadata"]["annotations"][SYNC_OPTIONS].is_null() {
-            api.patch(&path, &json!({"metadata": {"annotations": kept}}))
+        let mut missing = kept.as_object().cloned().unwrap_or_default();
+        missing.retain(|key, _| secret["metadata"]["annotations"][key].is_null());
+        if !missing.is_empty() {
+            api.patch(&path, &json!({"metadata": {"annotations": missing}}))
                 .await?;
         }
         return Ok(secret);
