@@ -60,11 +60,21 @@ node=$(kubectl get pod rusd-0 --output jsonpath='{.spec.nodeName}')
 kubectl drain "$node" --ignore-daemonsets --delete-emptydir-data --pod-selector app.kubernetes.io/name=rusd
 others=$(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}')
 if deploy 3 --set autoCompaction.retention=1h,hooks.timeoutSeconds=20; then echo "the upgrade has passed" >&2 && exit 1; fi
-kubectl logs job/rusd-rollout | grep "for rusd-0 .* It stops no other pod"
+kubectl logs job/rusd-prepare | grep "first repair rusd-0"
+if deploy 3 --set autoCompaction.retention=1h,hooks.timeoutSeconds=20,guardedRollout=true; then
+    echo "the guarded upgrade has passed" >&2 && exit 1
+fi
+kubectl logs --selector rusd/update=rusd | grep "for rusd-0 .* It stops no other pod"
 [[ $(kubectl get pod rusd-1 rusd-2 --output jsonpath='{..metadata.uid}') == "$others" ]] ||
     { echo "the upgrade has stopped a second member" >&2 && exit 1; }
 kubectl uncordon "$node"
-deploy 3 --set autoCompaction.retention=1h
+deploy 3 --set autoCompaction.retention=1h,guardedRollout=true
+check 3
+
+echo "=== rolling update and restart"
+deploy 3
+kubectl rollout restart statefulset/rusd
+kubectl rollout status statefulset/rusd --timeout 5m
 check 3
 
 echo "=== export in maintenance"

@@ -127,6 +127,10 @@ readinessProbe: {}
 # How long a pod that is deleted still serves, while its endpoint is withdrawn. It needs Kubernetes 1.30.
 stopDelaySeconds: 5
 
+# false: Kubernetes replaces the pods, after a hook has checked the quorum. true: a Job evicts them, and checks before each
+# one. That also guards against a failure during the rollout, but kubectl rollout restart and status do not work.
+guardedRollout: false
+
 # README.md has the runbooks that use these.
 maintenance:
   # The ordinals of the pods that run with their volume, but without a member.
@@ -136,7 +140,9 @@ maintenance:
 
 # Only members can reach the peer port. Ports that are not named here are closed.
 networkPolicy:
-  enabled: true
+  # auto: only if one of the lists below is set, or the release already has its policy. Policies add up, so true without
+  # clients opens the client port even if a policy of yours closes it.
+  enabled: auto
   # Who can reach the client port, such as [{podSelector: {matchLabels: {app: web}}}]. Empty: everyone.
   clients: []
   # Likewise for the port of metrics and probes.
@@ -145,9 +151,10 @@ networkPolicy:
   extraIngress: []
 
 hooks:
-  # For a resize, and for each pod of a rollout. Keep it below the --timeout of helm.
+  # For the checks and the resize before an upgrade, and for each pod of a rollout. Keep it below the --timeout of helm.
   timeoutSeconds: 240
-  # true: use only the commands of the image 1.0, with the limits in README.md. auto: true if image.tag is set to 1.0.x.
+  # 1.0.0 or 1.1.0: use the hooks of that release, with the limits in README.md. Those of 1.0.0 need no Role.
+  # auto: choose by image.tag. true: 1.0.0. false: as auto, but never 1.0.0.
   legacy: auto
   podAnnotations: {}
   resources:
@@ -159,6 +166,8 @@ hooks:
 
 service:
   type: ClusterIP
+  # PreferClose sends clients to a member in their own zone. It needs Kubernetes 1.31.
+  trafficDistribution: ""
   annotations: {}
 serviceAccount:
   annotations: {}

@@ -60,6 +60,13 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
+{{/* Takes the context and a result of lookup. Not empty if this chart has rendered that object for this release. */}}
+{{- define "rusd.owns" -}}
+{{- $release := dig "metadata" "annotations" "meta.helm.sh/release-name" "" (last .) }}
+{{- $app := dig "metadata" "labels" "app.kubernetes.io/name" "" (last .) }}
+{{- if and (eq $release (first .).Release.Name) (eq $app (include "rusd.app" (first .))) }}true{{ end }}
+{{- end }}
+
 {{/* The names of the pods in maintenance, separated by commas. */}}
 {{- define "rusd.maintenance" -}}
 {{- $names := list }}

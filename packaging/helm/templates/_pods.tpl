@@ -15,10 +15,25 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* Not empty if legacy.yaml applies. Only a pinned tag counts, because the default image is built with the chart. */}}
+{{/* Whose hooks to render: 1.0.0, 1.1.0 or current. Only a pinned tag counts: the default image is built with the chart. */}}
+{{- define "rusd.hooks" -}}
+{{- $choice := toString .Values.hooks.legacy }}
+{{- $tag := toString .Values.image.tag }}
+{{- if has $choice (list "true" "1.0.0") }}1.0.0
+{{- else if or (eq $choice "1.1.0") (regexMatch `^v?1\.1($|[-._@])` $tag) }}1.1.0
+{{- else if and (ne $choice "false") (regexMatch `^v?1\.0($|[-._@])` $tag) }}1.0.0
+{{- else }}current
+{{- end }}
+{{- end }}
+
+{{/* Not empty if legacy.yaml applies. */}}
 {{- define "rusd.legacy" -}}
-{{- $pinned := regexMatch `^v?1\.0($|[-._@])` (toString .Values.image.tag) }}
-{{- if kindIs "bool" .Values.hooks.legacy | ternary .Values.hooks.legacy $pinned }}true{{ end }}
+{{ if eq (include "rusd.hooks" .) "1.0.0" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if a Job replaces all pods, instead of Kubernetes. */}}
+{{- define "rusd.guarded" -}}
+{{ if or .Values.guardedRollout (include "rusd.maintenance" .) (eq (include "rusd.hooks" .) "1.1.0") }}true{{ end }}
 {{- end }}
 
 {{- define "rusd.container" -}}
@@ -99,12 +114,14 @@ volumes:
       optional: {{ not (and .strict $top.Values.clientTLS.enabled) }}
 {{- end }}
 
-{{/* A hook that runs rusdctl, which retries by itself. A failed Job stays, for its log. */}}
+{{/*
+A Job that runs rusdctl, which retries by itself. A failed Job stays, for its log. Takes what rusd.metadata and
+rusd.rusdctl take, the deadline in "seconds", and an "account" if it calls Kubernetes.
+*/}}
 {{- define "rusd.job" -}}
-{{- $name := printf "%s-%s" (include "rusd.name" .top) .name -}}
 apiVersion: batch/v1
 kind: Job
-metadata: {{- include "rusd.metadata" (dict "top" .top "name" $name "annotations" .annotations) | nindent 2 }}
+metadata: {{- include "rusd.metadata" . | nindent 2 }}
 spec:
   backoffLimit: 0
   {{- /* After a drain or a preemption, another pod continues. */}}
@@ -114,14 +131,13 @@ spec:
   activeDeadlineSeconds: {{ add .seconds 30 }}
   template:
     metadata:
-      labels: {{- include "rusd.hookLabels" .top | nindent 8 }}
+      labels: {{- merge (include "rusd.hookLabels" .top | fromYaml) (.labels | default dict) | toYaml | nindent 8 }}
       annotations: {{ include "rusd.hookAnnotations" .top }}
     spec:
-      {{- $callsKubernetes := eq (first .args) "chart" }}
-      {{- if $callsKubernetes }}
-      serviceAccountName: {{ $name }}
+      {{- with .account }}
+      serviceAccountName: {{ . }}
       {{- end }}
-      automountServiceAccountToken: {{ $callsKubernetes }}
+      automountServiceAccountToken: {{ not (empty .account) }}
       {{- $args := append .args (printf "--timeout=%ds" (int .top.Values.hooks.timeoutSeconds)) }}
       {{- include "rusd.rusdctl" (dict "top" .top "args" $args "strict" .strict) | nindent 6 }}
 {{- end }}

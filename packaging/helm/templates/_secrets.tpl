@@ -23,19 +23,66 @@
 {{- toJson $needed }}
 {{- end }}
 
-{{/* What `rusdctl chart prepare` creates, as JSON. No rendering has a secret, so two renderings are equal. */}}
+{{/* New data for the certificate "leaf", as JSON. Empty if the Secret "old" has its names and is from the "ca". */}}
+{{- define "rusd.reissued" -}}
+{{- $root := get .ca "tls.crt" }}
+{{- $names := dig "metadata" "annotations" "rusd/names" "" .old }}
+{{- if or (ne (dig "data" "ca.crt" "" .old) $root) (ne $names (join "," .leaf.names)) }}
+  {{- $new := genSignedCert .leaf.commonName .leaf.addresses .leaf.names 3650 (buildCustomCert $root (get .ca "tls.key")) }}
+  {{- dict "ca.crt" $root "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) | toJson }}
+{{- end }}
+{{- end }}
+
+{{/* The Secrets that the chart 1.0.0 has made part of this release, by name, as JSON. A deleted certificate is empty. */}}
+{{- define "rusd.ownedSecrets" -}}
+{{- $owned := dict }}
+{{- $missing := list }}
+{{- range list "peer-ca" "peer-tls" "client-ca" "server-tls" "client-tls" "token" "root" }}
+  {{- $name := printf "%s-%s" (include "rusd.name" $) . }}
+  {{- $found := lookup "v1" "Secret" $.Release.Namespace $name }}
+  {{- if not $found }}
+    {{- $missing = append $missing $name }}
+  {{- else if dig "metadata" "annotations" "cert-manager.io/certificate-name" "" $found }}
+    {{- /* cert-manager has taken it over, and a stored copy would undo its renewals. */}}
+  {{- else if and (include "rusd.owns" (list $ $found)) (dig "metadata" "annotations" "helm.sh/resource-policy" "" $found) }}
+    {{- $_ := set $owned $name $found }}
+  {{- end }}
+{{- end }}
+{{- range $ca := include "rusd.certificates" . | fromJsonArray }}
+  {{- range .certificates }}
+    {{- if $ca.tls.issuerRef }}
+      {{- /* cert-manager issues it. */}}
+    {{- else if and (hasKey $owned $ca.secret) (has .secret $missing) }}
+      {{- $_ := set $owned .secret dict }}
+    {{- else if and (hasKey $owned .secret) (has $ca.secret $missing) }}
+      {{- fail (printf "the Secret %s is missing, but its certificate %s exists: restore the CA, or set existingSecret. To replace the CA, delete the Secrets of its certificates too" $ca.secret .secret) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $owned }}
+{{- end }}
+
+{{/* What the hooks create, as JSON. It leaves out what secrets.yaml renders. */}}
 {{- define "rusd.generatedSecrets" -}}
+{{- $owned := include "rusd.ownedSecrets" . | fromJson }}
 {{- $authorities := list }}
 {{- range include "rusd.certificates" . | fromJsonArray }}
-  {{- if not .tls.issuerRef }}
-    {{- $authorities = append $authorities (omit . "tls") }}
+  {{- $leaves := list }}
+  {{- range .certificates }}
+    {{- if not (hasKey $owned .secret) }}
+      {{- $leaves = append $leaves . }}
+    {{- end }}
+  {{- end }}
+  {{- if and $leaves (not .tls.issuerRef) }}
+    {{- $authorities = append $authorities (dict "secret" .secret "certificates" $leaves) }}
   {{- end }}
 {{- end }}
 {{- $random := list }}
-{{- if not (or .Values.peerTLS.enabled .Values.peerTLS.existingTokenSecret) }}
-  {{- $random = append $random (dict "secret" (print (include "rusd.name" .) "-token") "key" "token") }}
+{{- $token := print (include "rusd.name" .) "-token" }}
+{{- if not (or .Values.peerTLS.enabled .Values.peerTLS.existingTokenSecret (hasKey $owned $token)) }}
+  {{- $random = append $random (dict "secret" $token "key" "token") }}
 {{- end }}
-{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
+{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) (not (hasKey $owned (include "rusd.rootSecret" .))) }}
   {{- $random = append $random (dict "secret" (include "rusd.rootSecret" .) "key" .Values.auth.passwordKey) }}
 {{- end }}
 {{- /* Argo CD takes an object with the label "instance" for its own. */}}

@@ -19,6 +19,9 @@
 {{- if and $idle (include "rusd.legacy" .) }}
   {{- fail "maintenance.members needs an image after 1.0: change image.tag, or set hooks.legacy=false if the image is newer" }}
 {{- end }}
+{{- if and .Values.guardedRollout (include "rusd.legacy" .) }}
+  {{- fail "guardedRollout needs an image after 1.0: change image.tag, or set hooks.legacy=false if the image is newer" }}
+{{- end }}
 {{- range $idle }}
   {{- if not (include "rusd.members" $ | splitList "," | has .) }}
     {{- fail (printf "maintenance.members names %s, but replicas is %d: count from 0" . (int $.Values.replicas)) }}

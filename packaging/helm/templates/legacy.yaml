@@ -1,6 +1,6 @@
 {{- /*
-The image of 1.0 has no `rusdctl chart`. With that image, this file replaces the Jobs of hooks.yaml: Helm generates the
-Secrets and decides when to resize, and Kubernetes replaces the pods.
+The image of 1.0 has no `rusdctl chart`. With that image, or without the right to create Roles, this file replaces the
+Jobs of hooks.yaml. Helm generates the Secrets and decides when to resize, and Kubernetes replaces the pods.
 */}}
 
 {{- /* As a hook, it belongs to no release, like the Secrets of `rusdctl chart prepare`. */}}
@@ -33,12 +33,11 @@ data: {{- toYaml .data | nindent 2 }}
     {{- include "rusd.legacySecret" (dict "top" $ "name" .secret "data" $ca) }}
   {{- end }}
   {{- range .certificates }}
+    {{- $secret := .secret }}
     {{- $old := lookup "v1" "Secret" $namespace .secret }}
     {{- $names := join "," .names }}
-    {{- if or (ne (dig "data" "ca.crt" "" $old) (get $ca "tls.crt")) (ne (dig "metadata" "annotations" "rusd/names" "" $old) $names) }}
-      {{- $new := genSignedCert .commonName .addresses .names 3650 (buildCustomCert (get $ca "tls.crt") (get $ca "tls.key")) }}
-      {{- $data := dict "ca.crt" (get $ca "tls.crt") "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
-      {{- include "rusd.legacySecret" (dict "top" $ "name" .secret "data" $data "names" $names) }}
+    {{- with include "rusd.reissued" (dict "leaf" . "old" $old "ca" $ca) }}
+      {{- include "rusd.legacySecret" (dict "top" $ "name" $secret "data" (fromJson .) "names" $names) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -61,10 +60,10 @@ data: {{- toYaml .data | nindent 2 }}
 {{- $job := dict "top" . "seconds" .Values.hooks.timeoutSeconds "annotations" $hook }}
 {{- $args := list "resize" (toString $replicas) (print "--members=" (include "rusd.members" .)) "--wait=removals" }}
 ---
-{{ include "rusd.job" (merge (dict "name" "resize" "args" $args) $job) }}
+{{ include "rusd.job" (merge (dict "name" (print $name "-resize") "args" $args) $job) }}
 {{- if .Values.auth.enabled }}
 {{- $_ := set $hook "helm.sh/hook" "post-install,post-upgrade,post-rollback" }}
 ---
-{{ include "rusd.job" (merge (dict "name" "auth" "args" (list "enable-auth") "strict" true) $job) }}
+{{ include "rusd.job" (merge (dict "name" (print $name "-auth") "args" (list "enable-auth") "strict" true) $job) }}
 {{- end }}
 {{- end }}

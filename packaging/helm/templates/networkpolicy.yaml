@@ -1,5 +1,20 @@
-{{- $policy := merge (dict) (.Values.networkPolicy | default dict) }}
-{{- if dig "enabled" true $policy }}
+{{- /*
+Whether to render the policy: true, false, or auto if nothing asks for it. Policies add up, so a default one would open
+what the user's own has closed.
+*/}}
+{{- define "rusd.policy" -}}
+{{- $policy := .Values.networkPolicy | default dict }}
+{{- if kindIs "bool" $policy.enabled }}{{ $policy.enabled }}
+{{- else if or $policy.clients $policy.scrapers $policy.extraIngress }}true
+{{- else if .Release.IsInstall }}auto
+{{- else }}
+  {{- $installed := lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "rusd.name" .) }}
+  {{- include "rusd.owns" (list . $installed) | default "auto" }}
+{{- end }}
+{{- end }}
+
+{{- if eq (include "rusd.policy" .) "true" }}
+{{- $policy := .Values.networkPolicy | default dict }}
 {{- $members := dict "podSelector" (dict "matchLabels" (include "rusd.selector" . | fromYaml)) }}
 {{- $hooks := dict "podSelector" (dict "matchLabels" (include "rusd.hookSelector" . | fromYaml)) -}}
 apiVersion: networking.k8s.io/v1

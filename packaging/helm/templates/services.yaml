@@ -4,6 +4,9 @@ metadata:
   {{- include "rusd.metadata" (dict "top" . "name" (include "rusd.name" .) "annotations" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
+  {{- end }}
   selector: {{- include "rusd.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: 2379}
