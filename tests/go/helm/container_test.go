@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -27,13 +28,19 @@ func buildImages() {
 		"BUILD="+filepath.Dir(h.SubjectBin()), "ETCDCTL="+h.EtcdctlBin(), "ETCD="+h.EtcdBin(), "IMAGES="+directory("images")))
 }
 
-// buildFirstImage lays out the image "first", which has the programs of 1.0.0.
-var buildFirstImage = sync.OnceValues(func() (string, error) {
-	return shell(`cp -al "$IMAGES/rusd" "$IMAGES/first"
-		cp --remove-destination "$RUSD" "$IMAGES/first/usr/local/bin/rusd"
-		cp --remove-destination "$RUSDCTL" "$IMAGES/first/usr/local/bin/rusdctl"`,
-		"RUSD="+os.Getenv("RUSD_TEST_FIRST_RUSD"), "RUSDCTL="+os.Getenv("RUSD_TEST_FIRST_RUSDCTL"), "IMAGES="+directory("images"))
-})
+// releasedImage lays out an image with the programs that RUSD_TEST_NAME_RUSD and RUSD_TEST_NAME_RUSDCTL name.
+func releasedImage(name string) func() (string, error) {
+	variable := "RUSD_TEST_" + strings.ToUpper(name) + "_RUSD"
+	return sync.OnceValues(func() (string, error) {
+		return shell(`cd "$IMAGES"; cp -al rusd "$NAME"
+			cp --remove-destination "$RUSD" "$NAME/usr/local/bin/rusd"
+			cp --remove-destination "$RUSDCTL" "$NAME/usr/local/bin/rusdctl"`,
+			"RUSD="+os.Getenv(variable), "RUSDCTL="+os.Getenv(variable+"CTL"), "IMAGES="+directory("images"), "NAME="+name)
+	})
+}
+
+// The image "first" has the programs of 1.0.0, and "second" those of 1.1.0.
+var buildFirstImage, buildSecondImage = releasedImage("first"), releasedImage("second")
 
 type mount struct {
 	Source, Target string

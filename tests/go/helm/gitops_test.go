@@ -74,27 +74,38 @@ func TestGitOps(t *testing.T) {
 	r.sync(secure)
 	r.logIn()
 	members, before, first := r.check(3), r.run(secrets), r.member(0).IP
+	const jobs = "kubectl get jobs -l rusd/update=rusd -o jsonpath='{.items[*].metadata.uid}'"
+	job := r.run(jobs)
 	r.sync(secure)
+	if strings.Contains(r.run(jobs), job) {
+		t.Fatal("a sync of the same values has not run the Job again")
+	}
 	r.equal("the members", r.check(3), members)
 	for _, replicas := range []int{1, 3} {
 		r.sync(secure + " --set replicas=" + strconv.Itoa(replicas))
 		r.check(replicas)
 	}
 	r.equal("the address of the first pod", r.member(0).IP, first)
+	// The chart 1.0.0 has left its Secrets unmarked.
+	r.run("kubectl annotate secret rusd-root argocd.argoproj.io/sync-options-")
 	r.sync(secure + " --set autoCompaction.retention=1h")
 	r.check(3)
+	r.equal("Argo CD's options", r.run(`kubectl get secret rusd-root -o jsonpath='{.metadata.annotations.argocd\.argoproj\.io/sync-options}'`), "Prune=false")
+	r.equal("the number of Jobs", r.run(jobs+" | wc -w"), "1")
 	r.equal("the Secrets", r.run(secrets), before)
 }
 
 func TestGitOpsRefusesHarmfulCommits(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "harmful")
-	r.sync("")
+	r.sync("--set networkPolicy.enabled=true")
 	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
 	refuses := func(values, reason string) {
 		r.failsWith(r.trySync(values), "rusd-prepare")
 		r.hasLogged("rusd-prepare-*", reason)
 	}
+	refuses("", "set it to true to keep the policy")
+	r.run("kubectl delete networkpolicy rusd; " + ownPolicy)
 	refuses("--set headlessServiceName=other", "keep peerTLS.enabled, headlessServiceName")
 	refuses("--set persistence.directory=other", "keep persistence.directory")
 	refuses("--set 'maintenance.members={1,2},maintenance.forceNewCluster=true'", "members of rusd are ready")

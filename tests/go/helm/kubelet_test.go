@@ -24,6 +24,8 @@ var (
 	incidents sync.Map
 	// unschedulable has the paths of the pods that no node takes.
 	unschedulable sync.Map
+	// cutOff has the namespaces whose Jobs reach the API server, but no pod.
+	cutOff sync.Map
 )
 
 func startKubelet() {
@@ -54,8 +56,9 @@ type worker struct {
 	pod
 	box sandbox
 	log io.WriteCloser
-	// runs is false between the restarts of the container.
-	runs bool
+	// state, lastState and restarts are the status of the container.
+	state, lastState object
+	restarts         int
 }
 
 func (w *worker) note(what ...any) {
@@ -91,6 +94,11 @@ func (w *worker) run(ctx context.Context) {
 	w.box.User, w.box.Group, w.box.Groups = user.RunAsUser, user.RunAsGroup, []int{user.FSGroup}
 	w.box.ReadOnly = c.SecurityContext.ReadOnlyRootFilesystem
 
+	if _, ok := cutOff.Load(w.Metadata.Namespace); ok && w.Spec.RestartPolicy == "Never" {
+		_, err := shell("ip -netns $POD route add "+nodeIP+" dev eth0; ip -netns $POD route delete 10.244.0.0/16", "POD="+w.box.Network)
+		must(err)
+	}
+
 	// A pod without its claim is not scheduled.
 	binding := object{"metadata": object{"name": w.Metadata.Name, "uid": w.Metadata.UID}, "target": object{"name": "node"}}
 	repeat(ctx, func() bool {
@@ -125,18 +133,16 @@ func (w *worker) runContainer(ctx context.Context, c container) bool {
 	cmd.Stdout, cmd.Stderr = w.log, w.log
 	must(cmd.Start())
 	running.Store(w.path(), w.box)
-	defer running.Delete(w.path())
 	// For the substitute of kubectl exec.
 	description := filepath.Join(directory("exec", w.Metadata.Namespace), w.Metadata.Name)
 	must(os.WriteFile(description, []byte(cmd.Args[1]), 0o644))
-	defer os.Remove(description)
 
 	alive, markExit := context.WithCancel(context.Background())
 	go func() {
 		w.succeeded(cmd.Wait())
 		markExit()
 	}()
-	w.runs = true
+	w.state = object{"running": object{}}
 	w.report("Running", false)
 	w.runProbes(c, func() bool { return ctx.Err() == nil && alive.Err() == nil })
 	_ = cmd.Process.Signal(syscall.SIGTERM)
@@ -146,12 +152,15 @@ func (w *worker) runContainer(ctx context.Context, c container) bool {
 	})
 	<-alive.Done()
 	kill.Stop()
-	w.runs = false
+	running.Delete(w.path())
+	_ = os.Remove(description)
+	w.state = object{"terminated": object{"exitCode": cmd.ProcessState.ExitCode()}}
 
 	switch {
 	case ctx.Err() == nil && w.Spec.RestartPolicy == "Always":
 		w.incident("is restarted after " + cmd.ProcessState.String())
 		w.report("Running", false)
+		w.backOff(ctx)
 		return false
 	case cmd.ProcessState.Success():
 		w.report("Succeeded", false)
@@ -161,22 +170,34 @@ func (w *worker) runContainer(ctx context.Context, c container) bool {
 	return true
 }
 
+// backOff restarts a container at once the first time, then after 10 s, and then after twice as long, up to 5 minutes.
+func (w *worker) backOff(ctx context.Context) {
+	w.lastState = w.state
+	if w.restarts > 0 {
+		w.state = object{"waiting": object{"reason": "CrashLoopBackOff"}}
+		w.report("Running", false)
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(5*time.Second<<min(w.restarts, 6), 5*time.Minute)):
+		}
+	}
+	w.restarts++
+}
+
+// report calls a sidecar ready unless its image is "failing".
 func (w *worker) report(phase string, ready bool) {
 	w.note(phase, " at ", w.box.IP, ", ready: ", ready)
-	condition := object{"type": "Ready", "status": "False", "lastTransitionTime": time.Now().Format(time.RFC3339)}
-	if ready {
-		condition["status"] = "True"
+	containers := []object{{"name": w.Spec.Containers[0].Name, "ready": ready, "state": w.state, "lastState": w.lastState, "restartCount": w.restarts}}
+	for _, c := range w.Spec.Containers[1:] {
+		containers = append(containers, object{"name": c.Name, "ready": c.Image != "failing", "state": object{"running": object{}}})
+		ready = ready && c.Image != "failing"
 	}
-	state := object{"waiting": object{}}
-	if w.runs {
-		state = object{"running": object{}}
+	var conditions []object
+	for _, kind := range []string{"Ready", "ContainersReady"} {
+		value := map[bool]string{true: "True", false: "False"}[ready]
+		conditions = append(conditions, object{"type": kind, "status": value, "lastTransitionTime": time.Now().Format(time.RFC3339)})
 	}
-	status := object{"phase": phase, "podIP": w.box.IP, "conditions": []object{condition}}
-	if phase == "Running" {
-		status["containerStatuses"] = []object{{"name": w.Spec.Containers[0].Name, "state": state}}
-	} else {
-		status["containerStatuses"] = nil
-	}
+	status := object{"phase": phase, "podIP": w.box.IP, "conditions": conditions, "containerStatuses": containers}
 	w.succeeded(api("PATCH", w.path()+"/status", object{"metadata": object{"uid": w.Metadata.UID}, "status": status}, nil))
 }
 

@@ -111,7 +111,7 @@ func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
 	members := r.check(3)
 	incidents.Delete(r.namespace)
 
-	r.refuses(takeoverScript()+" --set persistence.directory=wrong,hooks.timeoutSeconds=10", "etcd-rollout")
+	r.refuses(takeoverScript()+" --wait=hookOnly --set persistence.directory=wrong,hooks.timeoutSeconds=10", "etcd-rollout")
 	r.awaitWaiting(2)
 	// After a failed upgrade, --reuse-values would take the values of the old chart.
 	_, flags, _ := strings.Cut(takeoverScript(), "helm upgrade")

@@ -3,6 +3,7 @@ package helm
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,6 +31,7 @@ func TestManifestsAreValid(t *testing.T) {
 		"maintenance.members={3}":                               "count from 0",
 		"maintenance.forceNewCluster=true":                      "put all others",
 		"image.tag=1.0.0,maintenance.members={1}":               "an image after 1.0",
+		"hooks.legacy=true,guardedRollout=true":                 "an image after 1.0",
 		"backup.restoreIfEmpty=true":                            "set backup.url",
 		"backup.url=file:///backup":                             "set backup.existingClaim",
 		"clientTLS.clientCertAuth=true":                         "set clientTLS.enabled",
@@ -46,7 +48,7 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	for _, want := range []string{"retention=10000000\n", `{job="etcd/names/rusd",mode="enforce"}`, "secretName: rusd-server-tls\n",
 		`"mirror.example.com/team/rusd:`, "@sha256:0123", `imagePullSecrets: [{"name":"mirror"},{"name":"registry"}]`,
 		`storageClassName: "fast"`, "periodSeconds: 7\n", `"name":"beside"`, "name: first\n", `{"app":"web"}}}]`,
-		"topologyKey: topology.kubernetes.io/zone\n", "sleep: {seconds: 5}\n"} {
+		"topologyKey: topology.kubernetes.io/zone\n", "sleep: {seconds: 5}\n", "trafficDistribution: PreferClose\n"} {
 		if !strings.Contains(rendered, want) {
 			t.Errorf("the manifests lack %q", want)
 		}
@@ -78,6 +80,46 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestValuesSelectTheObjects(t *testing.T) {
+	r := newRelease(t, "objects")
+	marks := []string{"kind: NetworkPolicy", "--no-policy", "partition: 0", "OnDelete", "--evict", "kind: Role", "rusd-update-"}
+	jobs := map[string]string{}
+	for values, want := range map[string]string{
+		"replicas=3":         "--no-policy,partition: 0,kind: Role,rusd-update-",
+		"networkPolicy=null": "--no-policy,partition: 0,kind: Role,rusd-update-",
+		"auth.enabled=true":  "--no-policy,partition: 0,kind: Role,rusd-update-",
+		"networkPolicy.enabled=true,guardedRollout=true":                       "kind: NetworkPolicy,OnDelete,--evict,kind: Role,rusd-update-",
+		"networkPolicy.enabled=false,maintenance.members={1}":                  "OnDelete,--evict,kind: Role,rusd-update-",
+		"image.tag=1.1.0,hooks.legacy=false":                                   "OnDelete,kind: Role",
+		"hooks.legacy=1.0.0,networkPolicy.scrapers[0].ipBlock.cidr=10.0.0.0/8": "kind: NetworkPolicy,partition: 0",
+	} {
+		rendered := r.run("helm template rusd packaging/helm --set 'peerTLS.enabled=false," + values + "'")
+		found := slices.DeleteFunc(slices.Clone(marks), func(mark string) bool { return !strings.Contains(rendered, mark) })
+		r.equal(values, strings.Join(found, ","), want)
+		if job := regexp.MustCompile(`rusd-update-\w+`).FindString(rendered); job != "" {
+			r.equal("other values with the Job of "+values, jobs[job], "")
+			jobs[job] = values
+		}
+	}
+}
+
+func TestMaintenanceAnswersProbesOverIPv4AndIPv6(t *testing.T) {
+	r := newRelease(t, "probes")
+	daemon(h.RusdctlBin(), "chart", "idle", "--pod=a", "--pods=a", "--port=4381", "--", "true")
+	hosts := []string{"127.0.0.1"}
+	if strings.Contains(r.run("ip address show lo"), "inet6") {
+		hosts = append(hosts, "[::1]")
+	}
+	for _, host := range hosts {
+		r.await(func() error {
+			if status, reason := get(host, 4381, "/livez", timeout); status != 200 {
+				return fmt.Errorf("%s: %d %s", host, status, reason)
+			}
+			return nil
+		})
+	}
 }
 
 func TestAlertRules(t *testing.T) {

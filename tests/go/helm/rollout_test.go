@@ -8,54 +8,65 @@ import (
 	h "rusd/tests/harness"
 )
 
-func TestRolloutKeepsTheQuorum(t *testing.T) {
+const badFlag = "--set extraArgs={--no-such-flag}"
+
+func (r *release) addresses(ordinals ...int) (all string) {
+	for _, ordinal := range ordinals {
+		all += r.member(ordinal).IP + " "
+	}
+	return all
+}
+
+func TestRollingUpdateKeepsTheQuorum(t *testing.T) {
 	onlyInLongForm(t)
-	r := newRelease(t, "rollout")
-	r.run(r.deploy("--wait"))
+	keepsTheQuorum(newRelease(t, "rolling"), "", "rusd-prepare", "first repair rusd-0 (its container does not run)")
+}
+
+func TestGuardedRolloutKeepsTheQuorum(t *testing.T) {
+	onlyInLongForm(t)
+	keepsTheQuorum(newRelease(t, "guarded"), "--set guardedRollout=true", "rusd-rollout", "for rusd-0 (its container does not run). It stops no other pod")
+}
+
+func keepsTheQuorum(r *release, values, hook, refusal string) {
+	r.run(r.deploy("--wait " + values))
 	r.isReady(3)
 	members := r.check(3)
-	addresses := func(ordinals ...int) (all string) {
-		for _, ordinal := range ordinals {
-			all += r.member(ordinal).IP + " "
-		}
-		return all
-	}
 
 	// The node of rusd-0 is gone, and no other can take the pod.
-	before := addresses(1, 2)
+	before := r.addresses(1, 2)
 	unschedulable.Store(core(r.namespace, "pods", "rusd-0"), true)
 	r.run("kubectl delete pod rusd-0")
-	r.refuses(r.deploy("--set autoCompaction.retention=1h,hooks.timeoutSeconds=8"), "rusd-rollout")
-	r.hasLogged("rusd-rollout-*", "for rusd-0 (its container does not run). It stops no other pod")
-	r.equal("the running pods", addresses(1, 2), before)
+	r.refuses(r.deploy("--set autoCompaction.retention=1h,hooks.timeoutSeconds=8"), hook)
+	r.hasLogged(hook+"-*", refusal)
+	r.equal("the running pods", r.addresses(1, 2), before)
 	r.query(1, "put", "other", "value")
 	unschedulable.Delete(core(r.namespace, "pods", "rusd-0"))
-	r.run(r.deploy("--wait --set hooks.timeoutSeconds=240"))
+	r.run(r.deploy("--set autoCompaction.retention=1h,hooks.timeoutSeconds=240"))
 	r.isReady(3)
 
 	// A bad value reaches one pod. The good one replaces that pod first.
-	before = addresses(0, 1)
-	r.refuses(r.deploy("--set extraArgs={--no-such-flag},hooks.timeoutSeconds=8"), "rusd-rollout")
-	r.equal("the running pods", addresses(0, 1), before)
-	r.run(r.deploy("--wait --set hooks.timeoutSeconds=240,extraArgs={--log-level=info}"))
+	before = r.addresses(0, 1)
+	r.refuses(r.deploy(badFlag+",hooks.timeoutSeconds=8"), "rusd-rollout")
+	r.equal("the running pods", r.addresses(0, 1), before)
+	r.run(r.deploy("--set hooks.timeoutSeconds=240,extraArgs={--log-level=info}"))
 	r.isReady(3)
 	incidents.Delete(r.namespace)
 	r.equal("the members", r.check(3), members)
 
 	r.run("helm test rusd")
 	r.hasLogged("rusd-doctor", "share the node")
-	if strings.Contains(r.run("cat ~/logs/rollout/rusd-doctor.log"), "Authenticate calls") {
-		t.Error("doctor warns of the hooks' logins")
+	if strings.Contains(r.run("cat ~/logs/"+r.namespace+"/rusd-doctor.log"), "Authenticate calls") {
+		r.Error("doctor warns of the hooks' logins")
 	}
-	r.equal("the rejections", r.run(`cat ~/logs/rollout/rusd-[012].log | grep "rejected connection on peer" || true`), "")
+	r.equal("the rejections", r.run(`cat ~/logs/`+r.namespace+`/rusd-[012].log | grep "rejected connection on peer" || true`), "")
 }
 
 // interrupt kills Helm once its rollout waits for rusd-2. The Job keeps running.
 func (r *release) interrupt(flags string) {
 	r.Helper()
-	r.run(`logs=~/logs/` + r.namespace + `; rm -f "$logs"/rusd-rollout-*
+	r.run(`logs=~/logs/` + r.namespace + `; rm -f "$logs"/rusd-{update,rollout}-*
 		(exec ` + r.deploy(flags) + `) &
-		for _ in {1..240}; do grep -qs "Waiting for rusd-2" "$logs"/rusd-rollout-* && break; sleep 1; done
+		for _ in {1..240}; do grep -qs "Waiting for rusd-2" "$logs"/rusd-update-* && grep -qs Waiting "$logs"/rusd-rollout-* && break; sleep 1; done
 		kill -KILL $!`)
 }
 
@@ -70,8 +81,8 @@ func TestInterruptedUpgrade(t *testing.T) {
 	r.interrupt("--set autoCompaction.retention=1h")
 	r.refuses(r.deploy(""), "in progress")
 
-	// A drain evicts the hook, and another pod finishes the rollout.
-	hook := r.run("kubectl get pods -l job-name=rusd-rollout --field-selector status.phase=Running -o jsonpath='{.items[0].metadata.name}'")
+	// A drain evicts the Job's pod, and another pod finishes the rollout.
+	hook := r.run("kubectl get pods -l rusd/update=rusd --field-selector status.phase=Running -o jsonpath='{.items[0].metadata.name}'")
 	eviction := object{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": object{"name": hook}}
 	h.Check(t, api("POST", core(r.namespace, "pods", hook)+"/eviction", eviction, nil))
 	unschedulable.Delete(last)
@@ -84,7 +95,7 @@ func TestInterruptedUpgrade(t *testing.T) {
 	unschedulable.Store(last, true)
 	r.interrupt("--set autoCompaction.retention=2h")
 	r.run("helm rollback rusd 1")
-	r.hasLogged("rusd-prepare-*", "Stopping the Job rusd-rollout")
+	r.hasLogged("rusd-prepare-*", "Stopping the Job rusd-update-")
 	r.check(1)
 }
 
@@ -94,9 +105,8 @@ func TestRetrySpreadsNoBadValue(t *testing.T) {
 	r := newRelease(t, "retry")
 	r.run(r.deploy(""))
 	r.check(3)
-	const bad = "--set extraArgs={--no-such-flag}"
-	r.refuses(r.deploy(bad+",hooks.timeoutSeconds=8"), "rusd-rollout")
-	r.interrupt(bad)
+	r.refuses(r.deploy(badFlag+",hooks.timeoutSeconds=8"), "rusd-rollout")
+	r.interrupt(badFlag)
 	first := r.member(0)
 	r.run("ip link set " + first.Network + " down")
 	r.run("kubectl wait pod/rusd-{0,1} --for condition=Ready=false --timeout 4m")

@@ -122,10 +122,13 @@ func TestRunbooksEnlargeAndRestart(t *testing.T) {
 	r.equal("the sizes", sizes, "16Gi 16Gi 16Gi 16Gi")
 	r.equal("the address of the first pod", r.member(0).IP, first)
 
-	r.runbook("Restart the members", 0)
-	r.isReady(3)
-	if r.member(0).IP == first {
-		t.Fatal("the first pod was not replaced")
+	for block := range 2 {
+		r.runbook("Restart the members", block)
+		r.isReady(3)
+		if r.member(0).IP == first {
+			t.Fatal("the first pod was not replaced")
+		}
+		first = r.member(0).IP
 	}
 	r.equal("the members", r.check(3), members)
 }

@@ -1,56 +1,153 @@
 package helm
 
 import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	h "rusd/tests/harness"
 )
 
 const (
 	firstImage   = " --set image.repository=first,image.tag=1.0.0"
+	secondImage  = " --set image.repository=second,image.tag=1.1.0"
 	currentImage = " --set image.repository=rusd,image.tag="
 )
 
 // firstChart returns the directory of the chart 1.0.0, and provides its image.
 func (r *release) firstChart() string {
 	h.Need(buildFirstImage())(r)
+	return r.chartOf("c6e45ee7")
+}
+
+// secondChart does the same for 1.1.0.
+func (r *release) secondChart() string {
+	h.Need(buildSecondImage())(r)
+	return r.chartOf("5e9ac2b2")
+}
+
+func (r *release) chartOf(commit string) string {
 	dir := r.TempDir()
-	r.run("git archive c6e45ee7 packaging/helm packaging/prometheus | tar -x -C " + dir)
+	r.run("git archive " + commit + " packaging/helm packaging/prometheus | tar -x -C " + dir)
 	return dir + "/packaging/helm"
 }
 
-func TestUpgradeFromTheFirstChart(t *testing.T) {
-	for namespace, helm := range map[string]string{"first-helm4": "helm", "first-helm3": "helm3"} {
+func withEachHelm(t *testing.T, namespace string, test func(r *release)) {
+	onlyInLongForm(t)
+	t.Parallel()
+	for _, helm := range []string{"helm", "helm3"} {
 		t.Run(helm, func(t *testing.T) {
-			onlyInLongForm(t)
-			r := newRelease(t, namespace)
+			r := newRelease(t, namespace+"-"+helm)
 			r.helm = helm
-			old := r.firstChart() + " --wait --set global.defaultStorageClass=ignored " + secure + firstImage
-			r.run("helm install rusd " + old)
-			r.logIn()
-			const fixed = `kubectl get statefulset rusd -o jsonpath='{.spec.selector}{.spec.volumeClaimTemplates}'
-				kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls} -o jsonpath='{.items[*].data}'`
-			members, before, server := r.check(3), r.run(fixed), r.secret("rusd-server-tls", "tls.crt")
+			test(r)
+		})
+	}
+}
 
-			// The new name needs a certificate from the CA that Helm has generated.
-			r.run(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com}" + currentImage))
+// runWithWrites writes to three members in turn during the script. Then each must have every acknowledged key.
+func (r *release) runWithWrites(script string) {
+	r.Helper()
+	ctx, stop := context.WithCancel(r.Context())
+	done := make(chan []string, 1)
+	go func() {
+		var keys []string
+		for n := 0; ctx.Err() == nil; n++ {
+			key := fmt.Sprint("during", time.Now().UnixNano())
+			if box, ok := running.Load(core(r.namespace, "pods", fmt.Sprint("rusd-", n%3))); ok {
+				if box.(sandbox).command(append([]string{"etcdctl", "put", key, "value"}, r.login...)...).Run() == nil {
+					keys = append(keys, key)
+				}
+			}
+			time.Sleep(tick)
+		}
+		done <- keys
+	}()
+	r.run(script)
+	stop()
+	acknowledged := <-done
+	r.Log(len(acknowledged), "writes were acknowledged")
+	r.awaitPods(3, 3)
+	for i := range 3 {
+		keys := strings.Fields(r.query(i, "get", "--prefix", "during", "--keys-only"))
+		if len(acknowledged) == 0 || slices.ContainsFunc(acknowledged, func(key string) bool { return !slices.Contains(keys, key) }) {
+			r.Fatalf("the member %d has %v, and acknowledged were %v", i, keys, acknowledged)
+		}
+	}
+}
+
+func TestUpgradeFromTheFirstChart(t *testing.T) {
+	withEachHelm(t, "first", func(r *release) {
+		old := r.firstChart() + " --wait --set global.defaultStorageClass=ignored " + secure + firstImage
+		r.run("helm install rusd " + old)
+		r.logIn()
+		const fixed = `kubectl get statefulset rusd -o jsonpath='{.spec.selector}{.spec.volumeClaimTemplates}'
+				kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls} -o jsonpath='{.items[*].data}'`
+		members, before, server := r.check(3), r.run(fixed), r.secret("rusd-server-tls", "tls.crt")
+
+		r.run(ownPolicy)
+		// The new name needs a certificate from the CA that Helm has generated.
+		r.runWithWrites(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com}" + currentImage))
+		r.isReady(3)
+		r.equal("the members", r.check(3), members)
+		r.equal("what must not change", r.run(fixed), before)
+		if r.secret("rusd-server-tls", "tls.crt") == server {
+			r.Fatal("the certificate lacks the new name")
+		}
+		r.equal("the policies' rules", r.run("kubectl get networkpolicies -o jsonpath='{..ingress}'"), "")
+		r.run("kubectl delete secret rusd-server-tls")
+		r.run("helm test rusd")
+		r.run(r.deploy("--wait --set replicas=1"))
+		r.check(1)
+		r.run("helm rollback rusd 2 --wait")
+		r.check(3)
+		r.runWithWrites("helm rollback rusd 1 --wait")
+		r.check(3)
+		r.equal("what must not change", r.run(fixed), before)
+		r.equal("the certificate", r.secret("rusd-server-tls", "tls.crt"), server)
+
+		r.run("kubectl delete secret rusd-peer-ca")
+		r.refuses(r.deploy(currentImage), "restore the CA")
+	})
+}
+
+func TestUpgradeFromTheSecondChart(t *testing.T) {
+	withEachHelm(t, "second", func(r *release) {
+		r.run("helm install rusd " + r.secondChart() + " --wait " + secure + secondImage)
+		r.logIn()
+		const fixed = `kubectl get networkpolicy rusd -o jsonpath='{.spec}'
+			kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls,server-tls} -o jsonpath='{.items[*].data}'`
+		members, before := r.check(3), r.run(fixed)
+		for _, script := range []string{"helm upgrade rusd packaging/helm --wait " + secure, "helm rollback rusd 1 --wait"} {
+			r.runWithWrites(script)
 			r.isReady(3)
 			r.equal("the members", r.check(3), members)
 			r.equal("what must not change", r.run(fixed), before)
-			if r.secret("rusd-server-tls", "tls.crt") == server {
-				t.Fatal("the certificate lacks the new name")
-			}
-			r.equal("Argo CD's options", r.run(`kubectl get secret rusd-root -o jsonpath='{.metadata.annotations.argocd\.argoproj\.io/sync-options}'`), "Prune=false")
-			r.run("helm test rusd")
-			r.run(r.deploy("--wait --set replicas=1"))
-			r.check(1)
-			r.run("helm rollback rusd 2 --wait")
-			r.check(3)
-			// Helm 4 applies on the server, where the hook has come to own the certificate.
-			force := map[string]string{"helm": " --force-conflicts"}[helm]
-			r.run("helm upgrade rusd " + old + force)
-			r.check(3)
-		})
+		}
+	})
+}
+
+func TestPinnedSecondImage(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "pinned-second")
+	old := r.secondChart()
+	r.run("helm install rusd " + old + secondImage)
+	members, pods := r.check(3), r.addresses(0, 1, 2)
+	r.run(r.deploy("--wait"))
+	r.refuses(r.deploy("--set image.tag=mine"), "rusd-prepare")
+	r.hasLogged("rusd-prepare-*", "unexpected argument '--template")
+	r.equal("the pods", r.addresses(0, 1, 2), pods)
+	for _, script := range []string{
+		r.deploy("--wait" + currentImage),
+		r.deploy("--wait --set image.repository=second,image.tag=mine,hooks.legacy=1.1.0"),
+		// The released chart works with the current image.
+		"helm upgrade rusd " + old + currentImage,
+	} {
+		r.runWithWrites(script)
+		r.isReady(3)
+		r.equal("the members", r.check(3), members)
 	}
 }
 

@@ -22,7 +22,7 @@ extraEnv: [{name: RUSD_LOG_LEVEL, value: warn}]
 extraVolumes: [{name: audit, emptyDir: {}}]
 extraVolumeMounts: [{name: audit, mountPath: /audit}]
 hooks: {podAnnotations: {sidecar: "false"}}
-service: {type: LoadBalancer, annotations: {internal: "true"}}
+service: {type: LoadBalancer, trafficDistribution: PreferClose, annotations: {internal: "true"}}
 serviceAccount: {annotations: {role: backup}}
 spreadOverNodes: required
 affinity:
