@@ -272,7 +272,7 @@ impl Core {
         }
         match outcome {
             Outcome::Surveyed(head) => {
-                self.surveys.count_pages(&facts);
+                self.surveys.finish(&facts, self.now_ms);
                 self.take_survey(head, facts);
             }
             Outcome::Compared(verdict) => self.take_verdict(verdict),

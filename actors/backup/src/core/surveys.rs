@@ -12,8 +12,9 @@ const PACES_PER_PAGE: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct Surveys {
-    /// When the last survey started.
+    /// When the last survey started and ended.
     pub started_ms: u64,
+    ended_ms: u64,
     /// When the last one that succeeded had started.
     pub succeeded_ms: Option<u64>,
     /// The timeline and the tip that it found.
@@ -37,7 +38,8 @@ impl Surveys {
         }
     }
 
-    pub(super) fn count_pages(&mut self, facts: &Facts) {
+    pub(super) fn finish(&mut self, facts: &Facts, now_ms: u64) {
+        self.ended_ms = now_ms;
         self.pages = (self.pages.1, facts.pages);
         if facts.overview.is_some() {
             self.full_pages = facts.pages;
@@ -65,6 +67,14 @@ impl Core {
                 && self.now_ms <= self.changed_ms + self.heartbeat_ms() + self.intervals_ms(1)
         });
         let period_ms = self.intervals_ms(SURVEY_INTERVALS);
+        // Surveys and uploads share a worker. On a slow store, surveys would otherwise follow each other for ever.
+        let took_ms = self
+            .surveys
+            .ended_ms
+            .saturating_sub(self.surveys.started_ms);
+        if self.state.uploads() && self.now_ms < self.surveys.ended_ms + took_ms.min(period_ms) {
+            return false;
+        }
         let pause_ms = match self.state {
             _ if self.request().is_some() && self.failures.has(Activity::Survey) => {
                 self.paces_ms(2)

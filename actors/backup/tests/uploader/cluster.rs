@@ -87,6 +87,8 @@ pub struct Cluster<'a> {
     pub etcd_members: u64,
     /// How many of 100 jobs and outcomes are delayed by seconds.
     pub stalling_percent: u64,
+    /// How long each survey takes.
+    pub survey_ms: u64,
     /// The entries that a log retains for the backup.
     pub held_max: u64,
     /// Changes an effect of a node's core, to inject a bug.
@@ -200,6 +202,7 @@ impl<'a> Cluster<'a> {
             model: Model::new(),
             nodes: (1..=size).map(node).collect(),
             stalling_percent: 0,
+            survey_ms: 0,
             held_max: u64::MAX,
             tamper: |_, _| {},
         };
@@ -402,6 +405,8 @@ impl<'a> Cluster<'a> {
                         other.2 && other.1.is_slow() == job.is_slow()
                     };
                     assert!(!node.jobs.iter().any(is_rival), "two jobs for one worker");
+                    let due_ms =
+                        due_ms + self.survey_ms * u64::from(matches!(job, Job::Survey { .. }));
                     node.jobs.push((due_ms, job, true, node.core.brief()));
                 }
             }

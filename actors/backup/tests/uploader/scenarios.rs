@@ -310,3 +310,13 @@ fn a_stopping_uploader_uploads_its_last_entries() {
     assert!(cluster.nodes[0].core.has_stopped());
     cluster.check_newest();
 }
+
+#[test]
+fn surveys_that_outlast_their_period_leave_time_for_uploads() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.survey_ms = 7 * INTERVAL_MS;
+    cluster.run(3_000, 1);
+    cluster.run(1_000, 0);
+    cluster.check_newest();
+}
