@@ -3,6 +3,7 @@
 use crate::cli::Settings;
 use crate::client::{Client, Connection, is_too_large};
 use crate::{Result, text};
+use rusd_proto::etcdserverpb::RangeRequest;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
@@ -38,6 +39,8 @@ pub struct Cluster<'a> {
     pub runtime: Runtime,
     /// From the member list, for which a proxy may send 0.
     id: u64,
+    /// A permitted read, and the revision that it has returned. A copy of the cluster has its ID, but may be behind.
+    pub last_read: Option<(RangeRequest, i64)>,
     reported: Instant,
 }
 
@@ -52,6 +55,7 @@ impl<'a> Cluster<'a> {
         let (client, connection) = runtime.block_on(Client::open(settings, Client::has_quorum))?;
         Ok(Self {
             id: runtime.block_on(cluster_id(&client, &connection))?,
+            last_read: None,
             settings,
             client,
             connection,
@@ -122,9 +126,22 @@ impl<'a> Cluster<'a> {
     }
 
     fn reconnect(&mut self, deadline: Instant) -> Result<()> {
-        let is_same = async |client: &Client, to: &Connection| match cluster_id(client, to).await? {
-            id if id == self.id => Ok(()),
-            id => Err(format!("it is in cluster {id:x}, not {:x}", self.id)),
+        let (id, last_read) = (self.id, &self.last_read);
+        let is_same = async |client: &Client, to: &Connection| {
+            let found = cluster_id(client, to).await?;
+            if found != id {
+                return Err(format!("it is in cluster {found:x}, not {id:x}"));
+            }
+            let Some((read, seen)) = last_read else {
+                return Ok(());
+            };
+            let header = client.range(to, read.clone()).await?.header;
+            match header.unwrap_or_default().revision {
+                revision if revision < *seen => Err(format!(
+                    "it is at revision {revision}, not {seen} or later: remove this copy from --endpoints"
+                )),
+                _ => Ok(()),
+            }
         };
         (self.client, self.connection) = loop {
             std::thread::sleep(RETRY_PAUSE);

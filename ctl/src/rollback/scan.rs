@@ -37,7 +37,9 @@ pub fn current(cluster: &mut Cluster, prefix: &Bytes) -> Result<pb::ResponseHead
     let response = cluster.retry(async |client, to| client.range(to, request.clone()).await);
     let response =
         response.map_err(|error| format!("cannot read {}: {error}", text::key_text(prefix)))?;
-    Ok(response.header.unwrap_or_default())
+    let header = response.header.unwrap_or_default();
+    cluster.last_read = Some((request, header.revision));
+    Ok(header)
 }
 
 pub struct Scan {

@@ -4,6 +4,7 @@
 //! miss the other keys of that revision.
 
 use super::file::{Entry, PlanFile};
+use super::scan::current;
 use crate::client::{Client, Connection, is_too_large};
 use crate::recovery::Cluster;
 use crate::{Result, text};
@@ -63,6 +64,8 @@ fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
         let key = text::key_text(batch.first().map_or(&[], |it| &it.key));
         let remedy = if is_too_large(&error) {
             ": raise the cluster's --max-request-bytes"
+        } else if error.contains("database space exceeded") {
+            ": run `rusdctl doctor`, and free the space that it names"
         } else {
             ""
         };
@@ -73,6 +76,7 @@ fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
 /// The keys that shrink go first, so that the prefix stays within a quota that both states fit into.
 pub fn all(cluster: &mut Cluster, file: &mut PlanFile) -> Result<()> {
     let (size, mut done) = (|value: &Option<Bytes>| value.as_ref().map(Bytes::len), 0);
+    let prefix = file.header.prefix.clone();
     cluster.start_phase();
     for shrinks in [true, false] {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -83,6 +87,8 @@ pub fn all(cluster: &mut Cluster, file: &mut PlanFile) -> Result<()> {
             }
             if batch.len() == BATCH_KEYS || bytes >= BATCH_BYTES {
                 write_batch(cluster, &mut batch)?;
+                // After a failure, only an endpoint that has this revision may continue.
+                current(cluster, &prefix)?;
                 cluster.show_progress("processed", done);
                 bytes = 0;
             }

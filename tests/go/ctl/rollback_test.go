@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -190,7 +191,7 @@ func TestRollbackFinishesAfterAKillAndACompaction(t *testing.T) {
 	c.compact()
 	// Five reads are for the guard, 200 for the keys and one for the retry. The 208th is the first page of the comparison.
 	tap = h.Tap(t, c.server, func(method string, number int) error {
-		if method == "Range" && number == 208 {
+		if method == "Range" && number == 209 {
 			c.compact()
 		}
 		if method == "Txn" && number == 10 {
@@ -340,4 +341,34 @@ func TestUndeleteSkipsReplacedPodsAndRollbackDoesNot(t *testing.T) {
 	c.set(append(live, "/new=")...)
 	c.run("rollback --allow-running-api-servers"+source, 0, "8 of 8")
 	c.has(old...)
+}
+
+func TestRollbackDoesNotContinueOnACopyThatIsBehind(t *testing.T) {
+	// The peer URL decides the cluster ID.
+	kind, url := ofRusd(), fmt.Sprint("http://127.0.0.1:", h.Need(h.FreePorts(1))(t)[0])
+	kind.Flags = append(kind.Flags, "--name=twin", "--initial-advertise-peer-urls="+url, "--initial-cluster=twin="+url)
+	original, twin := startTenants(t, kind), startTenants(t, kind)
+	var target string
+	for _, c := range []tenants{original, twin} {
+		target = c.set(numberedKeys(150, "old")...)
+		c.set(numberedKeys(150, "new")...)
+	}
+	var hasFailed, wasTwinRead atomic.Bool
+	first := h.Tap(t, twin.server, func(method string, _ int) error {
+		if !hasFailed.Load() {
+			return errors.New("not started")
+		}
+		wasTwinRead.CompareAndSwap(false, method == "Range")
+		return nil
+	})
+	second := h.Tap(t, original.server, func(method string, number int) error {
+		hasFailed.CompareAndSwap(false, method == "Txn" && number == 140)
+		if hasFailed.Load() && !wasTwinRead.Load() {
+			return errors.New("away")
+		}
+		return nil
+	})
+	original.run("rollback /a/ --yes --endpoints="+first+","+second+target, 0, "Retrying", "150 of 150 changes")
+	original.has(numberedKeys(150, "old")...)
+	twin.has(numberedKeys(150, "new")...)
 }
