@@ -189,9 +189,9 @@ func TestRollbackFinishesAfterAKillAndACompaction(t *testing.T) {
 	killed.run("rollback /a/ --yes --save=plan --endpoints="+tap+target, -1, "--finish", "--undo")
 	c.has(append(numberedKeys(128, "1"), numberedKeys(200, "2")[128:]...)...)
 	c.compact()
-	// Five reads are for the guard, 200 for the keys and one for the retry. The 208th is the first page of the comparison.
+	// Five reads are for the guard, 200 for the keys, one after a batch and two for the retry. The 210th is the first page of the comparison.
 	tap = h.Tap(t, c.server, func(method string, number int) error {
-		if method == "Range" && number == 209 {
+		if method == "Range" && number == 210 {
 			c.compact()
 		}
 		if method == "Txn" && number == 10 {
