@@ -483,6 +483,13 @@ impl World {
             "monitored" => {
                 self.status.succession.monitored.set(true);
             }
+            "successors" => {
+                let ranked = std::iter::from_fn(|| args.next_pos()).map(|it| MemberId(member(it)));
+                self.status.succession.successors.set(ranked.collect());
+            }
+            kind @ ("pause-log" | "resume-log") => {
+                self.status.vitals.appends_paused.set(kind == "pause-log");
+            }
             "enable-lease" => self.core().enable_read_lease(),
             "inherit-promise" => self.core().inherit_promise(now_ms),
             "announces" => {
@@ -596,6 +603,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_slow_follower
     a_slow_leader
     a_slow_vote
+    a_paused_leader
     failover
     proposals_are_carried_over
     apply_is_withheld_without_credit
