@@ -78,8 +78,19 @@ pub struct KeyChange {
 }
 
 impl<'a> Archive<'a> {
-    /// Lists the [outline](Self::outline). Temporary files of the size of the data are made below `scratch`.
+    /// Lists the whole archive. Temporary files of the size of the data are made below `scratch`.
     pub fn open(objects: &'a dyn Objects, keys: Identities, scratch: &'a Path) -> Result<Self> {
+        let archive = Self::open_outline(objects, keys, scratch)?;
+        archive.list_all()?;
+        Ok(archive)
+    }
+
+    /// As [`open`](Self::open), but lists only the [outline](Self::outline). Each task lists what else it needs.
+    pub fn open_outline(
+        objects: &'a dyn Objects,
+        keys: Identities,
+        scratch: &'a Path,
+    ) -> Result<Self> {
         let mut archive = Self {
             objects,
             keys,
@@ -206,9 +217,9 @@ impl<'a> Archive<'a> {
         Ok(self.outline())
     }
 
-    /// As [`list_all`](Self::list_all), but returns the [outline](Self::outline) if the store fails.
+    /// Its objects. After [`open_outline`](Self::open_outline), call [`list_all`](Self::list_all) instead.
     pub fn catalog(&self) -> &Catalog {
-        self.list_all().unwrap_or_else(|_| self.outline())
+        self.outline()
     }
 
     /// The number and the size of the objects that [`list_all`](Self::list_all) has omitted.

@@ -77,7 +77,7 @@ pub fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary
         Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}")),
         std::env::temp_dir(),
     );
-    let mut archive = Archive::open(&store, keys, &scratch)?;
+    let mut archive = Archive::open_outline(&store, keys, &scratch)?;
     let timeline = args.get_one("timeline").copied();
     let (total, read) = (archive.bytes_to(target, timeline)?, AtomicU64::new(0));
     let progress = |bytes| {

@@ -139,7 +139,7 @@ pub fn run(args: Args<'_>) -> Result {
 
 fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
     let keys = Identities::read_all(args.paths("backup-identity"))?;
-    let mut archive = Archive::open(store, keys, scratch)?;
+    let mut archive = Archive::open_outline(store, keys, scratch)?;
     if args.is_set("skip-hash-check") {
         archive.skip_comparisons();
     }

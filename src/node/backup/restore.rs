@@ -50,7 +50,7 @@ fn with_archive<T>(
     let keys = Identities::read_all(&backup.identities)?;
     let store = Store::open(&backup.location, Access::Restore)?.with_notice(|text| warn!("{text}"));
     let scratch = &config.member.data_dir;
-    work(&store, &mut Archive::open(&store, keys, scratch)?)
+    work(&store, &mut Archive::open_outline(&store, keys, scratch)?)
 }
 
 /// Restores a single member that has no data. Returns the ID of the claim of its new timeline.

@@ -55,7 +55,7 @@ impl Worker<'_> {
         let source = self.member.pin()?;
         let index = source.snapshot.standing().applied.index;
         let live = source.fingerprint(&|| self.check_running())?;
-        let mut archive = Archive::open(self.objects, keys, &dir)?;
+        let mut archive = Archive::open_outline(self.objects, keys, &dir)?;
         archive.set_guard(guard);
         let (mut began_ms, mut waits) = (self.member.now_ms(), 0);
         let mut wait = || {

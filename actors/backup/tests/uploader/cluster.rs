@@ -154,7 +154,7 @@ pub fn restore(
 ) -> Result<Restored> {
     let scratch = std::env::temp_dir();
     store.reliably(|| {
-        let mut archive = Archive::open(store, keys, &scratch)?;
+        let mut archive = Archive::open_outline(store, keys, &scratch)?;
         archive.restore((target, timeline), Arc::new(Memory::new()), &|_| {})
     })
 }
@@ -249,7 +249,8 @@ impl<'a> Cluster<'a> {
 
     pub fn restored_to(mut self, target: Target) -> Self {
         let restored = restore(self.store, Identities::default(), target, None).unwrap();
-        let archive = Archive::open(self.store, Identities::default(), "".as_ref()).unwrap();
+        let archive =
+            Archive::open_outline(self.store, Identities::default(), "".as_ref()).unwrap();
         for node in &self.nodes {
             node.lineage.set(Some(Lineage::Restored));
             node.provenance.replace(archive.provenance_of(&restored));

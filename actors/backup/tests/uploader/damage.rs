@@ -146,7 +146,7 @@ fn a_missing_base_and_a_later_format_are_refused_but_the_claim_has_a_copy() {
 fn a_newer_timeline_without_a_base_is_passed_over_only_if_it_has_no_newer_data() {
     let (store, scratch) = (Store::new(0), std::env::temp_dir());
     let (cluster, chain) = filled(&store, None);
-    let is_empty = || Archive::open(&store, Identities::default(), &scratch)?.is_empty();
+    let is_empty = || Archive::open_outline(&store, Identities::default(), &scratch)?.is_empty();
     let is_refused = || refusal(&store, Identities::default()).contains("--timeline 1");
     let mut claim = Claim {
         timeline: 2,
@@ -253,7 +253,7 @@ fn history_has_compacted_changes_and_survives_a_merge_during_the_replay() {
     let (store, scratch) = (Store::new(0), std::env::temp_dir());
     let (mut cluster, _) = filled(&store, None);
     cluster.run(3_000, 3);
-    let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
+    let mut archive = Archive::open_outline(&store, Identities::default(), &scratch).unwrap();
     cluster.run(12_000, 0);
     let mut found = Vec::new();
     let history = archive.history(&KeyRange::prefix("k"), None, &|_| {}, &mut |change| {

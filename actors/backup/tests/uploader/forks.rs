@@ -194,8 +194,10 @@ fn run(seed: u64, plant: fn(&Store)) -> bool {
         }
         if step % 150 == 149 {
             let scratch = std::env::temp_dir();
-            let verify =
-                || Archive::open(&store, Identities::default(), &scratch)?.verify(None, &|_| {});
+            let verify = || {
+                Archive::open_outline(&store, Identities::default(), &scratch)?
+                    .verify(None, &|_| {})
+            };
             store.reliably(verify).unwrap();
         }
     }

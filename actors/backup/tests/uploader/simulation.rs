@@ -165,7 +165,7 @@ fn run(seed: u64, prepare: impl FnOnce(&mut Cluster<'_>)) -> u32 {
         store.objects.borrow().len() - intents < 50,
         "nothing is merged"
     );
-    let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
+    let mut archive = Archive::open_outline(&store, Identities::default(), &scratch).unwrap();
     assert!(
         archive
             .verify(None, &|_| {})

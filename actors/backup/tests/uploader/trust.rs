@@ -483,7 +483,7 @@ fn an_archive_that_has_lost_all_but_its_claim_and_notes_is_not_empty() {
     Cluster::new(&store, 1, config()).run(2_000, 0);
     let is_left = |name: &String, _: &mut _| name.contains("/note/") || name.ends_with(".json");
     store.objects.borrow_mut().retain(is_left);
-    let archive = Archive::open(&store, Identities::default(), Path::new("")).unwrap();
+    let archive = Archive::open_outline(&store, Identities::default(), Path::new("")).unwrap();
     assert_eq!(archive.is_empty(), Ok(false));
 }
 
