@@ -1,6 +1,6 @@
 //! What must hold at the end of each run. Leases are checked when they end.
 
-use super::{END_US, ONSET_US};
+use super::{END_US, Plan};
 use crate::clock::{Micros, ms};
 use std::collections::BTreeMap;
 
@@ -18,40 +18,22 @@ pub struct Outcome {
     /// When the abandoned lease ended, in seconds after its grant.
     pub abandoned_s: Option<u64>,
     pub(super) granted_us: Option<Micros>,
+    /// The leader of each term.
+    pub(super) leaders: BTreeMap<u64, usize>,
     pub(super) elected_us: Micros,
     pub(super) committed_us: Micros,
-    /// For each term: how long each commit has taken at its leader, since the faults began.
-    commits_us: BTreeMap<u64, Vec<Micros>>,
 }
 
 impl Outcome {
-    pub(super) fn committed(&mut self, term: u64, proposed_us: Micros, now_us: Micros) {
-        self.committed_us = now_us;
-        if proposed_us >= ONSET_US + ms(500) {
-            self.commits_us
-                .entry(term)
-                .or_default()
-                .push(now_us - proposed_us);
-        }
-    }
-
-    pub(super) fn check(&self) {
-        // A short term has mostly commits that the transfer itself has delayed.
-        let mean_us = |all: &Vec<Micros>| {
-            (all.len() >= 10).then(|| all.iter().sum::<Micros>() / all.len() as u64)
-        };
+    pub(super) fn check(&self, plan: &Plan) {
+        // By the true delays, which no core knows. The few commits of a short term would not show them.
         for (term, cause) in self.moves.iter().filter(|it| SPEED.contains(&it.1)) {
-            let before_us = self.commits_us.get(term).and_then(mean_us);
-            let after_us = self
-                .commits_us
-                .range(term + 1..)
-                .next()
-                .and_then(|it| mean_us(it.1));
-            if let Some((before_us, after_us)) = before_us.zip(after_us) {
-                // The means of a few seconds vary by so much.
+            let mut times_ms = self.leaders.range(term..).map(|it| plan.commit_ms(*it.1));
+            if let Some((before_ms, after_ms)) = times_ms.next().zip(times_ms.next()) {
+                // Syncs vary by a tenth, so a core cannot tell closer times apart.
                 assert!(
-                    after_us <= before_us + before_us / 5 + ms(5),
-                    "a move for {cause} makes commits slower: from {before_us} to {after_us} us"
+                    after_ms <= before_ms + before_ms / 8,
+                    "a move for {cause} makes commits slower: from {before_ms} to {after_ms} ms"
                 );
             }
         }

@@ -26,7 +26,7 @@ use rusd_proto::{EtcdError, request};
 use rusd_raft::core::Effect;
 use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig, PeerMessage};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const ELECTION_MS: u64 = 1_000;
@@ -71,7 +71,7 @@ pub(super) struct Member {
     live: Arc<LiveLeases>,
     leases: LeaseTimer,
     leads: Option<Term>,
-    proposed_us: BTreeMap<RequestId, Micros>,
+    proposed: BTreeSet<RequestId>,
     renewal: Option<Renewal>,
 }
 
@@ -132,7 +132,7 @@ impl Member {
             leases: LeaseTimer::new(leases, live.clone()),
             live,
             leads: None,
-            proposed_us: BTreeMap::new(),
+            proposed: BTreeSet::new(),
             renewal: None,
         }
     }
@@ -314,7 +314,7 @@ impl Member {
             world,
         );
         let asked_us = world.clock.now_us();
-        self.proposed_us.insert(request, asked_us);
+        self.proposed.insert(request);
         if self.renewal.is_none() && world.random.percent(20) {
             let (reply, confirmed) = Reply::channel();
             self.raft.read_index(ReadIndex { reply });
@@ -401,8 +401,8 @@ impl Member {
             InternalRaftRequest::decode(entry.data.clone()).unwrap(),
             world.clock.now_us(),
         );
-        if let Some(proposed_us) = self.proposed_us.remove(&request_id) {
-            world.outcome.committed(entry.term.0, proposed_us, now_us);
+        if self.proposed.remove(&request_id) {
+            world.outcome.committed_us = now_us;
         }
         let is_first = entry.index > world.applied;
         world.applied = world.applied.max(entry.index);
@@ -449,7 +449,7 @@ impl Member {
         (self.leads, self.renewal) = ((role.role == Role::Leader).then_some(role.term), None);
         self.leases.lead(self.leads, now_ms);
         self.leases.check();
-        self.proposed_us.clear();
+        self.proposed.clear();
         if role.leader == Some(id(self.at)) && self.leads.is_none() {
             println!(
                 "{} us: {} leads in term {}",
@@ -457,6 +457,7 @@ impl Member {
                 self.at,
                 role.term
             );
+            world.outcome.leaders.insert(role.term.0, self.at);
             (world.outcome.leader, world.outcome.elected_us) = (self.at, world.clock.now_us());
         }
     }

@@ -55,7 +55,11 @@ impl World {
         let is_lossy =
             self.has_faults() && self.plan.lossy.is_some_and(|it| it == from || it == to);
         if is_lossy && self.random.percent(15) {
-            delay_us += RETRANSMISSION_US;
+            // Later packets reveal most losses. Each further loss doubles the timeout.
+            // A fifth timeout would outlast the 5 s after which the transport replaces a silent stream.
+            let timeouts = (0..4).take_while(|_| self.random.percent(28)).count();
+            delay_us +=
+                self.random.within(ms(20)..ms(100)) + RETRANSMISSION_US * ((1 << timeouts) - 1);
         }
         let arrival_us = self.arrivals_us.entry((from, to)).or_default();
         *arrival_us = (self.clock.now_us() + delay_us).max(*arrival_us);
@@ -111,6 +115,6 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
             member.handle(input, &mut world);
         }
     }
-    world.outcome.check();
+    world.outcome.check(&world.plan);
     world.outcome
 }

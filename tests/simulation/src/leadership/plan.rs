@@ -69,6 +69,16 @@ impl Plan {
         plan
     }
 
+    /// How long a quorum takes to sync one entry of `leader`, without queues, jitter and lost packets.
+    pub(super) fn commit_ms(&self, leader: usize) -> u64 {
+        let running = (0..self.size()).filter(|it| !self.stopped.contains(it));
+        let ack_ms =
+            |at: usize| self.places_ms[at].abs_diff(self.places_ms[leader]) + self.syncs_ms[at];
+        let mut acks_ms: Vec<_> = running.map(ack_ms).collect();
+        acks_ms.sort_unstable();
+        acks_ms[self.size() / 2]
+    }
+
     pub(super) fn size(&self) -> usize {
         self.syncs_ms.len()
     }
