@@ -6,7 +6,7 @@
 //!   hex. With `sees=VOTERS` it leads a cluster of its own, which `elsewhere=yes` puts at other URLs. `token=` is its
 //!   cluster token.
 //! - `cluster VOTERS leader=N [learners=] [removed=] [old=] [unmanaged]` sets the replicated state. Lists are `1/2`.
-//! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`.
+//! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`, `successors LIST`.
 //! - `wait SECONDS` lets time pass. Tasks succeed at once.
 
 use goldenscript::{Command, Context};
@@ -331,6 +331,10 @@ impl goldenscript::Runner for Runner {
                     },
                     0,
                 ))
+            }
+            ("successors", list) => {
+                let ranked = ids(Some(list)).into_iter().map(rusd_messages::MemberId);
+                self.core().successors().set(ranked.collect());
             }
             ("damaged", _) => {
                 self.runs = false;
