@@ -236,7 +236,7 @@ fn requests_stay_bounded_under_a_lock_or_soft_deletes_and_obsolete_objects_go_in
                 restore(&store, Identities::default(), Target::Time(time_ms), None).unwrap();
             assert_eq!(cluster.check(&restored).time_ms, time_ms - 50);
         }
-        let archive = Archive::open_outline(&store, Identities::default(), "".as_ref()).unwrap();
+        let archive = Archive::open(&store, Identities::default(), "".as_ref()).unwrap();
         assert_eq!(archive.catalog().windows(), store.catalog().windows());
         let listed = archive.catalog().timeline(1).logs.len() + archive.redundant().0 as usize;
         assert_eq!(listed, store.names("/log/").len());
