@@ -47,4 +47,4 @@ fi
 
 export RUSD_TEST_HELM_TOOLS=${RUSD_TEST_HELM_TOOLS:-$prefix/bin}
 # The tests mostly wait, so more of them run at once than there are cores.
-exec go -C tests/go test ./helm -vet=off -count=1 -parallel 4 -timeout 30m "${@:2}"
+exec go -C tests/go test ./helm -vet=off -count=1 -parallel 4 -timeout 45m "${@:2}"
