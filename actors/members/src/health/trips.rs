@@ -125,7 +125,8 @@ impl Trips {
         let (began_ms, was_busy_ms) = std::mem::replace(&mut self.round, (now_ms, facts.busy_ms));
         let busy_ms = facts.busy_ms.saturating_sub(was_busy_ms);
         let per_mille = (busy_ms * 1_000 / (now_ms - began_ms).max(1)).min(999);
-        // A round trip passes each member twice. The wait in a queue grows without bound as its server nears saturation.
+        // A round trip passes each member twice.
+        // The wait in a queue grows without bound as its server nears saturation.
         self.queueing_ms = 2 * pause_ms + per_mille * per_mille / (2 * (1_000 - per_mille));
         self.peers.retain(|id, _| facts.voters.contains(id));
         for (id, trip) in &mut self.peers {

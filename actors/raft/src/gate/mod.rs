@@ -360,7 +360,8 @@ impl Gate {
     }
 
     /// A leader that resigns tells the other voter that has most of its log to campaign at once, or the others would
-    /// only notice after an election timeout. A voter with less could lose. Among equals, the last of `successors` wins.
+    /// only notice after an election timeout. A voter with less could lose.
+    /// Among equals, the last of `successors` wins.
     fn call_successor(&mut self, successors: &[MemberId]) {
         let raft = &mut self.node.raft;
         let voters = self.membership.conf().state.voters.iter();
