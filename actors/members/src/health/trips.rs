@@ -144,7 +144,10 @@ impl Trips {
         let mut peaks_ms = trip.peaks_ms;
         peaks_ms.sort_unstable();
         let second_ms = peaks_ms[TAIL_ROUNDS - 2];
-        match trip.is_spike(second_ms)
+        // A newer rise may have hit the other members too, and their means do not show it yet.
+        let has_lasted = trip.peaks_ms[ROUNDS..].iter().any(|it| trip.is_spike(*it));
+        match has_lasted
+            && trip.is_spike(second_ms)
             && (0..TAIL_ROUNDS).filter(has_spike).count() >= SPIKED_ROUNDS
         {
             true => second_ms,
