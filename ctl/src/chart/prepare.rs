@@ -84,6 +84,7 @@ async fn check_quorum(
         let (mut pods, installed) = (members.facts(&set), &set["spec"]["template"]);
         for (facts, member) in pods.iter_mut().zip(&members.0) {
             facts.is_outdated = facts.is_outdated && annotation(installed, TEMPLATE) == hash
+                || is_edited(&set)
                 || annotation(&member.pod, TEMPLATE) != hash
                 || annotation(&member.pod, RESTARTED) != annotation(installed, RESTARTED);
         }
@@ -105,6 +106,16 @@ async fn check_quorum(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether a tool such as `kubectl set` has changed the pods' spec. An upgrade reverts that, although the hash stays.
+fn is_edited(set: &Value) -> bool {
+    let managers = set["metadata"]["managedFields"].as_array();
+    managers.into_iter().flatten().any(|manager| {
+        let owned = &manager["fieldsV1"]["f:spec"]["f:template"];
+        let hash = &owned["f:metadata"]["f:annotations"][format!("f:{TEMPLATE}")];
+        hash.is_null() && !owned["f:spec"].is_null()
+    })
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Result<String> {

@@ -27,6 +27,22 @@ func TestGuardedRolloutKeepsTheQuorum(t *testing.T) {
 	keepsTheQuorum(newRelease(t, "guarded"), "--set guardedRollout=true", "rusd-rollout", "for rusd-0 (its container does not run). It stops no other pod")
 }
 
+func TestRevertingAnEditKeepsTheQuorum(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "edited")
+	r.run("helm3 install rusd packaging/helm --wait")
+	r.run("kubectl set resources statefulset/rusd --limits memory=2Gi")
+	r.run("kubectl rollout status statefulset/rusd")
+	r.isReady(3)
+	before := r.addresses(1, 2)
+	unschedulable.Store(core(r.namespace, "pods", "rusd-0"), true)
+	r.run("kubectl delete pod rusd-0")
+	r.refuses("helm3 upgrade rusd packaging/helm --set hooks.timeoutSeconds=8", "rusd-prepare")
+	r.hasLogged("rusd-prepare-*", "first repair rusd-0")
+	r.equal("the running pods", r.addresses(1, 2), before)
+	incidents.Delete(r.namespace)
+}
+
 func keepsTheQuorum(r *release, values, hook, refusal string) {
 	r.run(r.deploy("--wait " + values))
 	r.isReady(3)
