@@ -65,7 +65,7 @@ sources_of() {
                 docs/{migrate,replacing,runbooks,tls}.md scripts/{azurite,clients,seaweedfs}.sh ':!tests/go/'{apiserver,helm,sweep}
             ;;
         helm) $2 "${go[@]}" tests/go/helm config packaging docs/helm.md scripts/{helm,last-release}.sh ;;
-        apiserver) $2 "${go[@]}" tests/go/apiserver scripts/helm.sh ;;
+        apiserver) $2 "${go[@]}" tests/go/apiserver docs/rollback.md scripts/helm.sh ;;
         sweep) $2 "${go[@]}" tests/go/sweep ;;
         explore) $2 "${go[@]}" "${rust[@]}" tests/go/explorer scripts/faults.sh ;;
         simulation) $2 "${rust[@]}" tests/{model,simulation} scripts/simulate.sh ;;
