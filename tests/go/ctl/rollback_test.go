@@ -347,7 +347,9 @@ func TestRollbackDoesNotContinueOnACopyThatIsBehind(t *testing.T) {
 	// The peer URL decides the cluster ID.
 	kind, url := ofRusd(), fmt.Sprint("http://127.0.0.1:", h.Need(h.FreePorts(1))(t)[0])
 	kind.Flags = append(kind.Flags, "--name=twin", "--initial-advertise-peer-urls="+url, "--initial-cluster=twin="+url)
-	original, twin := startTenants(t, kind), startTenants(t, kind)
+	original, s := startTenants(t, kind), h.Need(h.Start(kind))(t)
+	t.Cleanup(s.Close)
+	twin := tenants{Contents: h.Connect(t, s, ""), t: t, server: s}
 	var target string
 	for _, c := range []tenants{original, twin} {
 		target = c.set(numberedKeys(150, "old")...)
