@@ -301,14 +301,9 @@ impl Core {
         if now == self.standing {
             return;
         }
-        if let Some(leader) = now.leader
-            && now.leader != self.standing.leader
-        {
+        if now.leader.is_some() && now.leader != self.standing.leader {
             self.leader_changes += 1;
             self.status.elected.set(Some(self.now_ms));
-            if let Some(transfer) = self.transfer.take_if(|transfer| transfer.target == leader) {
-                transfer.reply.send(Ok(()));
-            }
         }
         if now.leader.is_none() && self.standing.leader.is_some() {
             self.status.leader_lost.set(Some(self.now_ms));
@@ -361,6 +356,10 @@ impl Core {
             self.status.set_leadership(term, leader);
             self.status.set_is_learner(role == Role::Learner);
             effects.push(Effect::RoleChanged(changed));
+            // The caller's next Status must name the new leader.
+            if let Some(transfer) = self.transfer.take_if(|it| Some(it.target) == leader) {
+                transfer.reply.send(Ok(()));
+            }
         }
         if local {
             self.status.set_reads_are_local(true);
