@@ -173,6 +173,7 @@ impl Node {
         let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
+        (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let (start, has_grown) = ((identity, disk.incarnation, previous), disk.has_grown);
         let intent = disk.machine.intent_view();
@@ -327,8 +328,8 @@ async fn open_disk(
         Err(DiskError::Damaged(damaged)) => damaged,
         opened => return Ok((opened?, listed, previous)),
     };
-    peer::snapshot::rescue(&introduce(identity), &damaged).await?;
     let log = disk::open_log(config, settings.log_compression, data_dir)?;
+    peer::snapshot::rescue_for(&introduce(identity), &damaged, Some(&log)).await?;
     Ok((
         Disk::open(settings, data_dir, log, identity)?,
         listed,

@@ -36,6 +36,8 @@ pub struct Details {
     pub peer_faults: Vec<(String, PeerFault)>,
     /// The IDs of the connected members to which a new connection fails.
     pub undialable: Vec<u64>,
+    /// Whether its release admits a member that cannot be called back.
+    pub knows_admission: bool,
     /// The IDs of the members that reject its `--auto-membership-token`.
     pub other_tokens: Vec<u64>,
     /// The values in effect, by the name of their flag.

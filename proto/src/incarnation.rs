@@ -9,6 +9,14 @@ use std::fmt;
 use std::str::FromStr;
 
 impl Incarnation {
+    /// The upper half of the mark of the first build that admits processes by the log. Its last byte is a level.
+    pub const ADMISSION_MARK: u64 = 0x706f_6c04 << 32;
+
+    /// Whether this is a start of that build or a later one.
+    pub fn knows_admission(self) -> bool {
+        self.mark >> 40 == Self::ADMISSION_MARK >> 40 && self.mark >= Self::ADMISSION_MARK
+    }
+
     /// Whether a member of this incarnation does not have the data of one that the cluster knows.
     pub fn has_lost(self, known: Self) -> bool {
         known.number > self.number || known.number == self.number && known.mark != self.mark

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
 
+pub mod admission;
 pub mod apply_mode;
 #[cfg(feature = "grpc")]
 pub mod codec;

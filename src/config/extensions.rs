@@ -23,6 +23,8 @@ pub struct Extensions {
     pub backup: Option<Backup>,
     /// `--enable-console`.
     pub has_console: bool,
+    /// `--assume-no-copy`.
+    pub(crate) assumes_no_copy: bool,
     /// `--readyz-peer-links`.
     pub(crate) readyz_peer_links: bool,
     /// `--auto-membership`, if it is set.
@@ -44,6 +46,7 @@ impl Extensions {
             backup: super::backup::backup(settings)?,
             usage: super::usage::usage(settings)?,
             has_console: settings.get("enable-console")?,
+            assumes_no_copy: settings.get("assume-no-copy")?,
             readyz_peer_links: settings.get("readyz-peer-links")?,
             auto_membership: super::membership::read(settings)?,
         })

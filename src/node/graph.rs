@@ -73,6 +73,8 @@ pub struct Graph {
     pub credentials: Credentials,
     /// What Raft receives.
     pub raft: raft::Ports,
+    /// What it receives from the transport.
+    pub(super) peer_inputs: Port<rusd_messages::vetting::PeerInput>,
     /// The runtime of its thread.
     pub raft_runtime: Handle,
     /// The state machine.
@@ -123,6 +125,7 @@ impl Unlinked {
     ) -> Result<Self, NodeError> {
         let ActorParts {
             raft,
+            vetting,
             mvcc,
             auto_defrag,
             reader_threads,
@@ -139,8 +142,8 @@ impl Unlinked {
         let checker = checker(checks_ms, &disk, clock);
         let (read_lease, connections) = (raft.read_lease, Arc::<Connections>::default());
         let configs = raft_configs(raft, member, incarnation, &disk.machine);
-        let promised_ms = marker.was_left.then(|| clock.now_ms());
-        let raft = start_raft(configs, disk.log, &status, promised_ms, threads)?;
+        let start = (vetting, marker, clock.now_ms());
+        let raft = start_raft(configs, disk.log, &status, start, threads)?;
         raft.observe_peers(connections.clone(), read_lease.then_some(clock));
         let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
         let publications = mvcc.publications.clone();
@@ -254,7 +257,7 @@ impl Unlinked {
         let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
         let mvcc = self.mvcc.connect_reporting(links, self.status.clone());
         // The proposals of one actor must stay in order. Those of clients have none.
-        let raft = self.raft.deferring_ports();
+        let (raft, peer_inputs) = (self.raft.deferring_ports(), self.raft.peer_inputs());
         self.raft.connect(raft::Links {
             apply: mvcc.apply.clone(),
             role_changed: vec![
@@ -270,6 +273,7 @@ impl Unlinked {
             auth,
             credentials: self.credentials,
             raft,
+            peer_inputs,
             raft_runtime: self.raft_runtime,
             mvcc,
             watch,
@@ -327,19 +331,22 @@ fn checker(mut intervals_ms: BTreeMap<Check, u64>, disk: &Disk, clock: Clock) ->
     )
 }
 
-/// `promised_ms` is the current time, if the previous process may have promised not to vote.
 fn start_raft(
     (config, raft_config): (CoreConfig, RaftConfig),
     log: raft::Log,
     status: &Arc<RaftStatus>,
-    promised_ms: Option<u64>,
+    (vetting, marker, now_ms): (raft::vetting::VettingConfig, &PromiseMarker, u64),
     threads: &Threads,
 ) -> Result<raft::Started, NodeError> {
-    let writer = log.writer();
+    let (writer, lineage) = (
+        log.writer(),
+        log.lineage().map_err(crate::disk::DiskError::from)?,
+    );
     let mut core = RaftCore::new(config, log.into_tail(), status.clone())?;
     core.await_admission();
     core.enable_early_apply();
-    if let Some(now_ms) = promised_ms {
+    core.enable_vetting(vetting, lineage, now_ms);
+    if marker.was_left {
         core.inherit_promise(now_ms);
     }
     Ok(raft::start(&threads.raft, core, writer, raft_config)?)

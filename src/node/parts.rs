@@ -22,6 +22,7 @@ use rusd_consistency::Check;
 use rusd_lease::LeaseConfig;
 use rusd_members::version::ClusterVersion;
 use rusd_mvcc::MvccConfig;
+use rusd_raft::vetting::VettingConfig;
 use rusd_watch::WatchConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -82,6 +83,8 @@ pub(super) struct PeerParts {
 /// What each actor is told.
 pub(super) struct ActorParts {
     pub(super) raft: RaftParts,
+    /// The starts are set once the disk is open.
+    pub(super) vetting: VettingConfig,
     pub(super) mvcc: MvccConfig,
     /// Whether the engine is defragmented without a request.
     pub(super) auto_defrag: bool,
@@ -141,7 +144,7 @@ impl Parts {
         let version = (config.reported_version, config.given_version().is_some());
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console, readyz_peer_links, auto_membership, log_compression,
+            has_console, readyz_peer_links, auto_membership, log_compression, assumes_no_copy,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -153,6 +156,7 @@ impl Parts {
         let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
             raft: raft_parts(raft, read_mode == config::ReadMode::Lease, &gates),
+            vetting: vetting(assumes_no_copy),
             mvcc,
             auto_defrag: gates.auto_defrag(),
             reader_threads,
@@ -303,6 +307,12 @@ fn checks_ms(cluster: &config::Cluster, gates: &FeatureGates) -> BTreeMap<Check,
     ];
     let enabled = |(check, interval): (_, Option<_>)| Some((check, millis(interval?)));
     checks.into_iter().filter_map(enabled).collect()
+}
+
+fn vetting(has_no_copy: bool) -> VettingConfig {
+    let mut config = VettingConfig::default();
+    config.has_no_copy = has_no_copy;
+    config
 }
 
 fn raft_parts(raft: config::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {

@@ -105,7 +105,12 @@ impl Peering {
             answer_timeout: requests.limits.request_timeout,
         };
         let removed = shared.removed.clone();
-        let vetting = Vetting::new(graph.status.clone(), &token, previous);
+        let vetting = Vetting::new(
+            graph.status.clone(),
+            graph.peer_inputs.clone(),
+            &token,
+            previous,
+        );
         let peers = supervised_peers(shared, vetting, listed, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers

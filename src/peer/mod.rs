@@ -12,7 +12,7 @@
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers`, `shared` | the members to dial, and what their connections share |
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
-//! | `vetting`, `position` | copies of a member, and forks of the history |
+//! | `vetting`, `position` | the reports from which Raft tells copies and forks |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |

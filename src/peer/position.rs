@@ -1,15 +1,20 @@
-//! `x-rusd-position`: where a process stands in its cluster's history, and what follows from comparing two processes.
-//!
-//! Each start of a member commits its incarnation. A process that has joined names an index by which that happened.
-//! Any member that has applied the same log through that index must know the incarnation. One that does not has applied
-//! other entries, so the history has forked. The test needs neither the log nor its terms, which two forks can share.
+//! `x-rusd-position` and `x-rusd-claims`: where a process stands in its cluster's history.
 
+use super::handshake;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use rusd_messages::{MemberId, Published};
+use prost::Message;
+use rusd_messages::Index;
+use rusd_messages::vetting::{Claims, Process};
 use rusd_proto::Incarnation;
 use serde::{Deserialize, Serialize};
 
 const HEADER: HeaderName = HeaderName::from_static("x-rusd-position");
+/// The protobuf of [`Claims`], in base64.
+const CLAIMS: HeaderName = HeaderName::from_static("x-rusd-claims");
+/// The default of `--initial-cluster-token`.
+const DEFAULT_TOKEN: &str = "etcd-cluster";
 
 /// The header's JSON. A process that sends it can be confirmed at its peer URL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,82 +42,35 @@ impl Position {
         headers.extend(value.map(|it| (HEADER, it)));
     }
 
-    /// Whether `process` has committed entries that contradict `state`, which has applied at least `applied`.
-    pub(super) fn contradicts(
-        &self,
-        process: Incarnation,
-        applied: u64,
-        state: &Published,
-    ) -> bool {
-        let member = MemberId(self.member);
-        let Some(joined) = self.joined.filter(|_| !has_etcd(state)) else {
-            return false;
-        };
-        match state.incarnations.get(&member) {
-            Some(known) => process.has_lost(*known) || applied >= joined && process != *known,
-            // A listed member has no incarnation in a state that was adopted from etcd.
-            None => applied >= joined && !lists(state, member) && !state.removed.contains(&member),
-        }
-    }
-
     /// Whether `start` is the addressee's newest start in the sender's history.
     pub(super) fn knows(&self, start: Incarnation) -> bool {
         self.knows == Some((start.number, start.mark))
     }
 }
 
-pub(super) fn lists(state: &Published, member: MemberId) -> bool {
-    state.members.iter().any(|it| it.id == member.0)
+pub(super) fn write_claims(claims: &Claims, headers: &mut HeaderMap) {
+    let value = HeaderValue::try_from(STANDARD.encode(claims.encode_to_vec()));
+    headers.extend(value.ok().map(|it| (CLAIMS, it)));
 }
 
-/// A snapshot from etcd has no incarnations, so its receiver may keep outdated ones.
-pub(super) fn has_etcd(state: &Published) -> bool {
-    state.members.iter().any(|it| state.looks_like_etcd(it))
+pub(super) fn token_digest(token: &str) -> u64 {
+    rusd_proto::derived_ids::member_id(&[""], token, None).0
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rusd_proto::etcdserverpb::Member;
-
-    #[test]
-    fn only_a_committed_start_that_the_state_must_have_proves_a_fork() {
-        let start = |number, mark| Incarnation { number, mark };
-        let listed = |id| Member {
-            id,
-            ..Member::default()
-        };
-        let mut state = Published {
-            members: vec![listed(1), listed(2)],
-            removed: [MemberId(3)].into(),
-            incarnations: [(MemberId(1), start(5, 7))].into(),
-            ..Published::default()
-        };
-        let forks = |state: &Published, member, process, joined| {
-            Position {
-                member,
-                joined,
-                ..Position::default()
-            }
-            .contradicts(process, 100, state)
-        };
-        for (case, member, process, joined, expected) in [
-            ("known", 1, start(5, 7), Some(90), false),
-            ("still starting", 1, start(6, 8), None, false),
-            ("stale, not joined", 1, start(4, 8), None, false),
-            ("this member lags", 1, start(6, 8), Some(101), false),
-            ("unknown start", 1, start(6, 8), Some(100), true),
-            ("stale and joined", 1, start(5, 8), Some(900), true),
-            ("adopted state", 2, start(1, 8), Some(90), false),
-            ("removed", 3, start(1, 8), Some(90), false),
-            ("added later", 4, start(1, 8), Some(101), false),
-            ("added elsewhere", 4, start(1, 8), Some(90), true),
-        ] {
-            assert_eq!(forks(&state, member, process, joined), expected, "{case}");
-        }
-        state.members[1]
-            .client_ur_ls
-            .push("http://etcd:2379".to_owned());
-        assert!(!forks(&state, 1, start(6, 8), Some(100)));
+/// What the headers say of their sender. `token` is the digest of this member's token.
+pub(super) fn process(headers: &HeaderMap, token: u64) -> Process {
+    let mut process = Process::default();
+    process.incarnation = handshake::incarnation(headers);
+    if let Some(position) = Position::of(headers) {
+        (process.applied, process.joined) =
+            (Some(Index(position.applied)), position.joined.map(Index));
+        process.knows = position
+            .knows
+            .map(|(number, mark)| Incarnation { number, mark });
+        process.has_other_token =
+            position.token != token && position.token != token_digest(DEFAULT_TOKEN);
+        let claims = headers.get(CLAIMS).and_then(|it| STANDARD.decode(it).ok());
+        process.claims = claims.and_then(|it| Claims::decode(&it[..]).ok());
     }
+    process
 }

@@ -11,7 +11,7 @@ use super::policy_gate::PolicyGate;
 use super::shared::Shared;
 use super::stream::{Incoming, Kind};
 use super::trust::Verdicts;
-use super::vetting::{FORKED, Vetted};
+use super::vetting::Vetted;
 use super::{events, metrics, redial};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use rusd_messages::cells::outbox::{Link, LinkReader, PeerQueue};
 use rusd_messages::participation::Verdict;
 use rusd_messages::raft::{PeerReport, Step};
 use rusd_messages::{MemberId, Refused};
+use rusd_proto::Incarnation;
 use rusd_proto::raftpb::{Message, MessageType};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -131,8 +132,6 @@ enum StreamEnd {
     Removed,
     #[error("the peer reports that this member has lost its data")]
     KnowsMore,
-    #[error("{}", LOST_DATA.body)]
-    LostData,
     #[error("it is etcd {version}: {reason}")]
     Unwelcome {
         version: String,
@@ -240,7 +239,7 @@ impl Remote {
     pub(super) fn fault(&self) -> Option<PeerFault> {
         let failure = self.failure().clone();
         match failure.filter(|_| *self.streams() == 0) {
-            _ if self.vetted.check_fork().is_err() => Some(PeerFault::Forked),
+            _ if self.vetted.is_forked() => Some(PeerFault::Forked),
             Some(error) => Some(PeerFault::Failed(error)),
             None => self.vetted.has_copy().then_some(PeerFault::Copied),
         }
@@ -385,7 +384,6 @@ impl Remote {
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let (response, mut driver) = self.dial_stream(kind).await?;
         let status = response.status();
-        self.vetted.observe(response.headers());
         if status != StatusCode::OK {
             if self
                 .shared
@@ -395,12 +393,11 @@ impl Remote {
                 return Err(StreamEnd::Removed);
             }
             let cluster = events::cluster_text(response.headers());
+            let headers = response.headers().clone();
             let body = dial::reason(&driver.until(dial::small_body(response)).await?);
+            let _refused_anyway = self.vetted.answered(&headers, status, &body).await;
             if (status, body.as_str()) == (LOST_DATA.status, LOST_DATA.body) {
                 return Err(StreamEnd::KnowsMore);
-            }
-            if (status, body.as_str()) == (FORKED.status, FORKED.body) {
-                self.vetted.note_fork();
             }
             return Err(StreamEnd::Refused {
                 status,
@@ -408,27 +405,25 @@ impl Remote {
                 cluster,
             });
         }
+        let vetted = self.vetted.answered(response.headers(), status, "").await;
         let taken = self.shared.identity.takes(response.headers());
         if let Err(refusal) = taken.and_then(|()| self.modes.dialled(self.id, response.headers())) {
             let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
             return Err(StreamEnd::Unwelcome { version, reason });
         }
-        let fork = self.vetted.check_fork();
-        fork.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
-        if self.shared.has_lost_data(self.id, response.headers()) {
-            return Err(StreamEnd::LostData);
-        }
+        vetted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
         let _open = Open::new(self, response.headers());
         self.report(Verdict::NoObjection).await;
         let support = PolicyGate::support(response.headers());
+        let process = handshake::incarnation(response.headers()).unwrap_or_default();
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
             self.clone()
-                .read(kind, support, response.into_body(), driver),
+                .read(kind, (process, support), response.into_body(), driver),
             &self.reading,
         );
         let Some(Ok(Err(end))) = reader.join_next().await else {
@@ -471,7 +466,7 @@ impl Remote {
     async fn read(
         self: Arc<Self>,
         kind: Kind,
-        support: rusd_state::policy::Support,
+        (process, support): (Incarnation, rusd_state::policy::Support),
         mut body: hyper::body::Incoming,
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
@@ -487,7 +482,7 @@ impl Remote {
                 .modes
                 .policies
                 .admits(support)
-                .and(self.vetted.check_fork());
+                .and(self.vetted.check(process));
             admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
             let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
             received.inc_by(data.len() as u64);
@@ -497,7 +492,7 @@ impl Remote {
                     // Delivering a message spends the task's budget too, so no flood of frames keeps the thread.
                     Frame::Heartbeat => tokio::task::coop::consume_budget().await,
                     Frame::Message(message) if self.may_say(&message) => {
-                        self.deliver(*message, &waiting).await?
+                        self.deliver(*message, process, &waiting).await?
                     }
                     Frame::Message(_) => return Err(StreamEnd::Impostor),
                 }
@@ -514,7 +509,12 @@ impl Remote {
     }
 
     /// Hands a message to Raft once there is room for it.
-    async fn deliver(&self, message: Message, waiting: &Arc<Semaphore>) -> Result<(), StreamEnd> {
+    async fn deliver(
+        &self,
+        message: Message,
+        process: Incarnation,
+        waiting: &Arc<Semaphore>,
+    ) -> Result<(), StreamEnd> {
         let health = self.shared.connections.health();
         if health.receive(&message, self.shared.clock) {
             tokio::task::coop::consume_budget().await;
@@ -525,7 +525,7 @@ impl Remote {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         let room = waiting.clone().acquire_many_owned(bytes).await.ok();
-        match self.shared.step.tell(Step { message, room }) {
+        match self.vetted.step(Step { message, room }, process) {
             // Raft tolerates loss.
             Ok(()) | Err(Refused::Full(_)) => Ok(()),
             Err(Refused::Closed(_)) => Err(StreamEnd::Stopping),
@@ -619,7 +619,7 @@ impl Remote {
         let response = answer.map_err(|_| DialError::Timeout(timeout))??;
         let status = response.status();
         if path == dial::PROBE_PATH {
-            self.vetted.compare(response.headers());
+            self.vetted.probed(response.headers()).await;
         }
         let body = dial::body(response, dial::response_bytes_max(path));
         let body = tokio::time::timeout(timeout, body).await;

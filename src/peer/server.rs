@@ -77,8 +77,9 @@ impl PeerServer {
         let answer = self.route(request).await;
         let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
-        let position = self.peers.vetting().position(self.peers.shared());
-        position.write(response.headers_mut());
+        self.peers
+            .vetting()
+            .describe(self.peers.shared(), None, response.headers_mut());
         response
     }
 
@@ -132,6 +133,7 @@ impl PeerServer {
             "/version" => Ok(self.version()),
             "/downgrade/enabled" => Ok(self.downgrade().await),
             comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
+            snapshot::LINEAGE_PATH => self.lineage(request.headers()).await,
             archives::PATH => self.archives(request.headers()),
             diagnosis::FACTS_PATH => {
                 self.rusd_sender(request.headers())?;
@@ -172,10 +174,7 @@ impl PeerServer {
             }
             _ => match path.strip_prefix("/raft/stream/") {
                 Some(stream) => self.stream(stream, request.headers()).await,
-                None => Ok(text(
-                    StatusCode::NOT_FOUND,
-                    "404 page not found\n".to_owned(),
-                )),
+                None => Ok(not_found()),
             },
         }
     }
@@ -233,6 +232,13 @@ impl PeerServer {
             answers::may_promote(self.api.context(), headers).await?;
         }
         answers::promote(self.api.context(), member).await
+    }
+
+    async fn lineage(&self, headers: &HeaderMap) -> Answer {
+        self.rusd_sender(headers)?;
+        Ok(snapshot::lineage_response(
+            &self.peers.vetting().lineage().await?,
+        ))
     }
 
     fn archives(&self, headers: &HeaderMap) -> Answer {
@@ -332,7 +338,9 @@ impl PeerServer {
         }
         // A full queue loses it, which Raft tolerates; the sender hears of it.
         let step = Step { message, room };
-        self.step.tell(step).map_err(|_| UNPROCESSED)?;
+        let process = handshake::incarnation(&head.headers).unwrap_or_default();
+        let stepped = self.peers.vetting().step(&self.step, step, from, process);
+        stepped.map_err(|_| UNPROCESSED)?;
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
@@ -418,6 +426,13 @@ const UNPROCESSED: Refusal = refusal(
 fn probing() -> Response<PeerBody> {
     let now = jiff::Timestamp::now();
     json(format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
+}
+
+fn not_found() -> Response<PeerBody> {
+    text(
+        StatusCode::NOT_FOUND,
+        format!("{}\n", snapshot::UNKNOWN_PATH),
+    )
 }
 
 fn wrong_method(wanted: &Method) -> Response<PeerBody> {

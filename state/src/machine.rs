@@ -14,6 +14,7 @@ mod policies;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rusd_proto::admission;
 use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -284,7 +285,7 @@ impl StateMachine {
             Ok(self.set_version(request))
         } else if let Some(publication) = request.cluster_member_attr_set {
             self.apply_mode(index, ApplyMode::attached(request.header.as_ref()))?;
-            Ok(self.set_attributes(publication))
+            Ok(self.set_attributes(publication, admission::is_marked(request.header.as_ref())))
         } else if let Some(request) = request.downgrade_info_set {
             self.members.set_downgrade(request, self.store.batch());
             Ok(Applied::reply(ApplyReply::Done).with(Effect::MembersChanged))
@@ -490,10 +491,17 @@ impl StateMachine {
         applied.with(Effect::MembersChanged)
     }
 
-    fn set_attributes(&mut self, request: membershippb::ClusterMemberAttrSetRequest) -> Applied {
+    fn set_attributes(
+        &mut self,
+        request: membershippb::ClusterMemberAttrSetRequest,
+        is_admission: bool,
+    ) -> Applied {
         let applied = Applied::reply(ApplyReply::Done);
         let id = request.member_id;
-        if self.members.set_attributes(request, self.store.batch()) {
+        if self
+            .members
+            .set_attributes(request, is_admission, self.store.batch())
+        {
             return applied.with(Effect::MembersChanged);
         }
         tracing::warn!(

@@ -28,23 +28,64 @@ fn new_url() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_does_not_speak_for_its_member_even_while_that_is_down() {
+async fn a_copy_with_another_token_does_not_speak_for_its_member_even_while_that_is_down() {
     let mut cluster = Cluster::start(3);
     insist(&cluster, &[0], "k", "copied").await;
     cluster.pause(2);
     let copied = copy(&cluster.data_dir_of(2));
     cluster.resume(2);
     let url = new_url();
-    let mut twin = launch_at(&url, "m3", &copied, &[format!("m3={url}")], &[]);
+    let token = ["--initial-cluster-token=staging".to_owned()];
+    let mut twin = launch_at(&url, "m3", &copied, &[format!("m3={url}")], &token);
     twin.wait_for_log("the sender runs on a copy");
     insist(&cluster, &[2], "k", "beside").await;
 
     cluster.kill(2);
-    twin.wait_for_log("the sender is not confirmed yet");
+    twin.wait_for_log("has another --initial-cluster-token");
     insist(&cluster, &[0], "k", "meanwhile").await;
     cluster.restart(2);
     assert_eq!(value(&cluster, 2).await, "meanwhile");
     assert!(!twin.log_so_far().join("\n").contains(READY));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_original_takes_its_place_back_from_an_admitted_copy() {
+    let mut cluster = Cluster::start(3);
+    cluster.stop(2);
+    let (url, copied) = (new_url(), copy(&cluster.data_dir_of(2)));
+    let launch = || launch_at(&url, "m3", &copied, &[format!("m3={url}")], &[]);
+    // The second start gives the copy a higher number than the original gets.
+    launch().wait_for_log(READY);
+    let mut twin = launch();
+    twin.wait_for_log(READY);
+    insist(&cluster, &[0], "k", "meanwhile").await;
+
+    cluster.restart(2);
+    assert_eq!(value(&cluster, 2).await, "meanwhile");
+    twin.wait_for_log("the sender runs on a copy");
+    // Its next start needs no quorum without it.
+    [1, 2].into_iter().for_each(|it| cluster.kill(it));
+    cluster.restart(2);
+    insist(&cluster, &[2], "k", "back").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_cannot_be_dialled_needs_a_quorum_of_the_others_or_the_flag() {
+    let mut cluster = Cluster::start(3);
+    let hidden = format!("--listen-peer-urls={}", new_url());
+    cluster.stop(2);
+    cluster.launch_with(2, &[&hidden]);
+    cluster.server(2).wait_for_log(READY);
+    cluster.kill(1);
+    insist(&cluster, &[2], "k", "counted").await;
+
+    cluster.kill(2);
+    cluster.launch_with(2, &[&hidden]);
+    cluster.server(2).wait_for_log("--assume-no-copy");
+    cluster.kill(2);
+    cluster.launch_with(2, &[&hidden, "--assume-no-copy"]);
+    cluster.server(2).wait_for_log(READY);
+    assert_eq!(value(&cluster, 2).await, "counted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,8 +103,9 @@ async fn a_member_that_has_missed_a_change_of_url_follows_the_moved_leader() {
     assert_eq!(value(&cluster, 2).await, "missed");
 }
 
-/// With `has_restarted`, the older copies also lack a start of their members.
-async fn outvote(has_restarted: bool) {
+/// With `has_restarted`, the older copies also lack a start of their members. With `overtakes`, their present starts lie
+/// beyond the newest member's log.
+async fn outvote(has_restarted: bool, overtakes: bool) {
     let mut cluster = Cluster::start(3);
     insist(&cluster, &[0], "k", "copied").await;
     let older = [1, 2].map(|member| {
@@ -87,6 +129,13 @@ async fn outvote(has_restarted: bool) {
     cluster.launch(1);
     cluster.restart(2);
     insist(&cluster, &[1], "k", "forked").await;
+    for member in [1, 2].into_iter().filter(|_| overtakes) {
+        for _ in 0..40 {
+            insist(&cluster, &[1], "k", "forked").await;
+        }
+        cluster.stop(member);
+        cluster.restart(member);
+    }
 
     // The second start finds the note in its log.
     for _ in 0..2 {
@@ -105,8 +154,9 @@ async fn outvote(has_restarted: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_two_older_copies_outvote_keeps_its_data_and_says_so() {
-    outvote(false).await;
-    outvote(true).await;
+    outvote(false, false).await;
+    outvote(true, false).await;
+    outvote(false, true).await;
 }
 
 /// Member 0 is alone. It gets a second voter, and then its earlier data back.

@@ -146,6 +146,10 @@ impl Members {
         self.published = published.clone();
         self.waiting.published(&published);
         if let Some(supervision) = &mut self.supervision {
+            let raft = self.prioritizing.as_ref().map(|it| &it.links.raft);
+            if raft.is_some_and(|it| it.vetted.read(|it| it.was_admitted)) {
+                supervision.participation.expect_foreign_starts();
+            }
             supervision.participation.changed(published.clone());
         }
         if let Err(too_old) = self.reconciler.changed(published) {

@@ -78,6 +78,8 @@ pub struct Participation {
     phase: Phase,
     /// Whether the cluster has committed this start. That proves that the process has its data, whatever a copy does.
     is_agreed_on: bool,
+    /// Whether the log may have starts of a copy. Only a peer can then tell that data is lost.
+    has_foreign_starts: bool,
     now_ms: u64,
     /// When each former peer is polled next; None while a poll is in flight.
     polls: BTreeMap<MemberId, Option<u64>>,
@@ -94,6 +96,7 @@ impl Participation {
             config,
             published: None,
             is_agreed_on: false,
+            has_foreign_starts: false,
             phase: Phase::Asking {
                 unanswered,
                 until_ms: now_ms.saturating_add(REPLAY_TIMEOUT_MS),
@@ -119,6 +122,11 @@ impl Participation {
         matches!(self.phase, Phase::Admitted)
     }
 
+    /// The log has an admission for this member. Call it before the state shows that entry.
+    pub fn expect_foreign_starts(&mut self) {
+        self.has_foreign_starts = true;
+    }
+
     /// The replicated state changed.
     pub fn changed(&mut self, published: Arc<Published>) {
         let own = self.config.member;
@@ -126,7 +134,9 @@ impl Participation {
         self.is_agreed_on |= known == Some(&self.config.incarnation);
         if published.removed.contains(&own) {
             self.leave(None);
-        } else if known.is_some_and(|known| self.config.incarnation.has_lost(*known)) {
+        } else if !self.has_foreign_starts
+            && known.is_some_and(|known| self.config.incarnation.has_lost(*known))
+        {
             self.lose_data();
         }
         self.published = Some(published);

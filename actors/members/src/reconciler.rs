@@ -166,7 +166,8 @@ impl Reconciler {
     /// What would have to be proposed for the state to say what it should.
     fn missing(&self) -> impl Iterator<Item = Proposal> {
         // Not before it has the state: what the others repeat in answer would be lost in a snapshot of etcd.
-        let is_due = (!self.joined || self.repeats) && self.me().is_some();
+        let is_due =
+            (!self.joined || self.repeats || self.was_overwritten()) && self.me().is_some();
         let publish = is_due.then_some(Proposal::Publish);
         let version = self.decide_version().filter(|_| self.leads);
         let alarms = self.alarms.iter().map(|kind| Proposal::Alarm(*kind));
@@ -219,6 +220,12 @@ impl Reconciler {
             .members
             .iter()
             .find(|member| member.id == self.config.member.0)
+    }
+
+    /// Whether this process was admitted again, after a copy had published its own attributes.
+    fn was_overwritten(&self) -> bool {
+        self.published.incarnations.get(&self.config.member) == Some(&self.config.incarnation)
+            && !self.is_published()
     }
 
     fn is_published(&self) -> bool {

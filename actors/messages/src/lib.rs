@@ -28,6 +28,7 @@ pub mod fatal;
 pub mod health;
 pub mod leadership;
 pub mod lease;
+pub mod lineage;
 pub mod members;
 mod memory;
 pub mod metrics;
@@ -44,6 +45,7 @@ mod seldom;
 pub mod snapshot;
 mod timed;
 mod transport;
+pub mod vetting;
 pub mod watch;
 
 pub use cells::live_leases::{self, LiveLeases};

@@ -1,16 +1,14 @@
 //! What the actor receives: each message is an input of the core.
 
 use crate::actor::Raft;
-use crate::gate::Refusal;
 use crate::log::writer::Persisted;
-use crate::wire;
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Stop, receive};
-use rusd_proto::raftpb::MessageType;
 
 receive! { ticking Raft:
     Propose => |raft, proposal, context| {
@@ -20,17 +18,8 @@ receive! { ticking Raft:
     ProposeChange => |raft, proposal, context| raft.input(0, context, |core| core.propose_change(proposal));
     IsInSync => |raft, question, context| raft.input(0, context, |core| core.is_in_sync(question));
     ReadIndex => |raft, read, context| raft.input(0, context, |core| core.read_index(read));
-    Step => |raft, step, context| {
-        let bytes = step.message.entries.iter().map(|entry| entry.data.len()).sum();
-        if step.message.r#type == MessageType::MsgApp as i32 {
-            raft.withheld.extend(step.room);
-        }
-        let stepping = raft.stepping();
-        raft.input(bytes, context, |core| match wire::received(step.message) {
-            Some(message) => stepping(core, message),
-            None => core.refuse(Refusal::Type),
-        });
-    };
+    Step => |raft, step, context| raft.step(step, None, context);
+    PeerInput => |raft, input, context| raft.take(input, context);
     PeerReport => |raft, report, context| {
         raft.input(0, context, raft.reporting(report));
     };

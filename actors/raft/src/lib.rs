@@ -18,6 +18,7 @@
 //! * [`core`] decides. It is pure: its inputs are method calls, time is a number in a tick, and what is to be
 //!   done comes out as [`core::Effect`]s. Golden scripts and simulators drive it directly.
 //! * `gate` is around raft-rs: it lets in and out what others may say and what they may know.
+//! * [`vetting`] decides which process speaks for each member.
 //! * `actor` is the shell around it on a thread of its own, which [`start()`] starts.
 //! * [`conf_change`] reads membership changes for raft-rs; `wire` turns its messages into etcd's and back.
 //!
@@ -49,6 +50,7 @@ mod peer_inputs;
 mod report;
 mod sending;
 mod start;
+pub mod vetting;
 mod wire;
 
 pub use self::core::{Core, CoreConfig, Counts, StartError};

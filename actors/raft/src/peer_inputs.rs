@@ -2,12 +2,16 @@
 
 use crate::actor::Raft;
 use crate::core::{Core, LostData};
+use crate::gate::Refusal;
+use crate::wire;
 use actix::{Context, Handler};
-use raft::eraftpb::Message;
-use rusd_messages::Clock;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::raft::{PeerReport, Step};
+use rusd_messages::vetting::PeerInput;
+use rusd_messages::{Clock, MemberId};
+use rusd_proto::Incarnation;
+use rusd_proto::raftpb::MessageType;
 use std::sync::Arc;
 
 /// Sent before the actor is connected.
@@ -35,12 +39,43 @@ impl Handler<PeerInputs> for Raft {
 }
 
 impl Raft {
-    /// The input for a message that has arrived. Only a member with read leases reads the clock for it.
-    pub(crate) fn stepping(&self) -> impl FnOnce(&mut Core, Message) + use<> {
+    /// Takes a message. Only a member with read leases reads the clock for it.
+    pub(crate) fn step(
+        &mut self,
+        step: Step,
+        sender: Option<(MemberId, Incarnation)>,
+        context: &mut Context<Self>,
+    ) {
+        let bytes = step
+            .message
+            .entries
+            .iter()
+            .map(|entry| entry.data.len())
+            .sum();
+        if step.message.r#type == MessageType::MsgApp as i32 {
+            self.withheld.extend(step.room);
+        }
         let now_ms = self.peers.clock.map(|clock| clock.now_ms());
-        move |core: &mut Core, message: Message| match now_ms {
-            Some(now_ms) => core.step_at(message, now_ms),
-            None => core.step(message),
+        let sender = sender.unwrap_or((MemberId(step.message.from), Incarnation::default()));
+        self.input(bytes, context, |core| match wire::received(step.message) {
+            Some(message) => core.step_from(message, sender, now_ms),
+            None => core.refuse(Refusal::Type),
+        });
+    }
+
+    pub(crate) fn take(&mut self, input: PeerInput, context: &mut Context<Self>) {
+        match input {
+            PeerInput::Step(step, member, process) => {
+                self.step(step, Some((member, process)), context)
+            }
+            PeerInput::Sighting(seen, reply) => {
+                self.input(0, context, |core| reply.send(core.judge(&seen)))
+            }
+            PeerInput::Snapshot(offer, source) => {
+                self.input(0, context, |core| core.offer_snapshot_from(offer, &source))
+            }
+            PeerInput::Lineage(reply) => self.input(0, context, |core| reply.send(core.lineage())),
+            _ => {}
         }
     }
 

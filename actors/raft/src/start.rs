@@ -30,6 +30,7 @@ use rusd_messages::raft::{
     ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
 };
 use rusd_messages::ticker::StartTicking;
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Clock, MemoryBudget, Port, RoleChanged, Stop, Tick};
 use std::sync::Arc;
 
@@ -61,16 +62,16 @@ impl Running {
         thread: &WriterThread,
         config: RaftConfig,
     ) -> bool {
-        let ready = append.ready;
+        let (ready, lineage) = (append.ready, self.core.take_lineage());
         if !self.core.may_wait_for_disk() || !append.fits_inline(config.inline_bytes_max) {
-            thread.append(append);
+            thread.append_with(append, lineage);
             return false;
         }
         if self.core.is_sole_voter() {
-            if let Err(error) = self.writer.write(&append) {
+            if let Err(error) = self.writer.write_lineage(&append, lineage) {
                 failed(&error);
             }
-        } else if !thread.append_and_wait(append) {
+        } else if !thread.append_and_wait(append, lineage) {
             return false;
         }
         self.core.persisted(ready);
@@ -146,6 +147,11 @@ impl Started {
     /// A port for the rulings of the members actor: see [`Core::await_admission`].
     pub fn rulings(&self) -> Port<Ruling> {
         Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
+    }
+
+    /// A port for a transport that names the process behind each input: see [`Core::enable_vetting`].
+    pub fn peer_inputs(&self) -> Port<PeerInput> {
+        Port::new("raft_step", limits::STEP_QUEUE, &self.address)
     }
 
     /// Turns on read leases: see [`Core::enable_read_lease`]. `clock` must be the one that ticks are made from.

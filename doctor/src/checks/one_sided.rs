@@ -1,4 +1,4 @@
-//! Links that only one side can dial. They carry Raft, but rusd accepts a restarted member only after a call back.
+//! Links that only one side can dial. They carry Raft, but a restarted member needs an admission there.
 
 use super::{Findings, Observed, names};
 use crate::observed::Member;
@@ -25,11 +25,27 @@ fn calls_back(member: &Member) -> bool {
             .is_some_and(|it| it.starts_with("1.0."))
 }
 
+/// Whether every member is known to run a release that admits a member without a call back.
+fn admits(cluster: &Observed<'_>) -> bool {
+    cluster
+        .members
+        .iter()
+        .all(|it| cluster.details(it).is_some_and(|it| it.knows_admission))
+}
+
+fn is_older(cluster: &Observed<'_>, member: &Member) -> bool {
+    member.kind().is_some()
+        && (!calls_back(member)
+            || cluster
+                .details(member)
+                .is_some_and(|it| !it.knows_admission))
+}
+
 /// Why the member might not be accepted after a restart. Any voter may be the leader by then.
 pub(super) fn hinders_restart(cluster: &Observed<'_>, member: &Member) -> Option<String> {
     let mut refusing = unable(cluster, member);
     refusing.retain(|it| calls_back(member) && calls_back(it) && !it.listed.is_learner);
-    (!refusing.is_empty()).then(|| {
+    (!refusing.is_empty() && !admits(cluster)).then(|| {
         format!(
             "{} cannot dial it, and may refuse it afterwards.",
             names(refusing)
@@ -38,10 +54,7 @@ pub(super) fn hinders_restart(cluster: &Observed<'_>, member: &Member) -> Option
 }
 
 pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
-    let migrates = cluster
-        .members
-        .iter()
-        .any(|it| it.kind().is_some() && !calls_back(it));
+    let migrates = cluster.members.iter().any(|it| is_older(cluster, it));
     let measured = cluster
         .members
         .iter()
@@ -61,12 +74,19 @@ pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
             Level::Warning
         };
         let unable = names(unable);
-        let (when, before) = match migrates {
-            true => ("Once they run this release of rusd", "migrate or upgrade"),
-            false => ("Until that is repaired", "restart it"),
+        let (effect, advice) = match migrates {
+            true => (
+                "Beside etcd or an older release, rusd may refuse it after a restart.",
+                "Do that before you migrate or upgrade.",
+            ),
+            false => (
+                "After a restart, it waits until a quorum of the others admits it. That link carries no snapshot and \
+                 no relayed call.",
+                "If the quorum needs it and no copy of its data runs, start it with --assume-no-copy.",
+            ),
         };
         let mut remedy = format!(
-            "Make {name} reachable at {} before you {before}. Check the firewall, NAT and DNS.",
+            "Make {name} reachable at {}: check the firewall, NAT and DNS. {advice}",
             target.listed.peer_ur_ls.join(", ")
         );
         if is_only_etcd {
@@ -74,10 +94,8 @@ pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
                 " If it is reachable, etcd's report is stale: restart {unable}, one at a time."
             );
         }
-        let message = format!(
-            "{unable} cannot dial {name}, although {name} is connected. {when}, {name} may be refused after a \
-             restart."
-        );
+        let message =
+            format!("{unable} cannot dial {name}, although {name} is connected. {effect}");
         found.add(level, message, remedy);
     }
 }

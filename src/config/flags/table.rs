@@ -313,6 +313,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "readyz-peer-links", Bool, "false", Works,
             "After a start, fail /readyz for up to 60s until the other voters are linked. Always on with \
              --auto-membership.";
+        "assume-no-copy", Bool, "false", Works,
+            "State that no copy of this member's data runs. Peers then accept it without a call back or a quorum, as \
+             etcd does. If a copy runs, writes can be lost.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
              no audit log.";

@@ -1,6 +1,6 @@
 //! The state of another member is fetched, page by page, and staged in a fresh engine.
 
-use super::{PAGE_PATH, PAGE_TIMEOUT, Wanted};
+use super::{LINEAGE_PATH, PAGE_PATH, PAGE_TIMEOUT, UNKNOWN_PATH, Wanted};
 use crate::config::EtcdUrl;
 use crate::peer::dial::{self, Connection, DialError};
 use crate::peer::handshake::Identity;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message;
 use rusd_backup::BackupError;
+use rusd_messages::lineage::Lineage;
 use rusd_messages::snapshot::{Failure, FailureKind, Outcome};
 use rusd_messages::{Index, MemberId};
 use rusd_state::StateMachine;
@@ -195,7 +196,25 @@ impl Source {
     }
 
     async fn body(&mut self, wanted: &Wanted) -> Result<Bytes, FetchError> {
-        let answer = tokio::time::timeout(PAGE_TIMEOUT, self.exchange(wanted)).await;
+        self.request(Method::POST, PAGE_PATH, wanted.encode_to_vec().into())
+            .await
+    }
+
+    /// The source's lineage, which is empty for an earlier release. Ask after the first page, so that it covers the state.
+    pub(super) async fn lineage(&mut self) -> Result<Lineage, FetchError> {
+        match self.request(Method::GET, LINEAGE_PATH, Bytes::new()).await {
+            Err(FetchError::Refused { body, .. }) if body == UNKNOWN_PATH => Ok(Lineage::default()),
+            body => read_page(&body?),
+        }
+    }
+
+    async fn request(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, FetchError> {
+        let answer = tokio::time::timeout(PAGE_TIMEOUT, self.exchange(method, path, body)).await;
         match answer.map_err(|_| DialError::Timeout(PAGE_TIMEOUT))?? {
             (StatusCode::OK, body) => {
                 crate::peer::metrics::received(self.from, body.len());
@@ -208,13 +227,17 @@ impl Source {
         }
     }
 
-    async fn exchange(&mut self, wanted: &Wanted) -> Result<(StatusCode, Bytes), DialError> {
+    async fn exchange(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), DialError> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => dial::connect(&self.connector, &self.url, PAGE_TIMEOUT).await?,
         };
-        let (headers, body) = (self.headers.clone(), wanted.encode_to_vec().into());
-        let request = dial::compose(headers, &self.url, Method::POST, PAGE_PATH, body)?;
+        let request = dial::compose(self.headers.clone(), &self.url, method, path, body)?;
         connection.ready().await?;
         let response = connection.send_request(request).await?;
         let answer = (

@@ -7,6 +7,7 @@
 //!   member -> any      POST /rusd/snapshot   Wanted   200 CRC-32C, then a Page          `fetch`, `pins`
 //!                                                         or a FilePage               `file`
 //!                                                     409 there is no such state
+//!   member -> any      GET /rusd/lineage              200 CRC-32C, then a Lineage
 //! ```
 //!
 //! The receiver pulls. So it takes a state only from an address that it has dialled itself, never faster than it can
@@ -34,7 +35,9 @@ mod send;
 
 pub(crate) use handle::Handle;
 pub use pins::Pins;
+pub(super) use pins::lineage_response;
 pub use receive::Receiver;
+pub(crate) use rescue::rescue_for;
 pub use rescue::{Removed, rescue};
 pub use send::send_all;
 pub(crate) use send::serve_sends;
@@ -48,6 +51,11 @@ pub const CATCH_UP_PATH: &str = "/rusd/catch-up/";
 pub const IMAGE_PATH: &str = "/raft/snapshot";
 /// Where pages are asked for.
 pub const PAGE_PATH: &str = "/rusd/snapshot";
+
+/// Where the terms and admissions that belong to a snapshot are asked for.
+pub(super) const LINEAGE_PATH: &str = "/rusd/lineage";
+/// The response of an earlier release to that request.
+pub(super) const UNKNOWN_PATH: &str = "404 page not found";
 
 /// How long a page may take.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);

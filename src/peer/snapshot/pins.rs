@@ -4,11 +4,12 @@ use super::Wanted;
 use super::fetch::FetchError;
 use super::handle::{Handle, try_ask};
 use crate::peer::handshake::{Refusal, refusal};
-use crate::peer::responses::{Answer, answer};
+use crate::peer::responses::{Answer, PeerBody, answer};
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
 use rusd_backup::Export;
+use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::PinState;
 use rusd_messages::reader::{Read, ReaderId, Slice};
 use rusd_messages::snapshot::{FindPin, FoundPin, PageRead};
@@ -166,6 +167,14 @@ fn read_page(pin: &Pin, wanted: &Wanted) -> StorageResult<Option<(Vec<u8>, bool)
     }
     let page = pin.page(&wanted.cursor.clone().unwrap_or_default(), PAGE_BYTES)?;
     Ok(Some((with_checksum(&page), page.next.is_none())))
+}
+
+pub(in crate::peer) fn lineage_response(lineage: &Lineage) -> http::Response<PeerBody> {
+    answer(
+        StatusCode::OK,
+        "application/octet-stream",
+        with_checksum(lineage),
+    )
 }
 
 fn with_checksum(page: &impl Message) -> Vec<u8> {

@@ -13,12 +13,14 @@ use crate::peer::responses::{Answer, PeerBody, empty, text};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use http::{Response, StatusCode};
+use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::InstallState;
 use rusd_messages::raft::{OfferSnapshot, SnapshotInstalled};
 use rusd_messages::snapshot::{
     AcceptImage, CatchUp, CatchUpStatus, Failure, FailureKind, ImageRefused, Outcome, StartFetch,
     Step,
 };
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Index, MemberId, Port, RaftStatus, Term};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
@@ -153,6 +155,8 @@ struct Incoming {
     image: Option<(File, SnapshotMetadata, Origin)>,
     staged: Option<Rewrite>,
     machine: Option<StateMachine>,
+    /// That of the sender. It is empty for etcd.
+    lineage: Lineage,
     /// The position of the offered state.
     applied: (Index, Term),
 }
@@ -167,6 +171,7 @@ impl Incoming {
             image: None,
             staged: None,
             machine: None,
+            lineage: Lineage::default(),
             applied: Default::default(),
         }
     }
@@ -185,12 +190,14 @@ impl Incoming {
             Some(format) => match source.begin_any(least, format).await? {
                 First::Records(first) => first,
                 First::File(first) => {
+                    self.lineage = source.lineage().await?;
                     running.distrusts_files.store(true, Ordering::Relaxed);
                     let file = FilePages::new(source, &first, format, engines.clone()).await?;
                     return Ok(self.file.insert(file).fetched(Ok(first)));
                 }
             },
         };
+        self.lineage = source.lineage().await?;
         let staged = self.begin_staging().await?;
         let pages = Pages::new(source, &first, staged.engine().clone(), staged.dir())?;
         Ok(self.pages.insert(pages).keep(first))
@@ -280,7 +287,11 @@ impl Incoming {
             members,
             reply,
         };
-        ask(&self.receiver.offer, offer).await
+        let source = Box::new(std::mem::take(&mut self.lineage));
+        match &self.receiver.peers.vetting().inputs {
+            Some(inputs) => ask(inputs, |reply| PeerInput::Snapshot(offer(reply), source)).await,
+            None => ask(&self.receiver.offer, offer).await,
+        }
     }
 }
 

@@ -9,9 +9,11 @@ use crate::config::EtcdUrl;
 use crate::disk::Damaged;
 use crate::peer::handshake::Identity;
 use crate::peer::{join, neighbours};
+use rusd_messages::lineage::Lineage;
 use rusd_messages::snapshot::{FailureKind, Outcome, Rescue, RescueStep, Step};
-use rusd_messages::{MemberId, fatal};
+use rusd_messages::{Index, MemberId, Term, fatal};
 use rusd_proto::raftpb::SnapshotMetadata;
+use rusd_raft::Log;
 use rusd_storage::engine::Replacement;
 use std::sync::Arc;
 use tracing::warn;
@@ -25,6 +27,15 @@ pub struct Removed;
 
 /// Asks one member after the other until the damaged store is replaced.
 pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
+    rescue_for(identity, damaged, None).await
+}
+
+/// The same. With the member's log, it takes no state that provably lacks a committed entry.
+pub(crate) async fn rescue_for(
+    identity: &Identity,
+    damaged: &Damaged,
+    log: Option<&Log>,
+) -> Result<(), Removed> {
     warn!(damage = %damaged.reason, "fetching a snapshot from another member to replace the local storage");
     let actor = Handle::standalone(Arc::default(), None);
     let (sources, takes_etcd) = (damaged.others.len(), identity.takes_etcd);
@@ -46,6 +57,8 @@ pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Remove
         let mut attempt = Rescuing {
             identity,
             damaged,
+            log,
+            lineage: Lineage::default(),
             from: *from,
             url,
             pages: None,
@@ -70,6 +83,9 @@ pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Remove
 struct Rescuing<'a> {
     identity: &'a Identity,
     damaged: &'a Damaged,
+    log: Option<&'a Log>,
+    /// That of the source.
+    lineage: Lineage,
     from: MemberId,
     url: &'a EtcdUrl,
     pages: Option<Pages>,
@@ -80,14 +96,26 @@ impl Rescuing<'_> {
     async fn fetch_first(&mut self) -> Result<Outcome, FetchError> {
         let mut source = Source::new(self.url.clone(), self.identity, self.from);
         let first = source.begin(self.damaged.log_begins_after).await?;
+        self.lineage = source.lineage().await?;
         let replacement = self.replacement.insert(self.damaged.begin_replacement()?);
         let engine = replacement.engine().clone();
         let pages = Pages::new(source, &first, engine, &self.damaged.store)?;
         Ok(self.pages.insert(pages).keep(first))
     }
 
+    fn adopt_lineage(&self, (index, term): (Index, Term)) -> Result<(), FetchError> {
+        match self.log.map_or(Ok(true), |it| it.adopt_lineage(&self.lineage, index, term)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(FetchError::Unfit(
+                "the history has forked: it lacks entries that this member has committed. See \"Copies and stale \
+                 volumes\" in docs/cluster.md".to_owned(),
+            )),
+            Err(error) => fatal("writing the log", &error),
+        }
+    }
+
     /// etcd pushes snapshots only to members whose log is behind. So the image comes from its client port (PP-69).
-    async fn stage_image(&mut self) -> Result<(), FetchError> {
+    async fn stage_image(&mut self) -> Result<(Index, Term), FetchError> {
         let (identity, damaged, from, url) = (self.identity, self.damaged, self.from, self.url);
         let source =
             neighbours::ask(&identity.connector, &vec![url.clone()].into(), PAGE_TIMEOUT).await;
@@ -139,7 +167,7 @@ impl Rescuing<'_> {
             }
             let is_known = machine.members().get(own).is_some();
             match is_known && machine.applied().0 >= least {
-                true => Ok(()),
+                true => Ok(machine.applied()),
                 false => Err(FetchError::Unfit(
                     "it is older than this member's Raft log, or does not list this member"
                         .to_owned(),
@@ -155,8 +183,17 @@ impl Worker for Rescuing<'_> {
         match step {
             Step::StageAndFetch => return present(self.pages.as_mut())?.stage_and_fetch().await,
             Step::Refetch => return Ok(present(self.pages.as_mut())?.refetch().await),
-            Step::StageLast => drop(present(self.pages.take())?.finish(|_| true).await?),
-            Step::StageImage => self.stage_image().await?,
+            Step::StageLast => {
+                let applied = present(self.pages.take())?
+                    .finish(|_| true)
+                    .await?
+                    .applied();
+                self.adopt_lineage(applied)?;
+            }
+            Step::StageImage => {
+                let applied = self.stage_image().await?;
+                self.adopt_lineage(applied)?;
+            }
             Step::Replace => Damaged::replace(present(self.replacement.take())?)?,
             Step::Discard => {
                 self.pages = None;

@@ -287,14 +287,17 @@ impl Members {
     }
 
     /// A member publishes itself. False if it is not one (any more), or has lost the data of a newer start.
+    /// An admission replaces any start, because the last one may have been that of a copy.
     pub(crate) fn set_attributes(
         &mut self,
         request: ClusterMemberAttrSetRequest,
+        is_admission: bool,
         batch: &mut WriteBatch,
     ) -> bool {
         let id = MemberId(request.member_id);
         let known = self.incarnations.get(&id).copied().unwrap_or_default();
-        if self.get(id).is_none() || request.incarnation.is_some_and(|now| now.has_lost(known)) {
+        let has_lost = !is_admission && request.incarnation.is_some_and(|now| now.has_lost(known));
+        if self.get(id).is_none() || has_lost {
             return false;
         }
         if let Some(now) = request.incarnation {

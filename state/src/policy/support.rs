@@ -43,7 +43,7 @@ impl Support {
 
     /// The mark for a new incarnation of this build.
     pub fn own_mark(random: u32) -> u64 {
-        Self::Nothing.mark(random) | (ADOPTION_LEVEL << 32)
+        Incarnation::ADMISSION_MARK | u64::from(random)
     }
 
     /// Whether a start of a member has stated that its `Lock` and `Campaign` put an adopted key again.
@@ -71,7 +71,7 @@ mod tests {
         let stated = |mark| Support::stated_by(Incarnation { number: 1, mark });
         assert_eq!(Support::OWN.mark(7), 0x706f_6c02_0000_0007);
         assert_eq!(stated(Support::OWN.mark(u32::MAX)), Some(Support::OWN));
-        assert_eq!(Support::own_mark(7), 0x706f_6c03_0000_0007);
+        assert_eq!(Support::own_mark(7), 0x706f_6c04_0000_0007);
         assert_eq!(stated(Support::own_mark(7)), Some(Support::OWN));
         assert_eq!(stated(0x706f_6c09_0000_0007), Some(Support::OWN));
         assert_eq!(stated(0x00c0_ff02_00c0_ffee), None);

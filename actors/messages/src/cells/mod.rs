@@ -5,6 +5,7 @@
 //! | [`raft_status`] | Raft | handlers, health, metrics |
 //! | [`apply_load`], a part of it | state machine | the write scheduler |
 //! | [`succession`], a part of it | Raft, members, the shutdown | Raft, members, lease timer |
+//! | [`vetted`], a part of it | Raft | the connections to other members, members |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |
 //! | [`simple_tokens`] | state machine; handlers note each use | handlers |
@@ -33,5 +34,6 @@ pub mod sink;
 pub mod space_wait;
 pub mod succession;
 pub mod synced_log;
+pub mod vetted;
 pub mod vitals;
 pub mod watch_demand;

@@ -4,6 +4,7 @@ use super::apply_load::ApplyLoad;
 use super::moment::Moment;
 use super::succession::Succession;
 use super::synced_log::SyncedLog;
+use super::vetted::Vetted;
 use super::vitals::Vitals;
 use crate::leadership::LeaderMove;
 use crate::{Index, MemberId, Term};
@@ -36,9 +37,9 @@ pub struct RaftStatus {
     leader_move: Mutex<Option<LeaderMove>>,
     /// The node writes it. Raft and the transport read it.
     joined: OnceLock<Index>,
-    /// A leader whose log contradicts a committed entry, or 0. Raft writes it, and the transport takes it.
+    /// A leader whose log contradicts a committed entry, or 0. Only a core without vetting writes it.
     conflict: AtomicU64,
-    /// The transport writes it, and Raft reads it.
+    /// The evidence of the fork for which this member stops.
     fork: OnceLock<String>,
     /// When a leader was elected last.
     pub elected: Moment,
@@ -58,6 +59,8 @@ pub struct RaftStatus {
     pub apply_load: ApplyLoad,
     /// The facts and requests around a voluntary change of leader.
     pub succession: Succession,
+    /// The decisions about copies and forks.
+    pub vetted: Vetted,
     /// The health of this member.
     pub vitals: Vitals,
 }

@@ -5,6 +5,7 @@ use crate::gate::{Ready, Standing};
 use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
+use crate::vetting::Vetting;
 use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged, Term};
 
@@ -47,6 +48,7 @@ impl Core {
             }
             self.handle_ready(effects);
         }
+        self.follow_commit();
         self.send_what_is_persisted(effects);
         self.release_memory();
         self.release_append(effects);
@@ -155,6 +157,7 @@ impl Core {
 
     /// The host's duties around one ready.
     fn handle_ready(&mut self, effects: &mut Vec<Effect>) {
+        self.address_messages();
         let mut ready = self.gate.ready();
         self.newest_ready = ready.number;
         self.note_leadership();
@@ -279,6 +282,10 @@ impl Core {
         if let Some(truncated) = self.truncate.take() {
             append.truncate = Some(truncated);
             append.must_sync = true;
+        }
+        self.unstored_lineage = self.vetting.as_mut().and_then(Vetting::take_unstored);
+        if self.unstored_lineage.is_some() {
+            self.publish_vetting();
         }
         self.in_flight = Some(append.ready);
         self.status.writing.set(Some(self.now_ms));

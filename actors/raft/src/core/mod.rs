@@ -48,6 +48,7 @@ mod kept_log;
 mod log_sizes;
 mod lost;
 mod participation;
+mod peers;
 mod proposals;
 mod read_lease;
 mod reads;
@@ -160,6 +161,9 @@ pub struct Core {
     was_removed: bool,
     awaits_admission: bool,
     lost: Option<LostData>,
+    vetting: Option<crate::vetting::Vetting>,
+    /// It belongs to the last append batch.
+    unstored_lineage: Option<rusd_messages::lineage::Lineage>,
 }
 
 impl std::fmt::Debug for Core {
@@ -232,6 +236,8 @@ impl Core {
             was_removed: false,
             awaits_admission: false,
             lost: None,
+            vetting: None,
+            unstored_lineage: None,
         })
     }
 
@@ -345,7 +351,7 @@ impl Core {
                 None => return,
             }
         }
-        if self.gate.contradicts_commit(&message) {
+        if self.vetting.is_none() && self.gate.contradicts_commit(&message) {
             self.status.set_conflict(MemberId(message.from));
             return self.refuse(Refusal::Index);
         }
@@ -379,6 +385,8 @@ impl Core {
         self.kept_log.connection(member, stands);
         if !stands {
             self.peer_supports_read_lease(member, false);
+            // The next request to that member must state the newest committed entry.
+            self.publish_vetting();
         }
     }
 

@@ -58,6 +58,11 @@ impl ReadLease {
         }
     }
 
+    /// The member's next process does not know of the promise.
+    pub(super) fn forget_promise(&mut self, member: MemberId) {
+        self.peers.entry(member).and_modify(|it| *it = None);
+    }
+
     fn granted(&mut self, by: MemberId, term: Term, sent_ms: u64, promise_ms: u64) {
         let length_ms = promise_ms.min(limits::PROMISE_MS_MAX) * limits::READ_LEASE_PERCENT / 100;
         let expiry_ms = sent_ms + length_ms;

@@ -36,7 +36,7 @@ impl Core {
     }
 
     /// A log that has the snapshot's last entry may have acknowledged later ones, and gets there by itself.
-    fn needs(&self, offer: &OfferSnapshot) -> bool {
+    pub(super) fn needs(&self, offer: &OfferSnapshot) -> bool {
         let members = || offer.members.iter();
         !self.is_leaving()
             && !self.gate.leads()

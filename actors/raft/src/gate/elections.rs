@@ -12,6 +12,8 @@ pub(super) struct Elections {
     seed: u64,
     /// Whether the log cannot be written now: then this member does not campaign.
     pub(super) disk_hangs: bool,
+    /// Whether the log has admitted another process of this member.
+    pub(super) is_excluded: bool,
     /// For so many ticks, a leader that has stepped down leaves the election to the others.
     abstains: usize,
     /// Whether the wait before the first election is to be shortened, which happens once.
@@ -23,6 +25,7 @@ impl Elections {
         Self {
             seed: config.member.0 ^ config.incarnation,
             disk_hangs: false,
+            is_excluded: false,
             abstains: 0,
             advance: config.initial_election_tick_advance,
         }
@@ -105,6 +108,7 @@ impl Gate {
     pub(super) fn may_campaign(&self) -> bool {
         let log = &self.raft().raft_log;
         !self.elections.disk_hangs
+            && !self.elections.is_excluded
             && self.elections.abstains == 0
             && log.committed.saturating_sub(log.applied) <= limits::CAMPAIGN_GAP_MAX
             && (!self.membership.is_sole_voter() || log.persisted == log.last_index())

@@ -32,6 +32,7 @@ mod flow;
 mod follower_reads;
 mod fork;
 mod membership;
+mod processes;
 mod promise;
 mod reads;
 mod ready;
@@ -39,6 +40,7 @@ mod receipts;
 
 pub use admission::{Refusal, Refusals};
 pub(crate) use membership::Membership;
+pub(crate) use processes::is_misaddressed;
 pub(crate) use ready::Ready;
 pub(crate) use receipts::receipt_for;
 

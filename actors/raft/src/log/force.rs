@@ -141,7 +141,8 @@ impl Log {
     /// Step 3. The storage has durably applied the whole log, and has `member` as its only member.
     pub fn finish_force(&mut self, member: MemberId) -> Result<(), LogError> {
         let append = finish(self.last_index, self.vote, member);
-        self.writer().write(&append)?;
+        self.writer()
+            .write_lineage(&append, Some(Default::default()))?;
         self.load().map(|_version| ())
     }
 }

@@ -32,6 +32,7 @@ mod files;
 pub mod force;
 mod import;
 mod inherited;
+mod lineage;
 mod purge;
 mod read_only;
 pub mod reader;

@@ -10,6 +10,7 @@
 //! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of a loss or a fork |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
+//! | `lineage` | optional protobuf: the last terms and admissions, as `rusd_messages::lineage::Lineage` |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!
 //! All are written in the same record as the entries they belong with; every record has `vote` and `#`.
@@ -46,6 +47,7 @@ pub(crate) const TRUNCATED_KEY: &[u8] = b"truncated";
 pub(crate) const INCARNATION_KEY: &[u8] = b"incarnation";
 pub(crate) const LOST_KEY: &[u8] = b"lost";
 pub(crate) const INHERITED_KEY: &[u8] = b"inherited";
+pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
 
 /// Under `lost` while `--force-new-cluster` is at work.

@@ -9,6 +9,7 @@ use super::{Engine, Log, LogError, REGION, RaftEntry};
 use crate::metrics;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, LogBatch};
+use rusd_messages::lineage::Lineage;
 use rusd_messages::{Port, RaftStatus, fatal};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -255,7 +256,7 @@ pub(crate) fn failed(error: &LogError) -> ! {
 /// The thread that writes while the Raft thread collects the next batch, and the one that removes old segments.
 #[derive(Debug)]
 pub struct WriterThread {
-    appends: flume::Sender<Append>,
+    appends: flume::Sender<(Append, Option<Lineage>)>,
     writer: JoinHandle<()>,
     brief: Arc<BriefWait>,
 }
@@ -264,16 +265,16 @@ impl WriterThread {
     /// Starts it. Each batch is answered at `persisted`.
     pub fn start(mut writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
         // Room for one: the core has one write in flight.
-        let (appends, queue) = flume::bounded::<Append>(1);
+        let (appends, queue) = flume::bounded::<(Append, _)>(1);
         let purger = Purger::start(writer.another(), writer.member.0.get().cloned())?;
         let brief = Arc::<BriefWait>::default();
         let waiter = brief.clone();
         let thread = std::thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(move || {
-                for append in queue {
+                for (append, lineage) in queue {
                     let began = Instant::now();
-                    if let Err(error) = writer.write(&append) {
+                    if let Err(error) = writer.write_lineage(&append, lineage) {
                         failed(&error);
                     }
                     if !waiter.finish(began.elapsed()) {
@@ -297,14 +298,18 @@ impl WriterThread {
 
     /// Hands over a batch. The one before it must have been answered.
     pub fn append(&self, append: Append) {
-        if self.appends.send(append).is_err() {
+        self.append_with(append, None);
+    }
+
+    pub(crate) fn append_with(&self, append: Append, lineage: Option<Lineage>) {
+        if self.appends.send((append, lineage)).is_err() {
             panic!("the log writer has stopped");
         }
     }
 
     /// As [`append`](Self::append), with a brief wait. True if the batch is durable; it is then not answered.
-    pub(crate) fn append_and_wait(&self, append: Append) -> bool {
-        self.brief.wait(|| self.append(append))
+    pub(crate) fn append_and_wait(&self, append: Append, lineage: Option<Lineage>) -> bool {
+        self.brief.wait(|| self.append_with(append, lineage))
     }
 
     /// Waits until everything is written and the files are closed.

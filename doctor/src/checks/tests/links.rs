@@ -35,7 +35,7 @@ fn a_one_sided_link_forbids_a_restart_of_rusd_and_blocks_a_migration() {
 
 #[test]
 fn a_failed_dial_counts_while_the_streams_hold() {
-    for (version, level) in [("1.1.0", Warning), ("1.0.0", Blocker)] {
+    for (version, level) in [("1.2.0", Warning), ("1.1.0", Blocker), ("1.0.0", Blocker)] {
         let mut cluster = healthy(3);
         add_metric(
             &mut cluster,
@@ -43,10 +43,15 @@ fn a_failed_dial_counts_while_the_streams_hold() {
             &format!("rusd_build_info{{version=\"{version}\"}} 1"),
         );
         let mut details = details(&cluster);
+        let admits = version == "1.2.0";
+        details
+            .values_mut()
+            .for_each(|it| it.knows_admission = admits);
         details.get_mut(&2).unwrap().undialable = vec![3];
         let report = crate::diagnose_with(&cluster, &details);
         assert_eq!(level_of(&report, "m2 cannot dial m3"), Some(level));
-        assert!(report.members[1].can_restart && !report.members[2].can_restart);
+        assert!(report.members[1].can_restart);
+        assert_eq!(report.members[2].can_restart, admits);
     }
 }
 

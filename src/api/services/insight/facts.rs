@@ -113,7 +113,7 @@ impl Api {
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();
-        details.undialable = undialable;
+        (details.undialable, details.knows_admission) = (undialable, true);
         details.other_tokens = other_tokens.unwrap_or_default();
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);

@@ -1,0 +1,37 @@
+//! What Raft has decided about the processes of the members. Writer: Raft. Readers: the transport, the members actor.
+
+use crate::MemberId;
+use crate::vetting::Claims;
+use rusd_proto::Incarnation;
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock};
+
+/// The decisions at one moment.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Decisions {
+    /// What this process states about itself. None if its Raft core verifies no peers.
+    pub claims: Option<Claims>,
+    /// Whether the log has an admission for this member. The numbers of its starts may then stem from a copy.
+    pub was_admitted: bool,
+    /// The processes that are on another fork.
+    pub forked: BTreeMap<MemberId, Incarnation>,
+    /// For each member with an admission, the only process whose streams may stay open.
+    pub exclusive: BTreeMap<MemberId, Incarnation>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Vetted(RwLock<Decisions>);
+
+impl Vetted {
+    /// Publishes new decisions.
+    pub fn set(&self, decisions: Decisions) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = decisions;
+    }
+
+    /// Reads the newest ones.
+    pub fn read<T>(&self, read: impl FnOnce(&Decisions) -> T) -> T {
+        read(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}

@@ -1,0 +1,281 @@
+//! Connects [`Vetting`] to Raft: gives it Raft's state, and carries out its decisions.
+
+use super::{Core, LostData};
+use crate::gate::{Refusal, is_misaddressed};
+use crate::vetting::{Action, Facts, Vetting, VettingConfig};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use rusd_messages::MemberId;
+use rusd_messages::lineage::{Admission, Lineage};
+use rusd_messages::raft::OfferSnapshot;
+use rusd_messages::vetting::{Judgement, Sighting};
+use rusd_proto::{Incarnation, admission};
+
+fn admission_in(entry: &Entry) -> Option<Admission> {
+    let is_request = entry.get_entry_type() == EntryType::EntryNormal;
+    let (MemberId(member), process) = admission::decode(&entry.data).filter(|_| is_request)?;
+    Some(Admission {
+        term: entry.term,
+        index: entry.index,
+        member,
+        process,
+    })
+}
+
+/// Whether the sender must count. A leader and a candidate check that themselves, and a leader must be able to replace
+/// an uncommitted admission of its own member.
+fn needs_to_count(kind: MessageType) -> bool {
+    use MessageType::*;
+    !matches!(
+        kind,
+        MsgAppend
+            | MsgHeartbeat
+            | MsgTimeoutNow
+            | MsgReadIndexResp
+            | MsgRequestVote
+            | MsgRequestPreVote
+    )
+}
+
+impl Core {
+    /// Turns on the verification of peers. `lineage` is the stored one. From now on, use [`Core::step_from`] and
+    /// [`Core::offer_snapshot_from`], and store [`Core::take_lineage`] in the same record as each append batch.
+    pub fn enable_vetting(&mut self, config: VettingConfig, lineage: Lineage, now_ms: u64) {
+        let (member, committed) = (self.config.member, lineage.committed());
+        let mut vetting = Vetting::new(member, self.config.election_ms, config, lineage, now_ms);
+        let truncated = self.gate.log().truncated().index;
+        vetting.retain(|it| {
+            it.index <= committed.0.max(truncated) || self.gate.term_at(it.index) == Some(it.term)
+        });
+        self.vetting = Some(vetting);
+        self.follow_commit();
+        self.publish_vetting();
+    }
+
+    /// The lineage that belongs to the last [`Effect::Append`](super::Effect::Append), if it has changed.
+    pub fn take_lineage(&mut self) -> Option<Lineage> {
+        self.unstored_lineage.take()
+    }
+
+    /// The lineage for a member that has fetched a snapshot.
+    pub fn lineage(&self) -> Lineage {
+        self.vetting
+            .as_ref()
+            .map(|it| it.lineage().clone())
+            .unwrap_or_default()
+    }
+
+    /// Decides whether a process speaks for its member.
+    pub fn judge(&mut self, seen: &Sighting) -> Judgement {
+        self.follow_commit();
+        self.address_messages();
+        let admits = self.gate.leads()
+            && self.led_term == Some(self.gate.standing().term)
+            && self.gate.takes_change()
+            && !self.is_passive()
+            && self.lost.is_none();
+        let facts = Facts {
+            now_ms: self.now_ms,
+            committed: self.gate.committed(),
+            leader: self.gate.standing().leader,
+            admits_since_ms: self.status.elected.get().filter(|_| admits),
+            leads_alone: self.status.reads_are_local(),
+            joined: self.status.joined(),
+            is_connected: self.gate.is_connected(seen.member),
+        };
+        let Some(vetting) = &mut self.vetting else {
+            return Judgement::Accepted;
+        };
+        vetting.keep_peers(|it| self.gate.knows(it));
+        let (judgement, action) = vetting.judge(seen, &facts);
+        match action {
+            Some(Action::Admit) => self.append_admission(seen),
+            Some(Action::StepDown) => {
+                tracing::warn!(
+                    "giving up leadership: another process of this member answers at its peer URL"
+                );
+                self.gate
+                    .step_down(&self.status.succession.successors.get());
+            }
+            Some(Action::Stop(evidence)) => self.stop_for(evidence),
+            None => {}
+        }
+        self.publish_vetting();
+        judgement
+    }
+
+    fn stop_for(&mut self, evidence: Option<String>) {
+        if let Some(evidence) = evidence.filter(|_| self.lost.is_none()) {
+            self.status.set_fork(evidence);
+        }
+        self.lost_data(LostData::Incarnation);
+    }
+
+    fn append_admission(&mut self, seen: &Sighting) {
+        let member = seen.state.members.iter().find(|it| it.id == seen.member.0);
+        let Some((member, process)) = member.zip(seen.process.incarnation) else {
+            return;
+        };
+        let (term, index) = (self.gate.standing().term.0, self.gate.last().0 + 1);
+        let entry = Entry {
+            data: admission::encode(member, process),
+            ..Entry::default()
+        };
+        self.gate.propose(vec![entry], false);
+        if let Some(vetting) = self
+            .vetting
+            .as_mut()
+            .filter(|_| self.gate.last().0 == index)
+        {
+            tracing::info!("remote-peer-id" = %seen.member, %process, index, "admitting a process of a member");
+            vetting.appended(Admission {
+                term,
+                index,
+                member: member.id,
+                process,
+            });
+            self.gate.forget_progress(seen.member);
+            self.lease.forget_promise(seen.member);
+        }
+    }
+
+    /// As [`Core::step`] for a message from a known process, or as [`Core::step_at`] with `now_ms`.
+    pub fn step_from(
+        &mut self,
+        mut message: Message,
+        (member, sender): (MemberId, Incarnation),
+        now_ms: Option<u64>,
+    ) {
+        let (kind, committed) = (message.get_msg_type(), self.gate.committed());
+        if let Err(refusal) = self.check_process(&mut message, member, sender) {
+            return self.refuse(refusal);
+        }
+        let is_append = kind == MessageType::MsgAppend && !self.is_passive();
+        let entries = message
+            .entries
+            .iter()
+            .filter(|it| is_append && it.index > committed.0);
+        let admissions: Vec<_> = entries.filter_map(admission_in).collect();
+        match now_ms {
+            Some(now_ms) => self.step_at(message, now_ms),
+            None => self.step(message),
+        }
+        let Some(vetting) = &mut self.vetting else {
+            return;
+        };
+        let is_pending = |it: &Admission| it.index > committed.0;
+        if is_append
+            && admissions
+                .iter()
+                .chain(vetting.lineage().admissions.last())
+                .any(is_pending)
+        {
+            let is_logged = |it: &Admission| self.gate.term_at(it.index) == Some(it.term);
+            vetting.retain(|it| !is_pending(it) || is_logged(it));
+            admissions
+                .into_iter()
+                .filter(is_logged)
+                .for_each(|it| vetting.appended(it));
+            self.publish_vetting();
+        } else if kind == MessageType::MsgRequestVote {
+            self.address_messages();
+        }
+    }
+
+    fn check_process(
+        &mut self,
+        message: &mut Message,
+        member: MemberId,
+        sender: Incarnation,
+    ) -> Result<(), Refusal> {
+        let Some(vetting) = &mut self.vetting else {
+            return Ok(());
+        };
+        let (kind, from) = (message.get_msg_type(), MemberId(message.from));
+        if !vetting.hears(member, sender, self.now_ms)
+            || needs_to_count(kind) && !vetting.counts(from, self.gate.committed())
+        {
+            return Err(Refusal::Stale);
+        }
+        if is_misaddressed(message, vetting.incarnation()) {
+            if kind != MessageType::MsgHeartbeat {
+                return Err(Refusal::Stale);
+            }
+            message.commit = 0;
+        }
+        let leads =
+            matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) && from == member;
+        if leads
+            && (!vetting.hears_leader(message.term, sender)
+                || self.gate.contradicts_commit(message))
+        {
+            vetting.note_fork(member, sender, self.now_ms);
+            self.publish_vetting();
+            return Err(Refusal::Index);
+        }
+        Ok(())
+    }
+
+    /// As [`Core::offer_snapshot`], with the lineage of the sender. This member stops if the snapshot provably lacks an
+    /// entry that it has committed. Otherwise the new lineage is durable before the reply.
+    pub fn offer_snapshot_from(&mut self, offer: OfferSnapshot, source: &Lineage) {
+        self.follow_commit();
+        let (index, committed) = (offer.index, self.gate.committed());
+        let is_needed = self.install.is_none() && self.needs(&offer);
+        if let Some(vetting) = self.vetting.as_mut().filter(|_| is_needed) {
+            if !vetting.adopt(source, index, offer.term) {
+                offer.reply.send(false);
+                return self.stop_for(Some(format!(
+                    "this member has committed entries through {committed}, but the leader's snapshot at entry \
+                     {index} lacks some of them, as after a restore of older volumes"
+                )));
+            }
+            self.store_lineage();
+        }
+        self.offer_snapshot(offer);
+    }
+
+    /// Records what has been committed since the last call.
+    pub(super) fn follow_commit(&mut self) {
+        let (Some(vetting), gate) = (&mut self.vetting, &self.gate) else {
+            return;
+        };
+        let committed = gate.committed();
+        if committed > vetting.lineage().committed() {
+            let term = gate.standing().term;
+            if gate.leads() {
+                vetting.hears_leader(term.0, vetting.incarnation());
+            }
+            vetting.record_terms((gate.log().truncated().index, committed), term, |it| {
+                gate.term_at(it)
+            });
+        }
+        if !vetting.lineage().admissions.is_empty()
+            && self.install.is_none()
+            && vetting.take_admission(committed)
+        {
+            tracing::info!("the cluster has admitted this process");
+            self.store_lineage();
+        }
+    }
+
+    /// Begins a write for the lineage alone.
+    fn store_lineage(&mut self) {
+        self.collecting.vote.get_or_insert(self.vote_given);
+        self.collecting.must_sync = true;
+        self.publish_vetting();
+    }
+
+    pub(super) fn address_messages(&mut self) {
+        if let Some(vetting) = &self.vetting {
+            self.gate.address(|it| vetting.addressee(it));
+        }
+    }
+
+    pub(super) fn publish_vetting(&mut self) {
+        if let Some(vetting) = &self.vetting {
+            self.gate
+                .set_excluded(!vetting.counts(self.config.member, self.gate.committed()));
+            self.status.vetted.set(vetting.decisions(self.now_ms));
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The stored [`Lineage`]. Earlier releases ignore its key.
+
+use super::state::LINEAGE_KEY;
+use super::{Append, Log, LogError, LogWriter, REGION};
+use rusd_messages::lineage::{Lineage, Span};
+use rusd_messages::{Index, Term};
+
+impl Log {
+    /// The stored lineage. It is empty in a log of an earlier release.
+    pub fn lineage(&self) -> Result<Lineage, LogError> {
+        Lineage::from_bytes(&self.engine.get(REGION, LINEAGE_KEY).unwrap_or_default())
+            .ok_or_else(|| LogError::damaged(&self.config.dir, "its term history cannot be read"))
+    }
+
+    /// Prepares for a state from a peer, before Raft runs. `source` is that peer's lineage. False, and nothing changes,
+    /// if the state provably lacks an entry that this member has committed.
+    pub fn adopt_lineage(
+        &self,
+        source: &Lineage,
+        index: Index,
+        term: Term,
+    ) -> Result<bool, LogError> {
+        let (mut own, last) = (self.lineage()?, self.vote.commit);
+        if let Some(term) = self.term(last)? {
+            own.extend(Span {
+                term,
+                first: last,
+                last,
+                leader: 0,
+            });
+        }
+        let Some(next) = own.after_snapshot(source, index, term) else {
+            return Ok(false);
+        };
+        if self.term(index.0)? != Some(term.0) {
+            let append = Append {
+                must_sync: true,
+                ..Append::default()
+            };
+            self.writer().write_lineage(&append, Some(next))?;
+        }
+        Ok(true)
+    }
+}
+
+impl LogWriter {
+    /// Writes a batch, and a changed lineage in the same record.
+    pub(crate) fn write_lineage(
+        &mut self,
+        append: &Append,
+        lineage: Option<Lineage>,
+    ) -> Result<(), LogError> {
+        self.write_with(
+            append,
+            lineage.map(|it| (LINEAGE_KEY, it.to_bytes())).as_slice(),
+        )
+    }
+}
