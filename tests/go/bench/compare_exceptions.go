@@ -21,6 +21,10 @@ var exceptions = []exception{
 		covers:   quorumNeedsReserve,
 	},
 	{
+		fault:    "A member that its peers cannot dial restarts beside etcd or an older release.",
+		prevents: "Those members would keep counting the original beside an admitted copy.",
+	},
+	{
 		fault:    "A member starts from an emptied or outdated data directory.",
 		prevents: "Its vote could elect a leader that lacks acknowledged writes.",
 	},
