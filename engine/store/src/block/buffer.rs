@@ -9,6 +9,8 @@ use std::{fmt, ptr, slice};
 
 /// 2 MiB. Registering a slab makes all of it resident, so a pool grows by small ones.
 const SLAB_FRAMES: usize = 512;
+/// A sub-pool takes so many frames from its parent at a time.
+const REFILL_FRAMES: usize = 32;
 
 /// Whole pages of memory, aligned for direct I/O. They stay where they are when the buffer moves.
 pub struct Buffer(Memory);
@@ -165,6 +167,32 @@ struct Frames {
     free: Vec<Frame>,
     mapped: usize,
     max: usize,
+    parent: Option<FramePool>,
+}
+
+impl Frames {
+    /// Adds free frames if there are none, as far as `max` allows.
+    fn refill(&mut self) {
+        let room = self.max - self.mapped;
+        if !self.free.is_empty() || room == 0 {
+            return;
+        }
+        if let Some(parent) = &self.parent {
+            let mut parent = parent.0.lock();
+            parent.refill();
+            let left = parent.free.len().saturating_sub(REFILL_FRAMES.min(room));
+            self.free.extend(parent.free.drain(left..));
+        } else {
+            let count = SLAB_FRAMES.min(room);
+            let slab = Arc::new(Slab::map(count));
+            let frame = |at| Frame {
+                slab: slab.clone(),
+                address: slab.address + at * PAGE_BYTES,
+            };
+            self.free.extend((0..count).rev().map(frame));
+        }
+        self.mapped += self.free.len();
+    }
 }
 
 impl FramePool {
@@ -174,22 +202,22 @@ impl FramePool {
             free: Vec::new(),
             mapped: 0,
             max: frames_max,
+            parent: None,
         })))
+    }
+
+    /// A pool with a lock of its own, which takes up to `frames_max` frames from this one and keeps them. Sub-pools
+    /// share slabs, so a nearly empty cache makes only one resident.
+    pub(crate) fn sub_pool(&self, frames_max: usize) -> Self {
+        let pool = Self::new(frames_max);
+        pool.0.lock().parent = Some(self.clone());
+        pool
     }
 
     /// A frame, which holds what its last user left in it; `None` if all are in use.
     pub fn take(&self) -> Option<Buffer> {
         let mut frames = self.0.lock();
-        if frames.free.is_empty() && frames.mapped < frames.max {
-            let count = SLAB_FRAMES.min(frames.max - frames.mapped);
-            let slab = Arc::new(Slab::map(count));
-            let frame = |at| Frame {
-                slab: slab.clone(),
-                address: slab.address + at * PAGE_BYTES,
-            };
-            frames.free.extend((0..count).rev().map(frame));
-            frames.mapped += count;
-        }
+        frames.refill();
         let frame = frames.free.pop()?;
         Some(Buffer(Memory::Frame {
             frame,

@@ -79,7 +79,7 @@ pub(super) fn read(
         let mut buffer = Buffer::zeroed(pages);
         return Ok(fill(&mut buffer)?.then(|| Arc::new(buffer)));
     }
-    let mut vacant = cache.vacate();
+    let mut vacant = cache.vacate(page.id);
     match fill(&mut vacant.buffer)? {
         true => admit(cache, page, vacant, access).map(Some),
         false => Ok(None),

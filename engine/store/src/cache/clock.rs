@@ -39,7 +39,6 @@ struct Clock {
     pages: usize,
 }
 
-#[derive(Default)]
 pub(crate) struct Table {
     entries: PageMap<Entry>,
     clocks: [Clock; 3],
@@ -49,6 +48,15 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    pub(super) fn new(shard_bits: u32) -> Self {
+        Self {
+            entries: PageMap::new(shard_bits),
+            clocks: Default::default(),
+            doomed: Vec::new(),
+            last_ticket: 0,
+        }
+    }
+
     #[inline]
     pub fn get(&self, wanted: Wanted, access: Access) -> Option<&Frame> {
         let entry = self

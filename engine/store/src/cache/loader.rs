@@ -152,7 +152,7 @@ async fn read_run(
     cache.pages_read.fetch_add(run.len() as u64, Relaxed);
     if run.len() == 1 {
         within(device, first.id + 1)?;
-        let mut vacant = cache.vacate();
+        let mut vacant = cache.vacate(first.id);
         vacant.buffer = device.read(first.id, vacant.buffer).await?;
         return Ok(vec![admit(first, vacant)]);
     }
@@ -161,7 +161,7 @@ async fn read_run(
         .iter()
         .zip(buffer.chunks(PAGE_BYTES))
         .map(|(page, bytes)| {
-            let mut vacant = cache.vacate();
+            let mut vacant = cache.vacate(page.id);
             vacant.buffer.copy_from_slice(bytes);
             admit(*page, vacant)
         });

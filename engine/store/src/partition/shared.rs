@@ -325,7 +325,7 @@ impl Shared {
             free_pages: device_pages.saturating_sub(leased_pages),
             pending_pages: leased_pages - used_pages,
             snapshot_alarm: leased_pages - used_pages > self.config.snapshot_alarm_pages,
-            cached_pages: self.cache.table().len() as u64,
+            cached_pages: self.cache.cached_pages() as u64,
             buffered_bytes: (active.bytes()
                 + frozen.as_ref().map_or(0, |(buffer, _)| buffer.bytes()))
                 as u64,

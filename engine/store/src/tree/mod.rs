@@ -114,14 +114,10 @@ impl Tree {
 
 /// Goes down through cached pages, pinning none but the leaf. At a miss, `root` is what is missing.
 fn descend(cache: &Cache, root: &mut Root, key: &[u8]) -> Option<Frame> {
-    let table = cache.table();
-    loop {
-        let frame = table.get(root.wanted(), Access::Point)?;
-        if root.level == 0 {
-            return Some(frame.clone());
-        }
-        *root = root.towards(frame, key);
+    while root.level > 0 {
+        *root = cache.peek(root.wanted(), Access::Point, |page| root.towards(page, key))?;
     }
+    cache.get(root.wanted(), Access::Point)
 }
 
 /// None if one of the pages needs the disk.

@@ -80,14 +80,10 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn node(&mut self, level: u8, encode: impl FnOnce(&mut [u8])) -> PageRef {
-        let mut vacant = self.cache.vacate();
+        let id = self.free.allocate(1);
+        let mut vacant = self.cache.vacate(id);
         encode(&mut vacant.buffer);
-        let pointer = seal(
-            &mut vacant.buffer,
-            Kind::Node,
-            self.free.allocate(1),
-            self.generation,
-        );
+        let pointer = seal(&mut vacant.buffer, Kind::Node, id, self.generation);
         self.stage(
             pointer.id,
             self.cache
@@ -206,7 +202,7 @@ impl<'a> Output<'a> {
         for (id, bytes) in
             (self.pack_start..).zip(std::mem::take(&mut self.pack).chunks(PAGE_BYTES))
         {
-            let mut vacant = self.cache.vacate();
+            let mut vacant = self.cache.vacate(id);
             put(&mut vacant.buffer, 0, bytes);
             vacant.buffer[bytes.len()..].fill(0);
             self.stage(
