@@ -53,9 +53,9 @@ pub use index::{ChildSize, Children, KeyIndex, KeyMeta, RangeSize};
 pub use key_range::KeyRange;
 pub use mvcc::{
     Applied, BulkDelete, Change, Change as Event, ChangeKind, CompactStep, CompactionHash,
-    Estimate, HashKv, Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore, PinnedView,
-    RangeResult, ReadAt, ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views, WriteTxn,
-    check_entry,
+    CrcCache, Estimate, HashKv, Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore,
+    PinnedView, RangeResult, ReadAt, ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views,
+    WriteTxn, check_entry,
 };
 pub use record::Record;
 pub use revision::{At, MainRevision, RecordRevision, Revision};

@@ -9,12 +9,14 @@
 //! meanwhile. There is one at a time: as in etcd, a compaction that comes before the removal of the one before it has
 //! ended, or that a restart interrupts, has none.
 //!
-//! It costs a scan of everything retained: for half a million records of 256 bytes 0.1 s on sled and 0.2 s on redb, on
-//! a shared machine of two cores, without a difference to the puts that run beside it. That much later the removal
-//! begins.
+//! With a [`CrcCache`], it costs a walk of the key index and a read of what has changed. Without one, it reads everything
+//! that is retained. The removal begins afterwards.
+
+use std::time::Duration;
 
 use rusd_proto::ids::Revision;
 
+use super::crc_cache::CrcCache;
 use super::hash::PartialHash;
 use super::kept_hashes::HashKv;
 use super::pins::ReadGuard;
@@ -42,6 +44,17 @@ impl CompactionHash {
     /// Computes the hash and keeps it. Reads the whole history up to the compacted revision.
     pub fn run(self) -> StorageResult<HashKv> {
         let hash = PartialHash::new(self.revision, self.kept_at()?).finish(&self.before)?;
+        self.before.shared.hashes.keep(hash);
+        Ok(hash)
+    }
+
+    /// As [`run`](Self::run), but reads only what `cache` has no valid CRC of. `now` comes from a monotonic clock.
+    pub fn run_cached(self, cache: &mut CrcCache, now: Duration) -> StorageResult<HashKv> {
+        let hash = HashKv {
+            hash: cache.hash(&self.before, self.revision, self.kept_at()?, now)?,
+            revision: self.revision,
+            compact_revision: self.before.compacted,
+        };
         self.before.shared.hashes.keep(hash);
         Ok(hash)
     }

@@ -25,9 +25,9 @@ use crate::record::{Fields, tombstone_bytes};
 use crate::revision::{At, RecordRevision};
 
 /// The name of etcd's bucket.
-const BUCKET: &[u8] = b"key";
+pub(super) const BUCKET: &[u8] = b"key";
 /// How much is read at a time, and hashed in a step.
-const PAGE_BYTES: usize = 256 << 10;
+pub(super) const PAGE_BYTES: usize = 256 << 10;
 
 /// HashKV under way, in steps of a page each. Physical compaction waits for it.
 pub struct Hashing {
@@ -125,6 +125,17 @@ impl ReadView {
         held.is_some_and(|meta| meta.mod_revision == record)
     }
 
+    /// Whether a record is part of a hash. `kept_at` comes from [`kept_at`](Self::kept_at).
+    pub(super) fn counts(
+        &self,
+        key: &[u8],
+        record: RecordRevision,
+        tombstone: bool,
+        kept_at: Revision,
+    ) -> bool {
+        record.main > self.compacted || (!tombstone && self.holds(key, record, kept_at))
+    }
+
     /// Whether a key was deleted at a revision.
     pub(super) fn deletes_at(&self, revision: Revision) -> StorageResult<bool> {
         let mut from = RecordRevision {
@@ -205,12 +216,9 @@ impl PartialHash {
         record: &[u8],
     ) -> StorageResult<()> {
         let key = &record[Fields::read(record)?.key];
-        if revision.main <= view.compacted
-            && (tombstone || !view.holds(key, revision, self.kept_at))
-        {
-            return Ok(());
+        if view.counts(key, revision, tombstone, self.kept_at) {
+            self.append(revision, tombstone, key, record);
         }
-        self.append(revision, tombstone, key, record);
         Ok(())
     }
 
@@ -222,13 +230,26 @@ impl PartialHash {
         key: &[u8],
         record: &[u8],
     ) {
-        let (wire_key, length) = revision.wire_key(tombstone);
-        self.hash = crc32c::crc32c_append(self.hash, &wire_key[..length]);
-        let stored = if tombstone {
-            tombstone_bytes(key).min(record.len())
-        } else {
-            record.len()
-        };
-        self.hash = crc32c::crc32c_append(self.hash, &record[..stored]);
+        hashed_parts(revision, tombstone, key, record, |part| {
+            self.hash = crc32c::crc32c_append(self.hash, part);
+        });
     }
+}
+
+/// Visits the bytes that a record adds to a hash.
+pub(super) fn hashed_parts(
+    revision: RecordRevision,
+    tombstone: bool,
+    key: &[u8],
+    record: &[u8],
+    mut visit: impl FnMut(&[u8]),
+) {
+    let (wire_key, length) = revision.wire_key(tombstone);
+    visit(&wire_key[..length]);
+    let stored = if tombstone {
+        tombstone_bytes(key).min(record.len())
+    } else {
+        record.len()
+    };
+    visit(&record[..stored]);
 }

@@ -30,6 +30,8 @@ mod census;
 mod check;
 mod compaction;
 mod compaction_hash;
+mod crc;
+mod crc_cache;
 mod embedded;
 mod hash;
 mod history;
@@ -61,6 +63,7 @@ pub use bulk::{BULK_KEYS_MIN, BulkDelete};
 pub use census::Census;
 pub use compaction::CompactStep;
 pub use compaction_hash::CompactionHash;
+pub use crc_cache::CrcCache;
 pub use embedded::{
     Compare, CompareResult, CompareTarget, RangeResult, TxnOp, TxnOpResult, TxnResult,
 };

@@ -1,17 +1,21 @@
 //! The thread that hashes compactions.
 //!
-//! A hash reads the whole history, so it has a thread of its own: nobody waits for it, and everybody waits for the
+//! A hash may read the whole history, so it has a thread of its own: nobody waits for it, and everybody waits for the
 //! writer and the readers. The removal of what was compacted begins when it is done.
 
 use super::priority;
-use rusd_messages::fatal;
+use rusd_messages::{MemoryBudget, fatal};
 use rusd_storage::engine::EngineError;
-use rusd_storage::{CompactionHash, StorageError};
+use rusd_storage::{CompactionHash, CrcCache, StorageError};
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The store makes one at a time.
 const QUEUED_COMPACTIONS: usize = 1;
+/// The cached CRCs grow with the data, as the key index does. They may take one part in so many of its budget.
+const INDEX_SHARE: usize = 64;
+/// Enough for the smallest ranges in 10 GB of data.
+const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// The sending side of the thread.
 #[derive(Clone, Debug)]
@@ -27,8 +31,10 @@ impl CompactionHasher {
             .name("compaction-hash".to_owned())
             .spawn(move || {
                 priority::lower_priority();
+                let bytes = CACHE_BYTES_MAX.min(MemoryBudget::of_process().index / INDEX_SHARE);
+                let (mut cache, epoch) = (CrcCache::new(bytes), Instant::now());
                 for compaction in queue {
-                    hash(compaction);
+                    hash(compaction, &mut cache, epoch.elapsed());
                 }
             })?;
         Ok(Self { work })
@@ -40,13 +46,14 @@ impl CompactionHasher {
     }
 }
 
-fn hash(compaction: CompactionHash) {
+fn hash(compaction: CompactionHash, cache: &mut CrcCache, now: Duration) {
     let started = Instant::now();
-    match compaction.run() {
+    match compaction.run_cached(cache, now) {
         Ok(hash) => tracing::info!(
             hash = hash.hash,
             revision = hash.revision.0,
             "compact-revision" = hash.compact_revision.0,
+            "read-bytes" = cache.read_bytes(),
             took = ?started.elapsed(),
             "storing new hash"
         ),

@@ -15,8 +15,8 @@ use proptest::prelude::*;
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_storage::engine::{Engine, Memory};
 use rusd_storage::{
-    At, ChangeKind, CompactionHash, HashKv, KeyMeta, KeyRange, LogPosition, MvccOptions, MvccStore,
-    ReadAt, ReadGuard, ReadView, SealedBatch, StorageError,
+    At, ChangeKind, CompactionHash, CrcCache, HashKv, KeyMeta, KeyRange, LogPosition, MvccOptions,
+    MvccStore, ReadAt, ReadGuard, ReadView, SealedBatch, StorageError,
 };
 
 #[derive(Clone, Debug)]
@@ -109,6 +109,7 @@ struct Pair {
     compaction: Option<(CompactionHash, HashKv)>,
     /// What HashKV answers for compacted revisions.
     hashes: Vec<HashKv>,
+    crcs: CrcCache,
 }
 
 impl Pair {
@@ -127,6 +128,7 @@ impl Pair {
             pin: None,
             compaction: None,
             hashes: Vec::new(),
+            crcs: CrcCache::new(1 << 20).with_range_bytes(60),
         }
     }
 
@@ -160,7 +162,8 @@ impl Pair {
             }
             Step::Hash => {
                 if let Some((compaction, hash)) = self.compaction.take() {
-                    assert_eq!(compaction.run().unwrap(), hash);
+                    let cached = compaction.run_cached(&mut self.crcs, std::time::Duration::ZERO);
+                    assert_eq!(cached.unwrap(), hash);
                     self.hashes.push(hash);
                 }
             }
