@@ -1,6 +1,7 @@
 //! Past events for the watch hub, a page at a time.
 
-use crate::events::{self, event};
+use super::history_parts::{Splitter, events_of};
+use crate::events;
 use rusd_messages::cells::key_set::KeySet;
 use rusd_messages::reader::History;
 use rusd_messages::watch::{
@@ -8,7 +9,6 @@ use rusd_messages::watch::{
 };
 use rusd_messages::{Delivery, MemoryBudget, Port, fatal};
 use rusd_proto::ids::Revision;
-use rusd_state::kv::events::previous_of_all;
 use rusd_storage::engine::EngineError;
 use rusd_storage::{Change, ReadAt, ReadView, StorageError, StorageResult, Views};
 use std::cell::Cell;
@@ -17,8 +17,6 @@ use std::sync::Arc;
 
 /// The hub has one page outstanding at a time.
 const HISTORY_QUEUE: usize = 16;
-/// How many previous records are read together.
-const PREVIOUS_BATCH: usize = 256;
 
 /// Starts the reader of history. An error if the operating system gives no thread.
 pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
@@ -28,6 +26,16 @@ pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
 /// As [`spawn_history`]. Of a revision that is larger than a page, it keeps only the keys that the hub names in
 /// `demand`.
 pub fn spawn_history_for(views: &Views, demand: Arc<WatchDemand>) -> io::Result<Port<History>> {
+    spawn_history_pool(views, demand, 1)
+}
+
+/// As [`spawn_history_for`]. Up to `threads` read the parts of one page. All but the first start on demand.
+pub fn spawn_history_pool(
+    views: &Views,
+    demand: Arc<WatchDemand>,
+    threads: usize,
+) -> io::Result<Port<History>> {
+    let mut splitter = Splitter::new(threads, MemoryBudget::of_process().store.events);
     let (port, queue) = Port::<History>::to_thread("history", HISTORY_QUEUE);
     let views = views.clone();
     std::thread::Builder::new()
@@ -36,9 +44,14 @@ pub fn spawn_history_for(views: &Views, demand: Arc<WatchDemand>) -> io::Result<
             for request in queue {
                 let request = Delivery::open(request);
                 let keys = demand.history_keys();
-                let Some(result) = history_of(&views, &request, keys.as_deref()) else {
+                let split = splitter.read(&views.load_for_watches(), &request).map(Ok);
+                let Some(result) = split.or_else(|| history_of(&views, &request, keys.as_deref()))
+                else {
                     return;
                 };
+                if let Ok(page) = &result {
+                    splitter.observe(page);
+                }
                 let page = HistoryPage {
                     token: request.token,
                     result,
@@ -133,20 +146,7 @@ fn history_page(
     let page = bounded_changes(view, request, keys, bytes_max)?;
     let changes = page.changes.iter().flat_map(|(_, changes)| changes);
     let changes: Vec<&Change> = changes.collect();
-    let mut events = Vec::with_capacity(changes.len());
-    for changes in changes.chunks(PREVIOUS_BATCH) {
-        let previous = match request.with_previous {
-            true => previous_of_all(view, changes)?,
-            false => vec![None; changes.len()],
-        };
-        events.extend(
-            changes
-                .iter()
-                .zip(previous)
-                .map(|(change, previous)| event(change, previous)),
-        );
-    }
-    let mut events = events.into_iter();
+    let mut events = events_of(view, &changes, request.with_previous)?.into_iter();
     let revisions = page
         .changes
         .iter()
