@@ -107,9 +107,10 @@ impl Transfer {
     ) -> Result<(), E> {
         let (other, started) = (other.to_string(), Instant::now());
         let other = &[other.as_str()];
-        self.begun.with_label_values(other).inc();
+        let begun = self.begun.with_label_values(other);
+        begun.inc();
         let outcome = transfer.await;
-        self.begun.with_label_values(other).dec();
+        begun.dec();
         if outcome.is_ok() {
             self.succeeded.with_label_values(other).inc();
             self.seconds
@@ -171,8 +172,21 @@ pub(super) fn forgotten(own: MemberId, other: MemberId) {
     let _absent = [
         KNOWN.remove_label_values(&[&own, &other]),
         ACTIVE.remove_label_values(&[&own, &other]),
+        DISCONNECTED.remove_label_values(&[&own, &other]),
         ROUND_TRIP.remove_label_values(&[&other]),
+        SENT_BYTES.remove_label_values(&[&other]),
+        RECEIVED_BYTES.remove_label_values(&[&other]),
+        SENT_FAILURES.remove_label_values(&[&other]),
+        RECEIVED_FAILURES.remove_label_values(&[&other]),
     ];
+    for transfer in [Transfer::SENT, Transfer::RECEIVED] {
+        let _absent = [
+            transfer.begun.remove_label_values(&[&other]),
+            transfer.succeeded.remove_label_values(&[&other]),
+            transfer.failed.remove_label_values(&[&other]),
+            transfer.seconds.remove_label_values(&[&other]),
+        ];
+    }
 }
 
 /// The first stream to a member stands, or the last one has ended.
@@ -181,5 +195,25 @@ pub(super) fn connected(own: MemberId, other: MemberId, stands: bool) {
     ACTIVE.with_label_values(&[&own, &other]).set(stands.into());
     if !stands {
         DISCONNECTED.with_label_values(&[&own, &other]).inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_series_outlives_its_member() {
+        let (own, other) = (MemberId(1), MemberId(0xdead_0123_4567));
+        let is_named = || format!("{:?}", prometheus::gather()).contains(&other.to_string());
+        known(own, other);
+        for outcome in [Ok(()), Err(())] {
+            for transfer in [Transfer::SENT, Transfer::RECEIVED] {
+                assert_eq!(transfer.count(other, async { outcome }).await, outcome);
+            }
+        }
+        assert!(is_named());
+        forgotten(own, other);
+        assert!(!is_named());
     }
 }

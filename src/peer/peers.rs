@@ -189,10 +189,12 @@ impl Peers {
                 metrics::forgotten(own, id);
                 continue;
             }
+            let removed = published.removed.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(LAST_WORDS).await;
                 peer.tasks.shutdown().await;
-                metrics::forgotten(own, id);
+                // A snapshot that outlasted an earlier removal has been counted since.
+                removed.iter().for_each(|id| metrics::forgotten(own, *id));
             });
         }
         for member in published.members.iter().filter(|member| member.id != own.0) {
