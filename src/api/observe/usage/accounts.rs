@@ -149,11 +149,14 @@ impl Connections {
         epoch: Epoch,
         traffic: &Traffic,
     ) -> Vec<Row> {
-        let evicted = match self.0.get(&key) {
+        // Reports show closed connections only by client. Their rows would fill the table as the member ages.
+        let closed = self.0.extract_if(|_, row| row.peer.strong_count() == 0);
+        let mut evicted: Vec<Row> = closed.map(|(_, row)| row).collect();
+        evicted.extend(match self.0.get(&key) {
             Some(row) if row.client != client => Vec::from_iter(self.0.remove(&key)),
             None if self.0.len() >= CONNECTIONS_MAX => self.evict(),
             _ => Vec::new(),
-        };
+        });
         let row = self.0.entry(key).or_insert_with(|| Row {
             client,
             peer: Arc::downgrade(peer),
@@ -165,9 +168,9 @@ impl Connections {
         evicted
     }
 
-    /// Removes a quarter of the rows: closed connections first, then the idle ones.
+    /// Removes the least recently active quarter of the rows.
     fn evict(&mut self) -> Vec<Row> {
-        let rank = |row: &Row| (row.peer.strong_count() > 0, row.account.last_active);
+        let rank = |row: &Row| row.account.last_active;
         let mut ranked: Vec<_> = self.0.iter().map(|(key, row)| (rank(row), *key)).collect();
         ranked.sort_unstable();
         let evicted = ranked.iter().take(CONNECTIONS_MAX / 4);
@@ -251,7 +254,7 @@ mod tests {
             let row = ((ConnectionId(n), 0), name, &Caller::member().peer);
             let evicted = connections.add_for(row, Epoch(n as u32 / 1000), &ONE);
             evicted.into_iter().for_each(|row| clients.take(row));
-            assert!(connections.0.len() <= CONNECTIONS_MAX && clients.named.len() <= CLIENTS_MAX);
+            assert!(connections.0.len() == 2 && clients.named.len() <= CLIENTS_MAX);
         }
         assert!(connections.0.contains_key(&steady));
         let mut all = Account::default();
@@ -264,6 +267,17 @@ mod tests {
         assert_eq!((all.total.requests, all.total.bytes_out), (5001, 500_100));
         assert_eq!(all.recent(Epoch(5)), all.total);
         assert_eq!(all.recent(Epoch(9)).requests, 1001);
+    }
+
+    #[test]
+    fn the_users_of_one_open_connection_have_a_bounded_number_of_rows() {
+        let (mut connections, peer, mut left) = (Connections::default(), Caller::member().peer, 0);
+        for n in 1..1000 {
+            let row = ((ConnectionId(1), n), ClientName::of(Client::Member), &peer);
+            left += connections.add_for(row, Epoch(0), &ONE).len();
+            assert!(connections.0.len() <= CONNECTIONS_MAX);
+            assert_eq!((connections.0.len() + left) as u64, n);
+        }
     }
 
     #[test]
