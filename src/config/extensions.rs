@@ -31,12 +31,16 @@ pub struct Extensions {
     pub auto_membership: Option<AutoMembership>,
     /// Whether `--raft-log-compression` asks for compression. None with `auto`.
     pub(crate) log_compression: Option<bool>,
+    /// The default of `--reader-threads`, unless it is given. A program gives it by changing the field of `Limits`.
+    pub(crate) default_reader_threads: Option<u32>,
 }
 
 impl Extensions {
     pub(super) fn of(settings: &Settings) -> Result<Self, ConfigError> {
         let compression: String = settings.get("raft-log-compression")?;
+        let readers = settings.get("reader-threads")?;
         Ok(Self {
+            default_reader_threads: (!settings.is_given("reader-threads")).then_some(readers),
             log_compression: (compression != "auto").then(|| compression == "lz4"),
             is_version_given: !settings.get::<String>("report-version")?.is_empty(),
             read_mode: settings.get("read-mode")?,

@@ -19,7 +19,7 @@ mod sequel;
 mod window;
 
 pub(crate) use calls::own_task;
-pub(crate) use placement::Placement;
+pub(crate) use placement::{Lane, Placement};
 pub use sequel::Sequel;
 // Only for the fuzz target.
 #[doc(hidden)]
@@ -389,7 +389,7 @@ pub(crate) async fn serve_on<S: ConnectionService>(
                 continue;
             }
         };
-        tokio::spawn(async move {
+        place.shared().spawn(async move {
             let _open = (permit, guard);
             let served: BoxFuture<'static, ()> = match (tls, connection) {
                 (None, Connection::Tcp(io)) => Box::pin(serving(peer).run(io)),

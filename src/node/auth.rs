@@ -3,6 +3,7 @@
 use super::clock;
 use crate::api::auth::{Connect, Credentials, Tokens};
 use crate::config::{self, AuthToken, JwtOptions};
+use crate::process::Pools;
 use crate::reload::Reloading;
 use actix_rt::{Arbiter, ArbiterHandle, System};
 use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
@@ -12,9 +13,6 @@ use rusd_messages::{Port, Proposer};
 use rusd_state::auth::AuthViews;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-/// bcrypt gets half of the CPUs, and no more threads than this.
-const WORKERS_MAX: usize = 8;
 
 /// The keys and the workers. They come first, so that a bad key file ends a start before the disk is touched.
 pub struct AuthParts {
@@ -49,10 +47,9 @@ impl AuthParts {
                 (TokenKind::Signed, Tokens::Signed(keys.clone()), Some(keys))
             }
         };
-        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let config = AuthConfig {
             tokens: kind,
-            workers: (cpus / 2).clamp(1, WORKERS_MAX),
+            workers: Pools::of_process().passwords,
         };
         let workers = rusd_auth::spawn_workers(config.workers, bcrypt_cost)
             .map_err(|error| format!("cannot start the threads for passwords: {error}"))?;

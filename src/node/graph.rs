@@ -9,6 +9,7 @@ use super::threads::Threads;
 use crate::api::auth::Credentials;
 use crate::disk::{Disk, PromiseMarker};
 use crate::peer::{LeaseTimesLink, snapshot};
+use crate::process::Pools;
 use rusd_compactor as compactor;
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
 use rusd_lease as lease;
@@ -171,7 +172,7 @@ impl Unlinked {
                 members_config(members, member, incarnation),
                 joined_reply,
             ),
-            read: readers::spawn_readers(reader_threads)?,
+            read: readers::spawn_reader_pool(Pools::of_process().readers(reader_threads))?,
             publications,
             status,
             request_ids,
@@ -235,7 +236,8 @@ impl Unlinked {
         let Publications { auth, tokens, .. } = self.publications.clone();
         let auth = self.auth.connect(proposer.clone(), auth, tokens);
         let demand = self.watch.demand.clone();
-        let history = readers::spawn_history_for(&self.publications.views, demand)?;
+        let threads = Pools::of_process().history;
+        let history = readers::spawn_history_pool(&self.publications.views, demand, threads)?;
         let watch = self.watch.connect(watch::Links { history });
         let lease = self.lease.connect(lease::Links {
             proposer: proposer.clone(),

@@ -88,7 +88,8 @@ pub(super) struct ActorParts {
     pub(super) mvcc: MvccConfig,
     /// Whether the engine is defragmented without a request.
     pub(super) auto_defrag: bool,
-    pub(super) reader_threads: usize,
+    /// None if their number follows the CPUs.
+    pub(super) reader_threads: Option<usize>,
     pub(super) watch: WatchConfig,
     pub(super) lease: LeaseConfig,
     /// Whether leases keep their remaining time across a handover.
@@ -144,7 +145,7 @@ impl Parts {
         let version = (config.reported_version, config.given_version().is_some());
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console, readyz_peer_links, auto_membership, log_compression, assumes_no_copy,
+            has_console, readyz_peer_links, auto_membership, log_compression, default_reader_threads, assumes_no_copy,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -159,7 +160,7 @@ impl Parts {
             vetting: vetting(assumes_no_copy),
             mvcc,
             auto_defrag: gates.auto_defrag(),
-            reader_threads,
+            reader_threads: (Some(reader_threads) != default_reader_threads).then_some(reader_threads as usize),
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),
             lease_handover: gates.lease_handover(),
@@ -341,7 +342,7 @@ fn limit_parts(
     limits: config::Limits,
     election_ms: u64,
     request_timeout: Duration,
-) -> (Limits, usize, MvccConfig) {
+) -> (Limits, u32, MvccConfig) {
     let tunable = Arc::new(ArcSwap::from_pointee(tunable(&limits)));
     let config::Limits {
         quota_bytes: _,
@@ -363,7 +364,7 @@ fn limit_parts(
     let mvcc = MvccConfig {
         warning_apply: warning_apply_duration,
     };
-    (limits, reader_threads as usize, mvcc)
+    (limits, reader_threads, mvcc)
 }
 
 pub(super) fn tunable(limits: &config::Limits) -> Tunable {
@@ -447,6 +448,21 @@ mod tests {
         match config::load(flags.iter().map(OsString::from), std::iter::empty()).unwrap() {
             config::Action::Serve(config, _) => Parts::of(*config).node.actors,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_number_of_readers_is_exact_only_if_it_is_given() {
+        assert_eq!(actors(&[]).reader_threads, None);
+        assert_eq!(actors(&["--reader-threads=2"]).reader_threads, Some(2));
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("rusd.toml");
+        for (value, expected) in [(2, None), (5, Some(5))] {
+            std::fs::write(&file, format!("[rusd]\nreader-threads = {value}")).unwrap();
+            assert_eq!(
+                actors(&["--config", file.to_str().unwrap()]).reader_threads,
+                expected
+            );
         }
     }
 

@@ -11,6 +11,7 @@ mod files;
 mod limits;
 mod memory;
 mod notify;
+mod pools;
 mod pressure;
 mod restart;
 #[allow(unsafe_code)]
@@ -27,6 +28,7 @@ pub use limits::{
 pub use memory::memory_limit;
 pub(crate) use memory::{limit_memory, used_bytes};
 pub use notify::{ServiceState, notify_service_manager};
+pub(crate) use pools::Pools;
 pub(crate) use pressure::{MemoryUse, Pressure};
 pub(crate) use restart::{allow_restart, is_restartable, may_restart, restart_in_place};
 pub use restart::{restart_if_allowed, set_restartable};

@@ -33,18 +33,6 @@ pub(super) fn reserve_connections() -> usize {
         .clamp(RESERVE_CONNECTIONS_MIN, RESERVE_CONNECTIONS_MAX)
 }
 
-/// The files of one tokio runtime: epoll twice, an eventfd, and the signal pipe.
-const RUNTIME_FILES: usize = 4;
-/// So many gRPC runtimes are among the reserved files.
-const RESERVED_RUNTIMES: usize = 2;
-
-/// One for each CPU, as far as they take no more than a 64th of the files.
-pub(super) fn grpc_runtimes() -> usize {
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 64).ok());
-    cpus.min((share.unwrap_or(usize::MAX) / RUNTIME_FILES).max(RESERVED_RUNTIMES))
-}
-
 /// How many client connections the open files and the memory limit always allow.
 pub(super) fn connection_limit() -> Result<usize, ServeError> {
     Ok(connections_by_files()?.min(MemoryBudget::of_process().clients.connections))
@@ -67,7 +55,7 @@ fn connections_by_files() -> Result<usize, ServeError> {
             .unwrap_or(usize::MAX)
             .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
             .saturating_sub(2 * (reserve_connections() - RESERVE_CONNECTIONS_MIN))
-            .saturating_sub(grpc_runtimes().saturating_sub(RESERVED_RUNTIMES) * RUNTIME_FILES)
+            .saturating_sub(process::Pools::of_process().later_files())
             .min(Semaphore::MAX_PERMITS)),
     }
 }

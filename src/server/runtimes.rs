@@ -1,39 +1,133 @@
 //! The runtimes that serve the network. `listen/placement.rs` says why there are several.
 
-use super::{ServeError, disk_waits, limits};
-use crate::listen::Placement;
-use std::num::NonZero;
+use super::{ServeError, disk_waits};
+use crate::listen::{Lane, Placement};
+use crate::process::Pools;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
-use tokio::runtime::{Builder, Runtime};
+use std::{mem, thread};
+use tokio::runtime::{Builder, Handle, Runtime};
 
-/// One runtime for each CPU, and one that has a worker for each CPU.
+/// A runtime starts on demand only if the system then has so many threads left for checkpoints and snapshots.
+const SPARE_THREADS: usize = 8;
+
+/// The first shared runtime, and those that client connections have needed so far.
 pub(super) struct Runtimes {
-    /// Listeners, TLS handshakes, the peer port and background tasks.
+    /// Listeners, the peer port and background tasks.
     pub(super) shared: Runtime,
-    /// Client connections.
+    /// Dropped after `shared`, whose tasks borrow it: a task must not drop a runtime.
+    lanes: Arc<Mutex<Lanes>>,
+    clients: Placement,
+}
+
+/// Starts gRPC runtimes, and a shared runtime for each group of them.
+struct Lanes {
+    pools: Pools,
     grpc: Vec<Runtime>,
+    first_shared: Handle,
+    later_shared: Vec<Runtime>,
+}
+
+impl Lanes {
+    fn needs_shared(&self) -> bool {
+        self.grpc.len() * self.pools.shared / self.pools.grpc > self.later_shared.len()
+    }
+
+    fn start(&mut self) -> Result<Lane, ServeError> {
+        if self.needs_shared() {
+            self.later_shared
+                .push(runtime("shared", self.pools.shared_workers)?);
+        }
+        // Not `new_current_thread`: that runs a connection after each reply from another thread, not after all of them.
+        let grpc = runtime("grpc", 1).inspect(keep_a_timer)?;
+        let shared = self
+            .later_shared
+            .last()
+            .map_or(&self.first_shared, Runtime::handle);
+        let lane = Lane {
+            pinned: grpc.handle().clone(),
+            shared: shared.clone(),
+        };
+        self.grpc.push(grpc);
+        Ok(lane)
+    }
+
+    /// None if all are started, or the system has no room for another.
+    fn grow(&mut self) -> Option<Lane> {
+        if self.grpc.len() >= self.pools.grpc {
+            return None;
+        }
+        let threads = 1 + usize::from(self.needs_shared()) * self.pools.shared_workers;
+        let started = probe_threads(threads + SPARE_THREADS).and_then(|()| self.start());
+        if let Err(error) = &started {
+            self.pools.grpc = self.grpc.len();
+            let threads = self.grpc.len();
+            tracing::warn!(%error, threads, "starting no more gRPC threads; raise the limits of tasks and open files");
+        }
+        started.ok()
+    }
+}
+
+/// Fails unless the system allows so many more threads. tokio panics if it cannot start a runtime's first worker.
+fn probe_threads(count: usize) -> Result<(), ServeError> {
+    let gate = RwLock::new(());
+    let started = thread::scope(|scope| {
+        let closed = gate.write();
+        let spawn = |_| {
+            thread::Builder::new()
+                .name("probe".to_owned())
+                .spawn_scoped(scope, || drop(gate.read()))
+        };
+        let threads: Result<Vec<_>, _> = (0..count).map(spawn).collect();
+        drop(closed);
+        // The scope alone would not wait until they have exited.
+        threads.map(|all| all.into_iter().for_each(|it| drop(it.join())))
+    });
+    started.map_err(|source| ServeError::System {
+        doing: "start a thread",
+        source,
+    })
 }
 
 impl Runtimes {
     pub(super) fn start() -> Result<Self, ServeError> {
-        let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
-        // Not `new_current_thread`: that runs a connection after each reply from another thread, not after all of them.
-        let grpc = (0..limits::grpc_runtimes()).map(|_| runtime("grpc", 1).inspect(keep_a_timer));
+        let pools = Pools::of_process();
+        let shared = runtime("shared", pools.shared_workers)?;
+        let mut lanes = Lanes {
+            pools,
+            grpc: Vec::new(),
+            first_shared: shared.handle().clone(),
+            later_shared: Vec::new(),
+        };
+        let initial = (0..pools.grpc.min(Pools::INITIAL_GRPC)).map(|_| lanes.start());
+        let initial = initial.collect::<Result<_, _>>()?;
+        let lanes = Arc::new(Mutex::new(lanes));
+        let weak = Arc::downgrade(&lanes);
+        let clients = Placement::spread(initial, move || weak.upgrade()?.lock().ok()?.grow());
         Ok(Self {
-            shared: runtime("shared", cpus)?,
-            grpc: grpc.collect::<Result<_, _>>()?,
+            shared,
+            lanes,
+            clients,
         })
     }
 
     /// Where client connections run.
     pub(super) fn clients(&self) -> Placement {
-        Placement::spread(self.grpc.iter().map(|runtime| runtime.handle().clone()))
+        self.clients.clone()
     }
 
     /// Drops all tasks, and waits for blocking ones for at most `timeout` in all.
     pub(super) fn shut_down(self, timeout: Duration) {
         let started = Instant::now();
-        for runtime in self.grpc.into_iter().chain([self.shared]) {
+        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        // No further one may start.
+        lanes.pools.grpc = 0;
+        let others = [
+            mem::take(&mut lanes.grpc),
+            mem::take(&mut lanes.later_shared),
+        ];
+        drop(lanes);
+        for runtime in others.into_iter().flatten().chain([self.shared]) {
             runtime.shutdown_timeout(timeout.saturating_sub(started.elapsed()));
         }
     }

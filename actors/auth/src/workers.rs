@@ -4,8 +4,9 @@
 use crate::core::{Outcome, Task};
 use crate::stored_hash;
 use bytes::Bytes;
-use rusd_messages::{Port, Reply, fatal};
+use rusd_messages::{Delivery, Port, Reply, fatal};
 use rusd_proto::EtcdError;
+use std::ops::Range;
 use std::{io, thread};
 
 /// A task for the next idle worker.
@@ -17,25 +18,38 @@ pub struct Work {
     pub reply: Reply<Outcome>,
 }
 
-/// Starts the threads, which end when the port is dropped. `cost` is that of new hashes, from 4 to 31.
+/// Starts up to so many threads as tasks arrive. They end when the port is dropped. `cost` is that of new hashes, from
+/// 4 to 31.
 pub fn spawn_workers(threads: usize, cost: u32) -> io::Result<Port<Work>> {
     let (port, queue) = Port::<Work>::to_thread("auth_workers", threads);
-    for number in 0..threads {
-        let queue = queue.clone();
-        let thread = thread::Builder::new().name(format!("password-{number}"));
-        thread.spawn(move || {
-            for delivery in queue.iter() {
-                let Work { task, reply } = delivery.open();
-                reply.send(match task {
-                    Task::Hash(password) => Ok(hash(password.as_bytes(), cost)),
-                    Task::Verify(password, stored) => {
-                        verify(password.as_bytes(), stored.unwrap_or_default(), cost)
-                    }
-                });
-            }
-        })?;
-    }
+    spawn(0..threads, move || queue.recv().ok(), cost)?;
     Ok(port)
+}
+
+/// Starts the first of the threads with these numbers. With its first task, it starts the next.
+fn spawn(
+    mut numbers: Range<usize>,
+    receive: impl Fn() -> Option<Delivery<Work>> + Clone + Send + 'static,
+    cost: u32,
+) -> io::Result<()> {
+    let Some(number) = numbers.next() else {
+        return Ok(());
+    };
+    let serve = move || {
+        let mut has_next = false;
+        while let Some(delivery) = receive() {
+            has_next = has_next || spawn(numbers.clone(), receive.clone(), cost).is_ok();
+            let Work { task, reply } = delivery.open();
+            reply.send(match task {
+                Task::Hash(password) => Ok(hash(password.as_bytes(), cost)),
+                Task::Verify(password, stored) => {
+                    verify(password.as_bytes(), stored.unwrap_or_default(), cost)
+                }
+            });
+        }
+    };
+    let thread = thread::Builder::new().name(format!("password-{number}"));
+    thread.spawn(serve).map(drop)
 }
 
 fn hash(password: &[u8], cost: u32) -> Bytes {

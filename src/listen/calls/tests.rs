@@ -139,7 +139,8 @@ async fn after_a_long_poll_the_thread_checks_its_other_sockets() {
         let polls = Calls::new().drive(std::pin::pin!(flooded)).await;
         sender.send(polls).unwrap();
     };
-    let place = placement::Place::Pinned(Arc::new(Handle::current()));
+    let (pinned, shared) = (Handle::current(), Handle::current());
+    let place = placement::Place::Pinned(Arc::new(placement::Lane { pinned, shared }));
     place.run(Box::pin(connection)).await;
     assert!(polls.await.unwrap() <= 3);
 }
