@@ -68,9 +68,16 @@ impl Dictionaries {
         if length / EXPANSION_MAX > rest.len() {
             return None;
         }
-        let start = out.len();
-        out.resize(start + length, 0);
-        lz4::decode(rest, self.get(tag - 1)?, &mut out[start..])
+        lz4::decode(rest, self.get(tag - 1)?, length, out)
+    }
+
+    /// The value where it is stored if it is not compressed, and else in `buffer`.
+    pub fn view<'a>(&self, stored: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        if let [PLAIN, value @ ..] = stored {
+            return Some(value);
+        }
+        buffer.clear();
+        self.expand(stored, buffer).map(|()| &buffer[..])
     }
 }
 
@@ -266,11 +273,14 @@ mod tests {
         let text: Vec<u8> = (0..300_000).map(|_| random.random_range(0..3)).collect();
         let dictionaries = Dictionaries::default();
         dictionaries.push(&text[..SAMPLE_BYTES]);
-        for number in 0..2 {
+        dictionaries.push(&text[..SAMPLE_BYTES_MAX]);
+        let limits = [4 << 10, 64 << 10].map(|it| [it - 1, it, it + 1]);
+        for number in 0..3 {
             let mut prepared = Prepared::new(number, dictionaries.get(number).unwrap());
             let mut start = 0;
-            for _ in 0..2000 {
+            for round in 0..2000 {
                 let length = random.random_range(0..200_000) >> random.random_range(0..14);
+                let length = *limits.as_flattened().get(round).unwrap_or(&length);
                 let (value, mut stored, mut expanded) = (&text[start..][..length], vec![], vec![]);
                 prepared.compress(value, &mut stored);
                 dictionaries.expand(&stored, &mut expanded).unwrap();

@@ -3,15 +3,23 @@
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
+use std::ops::RangeInclusive;
 
 use lz4_sys::{LZ4_compressBound, LZ4_createStream, LZ4_freeStream, LZ4StreamEncode};
 
 type State = *mut LZ4StreamEncode;
 
+/// A value of such a size is copied behind the dictionary. LZ4 then searches one buffer instead of two, which saves a
+/// fifth of its time. A shorter value does not repay the copy of the dictionary's index.
+const ADJOINED_BYTES: RangeInclusive<usize> = 4 << 10..=64 << 10;
+/// LZ4's acceleration for those values. With pods it saves a tenth of the time, and adds 2% to the size.
+const ADJOINED_ACCELERATION: c_int = 2;
+
 // As in lz4.h of 1.10, which lz4-sys builds but does not declare in full.
 #[rustfmt::skip]
 unsafe extern "C" {
     fn LZ4_loadDictSlow(state: State, dictionary: *const u8, bytes: c_int) -> c_int;
+    fn LZ4_sizeofState() -> c_int;
     fn LZ4_resetStream_fast(state: State);
     fn LZ4_attach_dictionary(state: State, indexed: State);
     fn LZ4_compress_fast_continue(
@@ -51,46 +59,81 @@ impl Drop for Stream {
 pub struct Encoder {
     working: Stream,
     indexed: Stream,
-    _dictionary: Vec<u8>,
+    /// Its spare capacity takes an adjoined value. It never grows, because the states point into it.
+    dictionary: Vec<u8>,
 }
 
 impl Encoder {
     /// `None` if there is no memory for it.
-    pub fn new(dictionary: &[u8]) -> Option<Self> {
-        let (indexed, dictionary) = (Stream::new()?, dictionary.to_vec());
-        // SAFETY: the state points into the vector from now on, which stays beside it and is never touched.
-        unsafe { LZ4_loadDictSlow(indexed.0, dictionary.as_ptr(), length(&dictionary)?) };
+    pub fn new(content: &[u8]) -> Option<Self> {
+        let (indexed, bytes) = (Stream::new()?, length(content)?);
+        let mut dictionary = Vec::with_capacity(content.len() + ADJOINED_BYTES.end());
+        dictionary.extend_from_slice(content);
+        // SAFETY: the state points into the vector from now on, which stays beside it and keeps these bytes.
+        unsafe { LZ4_loadDictSlow(indexed.0, dictionary.as_mut_ptr(), bytes) };
         Some(Self {
             working: Stream::new()?,
             indexed,
-            _dictionary: dictionary,
+            dictionary,
         })
     }
 
     /// Appends the block to `out`; `None` if the value is too long for one.
     pub fn encode(&mut self, value: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        let (bytes, start) = (length(value)?, out.len());
+        let bytes = length(value)?;
         // SAFETY: plain numbers.
         let room = Some(unsafe { LZ4_compressBound(bytes) }).filter(|room| *room > 0)?;
-        out.resize(start + room as usize, 0);
-        let (from, to) = (value.as_ptr(), out[start..].as_mut_ptr());
-        // SAFETY: both slices have the lengths that are given. The reset makes the state forget the value before,
-        // which may be gone. With this much room the call cannot fail, so the state stays valid.
-        let written = unsafe {
-            LZ4_resetStream_fast(self.working.0);
-            LZ4_attach_dictionary(self.working.0, self.indexed.0);
-            LZ4_compress_fast_continue(self.working.0, from, to, bytes, room, 1)
-        };
-        (written > 0).then(|| out.truncate(start + written as usize))
+        out.reserve(room as usize);
+        let (from, acceleration) = self.prepare(value);
+        let to = out.spare_capacity_mut().as_mut_ptr().cast();
+        // SAFETY: `from` has `bytes`, and `to` has `room`. With this much room the call cannot fail, so the state
+        // stays valid. It returns how many bytes it has initialized.
+        unsafe {
+            let written =
+                LZ4_compress_fast_continue(self.working.0, from, to, bytes, room, acceleration);
+            (written > 0).then(|| out.set_len(out.len() + written as usize))
+        }
+    }
+
+    /// Makes the working state know the dictionary and forget the value before, which may be gone. Returns where to
+    /// read the value, and the acceleration.
+    fn prepare(&mut self, value: &[u8]) -> (*const u8, c_int) {
+        let (working, indexed) = (self.working.0, self.indexed.0);
+        if !ADJOINED_BYTES.contains(&value.len()) {
+            // SAFETY: both states are valid, and the indexed one lives as long as the other.
+            unsafe {
+                LZ4_resetStream_fast(working);
+                LZ4_attach_dictionary(working, indexed);
+            }
+            return (value.as_ptr(), 1);
+        }
+        // SAFETY: the states are separate allocations of this size, and lz4.h allows copying one that has loaded a
+        // dictionary. `new` has reserved the largest adjoined size behind the dictionary.
+        unsafe {
+            let state_bytes = LZ4_sizeofState() as usize;
+            std::ptr::copy_nonoverlapping::<u8>(indexed.cast(), working.cast(), state_bytes);
+            let behind = self.dictionary.as_mut_ptr().add(self.dictionary.len());
+            std::ptr::copy_nonoverlapping(value.as_ptr(), behind, value.len());
+            (behind, ADJOINED_ACCELERATION)
+        }
     }
 }
 
-/// Fills `out`; `None` unless the block makes exactly that much.
-pub fn decode(block: &[u8], dictionary: &[u8], out: &mut [u8]) -> Option<()> {
-    let (bytes, room, known) = (length(block)?, length(out)?, length(dictionary)?);
-    let (from, to) = (block.as_ptr(), out.as_mut_ptr());
-    // SAFETY: the slices have the lengths that are given, and it stays within them whatever the block holds.
-    let made =
-        unsafe { LZ4_decompress_safe_usingDict(from, to, bytes, room, dictionary.as_ptr(), known) };
-    (made == room).then_some(())
+/// Appends `value_bytes` to `out`; `None` unless the block makes exactly that much.
+pub fn decode(
+    block: &[u8],
+    dictionary: &[u8],
+    value_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let (bytes, known) = (length(block)?, length(dictionary)?);
+    let room = c_int::try_from(value_bytes).ok()?;
+    out.reserve(value_bytes);
+    let (from, to) = (block.as_ptr(), out.spare_capacity_mut().as_mut_ptr().cast());
+    // SAFETY: the buffers have the lengths that are given, and it stays within them whatever the block holds. It
+    // returns how many bytes it has written.
+    unsafe {
+        let made = LZ4_decompress_safe_usingDict(from, to, bytes, room, dictionary.as_ptr(), known);
+        (made == room).then(|| out.set_len(out.len() + value_bytes))
+    }
 }

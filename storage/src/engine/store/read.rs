@@ -110,7 +110,7 @@ impl Store {
             true => ControlFlow::Continue(()),
             false => visit(key, value),
         };
-        let (mut value, mut long) = (Vec::new(), Vec::<(Bytes, Bytes)>::new());
+        let (mut buffer, mut long) = (Vec::new(), Vec::<(Bytes, Bytes)>::new());
         loop {
             let has_more = self.run("scan", scan.advance())?;
             let (key, stored) = (scan.key(), scan.value());
@@ -136,11 +136,8 @@ impl Store {
                 long.push(long_keys::split(stored).ok_or_else(|| self.damaged())?);
                 continue;
             }
-            value.clear();
-            self.dictionaries
-                .expand(stored, &mut value)
-                .ok_or_else(|| self.damaged())?;
-            if visit(key, &value).is_break() {
+            let value = self.dictionaries.view(stored, &mut buffer);
+            if visit(key, value.ok_or_else(|| self.damaged())?).is_break() {
                 return Ok(());
             }
         }
