@@ -138,6 +138,7 @@ const SHELLS: &[&str] = &[
     "actors/mvcc/src/connection.rs",
     "actors/mvcc/src/engine/checkpoint.rs",
     "actors/mvcc/src/engine/checkpoint_scrub.rs",
+    "actors/mvcc/src/engine/compressor.rs",
     "actors/mvcc/src/engine/copy.rs",
     "actors/mvcc/src/engine/copying.rs",
     "actors/mvcc/src/engine/mod.rs",

@@ -17,7 +17,7 @@ const DELETE: u8 = 0;
 const PUT: u8 = 1;
 
 /// What a change takes beside its key and its value, at most.
-pub(super) const OP_BYTES: usize = 9;
+const OP_BYTES: usize = 9;
 
 /// Writes a batch down.
 pub fn encode(batch: &WriteBatch) -> Vec<u8> {

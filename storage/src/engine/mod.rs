@@ -72,8 +72,8 @@ pub use batch::{Op, WriteBatch};
 use damage::Marking;
 pub use damage::forget as forget_damage;
 pub use dir::{
-    Checkpoint, CheckpointFile, EngineDir, Import, Parts, Proven, Replacement, Retired, Rewrite,
-    SealedParts, Spare,
+    Checkpoint, CheckpointFile, EngineDir, Import, PartFrame, PartPage, Parts, Proven, Replacement,
+    Retired, Rewrite, SealedParts, Spare,
 };
 pub use error::EngineError;
 pub use files::replace as replace_file;

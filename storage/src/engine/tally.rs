@@ -41,6 +41,15 @@ impl Tally {
         self.sum = self.sum.wrapping_add(hash(key, value));
     }
 
+    /// The tally of two sets that share no record.
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            records: self.records.wrapping_add(other.records),
+            bytes: self.bytes.wrapping_add(other.bytes),
+            sum: self.sum.wrapping_add(other.sum),
+        }
+    }
+
     /// Takes back a record that was counted.
     pub fn remove(&mut self, key: &[u8], value: &[u8]) {
         self.records = self.records.wrapping_sub(1);

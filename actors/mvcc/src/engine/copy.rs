@@ -19,7 +19,7 @@ use rusd_storage::engine::{
     CheckpointFile, Direction, Engine, EngineError, Op, Rewrite, Tally, Tree, WriteBatch,
 };
 use rusd_storage::{StorageError, check_entry};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -192,8 +192,11 @@ impl<T: Target> Copy<T> {
     }
 
     fn read_page(&mut self) -> Result<Page, CopyError> {
-        let live = &*self.live;
-        let page = Page::read(live, &self.cursor, &self.end, self.page_bytes, self.damage)?;
+        let (mut page, keys) = (Page::default(), &self.cursor[..]..&self.end[..]);
+        read_records(&*self.live, keys, self.damage, |key, value| {
+            page.add(key, value);
+            page.bytes < self.page_bytes
+        })?;
         for (key, value) in &page.records {
             self.tally.add(key, value);
         }
@@ -238,38 +241,35 @@ impl<T: Target> Copy<T> {
     }
 }
 
+/// Gives `take` the records of a range, while it returns true.
+pub(super) fn read_records(
+    live: &dyn Engine,
+    keys: Range<&[u8]>,
+    damage: Damage,
+    mut take: impl FnMut(&[u8], &[u8]) -> bool,
+) -> Result<(), CopyError> {
+    let (Range { start, end }, mut checked) = (keys, Ok(()));
+    live.scan(start, end, Direction::Forward, &mut |key, value| {
+        if damage == Damage::Refused {
+            checked = check_entry(key, value);
+        }
+        match checked.is_ok() && take(key, value) {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(()),
+        }
+    })
+    .map_err(CopyError::Live)?;
+    checked.map_err(CopyError::Damaged)
+}
+
 /// Records to be copied at once.
 #[derive(Default)]
-pub(super) struct Page {
-    pub(super) records: Vec<(Bytes, Bytes)>,
-    pub(super) bytes: usize,
+struct Page {
+    records: Vec<(Bytes, Bytes)>,
+    bytes: usize,
 }
 
 impl Page {
-    /// The first records of `start..end`. It has fewer than `bytes_max` only if there are no more.
-    pub(super) fn read(
-        live: &dyn Engine,
-        start: &[u8],
-        end: &[u8],
-        bytes_max: usize,
-        damage: Damage,
-    ) -> Result<Self, CopyError> {
-        let (mut page, mut checked) = (Self::default(), Ok(()));
-        live.scan(start, end, Direction::Forward, &mut |key, value| {
-            if damage == Damage::Refused {
-                checked = check_entry(key, value);
-            }
-            page.add(key, value);
-            match checked.is_ok() && page.bytes < bytes_max {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })
-        .map_err(CopyError::Live)?;
-        checked.map_err(CopyError::Damaged)?;
-        Ok(page)
-    }
-
     fn add(&mut self, key: &[u8], value: &[u8]) {
         self.bytes += key.len() + value.len();
         let record = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));

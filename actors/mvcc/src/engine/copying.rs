@@ -162,7 +162,12 @@ impl Writer {
             return;
         };
         self.core.copy_advanced(copying.step_bytes());
-        match copying.step(&mut self.parts) {
+        let stepped = copying.step(&mut self.parts);
+        if let Copying::Increment(increment) = copying {
+            let took_ms = increment.compression_time.as_millis() as u64;
+            self.core.page_compressed(took_ms);
+        }
+        match stepped {
             Ok(finished) => self.core.page_copied(finished),
             Err(error) => self.copy_failed(error),
         }

@@ -118,6 +118,8 @@ struct Copying {
     next_page_ms: u64,
     /// When the page that is being copied was begun.
     page_began_ms: Option<u64>,
+    /// The time that another thread has spent on the last page.
+    compression_ms: u64,
     /// What it has to copy to gain on the writes.
     debt_bytes: usize,
     /// It holds what the live engine holds.
@@ -260,6 +262,13 @@ impl Core {
         }
     }
 
+    /// Another thread has worked so long for the last [`Action::CopyPage`]. That counts toward the checkpoint's half.
+    pub(super) fn page_compressed(&mut self, took_ms: u64) {
+        if let Some(copying) = &mut self.copying {
+            copying.compression_ms = took_ms;
+        }
+    }
+
     /// The last [`Action::CopyPage`] has done the work of so many bytes.
     pub fn copy_advanced(&mut self, bytes: usize) {
         if let Some(copying) = &mut self.copying {
@@ -375,8 +384,10 @@ impl Core {
         {
             copying.next_page_ms = match copying.purpose {
                 Purpose::Defragmentation => self.now_ms,
-                // A page may take less than the clock shows.
-                Purpose::Checkpoint => self.now_ms + (self.now_ms - began_ms).max(1),
+                // A page may take less than the clock shows. The next compression runs during this pause.
+                Purpose::Checkpoint => {
+                    self.now_ms + (self.now_ms - began_ms).max(1) + 2 * copying.compression_ms
+                }
             };
         }
     }
@@ -433,6 +444,7 @@ impl Core {
             started_ms: self.now_ms,
             next_page_ms: self.now_ms,
             page_began_ms: None,
+            compression_ms: 0,
             debt_bytes: 0,
             finished: false,
         });

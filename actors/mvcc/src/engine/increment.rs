@@ -3,11 +3,17 @@
 //! It runs between the batches of the engine writer, as a [`Copy`] does. It is finished when the small trees and the
 //! parts add up to the live engine's tally. If they do not, the parts are compared with the engine once. If they still
 //! do not, the engine is damaged.
+//!
+//! A full page is compressed on another thread, and joins the parts in the next step. If a batch has changed its records
+//! or its gap has moved meanwhile, that step reads and compresses a page itself. So every second step makes progress.
 
-use super::copy::{Copy, CopyError, Damage, PAGE_BYTES, Page};
+use super::compressor::Compressor;
+use super::copy::{Copy, CopyError, Damage, PAGE_BYTES, read_records};
 use rusd_storage::StorageError;
-use rusd_storage::engine::{CheckpointFile, Engine, Parts, Tally, Tree, WriteBatch};
+use rusd_storage::engine::{CheckpointFile, Engine, PartPage, Parts, Tally, Tree, WriteBatch};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What looking into a gap counts for.
 const SEEK_BYTES: usize = 8 << 10;
@@ -23,6 +29,13 @@ enum Reconciling {
     Done,
 }
 
+/// The page that the compressor has.
+struct Ahead {
+    /// From the start of its gap to the end of its records.
+    keys: Range<Vec<u8>>,
+    is_changed: bool,
+}
+
 pub(super) struct Increment {
     live: Arc<dyn Engine>,
     small_trees: Copy<CheckpointFile>,
@@ -33,6 +46,11 @@ pub(super) struct Increment {
     discarded: u64,
     reconciling: Reconciling,
     page_bytes: usize,
+    /// None if its thread could not be started.
+    compressor: Option<Compressor>,
+    ahead: Option<Ahead>,
+    /// What the compressor took for the page that the last step has collected.
+    pub(super) compression_time: Duration,
 }
 
 impl Increment {
@@ -50,11 +68,18 @@ impl Increment {
             discarded: parts.discarded(),
             reconciling: Reconciling::NotBegun,
             page_bytes: PAGE_BYTES,
+            compressor: Compressor::spawn().ok(),
+            ahead: None,
+            compression_time: Duration::ZERO,
         }
     }
 
     /// As [`Copy::tee`]. The parts are told of every batch in any case.
     pub(super) fn tee(&mut self, batch: &WriteBatch) -> Result<(), CopyError> {
+        if let Some(Ahead { keys, is_changed }) = &mut self.ahead {
+            let keys = &keys.start[..]..&keys.end[..];
+            *is_changed |= batch.ops().iter().any(|op| keys.contains(&&op.key()[..]));
+        }
         self.small_trees.tee(batch)
     }
 
@@ -65,6 +90,7 @@ impl Increment {
 
     /// Does a page of work; true when the checkpoint holds what the live engine holds.
     pub(super) fn step(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
+        self.compression_time = Duration::ZERO;
         let missing = missing_bytes(&*self.live, parts, self.small_trees.tally());
         parts.check_room(missing).map_err(CopyError::Copy)?;
         if !self.has_small_trees {
@@ -102,16 +128,46 @@ impl Increment {
         Ok(false)
     }
 
+    /// Adds the page that the compressor has to the parts. False if it had to be dropped.
+    fn load_ahead(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
+        let Some(ahead) = self.ahead.take() else {
+            return Ok(true);
+        };
+        let Some((frame, took)) = self.compressor.as_ref().and_then(Compressor::finish) else {
+            return Ok(false);
+        };
+        self.compression_time = took;
+        if ahead.is_changed || parts.gap_from(&self.cursor).start != ahead.keys.start {
+            return Ok(false);
+        }
+        parts.load_frame(frame).map_err(CopyError::Copy)?;
+        self.cursor = ahead.keys.start;
+        Ok(true)
+    }
+
     /// Copies records of the gaps from the cursor on. True if it has reached the last record.
     fn fill_gaps(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
-        let mut left = self.page_bytes;
+        let (may_defer, mut left) = (self.load_ahead(parts)?, self.page_bytes);
         while left > 0 {
             let gap = parts.gap_from(&self.cursor);
-            let (live, bytes_max) = (&*self.live, self.page_bytes);
-            let page = Page::read(live, &gap.start, &gap.end, bytes_max, Damage::Refused)?;
-            parts.load(&page.records).map_err(CopyError::Copy)?;
-            left = left.saturating_sub(page.bytes.max(SEEK_BYTES));
-            self.cursor = match page.bytes < bytes_max {
+            let mut page = PartPage::with_capacity(self.page_bytes);
+            let keys = &gap.start[..]..&gap.end[..];
+            read_records(&*self.live, keys, Damage::Refused, |key, value| {
+                page.add(key, value);
+                page.bytes() < self.page_bytes
+            })?;
+            let ends_gap = page.bytes() < self.page_bytes;
+            if let Some(compressor) = self.compressor.as_ref().filter(|_| may_defer && !ends_gap) {
+                self.ahead = Some(Ahead {
+                    keys: gap.start..page.end().to_vec(),
+                    is_changed: false,
+                });
+                compressor.start(page);
+                break;
+            }
+            left = left.saturating_sub(page.bytes().max(SEEK_BYTES));
+            parts.load_frame(page.compress()).map_err(CopyError::Copy)?;
+            self.cursor = match ends_gap {
                 true if gap.end == Tree::KvRev.range().1 => return Ok(true),
                 true => gap.end,
                 // The part that has taken the page covers it now.
@@ -294,6 +350,35 @@ mod tests {
         }
         let at_rest: u64 = member.sizes().values().sum();
         assert!(at_rest < 7 * DATA_BYTES / 4, "{at_rest}");
+    }
+
+    /// `disturb` runs while the compressor has a page in the middle of the records, and gets the first key of that page.
+    fn a_disturbed_page_is_read_again(disturb: fn(&mut Member, u64)) {
+        let base = tempfile::tempdir().unwrap();
+        let mut member = Member::start(base.path(), EngineKind::Store);
+        (0..200).for_each(|key| member.put(key));
+        member.write(None);
+        let file = member.engines.begin_incremental_checkpoint().unwrap();
+        let mut increment = Increment::begin(member.engines.engine(), file, &mut member.parts);
+        increment.page_bytes = 3000;
+        (0..6).for_each(|_| assert!(!increment.step(&mut member.parts).unwrap()));
+        let loaded = member.parts.tally_with(Tally::default()).records;
+        assert!(loaded > 0 && increment.ahead.is_some());
+        disturb(&mut member, loaded);
+        member.churn(0, Some(&mut increment));
+        assert!(!increment.step(&mut member.parts).unwrap() && increment.ahead.is_none());
+        assert!((0..100).any(|_| increment.step(&mut member.parts).unwrap()));
+        assert!(matches!(increment.reconciling, Reconciling::NotBegun));
+    }
+
+    #[test]
+    fn a_page_that_is_compacted_while_it_is_compressed_is_read_again() {
+        a_disturbed_page_is_read_again(Member::put);
+    }
+
+    #[test]
+    fn a_page_whose_gap_grows_while_it_is_compressed_is_read_again() {
+        a_disturbed_page_is_read_again(|member, _| member.parts.clear());
     }
 
     #[test]

@@ -14,6 +14,7 @@
 
 pub mod checkpoint;
 mod checkpoint_scrub;
+mod compressor;
 pub mod copy;
 mod copying;
 pub mod core;

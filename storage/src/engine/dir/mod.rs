@@ -46,7 +46,7 @@ use super::{Engine, EngineError, EngineKind, EngineOptions, Inspected, SmallFile
 pub use self::checkpoint::Checkpoint;
 pub use self::checkpoint_file::{CheckpointFile, Proven};
 pub use self::import::Import;
-pub use self::parts::{Parts, SealedParts};
+pub use self::parts::{PartFrame, PartPage, Parts, SealedParts};
 pub use self::replacement::Replacement;
 pub use self::spare::Spare;
 

@@ -22,6 +22,7 @@
 //! not add up to the engine's, and [`Parts::reconcile`] finds them again. No checkpoint is completed until they add up.
 
 mod list;
+mod page;
 mod part;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+pub use self::page::{PartFrame, PartPage};
 use self::part::Part;
 use super::{CheckpointFile, EngineDir, checkpoint, io_error};
 use crate::engine::files::Stamp;
@@ -153,11 +155,10 @@ impl Parts {
 
     /// The tally of their records and of `others`.
     pub fn tally_with(&self, others: Tally) -> Tally {
-        self.parts.iter().fold(others, |sum, part| Tally {
-            records: sum.records.wrapping_add(part.tally.records),
-            bytes: sum.bytes.wrapping_add(part.tally.bytes),
-            sum: sum.sum.wrapping_add(part.tally.sum),
-        })
+        self.parts
+            .iter()
+            .map(|part| part.tally)
+            .fold(others, Tally::plus)
     }
 
     /// The first part that ends above `key`.
@@ -186,20 +187,24 @@ impl Parts {
 
     /// Adds the first records of a gap, in order.
     pub fn load(&mut self, records: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
-        let Some(((first, _), (last, _))) = records.first().zip(records.last()) else {
+        let sizes = records.iter().map(|(key, value)| key.len() + value.len());
+        let mut page = PartPage::with_capacity(sizes.sum());
+        records.iter().for_each(|(key, value)| page.add(key, value));
+        self.load_frame(page.compress())
+    }
+
+    /// As [`load`](Self::load), for records that are compressed already.
+    pub fn load_frame(&mut self, frame: PartFrame) -> Result<(), EngineError> {
+        if frame.tally.records == 0 {
             return Ok(());
-        };
-        let at = self.part_for(first);
-        let at = at.map_err(|error| io_error(&self.dir, "create a part in", &error))?;
-        let sizes = (records.iter()).map(|(key, value)| codec::OP_BYTES + key.len() + value.len());
-        let (part, mut changes) = (&mut self.parts[at], Vec::with_capacity(sizes.sum()));
-        for (key, value) in records {
-            codec::put(&mut changes, key, value);
-            part.tally.add(key, value);
-            part.loaded_bytes += (key.len() + value.len()) as u64;
         }
-        part.end = [last, &[0][..]].concat();
-        let mut written = part.append(&self.dir, &changes);
+        let at = self.part_for(&frame.keys.start);
+        let at = at.map_err(|error| io_error(&self.dir, "create a part in", &error))?;
+        let part = &mut self.parts[at];
+        part.tally = part.tally.plus(frame.tally);
+        part.loaded_bytes += frame.tally.bytes;
+        part.end = frame.keys.end;
+        let mut written = frame.compressed.and_then(|it| part.append(&self.dir, &it));
         if written.is_ok() && part.loaded_bytes >= self.part_bytes {
             // Little is then left to sync at the end.
             written = part.sync(&self.dir);

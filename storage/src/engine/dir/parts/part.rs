@@ -60,11 +60,11 @@ impl Part {
         dir.join(name(self.number))
     }
 
-    /// Appends encoded changes as one frame.
-    pub(super) fn append(&mut self, dir: &Path, changes: &[u8]) -> io::Result<()> {
+    /// Appends [compressed](compress) changes as one frame.
+    pub(super) fn append(&mut self, dir: &Path, compressed: &[u8]) -> io::Result<()> {
         self.check_undisturbed(dir)?;
         let mut file = FrameWriter::resume(&self.path(dir), self.position)?;
-        file.write(&compress(changes)?)?;
+        file.write(compressed)?;
         (self.position, self.stamp) = (file.position(), Stamp::of(&self.path(dir)));
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Part {
     pub(super) fn write_removals(&mut self, dir: &Path) -> io::Result<()> {
         match std::mem::take(&mut self.removals) {
             removals if removals.is_empty() => Ok(()),
-            removals => self.append(dir, &removals),
+            removals => self.append(dir, &compress(&removals)?),
         }
     }
 
@@ -106,7 +106,7 @@ impl Part {
     }
 }
 
-fn compress(changes: &[u8]) -> io::Result<Vec<u8>> {
+pub(super) fn compress(changes: &[u8]) -> io::Result<Vec<u8>> {
     let mut compressor = zstd::bulk::Compressor::new(LEVEL)?;
     compressor.window_log(WINDOW_LOG)?;
     compressor.compress(changes)
