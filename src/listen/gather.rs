@@ -8,19 +8,23 @@
 //! there is enough. It takes no turn if all calls with output run on the connection's own task. `benches/gather.rs`
 //! measures the processor time of the serving thread with and without this.
 //!
+//! The write that makes it enough is not copied: it goes to the socket together with the buffer.
+//!
 //! It says that it cannot write vectored, because then `h2` copies frames below a kilobyte into its own buffer
 //! instead of flushing after each.
 
 use super::calls::Executor;
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// What the buffer holds at most: a few frames of the largest size.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
-/// This much is worth a system call without waiting for more.
-const ENOUGH_BYTES: usize = 32 * 1024;
+/// This much is worth a system call without waiting for more. A fourth frame would exceed a TCP packet of 64 KiB.
+const ENOUGH_BYTES: usize = 3 * FRAME_BYTES;
+/// The largest frame that most clients accept. More usually follows one of this size.
+const FRAME_BYTES: usize = 16 * 1024;
 /// Turns of the other tasks, each of which added something, before a flush writes all the same.
 const TURNS_MAX: u32 = 4;
 /// After this much in a row the other tasks of the thread have a turn: a large reply takes long to hand over, and small
@@ -82,27 +86,31 @@ impl<I> GatheringIo<I> {
 }
 
 impl<I: AsyncWrite + Unpin> GatheringIo<I> {
-    /// Writes everything gathered.
-    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(rest) = self.gathered.get(self.written..)
-            && !rest.is_empty()
-        {
+    /// Writes everything gathered. Returns how much of `more` the socket has taken with it, which is never nothing
+    /// unless `more` is empty.
+    fn poll_drain(&mut self, context: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
+        while self.written < self.gathered.len() + more.len().min(1) {
             if self.in_a_row >= TURN_BYTES {
                 self.in_a_row = 0;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let taken = ready!(Pin::new(&mut self.io).poll_write(context, rest))?;
+            let (io, rest) = (Pin::new(&mut self.io), &self.gathered[self.written..]);
+            let taken = ready!(match (rest, more) {
+                (only, []) | ([], only) => io.poll_write(context, only),
+                _ => io.poll_write_vectored(context, &[rest, more].map(IoSlice::new)),
+            })?;
             if taken == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.written += taken;
             self.in_a_row += taken;
         }
+        let taken = self.written - self.gathered.len();
         self.gathered.clear();
         self.gathered.shrink_to(KEPT_BYTES);
         (self.written, self.waited_before, self.turns) = (0, 0, 0);
-        Poll::Ready(Ok(()))
+        Poll::Ready(Ok(taken))
     }
 }
 
@@ -123,11 +131,17 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GatheringIo<I> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.waiting() + bytes.len() > GATHERED_BYTES_MAX {
-            ready!(this.poll_drain(context))?;
-            if bytes.len() > GATHERED_BYTES_MAX {
-                return Pin::new(&mut this.io).poll_write(context, bytes);
-            }
+        let total = this.waiting() + bytes.len();
+        if total >= ENOUGH_BYTES && this.io.is_write_vectored() || bytes.len() > GATHERED_BYTES_MAX
+        {
+            return this.poll_drain(context, bytes);
+        }
+        if total > GATHERED_BYTES_MAX {
+            ready!(this.poll_drain(context, &[]))?;
+        }
+        if total > FRAME_BYTES {
+            let room = ENOUGH_BYTES.saturating_sub(this.gathered.len());
+            this.gathered.reserve_exact(room);
         }
         if this.written >= GATHERED_BYTES_MAX {
             // A socket that is never quite empty must not make the buffer grow.
@@ -145,13 +159,13 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GatheringIo<I> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        ready!(this.poll_drain(context))?;
+        ready!(this.poll_drain(context, &[]))?;
         Pin::new(&mut this.io).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        ready!(this.poll_drain(context))?;
+        ready!(this.poll_drain(context, &[]))?;
         Pin::new(&mut this.io).poll_shutdown(context)
     }
 }
@@ -168,6 +182,7 @@ mod tests {
         room: usize,
         writes: Vec<Vec<u8>>,
         shut_down: bool,
+        is_vectored: bool,
     }
 
     impl AsyncWrite for Socket {
@@ -184,6 +199,20 @@ mod tests {
             this.room -= taken;
             this.writes.push(bytes[..taken].to_vec());
             Poll::Ready(Ok(taken))
+        }
+
+        fn poll_write_vectored(
+            self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            let count = if self.is_vectored { slices.len() } else { 1 };
+            let slices: Vec<&[u8]> = slices[..count].iter().map(|it| &**it).collect();
+            self.poll_write(context, &slices.concat())
+        }
+
+        fn is_write_vectored(&self) -> bool {
+            self.is_vectored
         }
 
         fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -257,6 +286,27 @@ mod tests {
         write(&mut io, &[0; ENOUGH_BYTES]);
         assert!(flush(&mut io));
         assert_eq!(io.io.writes.len(), 1);
+    }
+
+    #[test]
+    fn the_write_that_makes_it_enough_is_not_gathered_wherever_the_socket_stops() {
+        let large: Vec<u8> = (0..ENOUGH_BYTES).map(|it| (it % 251) as u8).collect();
+        for room in [0, 3, 4, 5, ENOUGH_BYTES + 4] {
+            let mut io = connection(room);
+            io.io.is_vectored = true;
+            write(&mut io, b"head");
+            let mut context = Context::from_waker(Waker::noop());
+            let polled = Pin::new(&mut io).poll_write(&mut context, &large);
+            let taken = room.saturating_sub(4);
+            match polled {
+                Poll::Ready(found) => assert!(taken > 0 && found.unwrap() == taken),
+                Poll::Pending => assert_eq!(taken, 0),
+            }
+            assert!(io.gathered.len() <= 4 && io.io.writes.len() <= 1);
+            io.io.room = usize::MAX;
+            assert!(write(&mut io, &large[taken..]) && (flush(&mut io) || flush(&mut io)));
+            assert!(io.io.writes.concat() == [b"head", &large[..]].concat());
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! What makes a reply large are its records, which are marshalled already. So a message is taken apart into [`Part`]s:
 //! what is encoded at once because it is little, and lists of records.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue};
 use http_body::Frame;
 use prost::Message;
@@ -31,6 +31,10 @@ use tonic::{Response, Status};
 pub(super) const LARGE_BYTES: usize = 64 * 1024;
 /// What is encoded at a time: enough for a few frames, too little for anybody to wait for.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
+/// The same for a unary reply. It is three full frames, which the connection writes with one system call.
+const UNARY_PIECE_BYTES: usize = 48 * 1024;
+/// The most that a field's key and length take.
+const FIELD_HEAD_BYTES: usize = 15;
 
 /// A part of an encoded message.
 #[derive(Clone, Debug)]
@@ -185,22 +189,24 @@ pub fn in_pieces(mut response: http::Response<Body>) -> http::Response<Body> {
 pub(super) struct Pieces {
     /// Encoded and not sent yet.
     piece: BytesMut,
-    /// A record too large to be copied into a piece, whose key and length are in the last one.
-    whole: Option<Bytes>,
+    piece_bytes: usize,
+    /// What is left of the current part or record.
+    rest: Bytes,
     parts: VecDeque<Part>,
     trailers: bool,
 }
 
 impl Pieces {
     fn new(Large(length, Parts(parts)): Large) -> Self {
-        let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+        let mut piece = BytesMut::new();
         // gRPC's prefix: not compressed, and the length.
         piece.put_u8(0);
         piece.put_u32(length);
         rusd_proto::codec::count_sent(length as usize);
         Self {
             piece,
-            whole: None,
+            piece_bytes: UNARY_PIECE_BYTES,
+            rest: Bytes::new(),
             parts,
             trailers: true,
         }
@@ -212,48 +218,52 @@ impl Pieces {
         message.take_apart(&mut parts);
         Self {
             piece: start,
-            whole: None,
+            piece_bytes: PIECE_BYTES,
+            rest: Bytes::new(),
             parts: parts.0,
             trailers: false,
         }
     }
 
     /// The next piece of the message; None when there is no more of it.
+    ///
+    /// A record of [`PIECE_BYTES`] is a piece itself. Smaller ones are copied once, and are split where a piece is full.
     pub(super) fn next_piece(&mut self) -> Option<Bytes> {
-        if let Some(whole) = self.whole.take() {
-            return Some(whole);
-        }
-        while self.piece.len() < PIECE_BYTES
-            && let Some(part) = self.parts.front_mut()
-        {
-            match part {
-                Part::Encoded(bytes) => self.piece.extend_from_slice(bytes),
-                Part::Records(field, records) => {
-                    if let Some(record) = records.next() {
-                        self.piece
-                            .reserve(key_len(*field) + encoded_len_varint(record.len() as u64));
-                        encode_key(*field, WireType::LengthDelimited, &mut self.piece);
-                        encode_varint(record.len() as u64, &mut self.piece);
-                        if record.len() >= PIECE_BYTES {
-                            self.whole = Some(record);
-                            return Some(self.take_piece());
-                        }
-                        self.piece.put(record);
-                        continue;
-                    }
-                }
+        while self.rest.len() < PIECE_BYTES {
+            let room = self.piece_bytes.saturating_sub(self.piece.len());
+            let taken = self.rest.len().min(room);
+            if taken > 0 {
+                self.piece.reserve(room);
+                self.piece.extend_from_slice(&self.rest[..taken]);
+                self.rest.advance(taken);
             }
-            self.parts.pop_front();
+            if room - taken < FIELD_HEAD_BYTES || !self.begin_next() {
+                break;
+            }
         }
-        (!self.piece.is_empty()).then(|| self.take_piece())
+        let piece = match self.piece.is_empty() {
+            true => std::mem::take(&mut self.rest),
+            false => std::mem::take(&mut self.piece).freeze(),
+        };
+        (!piece.is_empty()).then_some(piece)
     }
 
-    fn take_piece(&mut self) -> Bytes {
-        let next = match self.parts.is_empty() {
-            true => BytesMut::new(),
-            false => BytesMut::with_capacity(PIECE_BYTES),
-        };
-        std::mem::replace(&mut self.piece, next).freeze()
+    /// Moves on to the next part or record. False at the end of the message.
+    fn begin_next(&mut self) -> bool {
+        match self.parts.front_mut() {
+            None => return false,
+            Some(Part::Encoded(bytes)) => self.rest = std::mem::take(bytes),
+            Some(Part::Records(field, records)) => {
+                if let Some(record) = records.next() {
+                    encode_key(*field, WireType::LengthDelimited, &mut self.piece);
+                    encode_varint(record.len() as u64, &mut self.piece);
+                    self.rest = record;
+                    return true;
+                }
+            }
+        }
+        self.parts.pop_front();
+        true
     }
 }
 
@@ -390,6 +400,21 @@ mod tests {
         let (pieces, _) = sent(response(reply.clone()).unwrap()).await;
         assert!(pieces.iter().all(|piece| piece.len() < 3 * PIECE_BYTES));
         assert_eq!(pieces.concat()[PREFIX_BYTES..], reply.encode_to_vec());
+    }
+
+    #[tokio::test]
+    async fn pieces_fill_their_memory_and_a_large_record_is_not_copied() {
+        // The end of the first piece passes over the head of the third record.
+        for first in 19_050..19_150 {
+            let reply = reply(&[first, 30_000, 15_000, 30_000, 15_000, PIECE_BYTES]);
+            let (mut pieces, _) = sent(response(reply.clone()).unwrap()).await;
+            assert!(pieces.concat()[PREFIX_BYTES..] == reply.encode_to_vec());
+            assert_eq!(pieces[3].as_ptr(), reply.kvs[5].as_ptr());
+            for piece in pieces.drain(..2) {
+                assert!(piece.len() > UNARY_PIECE_BYTES - FIELD_HEAD_BYTES);
+                assert_eq!(piece.try_into_mut().unwrap().capacity(), UNARY_PIECE_BYTES);
+            }
+        }
     }
 
     #[test]
