@@ -2,7 +2,7 @@
 
 use crate::core::{Core, Effect};
 use crate::start::Links;
-use crate::wire;
+use crate::{metrics, wire};
 use raft::eraftpb::{Message, MessageType};
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Term};
@@ -20,6 +20,7 @@ pub(crate) fn join_sends(effects: &mut Vec<Effect>) {
 
 /// Performs [`Effect::Send`]. What a full queue refuses is reported to the core.
 pub(crate) fn send(mut messages: Vec<Message>, links: &Links, core: &mut Core) {
+    metrics::PEER_MESSAGES_SENT.inc_by(messages.len() as u64);
     let is_snapshot = |message: &mut Message| message.get_msg_type() == MessageType::MsgSnapshot;
     for message in messages.extract_if(.., is_snapshot) {
         let member = MemberId(message.to);

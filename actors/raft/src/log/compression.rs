@@ -17,6 +17,10 @@ const RECORD_BYTES_MIN: u64 = 8 << 10;
 /// No LZ4 block expands by more than this factor.
 const EXPANSION_MAX: usize = 255;
 
+/// LZ4's acceleration. Each write waits for the compression, and the log keeps its bytes only briefly. With pods, this
+/// takes a quarter less time than the default, and writes a quarter more.
+pub(super) const ACCELERATION: usize = 8;
+
 /// raft-engine's setting. It holds until the log is closed.
 pub(super) fn threshold(compresses: bool) -> ReadableSize {
     ReadableSize(if compresses { RECORD_BYTES_MIN } else { 0 })

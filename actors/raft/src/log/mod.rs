@@ -617,6 +617,7 @@ fn open_engine(
         // It is shown only verified records, so it has nothing to tolerate.
         recovery_mode: RecoveryMode::AbsoluteConsistency,
         batch_compression_threshold: compression::threshold(compresses),
+        compression_level: Some(compression::ACCELERATION),
         target_file_size: ReadableSize(config.segment_bytes),
         purge_threshold: ReadableSize(purge_threshold(config)),
         // Recycled files may leave holes in the numbering after a crash, which would hide a missing segment.
