@@ -228,6 +228,11 @@ impl Monitor {
                 continue;
             }
             let is_short = self.status.vitals.is_peer_short(MemberId(voter.id));
+            // A voter that only calls cannot report. If it is full, it pauses its own log.
+            let id = MemberId(voter.id);
+            let only_calls = !connected.contains_key(&id)
+                && self.connections.health().is_caller(id, self.clock.now_ms());
+            let is_short = is_short.or(only_calls.then_some(false));
             peers.voters += 1;
             peers.with_room += usize::from(is_short == Some(false));
             peers.full += usize::from(is_short == Some(true));

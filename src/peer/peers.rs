@@ -291,6 +291,16 @@ impl Peers {
         }
     }
 
+    /// Takes the sender of any request. A member that cannot be dialled gives no other sign of life.
+    pub(super) fn called_by(&self, id: MemberId) {
+        let Shared {
+            connections, clock, ..
+        } = &self.shared;
+        if connections.get(id).is_none() && self.outbox.has_stream(id) {
+            connections.health().note_caller(id, clock.now_ms());
+        }
+    }
+
     /// What is sent to a member on a stream that it has asked for; None if it is not known.
     pub fn attach(&self, id: MemberId, kind: Kind) -> Option<LinkReader> {
         Some(self.lock().get(&id)?.queue.attach(kind.link()))

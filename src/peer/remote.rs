@@ -238,11 +238,7 @@ impl Remote {
 
     pub(super) fn fault(&self) -> Option<PeerFault> {
         let failure = self.failure().clone();
-        match failure.filter(|_| *self.streams() == 0) {
-            _ if self.vetted.is_forked() => Some(PeerFault::Forked),
-            Some(error) => Some(PeerFault::Failed(error)),
-            None => self.vetted.has_copy().then_some(PeerFault::Copied),
-        }
+        self.vetted.fault(failure.filter(|_| *self.streams() == 0))
     }
 
     /// Whether it is connected, and understands what only members of rusd do.

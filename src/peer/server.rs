@@ -75,6 +75,9 @@ impl PeerServer {
     pub async fn call(&self, request: Request<impl RequestBody>) -> Response<PeerBody> {
         let headers = request.headers().clone();
         let answer = self.route(request).await;
+        if let Some(from) = handshake::sender(&headers).filter(|_| answer.is_ok()) {
+            self.peers.called_by(from);
+        }
         let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
         self.peers

@@ -10,7 +10,7 @@ use super::stream::Kind;
 use crate::config::EtcdUrl;
 use http::{HeaderMap, StatusCode};
 use refusals::{BUSY, judgement_in, response_to};
-use rusd_messages::cells::moment::Moment;
+use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::PeerQueue;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::raft::Step;
@@ -18,9 +18,11 @@ use rusd_messages::vetting::{Contact, Judgement, PeerInput, Sighting};
 use rusd_messages::{MemberId, Port, Published, RaftStatus, Refused, Reply};
 use rusd_proto::Incarnation;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// How long a refused caller is reported after its last call.
+const REPORTED_MS: u64 = 10_000;
 /// The default of `--initial-advertise-peer-urls`.
 const DEFAULT_URL: &str = "http://localhost:2380";
 
@@ -44,7 +46,8 @@ pub(super) struct Vetted {
     id: MemberId,
     shared: Shared,
     queue: Arc<PeerQueue>,
-    copy_called: Moment,
+    /// Why and when a caller was last refused.
+    refused: Mutex<Option<(Judgement, u64)>>,
     /// Held during a call back, so that a peer has one at a time.
     last_call_back: tokio::sync::Mutex<Option<call_back::CallBack>>,
 }
@@ -111,7 +114,7 @@ impl Vetting {
             id,
             shared,
             queue,
-            copy_called: Moment::default(),
+            refused: Mutex::default(),
             last_call_back: Default::default(),
         })
     }
@@ -280,13 +283,47 @@ impl Vetted {
     ) -> Result<(), Refusal> {
         let at_own_url = is_sent_to_own_url(&self.shared, headers);
         let report = |found| self.report(Contact::Called { at_own_url, found }, headers);
-        response_to(match report(None).await? {
+        let judgement = match report(None).await? {
             Judgement::CallBack => report(Some(self.call_back(urls, headers).await)).await?,
             judgement => judgement,
-        })
+        };
+        match judgement {
+            Judgement::Accepted => {
+                self.refused().take_if(|it| it.0 != Judgement::Copy);
+            }
+            _ => *self.refused() = Some((judgement, self.shared.clock.now_ms())),
+        }
+        response_to(judgement)
     }
 
-    pub(super) fn is_forked(&self) -> bool {
+    fn refused(&self) -> MutexGuard<'_, Option<(Judgement, u64)>> {
+        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What an operator should know. `failure` is the error of the last dial, while no stream is open.
+    pub(super) fn fault(&self, failure: Option<String>) -> Option<PeerFault> {
+        let is_absent = !self.queue.is_dialled() && self.shared.connections.get(self.id).is_none();
+        let is_recent = |at_ms| self.shared.clock.now_ms() < at_ms + REPORTED_MS;
+        match *self.refused() {
+            _ if self.is_forked() => Some(PeerFault::Forked),
+            Some((Judgement::Forked, _)) if is_absent => Some(PeerFault::Forked),
+            Some((
+                it @ (Judgement::Unconfirmed | Judgement::Superseded | Judgement::OtherToken),
+                at_ms,
+            )) if is_absent && is_recent(at_ms) => {
+                let reasons = failure
+                    .into_iter()
+                    .chain(response_to(it).err().map(|it| it.body.to_owned()));
+                Some(PeerFault::Failed(reasons.collect::<Vec<_>>().join("; ")))
+            }
+            Some((Judgement::Copy, at_ms)) if failure.is_none() && is_recent(at_ms) => {
+                Some(PeerFault::Copied)
+            }
+            _ => failure.map(PeerFault::Failed),
+        }
+    }
+
+    fn is_forked(&self) -> bool {
         self.own
             .raft
             .vetted

@@ -13,8 +13,6 @@ use rusd_proto::Incarnation;
 
 /// How long a result is reused for the same caller. The dials of the streams can confirm it sooner.
 const REUSE_MS: u64 = 1_000;
-/// How long a copy is reported after its last call.
-const COPY_REPORTED_MS: u64 = 10_000;
 const URLS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +44,6 @@ impl Vetted {
             }
         }
         let at_ms = clock.now_ms();
-        if found == Found::Twin {
-            self.copy_called.set(Some(at_ms));
-        }
         *last = Some(CallBack {
             caller,
             at_ms,
@@ -86,12 +81,5 @@ impl Vetted {
         let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
         let response = dial::request(connector, url, request.ok()?, timeout).await;
         Some(response.ok()?.into_parts().0.headers)
-    }
-
-    /// Whether a copy of the peer has called lately.
-    pub(in crate::peer) fn has_copy(&self) -> bool {
-        self.copy_called
-            .get()
-            .is_some_and(|it| self.shared.clock.now_ms() < it + COPY_REPORTED_MS)
     }
 }

@@ -10,6 +10,9 @@ use std::task::Waker;
 /// A report after such a gap wakes the reader, which may have given up on the peer.
 const GAP_MS: u64 = 2_000;
 
+/// A peer probes every 4 seconds.
+const CALLER_MS: u64 = 6_000;
+
 /// The newest report of each peer, and when it arrived.
 pub type Reports = BTreeMap<MemberId, (u64, Report)>;
 
@@ -19,6 +22,8 @@ pub type Reports = BTreeMap<MemberId, (u64, Report)>;
 pub struct PeerHealth {
     reports: Mutex<Reports>,
     reader: OnceLock<Waker>,
+    /// When each peer that cannot be dialled has last called this member.
+    callers: Mutex<BTreeMap<MemberId, u64>>,
     /// The voters with which this member needs a link before it is first ready.
     pub awaited: MemberList,
     /// The peers that should not become the leader.
@@ -62,6 +67,20 @@ impl PeerHealth {
             self.wake();
         }
         true
+    }
+
+    /// Records a request from an accepted peer that this member cannot dial. No report travels on such a link.
+    pub fn note_caller(&self, peer: MemberId, now_ms: u64) {
+        let mut callers = locked(&self.callers);
+        callers.retain(|_, at_ms| now_ms < *at_ms + CALLER_MS);
+        callers.insert(peer, now_ms);
+    }
+
+    /// Whether such a peer still runs.
+    pub fn is_caller(&self, peer: MemberId, now_ms: u64) -> bool {
+        locked(&self.callers)
+            .get(&peer)
+            .is_some_and(|it| now_ms < it + CALLER_MS)
     }
 
     pub(super) fn wake(&self) {

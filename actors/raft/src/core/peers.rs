@@ -4,10 +4,10 @@ use super::{Core, LostData};
 use crate::gate::{Refusal, is_misaddressed};
 use crate::vetting::{Action, Facts, Vetting, VettingConfig};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use rusd_messages::MemberId;
 use rusd_messages::lineage::{Admission, Lineage};
 use rusd_messages::raft::OfferSnapshot;
 use rusd_messages::vetting::{Judgement, Sighting};
+use rusd_messages::{Index, MemberId};
 use rusd_proto::{Incarnation, admission};
 
 fn admission_in(entry: &Entry) -> Option<Admission> {
@@ -81,6 +81,7 @@ impl Core {
             leads_alone: self.status.reads_are_local(),
             joined: self.status.joined(),
             is_connected: self.gate.is_connected(seen.member),
+            acknowledged_by_others: self.acknowledged_without(seen.member),
         };
         let Some(vetting) = &mut self.vetting else {
             return Judgement::Accepted;
@@ -101,6 +102,19 @@ impl Core {
         }
         self.publish_vetting();
         judgement
+    }
+
+    fn acknowledged_without(&self, member: MemberId) -> Index {
+        let voters = &self.gate.membership().conf().state.voters;
+        let others = voters.iter().filter(|it| **it != member.0);
+        let mut matched: Vec<_> = others
+            .filter_map(|it| self.gate.matched(MemberId(*it)))
+            .collect();
+        matched.sort_unstable();
+        matched
+            .into_iter()
+            .nth_back(voters.len() / 2)
+            .unwrap_or_default()
     }
 
     fn stop_for(&mut self, evidence: Option<String>) {
@@ -191,9 +205,16 @@ impl Core {
             return Ok(());
         };
         let (kind, from) = (message.get_msg_type(), MemberId(message.from));
-        if !vetting.hears(member, sender, self.now_ms)
-            || needs_to_count(kind) && !vetting.counts(from, self.gate.committed())
-        {
+        if !vetting.hears(member, sender, self.now_ms) {
+            return Err(Refusal::Stale);
+        }
+        if needs_to_count(kind) && !vetting.counts(from, self.gate.committed()) {
+            if matches!(
+                kind,
+                MessageType::MsgRequestPreVoteResponse | MessageType::MsgRequestVoteResponse
+            ) {
+                vetting.ignored_vote(from, self.now_ms);
+            }
             return Err(Refusal::Stale);
         }
         if is_misaddressed(message, vetting.incarnation()) {

@@ -242,6 +242,14 @@ impl Vetting {
             .peers
             .get_mut(&seen.member)
             .filter(|it| is_possible && it.next_admission_ms <= facts.now_ms)?;
+        // A full or stalled disk still answers heartbeats. A slow one reaches a recent commit index, but not the newest.
+        peer.awaited.take_if(|it| it.1 <= facts.now_ms);
+        let awaited = peer
+            .awaited
+            .get_or_insert((facts.committed, facts.now_ms + 5 * self.election_ms));
+        if facts.acknowledged_by_others < awaited.0 {
+            return None;
+        }
         peer.next_admission_ms = facts.now_ms + 2 * self.election_ms;
         Some(Action::Admit)
     }

@@ -51,6 +51,8 @@ pub(crate) struct Facts {
     pub(crate) joined: Option<Index>,
     /// Whether a stream from the URL of the sighted member is open.
     pub(crate) is_connected: bool,
+    /// The last entry that a quorum without that member has acknowledged to this leader.
+    pub(crate) acknowledged_by_others: Index,
 }
 
 /// What Raft must do after a sighting.
@@ -78,6 +80,10 @@ struct Peer {
     forked: Option<(Incarnation, u64)>,
     /// When this leader may append the next admission.
     next_admission_ms: u64,
+    /// A commit index that the other voters must reach before an admission, and when it expires.
+    awaited: Option<(Index, u64)>,
+    /// When the next warning about a stuck admission is due.
+    next_warning_ms: u64,
 }
 
 /// See the module.
@@ -199,6 +205,22 @@ impl Vetting {
             it.claims
                 .is_none_or(|claims| counts(admissions, committed, id(it), &claims))
         })
+    }
+
+    /// Explains an election that fails because a member's vote does not count.
+    pub(crate) fn ignored_vote(&mut self, member: MemberId, now_ms: u64) {
+        if let Some(peer) = self
+            .peers
+            .get_mut(&member)
+            .filter(|it| it.next_warning_ms <= now_ms)
+        {
+            peer.next_warning_ms = now_ms + 10 * self.election_ms;
+            tracing::warn!(
+                "remote-peer-id" = %member,
+                "ignored the vote of a member, because the log admits another process of it: start the other voters, \
+                 or if no copy of its data runs, restart it with --assume-no-copy"
+            );
+        }
     }
 
     /// The process for which messages to a member are meant, if it checks that.

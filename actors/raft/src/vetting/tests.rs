@@ -69,6 +69,7 @@ impl Case {
             committed: Index(100),
             leader: Some(MemberId(1)),
             admits_since_ms: Some(0),
+            acknowledged_by_others: Index(100),
             ..Facts::default()
         };
         Self { core, seen, facts }
@@ -102,7 +103,7 @@ impl Case {
 fn each_guard_prevents_an_admission() {
     type Change = fn(&mut Case);
     assert_eq!(Case::new().judge(), (Unconfirmed, Some(Action::Admit)));
-    let guards: [(Change, Judgement); 12] = [
+    let guards: [(Change, Judgement); 13] = [
         (|it| it.seen.contact = called(None), CallBack),
         (|it| it.seen.contact = called(Some(Found::Twin)), Copy),
         (
@@ -116,6 +117,10 @@ fn each_guard_prevents_an_admission() {
         (|it| it.claims().has_no_copy = true, Accepted),
         (
             |it| it.facts.admits_since_ms = Some(NOW_MS - 1_999),
+            Unconfirmed,
+        ),
+        (
+            |it| it.facts.acknowledged_by_others = Index(99),
             Unconfirmed,
         ),
         (|it| it.facts.now_ms += 500, Unconfirmed),
