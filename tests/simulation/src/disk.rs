@@ -133,6 +133,13 @@ pub struct LogDisk {
     visible: Visible,
 }
 
+/// A copy has only what is durable.
+impl Clone for LogDisk {
+    fn clone(&self) -> Self {
+        Self::holding(self.durable.clone())
+    }
+}
+
 impl LogDisk {
     /// The log of a founder that has never started.
     pub fn founded(founders: usize) -> Self {

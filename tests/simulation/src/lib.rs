@@ -19,6 +19,7 @@
 mod checks;
 mod clients;
 mod clock;
+pub mod copies;
 mod disk;
 mod engine;
 mod host;

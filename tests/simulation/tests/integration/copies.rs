@@ -1,0 +1,85 @@
+//! Copies, stale volumes and one-way links. `RUSD_TEST_SEED=N` traces one seed.
+
+use rusd_simulation::Tally;
+use rusd_simulation::copies::{Bug, Scenario, run};
+
+fn explore(scenario: Scenario, events: &[&str]) {
+    if let Ok(seed) = std::env::var("RUSD_TEST_SEED") {
+        return drop(run(seed.parse().unwrap(), scenario, None, true));
+    }
+    let seeds = std::env::var_os("RUSD_TEST_LONG").map_or(25, |_| 300);
+    let mut all = Tally::default();
+    for seed in 1..=seeds {
+        let tally = std::panic::catch_unwind(|| run(seed, scenario, None, false));
+        let tally = tally.unwrap_or_else(|_| panic!("seed {seed} breaks a rule"));
+        tally
+            .iter()
+            .for_each(|(event, times)| all.add(event, times));
+    }
+    for event in events {
+        assert!(all.of(event) > 0, "there are no {event}: {all:#?}");
+    }
+}
+
+#[test]
+fn a_copy_makes_no_second_quorum_and_its_original_returns() {
+    let events = [
+        "admissions of copies",
+        "admissions of originals",
+        "copies that lead",
+        "restarts behind a firewall",
+        "snapshots installed",
+    ];
+    explore(Scenario::Copies, &events);
+}
+
+#[test]
+fn a_stale_quorum_replaces_no_committed_entry() {
+    explore(Scenario::StaleQuorum, &["stops for a forked quorum"]);
+}
+
+#[test]
+fn a_snapshot_of_another_fork_is_refused() {
+    explore(Scenario::HiddenFork, &["stops for a snapshot"]);
+}
+
+/// The first seed shows the bug. The others follow if the simulation has changed.
+fn find(bug: Bug, scenario: Scenario, first: u64, rule: &str) {
+    let breaks_rule = |seed| {
+        let outcome = std::panic::catch_unwind(|| run(seed, scenario, Some(bug), false));
+        outcome.is_err_and(|it| {
+            it.downcast_ref::<String>()
+                .is_some_and(|it| it.contains(rule))
+        })
+    };
+    let seed = (first..first + 1_000)
+        .find(|it| breaks_rule(*it))
+        .expect("no seed shows the bug");
+    println!("seed {seed} shows {bug:?}, and must pass without it");
+    run(seed, scenario, None, false);
+}
+
+macro_rules! found {
+    ($($name:ident: $bug:ident, $scenario:ident, $first:literal, $rule:literal;)*) => {$(
+        #[test]
+        fn $name() {
+            find(Bug::$bug, Scenario::$scenario, $first, $rule);
+        }
+    )*};
+}
+
+found! {
+    a_trusted_copy_is_found: CallBackAlwaysSucceeds, Copies, 4, "two quorums";
+    a_missing_admission_is_found: CallBackNeverReported, Copies, 2, "does not serve";
+    a_falsely_held_admission_is_found: ClaimsEveryAdmission, Copies, 1, "false alarm";
+    admissions_lost_in_a_restart_are_found: AdmissionsNotStored, Copies, 1, "false alarm";
+    admissions_lost_in_a_snapshot_are_found: SnapshotLacksAdmissions, Copies, 1, "false alarm";
+    a_message_from_another_process_is_found: SenderNotNamed, Copies, 1, "false alarm";
+    a_message_for_another_process_is_found: AddresseeNotNamed, Copies, 5, "false alarm";
+    a_start_of_a_copy_taken_for_a_loss_is_found: StartOfCopyProvesLoss, Copies, 5, "false alarm";
+    a_copy_that_keeps_leading_is_found: DisputeNotSent, Copies, 7, "does not serve";
+    histories_that_are_not_compared_are_found: TipNotSent, StaleQuorum, 17, "mixes two forks";
+    a_snapshot_without_terms_is_found: SnapshotLacksTerms, HiddenFork, 1, "replaces committed entries";
+    a_snapshot_without_leaders_is_found: SnapshotLacksLeaders, HiddenFork, 3, "replaces committed entries";
+    terms_lost_in_a_restart_are_found: TermsNotStored, HiddenFork, 3, "replaces committed entries";
+}
