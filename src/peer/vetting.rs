@@ -289,7 +289,10 @@ impl Vetted {
         };
         match judgement {
             Judgement::Accepted => {
-                self.refused().take_if(|it| it.0 != Judgement::Copy);
+                // A copy is refused only while another process answers at the URL.
+                let is_at_url = self.shared.connections.get(self.id).is_some();
+                self.refused()
+                    .take_if(|it| it.0 != Judgement::Copy || !is_at_url);
             }
             _ => *self.refused() = Some((judgement, self.shared.clock.now_ms())),
         }
