@@ -51,6 +51,11 @@ fn incarnation(process: usize) -> Incarnation {
     }
 }
 
+fn committed(raft: &Raft) -> Log {
+    let newest = raft.nodes.iter().max_by_key(|it| it.commit);
+    newest.map_or(raft.history, |it| it.log.through(it.commit))
+}
+
 /// For each node, the nodes that count there.
 type Counted = [[bool; NODES_MAX]; NODES_MAX];
 
@@ -117,9 +122,21 @@ impl Admission {
         claims
     }
 
-    fn counted(&self, State { raft, own }: &State<Own>) -> Counted {
-        let newest = raft.nodes.iter().max_by_key(|it| it.commit);
-        let committed = newest.map_or(raft.history, |it| it.log.through(it.commit));
+    /// A copy's admission must be in one of the two logs. Otherwise two stale processes could form a quorum.
+    fn accepts(&self, State { raft, own }: &State<Own>, node: usize, peer: usize) -> bool {
+        let admits = |log: Log| {
+            log.entries()
+                .any(|it| usize::from(it.value) == own.process(peer))
+        };
+        let knows = |log: Log| match self.has(Guard::AcceptanceAwaitsCommit) {
+            true => admits(log.through(log.shared(committed(raft)))),
+            false => admits(log),
+        };
+        peer < self.members || knows(raft.nodes[node].log) || knows(raft.nodes[peer].log)
+    }
+
+    fn counted(&self, state @ State { raft, own }: &State<Own>) -> Counted {
+        let committed = committed(raft);
         let known = |log: Log, waits: bool| {
             if waits {
                 log.through(log.shared(committed))
@@ -134,12 +151,9 @@ impl Admission {
                 peer,
                 known(raft.nodes[peer].log, self.has(Guard::HoldingAwaitsCommit)),
             );
-            let admits = |log: Log| log.entries().any(|it| usize::from(it.value) == process);
             for node in self.nodes() {
                 let log = raft.nodes[node].log;
-                let is_accepted = peer < self.members
-                    || admits(committed)
-                    || !self.has(Guard::AcceptanceAwaitsCommit) && admits(log);
+                let is_accepted = node == peer || self.accepts(state, node, peer);
                 let check = if node == peer {
                     Guard::CandidateChecksItself
                 } else {
@@ -159,8 +173,12 @@ impl Admission {
 
     /// A voter checks neither itself nor that the candidate counts.
     fn election_steps(&self, candidate: usize, counted: &Counted, next: &mut Steps<'_, Own>) {
+        let state = next.from;
         let votes = |voter: &usize| {
-            *voter != candidate && counted[candidate][candidate] && counted[candidate][*voter]
+            *voter != candidate
+                && counted[candidate][candidate]
+                && counted[candidate][*voter]
+                && self.accepts(state, *voter, candidate)
         };
         let mut elect = |voters: &[usize]| {
             if let Some(term) = next
@@ -270,10 +288,10 @@ fn is_safe_within(
 fn is_safe() {
     let short = vec![(3, 1, 2, 2, true), (5, 1, 1, 2, false)];
     let long = vec![
-        (3, 1, 3, 2, true),
-        (3, 1, 2, 3, false),
         (3, 2, 2, 2, false),
         (5, 1, 1, 2, true),
+        (3, 1, 3, 2, true),
+        (3, 1, 2, 3, false),
     ];
     for bound in rusd_kit::test_size(short, long) {
         assert!(is_safe_within(bound, None));
