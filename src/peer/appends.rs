@@ -21,6 +21,8 @@ const WHOLE: u8 = 2;
 
 /// Entries of one append: more than fit the largest message that a member sends, each with a single byte.
 const ENTRIES_MAX: usize = 1 << 18;
+/// What an entry takes beside its data: its length, and four fields with a key and a varint each.
+const ENTRY_HEAD_BYTES_MAX: usize = NUMBER_BYTES + 4 * 11;
 
 /// Where the stream stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,6 +63,12 @@ impl Encoder {
     /// Appends a message of entries.
     pub fn message(&mut self, message: &Message, out: &mut BytesMut) {
         if self.position.is_before(message) {
+            // A buffer that grew with each entry would move the earlier ones.
+            let sizes = message
+                .entries
+                .iter()
+                .map(|it| ENTRY_HEAD_BYTES_MAX + it.data.len());
+            out.reserve(1 + 2 * NUMBER_BYTES + sizes.sum::<usize>());
             out.put_u8(SHORT);
             out.put_u64(message.entries.len() as u64);
             for entry in &message.entries {
