@@ -241,9 +241,11 @@ impl Pieces {
                 break;
             }
         }
-        let piece = match self.piece.is_empty() {
-            true => std::mem::take(&mut self.rest),
-            false => std::mem::take(&mut self.piece).freeze(),
+        let piece = match std::mem::take(&mut self.piece) {
+            piece if piece.is_empty() => std::mem::take(&mut self.rest),
+            // A piece is charged by its length, so a short one must not keep the whole buffer.
+            piece if piece.len() < piece.capacity() / 2 => Bytes::copy_from_slice(&piece),
+            piece => piece.freeze(),
         };
         (!piece.is_empty()).then_some(piece)
     }
@@ -410,6 +412,7 @@ mod tests {
             let (mut pieces, _) = sent(response(reply.clone()).unwrap()).await;
             assert!(pieces.concat()[PREFIX_BYTES..] == reply.encode_to_vec());
             assert_eq!(pieces[3].as_ptr(), reply.kvs[5].as_ptr());
+            assert!(pieces.remove(4).try_into_mut().unwrap().capacity() < 100);
             for piece in pieces.drain(..2) {
                 assert!(piece.len() > UNARY_PIECE_BYTES - FIELD_HEAD_BYTES);
                 assert_eq!(piece.try_into_mut().unwrap().capacity(), UNARY_PIECE_BYTES);
