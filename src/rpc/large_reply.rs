@@ -227,7 +227,7 @@ impl Pieces {
 
     /// The next piece of the message; None when there is no more of it.
     ///
-    /// A record of [`PIECE_BYTES`] is a piece itself. Smaller ones are copied once, and are split where a piece is full.
+    /// A record of [`PIECE_BYTES`] is a piece itself. Smaller ones are copied once, and split where a piece is full.
     pub(super) fn next_piece(&mut self) -> Option<Bytes> {
         while self.rest.len() < PIECE_BYTES {
             let room = self.piece_bytes.saturating_sub(self.piece.len());

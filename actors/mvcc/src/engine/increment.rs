@@ -4,8 +4,8 @@
 //! parts add up to the live engine's tally. If they do not, the parts are compared with the engine once. If they still
 //! do not, the engine is damaged.
 //!
-//! A full page is compressed on another thread, and joins the parts in the next step. If a batch has changed its records
-//! or its gap has moved meanwhile, that step reads and compresses a page itself. So every second step makes progress.
+//! A full page is compressed on another thread, and joins the parts in the next step. If its records or its gap
+//! have changed meanwhile, that step reads and compresses a page itself. So every second step makes progress.
 
 use super::compressor::Compressor;
 use super::copy::{Copy, CopyError, Damage, PAGE_BYTES, read_records};
@@ -352,7 +352,7 @@ mod tests {
         assert!(at_rest < 7 * DATA_BYTES / 4, "{at_rest}");
     }
 
-    /// `disturb` runs while the compressor has a page in the middle of the records, and gets the first key of that page.
+    /// `disturb` runs while the compressor has a page in the middle of the records, and gets its first key.
     fn a_disturbed_page_is_read_again(disturb: fn(&mut Member, u64)) {
         let base = tempfile::tempdir().unwrap();
         let mut member = Member::start(base.path(), EngineKind::Store);

@@ -5,6 +5,7 @@
 use std::ffi::c_int;
 use std::ops::RangeInclusive;
 
+use bytes::BufMut;
 use lz4_sys::{LZ4_compressBound, LZ4_createStream, LZ4_freeStream, LZ4StreamEncode};
 
 type State = *mut LZ4StreamEncode;
@@ -91,7 +92,7 @@ impl Encoder {
         unsafe {
             let written =
                 LZ4_compress_fast_continue(self.working.0, from, to, bytes, room, acceleration);
-            (written > 0).then(|| out.set_len(out.len() + written as usize))
+            (written > 0).then(|| out.advance_mut(written as usize))
         }
     }
 
@@ -134,6 +135,6 @@ pub fn decode(
     // returns how many bytes it has written.
     unsafe {
         let made = LZ4_decompress_safe_usingDict(from, to, bytes, room, dictionary.as_ptr(), known);
-        (made == room).then(|| out.set_len(out.len() + value_bytes))
+        (made == room).then(|| out.advance_mut(value_bytes))
     }
 }
