@@ -10,7 +10,7 @@
 #   scripts/bench.sh isolation       a quiet client beside floods, on three members; -memory-limit 256 limits each to 256 MiB
 #                                    -only ^spread: only the rows in which both use all members
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
-#   scripts/bench.sh pods            pods of 15 kB and their compaction, on one member and on three (ten minutes)
+#   scripts/bench.sh pods            pods of 15 kB, their pages and compaction, on one member and on three (ten minutes)
 #   scripts/bench.sh rollback        rolls back 10,000 of 100,000 keys, on etcd and on rusd (a minute)
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)

@@ -77,3 +77,13 @@ func TestTheConnectionIsNotPartOfARequest(t *testing.T) {
 		t.Errorf("got %v, want an error", got)
 	}
 }
+
+func TestOneMoreMessageOrSyncExceedsTheBudgetOfThreeMembers(t *testing.T) {
+	for cost, fits := range map[clusterCounts]bool{
+		{6, 3, 15}: true, {7, 3, 15}: false, {6, 4, 15}: false, {6, 3, 30}: false, {6, 0, 15}: false,
+	} {
+		if err := cost.check(clusterBudget[0].at, clusterBudget[0].most); (err == nil) != fits {
+			t.Errorf("%v: %v", cost, err)
+		}
+	}
+}

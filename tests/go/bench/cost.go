@@ -50,7 +50,11 @@ func cost(args []string) error {
 	secure := fs.Bool("tls", false, "use mutual TLS; the counts then depend on the CPU")
 	deadline := fs.Bool("deadline", true, "send a deadline and the other headers of etcd's Go client")
 	keep := fs.String("profiles", "", "keep the callgrind profiles in a new directory under this one")
+	three := fs.Bool("cluster", false, "check only the budget of three members; -build release includes it")
 	fs.Parse(args)
+	if *three {
+		return checkCluster(harness.SubjectBin())
+	}
 	if *build != "" && (*clients != 1 || *secure || !*deadline) || *build == "" && *reason != "" {
 		return errors.New("-update needs -build, and -build excludes -clients, -tls and -deadline")
 	}
@@ -89,7 +93,11 @@ func cost(args []string) error {
 	if *reason != "" {
 		return os.WriteFile(path, []byte(budget.with(*build, measured, *reason).String()), 0o644)
 	}
-	return errors.Join(budget.check(*build, measured, countsInstructions), checkIdle(opts.Bin))
+	err = errors.Join(budget.check(*build, measured, countsInstructions), checkIdle(opts.Bin))
+	if *build == "release" {
+		err = errors.Join(err, checkCluster(opts.Bin))
+	}
+	return err
 }
 
 // checkIdle counts the wake-ups of an idle member. A busy machine only delays them. The work of the start adds some, so

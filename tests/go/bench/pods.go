@@ -13,11 +13,17 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"rusd/tests/harness"
 )
 
-const podClients = 32
+const (
+	podClients = 32
+	podPrefix  = "/registry/pods/default/"
+	// podsPerPage is the size of a page of Kubernetes' lists.
+	podsPerPage = 500
+)
 
 // podCase is one cluster, and what is written to it.
 type podCase struct {
@@ -29,15 +35,16 @@ type podCase struct {
 
 type podRun struct {
 	podCase
-	workloads []workload
-	pods      int
-	settle    time.Duration
+	workloads   []workload
+	pods, pages int
+	settle      time.Duration
 }
 
-// pods measures the cost of large objects that are rewritten with small changes, and of their compaction.
+// pods measures the cost of large objects that are rewritten with small changes, of their lists, and of their compaction.
 func pods(args []string) error {
 	fs := flag.NewFlagSet("pods", flag.ExitOnError)
 	count := fs.Int("pods", 20_000, "pods, each in four versions")
+	pages := fs.Int("pages", 500, "pages of 500 pods that are read after the writes; 0 leaves them out")
 	kinds := fs.Int("workloads", 5_000, "workloads that the pods belong to")
 	objects := fs.String("objects", "", "a JSON file that replaces the generated workloads: lists of four versions in base64, in which ~ marks a pod's own bytes")
 	settle := fs.Duration("settle", 30*time.Second, "from the compaction to the measurement of the disk; 0 leaves the compaction out")
@@ -69,7 +76,7 @@ func pods(args []string) error {
 		for _, c := range cases {
 			for _, sub := range subjects {
 				r := &recorder{subject: sub.name, round: round, settings: &settings{keys: 1000, valueSize: 256}}
-				if err := (podRun{c, workloads, *count, *settle}).run(r, sub.bin); err != nil {
+				if err := (podRun{c, workloads, *count, *pages, *settle}).run(r, sub.bin); err != nil {
 					return fmt.Errorf("%s, %s: %w", c.name, sub.name, err)
 				}
 				rep.add(sub.name, r.measures)
@@ -101,7 +108,7 @@ func (w *podWriter) next(*rand.Rand) (string, []byte) {
 		w.noise.Read(w.value)
 	}
 	w.body = w.body[:0]
-	for i, field := range [][]byte{fmt.Appendf(nil, "/registry/pods/default/%08x", uint32(w.number)*2654435761), w.value} {
+	for i, field := range [][]byte{podKey(uint32(w.number) * 2654435761), w.value} {
 		w.body = protowire.AppendBytes(protowire.AppendTag(w.body, protowire.Number(i+1), protowire.BytesType), field)
 	}
 	return pathPut, w.body
@@ -109,18 +116,29 @@ func (w *podWriter) next(*rand.Rand) (string, []byte) {
 
 func (w *podWriter) done(int) {}
 
+func podKey(hash uint32) []byte { return fmt.Appendf(nil, "%s%08x", podPrefix, hash) }
+
+// podLister reads full pages from random keys on. The pods are spread evenly over the hashes.
+type podLister struct{ pods int }
+
+func (l podLister) next(rnd *rand.Rand) (string, []byte) {
+	share := rnd.Float64() * max(0, 1-1.1*podsPerPage/float64(l.pods))
+	page := &pb.RangeRequest{Key: podKey(uint32(share * (1 << 32))), RangeEnd: []byte(podPrefix + "g"), Limit: podsPerPage}
+	return pathRange, harness.Must(proto.Marshal(page))
+}
+
+func (podLister) done(int) {}
+
 // podUsage is what all members have used so far.
 type podUsage struct {
-	cpu           time.Duration
 	disk, written int64
 }
 
 func (c *cluster) podUsage() (sum podUsage, err error) {
 	for _, m := range c.Members {
-		cpu, errCPU := harness.CPU(m.Pid())
 		disk, errDisk := harness.DiskUse(m.DataDir())
 		written, errWritten := harness.WrittenBytes(m.Pid())
-		sum, err = podUsage{sum.cpu + cpu, sum.disk + disk, sum.written + written}, first(err, errCPU, errDisk, errWritten)
+		sum, err = podUsage{sum.disk + disk, sum.written + written}, first(err, errDisk, errWritten)
 	}
 	return sum, err
 }
@@ -128,7 +146,7 @@ func (c *cluster) podUsage() (sum podUsage, err error) {
 // withoutFailures turns failed requests into an error.
 func withoutFailures(res *result, err error) (*result, error) {
 	if err == nil && res.errors > 0 {
-		err = fmt.Errorf("%d puts failed, the first with %s", res.errors, res.first)
+		err = fmt.Errorf("%d requests failed, the first with %s", res.errors, res.first)
 	}
 	return res, err
 }
@@ -149,17 +167,23 @@ func (p podRun) run(r *recorder, bin string) error {
 	l.make = func(client int) operation {
 		return &podWriter{podRun: p, numbers: &numbers, noise: rand.NewChaCha8([32]byte{byte(client)})}
 	}
-	res, err := withoutFailures(l.run())
-	// The work that the writes have left behind counts too.
-	time.Sleep(settleFor)
+	res, cpu, err := c.runUntilIdle(l)
 	used, errUsed := c.podUsage()
 	if err := first(err, errUsed); err != nil {
 		return err
 	}
 	add("puts", "ops/s", "more", res.rate())
-	add("CPU", "µs/op", "less", 1000*ms(used.cpu)/float64(l.count))
+	add("CPU", "µs/op", "less", cpu.total)
+	add("CPU on the busiest thread", "µs/op", "less", cpu.busiest)
 	add("written to the disk", "MB", "less", float64(used.written)/1e6)
 	add("disk with the history", "MB", "less", float64(used.disk)/1e6)
+	if p.pages > 0 && p.pods >= podsPerPage {
+		l.count, l.make = int64(p.pages), func(int) operation { return podLister{p.pods} }
+		if _, cpu, err = c.runUntilIdle(l); err != nil {
+			return err
+		}
+		add("CPU for a page of 500 pods", "ms", "less", cpu.total/1000)
+	}
 	if p.settle == 0 {
 		return nil
 	}
