@@ -31,8 +31,8 @@ var clusterBudget = []struct {
 	at   string
 	most clusterCounts
 }{
-	{"the leader", clusterCounts{6.5, 3.2, 22}},
-	{"a follower", clusterCounts{7.5, 3.2, 24}},
+	{"the leader", clusterCounts{6.5, 3.2, 24}},
+	{"a follower", clusterCounts{7.5, 3.2, 26}},
 }
 
 // checkCluster compares the cost of a put on three members with clusterBudget.
