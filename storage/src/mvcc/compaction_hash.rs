@@ -9,8 +9,8 @@
 //! meanwhile. There is one at a time: as in etcd, a compaction that comes before the removal of the one before it has
 //! ended, or that a restart interrupts, has none.
 //!
-//! With a [`CrcCache`], it costs a walk of the key index and a read of what has changed. Without one, it reads everything
-//! that is retained. The removal begins afterwards.
+//! With a [`CrcCache`], it costs a walk of the key index and a read of what has changed. Without one, it reads
+//! everything that is retained. The removal begins afterwards.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! CRC-32C values that can be concatenated.
 //!
-//! `crc(a + b) = crc(a) * x^(8 * len(b)) + crc(b)`, as polynomials modulo the generator. `crc32c::crc32c_combine` builds
-//! its matrices in each call, which takes about as long as reading the data of a small range.
+//! `crc(a + b) = crc(a) * x^(8 * len(b)) + crc(b)`, as polynomials modulo the generator. `crc32c::crc32c_combine`
+//! builds its matrices in each call, which takes about as long as reading the data of a small range.
 
 /// The generator without its highest term. The highest bit is the coefficient of x^0.
 const GENERATOR: u32 = 0x82F6_3B78;
