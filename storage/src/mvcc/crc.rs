@@ -55,7 +55,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn concat_agrees_with_the_library(left: u32, value: u32, bytes: u64, shift in 0..64) {
+        fn concat_agrees_with_the_library(left: u32, value: u32, bytes: u64, shift in 0..64_u32) {
             let bytes = (bytes >> shift).max(1);
             let both = Crc { value: left, bytes: 0 }.concat(Crc { value, bytes });
             assert_eq!(both.value, crc32c::crc32c_combine(left, value, bytes as usize));
