@@ -5,12 +5,14 @@
 //!   Fatal: a full disk, a broken rule          one line                   1
 //!   while the storage opens: a damaged file
 //!   may cause one, and is caught there         nothing: it is an answer   -
+//!   inside `catch_panic`                       nothing: it is an error    -
 //!   any other: a bug of this program           one line with a backtrace  abort
 //! ```
 
 use rusd_messages::Fatal;
 use std::any::Any;
 use std::backtrace::Backtrace;
+use std::cell::Cell;
 use std::panic::PanicHookInfo;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +21,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const LAST_WORDS: &str = "exiting; a restart recovers from the data on disk";
 
 static STORAGE_IS_OPEN: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static IS_CAUGHT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// For a library call that reports an expected failure by a panic, and changes no shared state. Returns its message.
+pub(crate) fn catch_panic<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+    let outer = IS_CAUGHT.replace(true);
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(call));
+    IS_CAUGHT.set(outer);
+    result.map_err(|payload| text(&*payload).to_owned())
+}
 
 /// From here on, the server has other work in flight. Only the thread that opens an engine may still catch its panic.
 pub fn storage_is_open() {
@@ -44,7 +58,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
         std::process::exit(1);
     }
     let storage_opens = rusd_storage::engine::opening() && !STORAGE_IS_OPEN.load(Ordering::Acquire);
-    if storage_opens || rusd_storage::engine::catches_here() {
+    if storage_opens || IS_CAUGHT.get() || rusd_storage::engine::catches_here() {
         return;
     }
     only_the_first_passes();

@@ -18,6 +18,7 @@ mod restart;
 mod signals;
 
 pub use allocator::Allocator;
+pub(crate) use end::catch_panic;
 pub use end::{install_panic_hook, storage_is_open};
 pub(crate) use files::has_record_lock;
 pub use files::{make_files_private, socket_mode};

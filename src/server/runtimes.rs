@@ -2,14 +2,11 @@
 
 use super::{ServeError, disk_waits};
 use crate::listen::{Lane, Placement};
-use crate::process::Pools;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use crate::process::{self, Pools};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{mem, thread};
+use std::{io, mem};
 use tokio::runtime::{Builder, Handle, Runtime};
-
-/// A runtime starts on demand only if the system then has so many threads left for checkpoints and snapshots.
-const SPARE_THREADS: usize = 8;
 
 /// The first shared runtime, and those that client connections have needed so far.
 pub(super) struct Runtimes {
@@ -57,8 +54,7 @@ impl Lanes {
         if self.grpc.len() >= self.pools.grpc {
             return None;
         }
-        let threads = 1 + usize::from(self.needs_shared()) * self.pools.shared_workers;
-        let started = probe_threads(threads + SPARE_THREADS).and_then(|()| self.start());
+        let started = self.start();
         if let Err(error) = &started {
             self.pools.grpc = self.grpc.len();
             let threads = self.grpc.len();
@@ -66,27 +62,6 @@ impl Lanes {
         }
         started.ok()
     }
-}
-
-/// Fails unless the system allows so many more threads. tokio panics if it cannot start a runtime's first worker.
-fn probe_threads(count: usize) -> Result<(), ServeError> {
-    let gate = RwLock::new(());
-    let started = thread::scope(|scope| {
-        let closed = gate.write();
-        let spawn = |_| {
-            thread::Builder::new()
-                .name("probe".to_owned())
-                .spawn_scoped(scope, || drop(gate.read()))
-        };
-        let threads: Result<Vec<_>, _> = (0..count).map(spawn).collect();
-        drop(closed);
-        // The scope alone would not wait until they have exited.
-        threads.map(|all| all.into_iter().for_each(|it| drop(it.join())))
-    });
-    started.map_err(|source| ServeError::System {
-        doing: "start a thread",
-        source,
-    })
 }
 
 impl Runtimes {
@@ -156,12 +131,15 @@ fn keep_a_timer(runtime: &Runtime) {
 }
 
 pub(super) fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError> {
-    Builder::new_multi_thread()
+    let mut builder = Builder::new_multi_thread();
+    builder
         .thread_name(name)
         .worker_threads(threads)
         .on_thread_start(disk_waits::hand_over_before_waiting)
-        .enable_all()
-        .build()
+        .enable_all();
+    // tokio panics if the system refuses a runtime's first thread.
+    process::catch_panic(|| builder.build())
+        .unwrap_or_else(|reason| Err(io::Error::other(reason)))
         .map_err(|source| ServeError::System {
             doing: "start the runtime",
             source,
