@@ -12,6 +12,8 @@
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh pods            pods of 15 kB, their pages and compaction, on one member and on three (ten minutes)
 #   scripts/bench.sh rollback        rolls back 10,000 of 100,000 keys, on etcd and on rusd (a minute)
+#   scripts/bench.sh compaction      twelve compactions of 2 GB, each after 1,000 changes (ten minutes)
+#   scripts/bench.sh large-host      idle threads and usable cores with 192 reported CPUs; RUSD_BIN must be linked dynamically
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
@@ -42,7 +44,7 @@ fi
 if [[ "${1:-}" == usage || "${1:-}" == proxy || "${1:-}" == rollback ]]; then
     exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
 fi
-if [[ "${1:-}" == pods ]]; then
+if [[ "${1:-}" == pods || "${1:-}" == compaction || "${1:-}" == large-host ]]; then
     TMPDIR=$(realpath "$dir") exec target/go-bin/bench "$@"
 fi
 if [[ "${1:-}" == scale ]]; then

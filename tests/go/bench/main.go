@@ -11,6 +11,8 @@
 //	bench membership replaces, resizes and restarts members that have --auto-membership
 //	bench backup    saves and restores a snapshot, with etcd and with rusd
 //	bench rollback  rolls back a prefix with rusdctl, on etcd and on rusd
+//	bench compaction compacts a large store in which little has changed
+//	bench large-host counts the idle threads of a member with many CPUs, and the cores that its loads can use
 //	bench scale     measures what large data costs, and how that grows with its size
 //	bench pods      writes and compacts pods of 15 kB
 //	bench cost      counts instructions and allocations per request, against a budget
@@ -35,7 +37,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|rollback|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -60,6 +62,10 @@ func main() {
 		err = membership(os.Args[2:])
 	case "backup":
 		err = backups(os.Args[2:])
+	case "compaction":
+		err = compactions(os.Args[2:])
+	case "large-host":
+		err = largeHost(os.Args[2:])
 	case "rollback":
 		err = rollbacks(os.Args[2:])
 	case "scale":
