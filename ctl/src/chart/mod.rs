@@ -4,6 +4,7 @@ mod jobs;
 mod kubernetes;
 mod maintenance;
 mod members;
+mod pause;
 mod plan;
 mod prepare;
 mod rollout;

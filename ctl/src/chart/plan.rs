@@ -90,6 +90,13 @@ pub(super) fn obstacles(pods: &[Pod]) -> Vec<usize> {
     Vec::new()
 }
 
+/// The lowest partition with which a rolling update stops no member that is up. A pod below it is recreated from an old
+/// template, which must not force a new cluster.
+pub(super) fn pausing_partition(pods: &[Pod]) -> Option<usize> {
+    let last = ordinals(pods, |it| is_due(it) && may_be_up(it) && !it.is_forced).pop();
+    last.map(|it| it + 1)
+}
+
 /// The next step of a rollout. Unless it `is_guarded`, Kubernetes replaces the members that are up.
 pub(super) fn next(pods: &[Pod], is_guarded: bool) -> Step {
     // New settings spread no further until they have worked.
@@ -256,6 +263,20 @@ mod tests {
         let exempt = "Ro,Ro Ro,Ro Iom Ro,So So Rof";
         for text in harmless.split(',').chain(exempt.split(',')) {
             assert!(obstacles(&pods(text)).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pause_covers_the_outdated_members_that_are_up() {
+        for (text, partition) in [
+            ("Ro Ro S", Some(2)),
+            ("Ro Rl R", Some(1)),
+            ("Uol Go R", Some(1)),
+            ("R R R Go Go", None),
+            ("So So S", None),
+            ("Rof Io U", None),
+        ] {
+            assert_eq!(pausing_partition(&pods(text)), partition, "{text}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::kubernetes::{Kubernetes, number};
 use super::members::{Members, TEMPLATE, annotation};
+use super::pause::Pause;
 use super::plan::{self, State};
 use super::{POLL_INTERVAL, jobs, pod_names, required, secrets};
 use crate::cli::Settings;
@@ -82,9 +83,10 @@ async fn check_quorum(
         };
         let members = Members::observe(api, pod_names(name, replicas)).await?;
         let (mut pods, installed) = (members.facts(&set), &set["spec"]["template"]);
+        let is_edited = is_edited(&set);
         for (facts, member) in pods.iter_mut().zip(&members.0) {
             facts.is_outdated = facts.is_outdated && annotation(installed, TEMPLATE) == hash
-                || is_edited(&set)
+                || is_edited
                 || annotation(&member.pod, TEMPLATE) != hash
                 || annotation(&member.pod, RESTARTED) != annotation(installed, RESTARTED);
         }
@@ -146,10 +148,40 @@ pub(super) async fn run(args: &ArgMatches) -> Result<String> {
     }
     secrets::provide(&api, &wanted).await?;
     let job = args.get_one("job");
-    // A Job that was running may have stopped a member since the check.
-    if job.is_some() && jobs::delete_earlier(&api, name, job).await? {
-        check_quorum(&api, args, began).await?;
+    let was_running = job.is_some() && jobs::delete_earlier(&api, name, job).await?;
+    let pause = match args.get_one::<String>("template") {
+        Some(hash) if !args.get_flag("guarded") => {
+            Pause::if_needed(&api, name, replicas, hash).await?
+        }
+        _ => None,
+    };
+    let rest = async {
+        if let Some(pause) = &pause {
+            pause.begin().await?;
+        }
+        // An earlier Job or rolling update may have stopped a member since the check.
+        let is_settled = set["status"]["updatedReplicas"] == set["spec"]["replicas"];
+        if was_running || pause.is_some() || !is_settled {
+            check_quorum(&api, args, began).await?;
+        }
+        adapt(&api, args, (&set, ready), began).await
+    };
+    let result = rest.await;
+    if let (Err(_), Some(pause)) = (&result, &pause) {
+        pause.undo().await;
     }
+    result
+}
+
+/// Makes the member list and the strategy fit the next manifest.
+async fn adapt(
+    api: &Kubernetes,
+    args: &ArgMatches,
+    (set, ready): (&Value, usize),
+    began: Instant,
+) -> Result<String> {
+    let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
+    let timeout: Duration = *required(args, "timeout")?;
     if set.is_null() {
         return Ok("No cluster is installed yet.\n".into());
     }
@@ -159,8 +191,8 @@ pub(super) async fn run(args: &ArgMatches) -> Result<String> {
     // An upgrade may be the repair of a cluster that is down. Only a shrink has to wait for that cluster.
     let mut output = "No member has to be removed.\n".to_owned();
     if (replicas as usize) < installed || (replicas as usize > installed && ready > 0) {
-        if job.is_none() {
-            jobs::delete_earlier(&api, name, None).await?;
+        if !args.contains_id("job") {
+            jobs::delete_earlier(api, name, None).await?;
         }
         let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
         let left = left.max(RESIZE_MIN.min(timeout));

@@ -33,7 +33,24 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 
 {{/* Not empty if a Job replaces all pods, instead of Kubernetes. */}}
 {{- define "rusd.guarded" -}}
-{{ if or .Values.guardedRollout (include "rusd.maintenance" .) (eq (include "rusd.hooks" .) "1.1.0") }}true{{ end }}
+{{ if or .Values.guardedRollout (include "rusd.maintenance" .) (eq (include "rusd.hooks" .) "1.1.0") (include "rusd.rollsBesideMaintenance" .) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if a rolling update would stop a member before it reaches a pod that is still in maintenance. */}}
+{{- define "rusd.rollsBesideMaintenance" -}}
+{{- $name := include "rusd.name" . }}
+{{- if and (eq (include "rusd.hooks" .) "current") (eq (dig "spec" "updateStrategy" "type" "" (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) "OnDelete") }}
+  {{- $idleBelow := false }}
+  {{- range until (int .Values.replicas) }}
+    {{- $pod := printf "%s-%d" $name . }}
+    {{- $marks := dig "metadata" "annotations" dict (lookup "v1" "Pod" $.Release.Namespace $pod) }}
+    {{- if get $marks "rusd/maintenance" | splitList "," | has $pod }}
+      {{- $idleBelow = true }}
+    {{- else if and $idleBelow $marks (not (get $marks "rusd/force-new-cluster")) (ne (get $marks "rusd/template") (include "rusd.templateHash" $)) }}
+      {{- $pod }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "rusd.container" -}}

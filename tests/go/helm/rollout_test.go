@@ -2,6 +2,7 @@ package helm
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -41,6 +42,71 @@ func TestRevertingAnEditKeepsTheQuorum(t *testing.T) {
 	r.hasLogged("rusd-prepare-*", "first repair rusd-0")
 	r.equal("the running pods", r.addresses(1, 2), before)
 	incidents.Delete(r.namespace)
+}
+
+// gatedChart returns a copy of the chart with the hook pod "gate", which runs between rusd-prepare and a rollback.
+func (r *release) gatedChart() string {
+	dir := r.TempDir() + "/chart"
+	r.run("cp -rL packaging/helm " + dir)
+	h.Check(r, os.WriteFile(dir+"/templates/gate.yaml", []byte(`apiVersion: v1
+kind: Pod
+metadata: {name: gate, annotations: {helm.sh/hook: pre-rollback, helm.sh/hook-weight: "1"}}
+spec: {{- include "rusd.rusdctl" (dict "top" . "args" (list "version")) | nindent 2 }}`), 0o644))
+	return dir
+}
+
+// The slow pod of an upgrade becomes ready after the rollback's check, and before its template.
+func TestRollbackPausesAnUnfinishedRollout(t *testing.T) {
+	withEachHelm(t, "unfinished", func(r *release) {
+		const partition = "kubectl get statefulset rusd -o jsonpath='{.spec.updateStrategy.rollingUpdate.partition}'"
+		r.run("helm install rusd " + r.gatedChart())
+		members, others := r.check(3), r.addresses(0, 1)
+		slow, gate := core(r.namespace, "pods", "rusd-2"), core(r.namespace, "pods", "gate")
+		unschedulable.Store(slow, true)
+		unschedulable.Store(gate, true)
+		r.run(r.deploy("--no-hooks --set autoCompaction.retention=1h"))
+
+		// This Job reaches no member, so its resize fails during the pause.
+		cutOff.Store(r.namespace, true)
+		r.refuses(r.deploy("--set replicas=1,autoCompaction.retention=2h,hooks.timeoutSeconds=8"), "rusd-prepare")
+		cutOff.Delete(r.namespace)
+		r.hasLogged("rusd-prepare-*", "Pausing")
+		r.equal("the partition after a refusal", r.run(partition), "0")
+
+		done := make(chan error, 1)
+		go func() { _, err := r.try("helm rollback rusd 1"); done <- err }()
+		r.await(func() error { return api("GET", gate, nil, nil) })
+		unschedulable.Delete(slow)
+		r.run("kubectl wait statefulset/rusd --for jsonpath='{.status.readyReplicas}'=3 --timeout 4m")
+		unschedulable.Delete(gate)
+		h.Check(r, <-done)
+		r.equal("the other pods", r.addresses(0, 1), others)
+		r.equal("the partition", r.run(partition), "0")
+		r.equal("the members", r.check(3), members)
+	})
+}
+
+func TestMaintenanceEndsBeforeOtherChanges(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "ending")
+	const end = "--set-json maintenance.members=[]"
+	r.run(r.deploy(""))
+	members, others := r.check(3), r.addresses(0, 2)
+	r.run(r.deploy("--set maintenance.members={1}"))
+	r.run(r.deploy(end) + " --dry-run=server | grep 'type: RollingUpdate'")
+
+	idle := core(r.namespace, "pods", "rusd-1")
+	unschedulable.Store(idle, true)
+	r.run(r.deploy(end + " --no-hooks --set autoCompaction.retention=1h"))
+	r.await(func() error {
+		_, err := shell(`cat ~/logs/ending/rusd-update-* | grep -c "Replacing rusd-1" | grep -x 2`)
+		return err
+	})
+	r.query(0, "put", "other", "value")
+	r.equal("the other pods", r.addresses(0, 2), others)
+	unschedulable.Delete(idle)
+	r.equal("the members", r.check(3), members)
+	r.run(r.deploy("") + "; kubectl rollout status statefulset/rusd")
 }
 
 func keepsTheQuorum(r *release, values, hook, refusal string) {
