@@ -3,6 +3,15 @@
 
 #![forbid(unsafe_code)]
 
+/// Replaces the standard macro, which panics on a full disk or a closed pipe. A lost message must not stop a command.
+macro_rules! eprint {
+    ($($text:tt)*) => { drop(std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($text)*))) };
+}
+
+macro_rules! eprintln {
+    ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
+}
+
 mod backup;
 mod bench;
 mod chart;

@@ -56,6 +56,14 @@ async fn within_rate_limit<T>(request: impl AsyncFn() -> Result<T>) -> Result<T>
     request().await
 }
 
+/// The outcome of a check and a write that are separate requests.
+enum Checked {
+    Skipped,
+    Written,
+    /// Another client has written this in between. The number is the key's modification revision now.
+    Replaced(KeyValue, i64),
+}
+
 impl Client {
     /// A linearizable read.
     pub async fn range(
@@ -92,6 +100,7 @@ impl Client {
         self.if_unchanged(to, key, mod_revision, put).await
     }
 
+    /// For a key of any size. A transaction has the key twice.
     pub async fn delete_if_unchanged(
         &self,
         to: &Connection,
@@ -102,7 +111,16 @@ impl Client {
             key: key.clone(),
             ..pb::DeleteRangeRequest::default()
         });
-        self.if_unchanged(to, key, mod_revision, delete).await
+        match self
+            .if_unchanged(to, key.clone(), mod_revision, delete)
+            .await
+        {
+            Err(error) if is_too_large(&error) => {
+                self.write_large_if_unchanged(to, key, None, mod_revision)
+                    .await
+            }
+            deleted => deleted,
+        }
     }
 
     async fn if_unchanged(
@@ -141,21 +159,21 @@ impl Client {
     ) -> Result<bool> {
         match self.put_if_unchanged(to, put.clone(), mod_revision).await {
             Err(error) if is_too_large(&error) => {
-                self.put_large_if_unchanged(to, put, mod_revision).await
+                self.write_large_if_unchanged(to, put.key.clone(), Some(put), mod_revision)
+                    .await
             }
             written => written,
         }
     }
 
-    /// As [`put_if_unchanged`](Self::put_if_unchanged), for a value that is too large for a transaction. If another
-    /// client writes the key between the check and the put, its value is written back.
-    async fn put_large_if_unchanged(
+    /// Deletes the key if there is no `put`.
+    async fn check_and_write(
         &self,
         to: &Connection,
-        put: pb::PutRequest,
+        key: &Bytes,
+        put: Option<pb::PutRequest>,
         mod_revision: i64,
-    ) -> Result<bool> {
-        let key = put.key.clone();
+    ) -> Result<Checked> {
         let read = async |revision| -> Result<KeyValue> {
             let request = pb::RangeRequest {
                 key: key.clone(),
@@ -166,35 +184,66 @@ impl Client {
             KeyValue::decode(record).map_err(|error| error.to_string())
         };
         if read(0).await?.mod_revision != mod_revision {
-            return Ok(false);
+            return Ok(Checked::Skipped);
         }
-        let put = async || {
-            self.call(KvClient::new(to.channel.clone()).put(self.request(put.clone())))
-                .await
+        let write = async || {
+            let mut client = KvClient::new(to.channel.clone());
+            if let Some(put) = put.clone() {
+                let written = self.call(client.put(self.request(put))).await?;
+                return Ok(Some(written.header.unwrap_or_default().revision));
+            }
+            let delete = pb::DeleteRangeRequest {
+                key: key.clone(),
+                ..pb::DeleteRangeRequest::default()
+            };
+            let done = self.call(client.delete_range(self.request(delete))).await?;
+            Ok((done.deleted > 0).then_some(done.header.unwrap_or_default().revision))
         };
-        let written = within_rate_limit(put).await?;
-        let revision = written.header.unwrap_or_default().revision;
+        let Some(revision) = within_rate_limit(write).await? else {
+            return Ok(Checked::Skipped);
+        };
         let replaced = read(revision - 1).await?;
         // A key that was deleted meanwhile is absent, and so may be written.
-        if [0, mod_revision].contains(&replaced.mod_revision) {
-            return Ok(true);
-        }
+        Ok(match [0, mod_revision].contains(&replaced.mod_revision) {
+            true => Checked::Written,
+            false => Checked::Replaced(replaced, put.map_or(0, |_| revision)),
+        })
+    }
+
+    /// For a write that is too large for a transaction. If another client writes the key after the check, its value is
+    /// written back.
+    async fn write_large_if_unchanged(
+        &self,
+        to: &Connection,
+        key: Bytes,
+        put: Option<pb::PutRequest>,
+        mod_revision: i64,
+    ) -> Result<bool> {
+        let (replaced, revision) = match self.check_and_write(to, &key, put, mod_revision).await? {
+            Checked::Skipped => return Ok(false),
+            Checked::Written => return Ok(true),
+            Checked::Replaced(replaced, revision) => (replaced, revision),
+        };
         let back = pb::PutRequest {
-            key,
+            key: key.clone(),
             value: replaced.value,
             lease: replaced.lease,
             ..pb::PutRequest::default()
         };
-        let failed = |error| {
-            format!(
-                "another client's value of revision {} was replaced: {error}",
-                replaced.mod_revision
-            )
+        let outcome = match self.put_if_unchanged(to, back.clone(), revision).await {
+            Err(error) if is_too_large(&error) => {
+                self.check_and_write(to, &key, Some(back), revision).await
+            }
+            outcome => outcome.map(|_| Checked::Written),
         };
-        self.put_if_unchanged(to, back, revision)
-            .await
-            .map(|_| false)
-            .map_err(failed)
+        let (lost, error) = match outcome {
+            Ok(Checked::Skipped | Checked::Written) => return Ok(false),
+            Ok(Checked::Replaced(next, _)) => (next.mod_revision, "stop that client".into()),
+            Err(error) => (replaced.mod_revision, error),
+        };
+        Err(format!(
+            "another client's value of revision {lost} was replaced: {error}"
+        ))
     }
 
     pub async fn lease_exists(&self, to: &Connection, id: i64) -> Result<bool> {

@@ -98,19 +98,24 @@ pub fn warn_if_foreign(restored: &Restored, cluster_id: u64) {
     }
 }
 
+fn prompt(text: &str) -> Result<()> {
+    let shown = stderr().write_all(text.as_bytes());
+    shown.map_err(|error| format!("cannot write to standard error: {error}"))
+}
+
 /// Fails if the plan cannot be shown, so that nothing is written then.
 pub fn show_plan(settings: &Settings, plan: &str, asks: bool) -> Result<()> {
     if !settings.json {
         let shown = stdout().write_all(plan.as_bytes());
         shown.map_err(|error| format!("cannot write to standard output: {error}"))?;
     } else if asks {
-        eprint!("{plan}");
+        prompt(plan)?;
     }
     Ok(())
 }
 
 pub fn is_confirmed(question: &str) -> Result<bool> {
-    eprint!("{question} [y/N] ");
+    prompt(&format!("{question} [y/N] "))?;
     let mut answer = String::new();
     let read = stdin().read_line(&mut answer);
     read.map_err(|error| format!("cannot read the answer: {error}"))?;

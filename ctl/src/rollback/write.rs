@@ -69,7 +69,7 @@ fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
         } else {
             ""
         };
-        format!("cannot write {key}: {error}{remedy}")
+        format!("cannot write {key:.1000}: {error}{remedy}")
     })
 }
 

@@ -261,6 +261,47 @@ func TestRollbackOfLargeValuesAfterSmallOnes(t *testing.T) {
 	c.has(want...)
 }
 
+// A transaction has the key twice, so none of these changes fits into one.
+func TestRollbackOfTheLongestKeys(t *testing.T) {
+	c := startTenants(t, ofRusd("--max-request-bytes=15000"))
+	key := func(n int) string { return fmt.Sprint("/a/", n, strings.Repeat("k", 9000)) }
+	c.set(key(1) + "=old")
+	target, want := c.set(key(2)+"=old"), c.state()
+	for _, change := range []string{key(1), key(2) + "=new", key(3) + "=new"} {
+		c.set(change)
+	}
+	tap := h.Tap(t, c.server, func(method string, _ int) error {
+		if method == "DeleteRange" {
+			c.set(key(3) + "=theirs")
+		}
+		return nil
+	})
+	c.run("rollback /a/ --yes --endpoints="+tap+target, 1, "2 of 3")
+	c.has(append(want, key(3)+"=theirs")...)
+	c.run("rollback /a/ --yes"+target, 0, "1 of 1")
+	c.has(want...)
+}
+
+func TestRollbackOnAFullDisk(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	target := c.set("/a/k=1")
+	c.set("/a/k=2")
+	c.run("rollback /a/ 2>/dev/full <<<y"+target, 2)
+	c.has("/a/k=2")
+	c.run("rollback /a/ --yes --save=plan 2>/dev/full"+target, 0, "1 of 1")
+
+	// The draft fits into the limit, but the named file also has a checksum.
+	c.set("/a/k=2")
+	dir, limit := t.TempDir(), h.Must(os.Stat(c.dir+"/plan")).Size()-1
+	script := fmt.Sprintf(`trap "" XFSZ; exec prlimit --fsize=%d "$0" rollback /a/ --yes --dial-timeout=1m "$@"`, limit)
+	out, err := exec.Command("bash", "-c", script+target, h.RusdctlBin(), "--save="+dir+"/plan", "--endpoints="+c.server.Addr).CombinedOutput()
+	h.Check(t, lacks(string(out), "cannot save the plan"))
+	if files := h.Must(os.ReadDir(dir)); err == nil || len(files) > 0 {
+		t.Fatalf("the failed save has ended with %v, and left %v", err, files)
+	}
+	c.has("/a/k=2")
+}
+
 func TestRollbackRefusesWhileAnAPIServerRuns(t *testing.T) {
 	c := startTenants(t, ofRusd())
 	const lease = "leases/kube-system/apiserver-1=x"
