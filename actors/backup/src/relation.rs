@@ -36,6 +36,8 @@ pub(crate) enum Relation {
     Foreign,
     /// The archive is empty or has begun anew, and the member has had one at this URL.
     Vanished,
+    /// The archive is empty, and too few peers have said whether they have had one at this URL.
+    Unconfirmed,
 }
 
 /// Takes the timelines from the newest to the oldest, until one decides.

@@ -320,7 +320,7 @@ impl Member for LiveMember {
         stored.0.former.contains(anchor)
     }
 
-    fn peer_had_archive(&self, archive: u32) -> bool {
+    fn peer_had_archive(&self, archive: u32) -> Option<bool> {
         self.archives.peer_had(archive)
     }
 

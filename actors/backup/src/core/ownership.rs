@@ -219,11 +219,15 @@ impl Core {
                     self.claim(head);
                 }
             }
-            Relation::Unproven | Relation::Foreign | Relation::Vanished => {
+            // The other members of a new cluster may not have started yet.
+            Relation::Unconfirmed if self.sample.leader.is_none() => self.restart_wait(),
+            Relation::Unproven | Relation::Foreign | Relation::Vanished | Relation::Unconfirmed => {
                 self.refuse(head, relation)
             }
         }
-        if relation == Relation::Behind && is_turn {
+        let asks_again =
+            relation == Relation::Unconfirmed && self.leads() && !self.state.is_foreign();
+        if relation == Relation::Behind && is_turn || asks_again {
             self.survey_in(1);
         }
     }
@@ -237,6 +241,7 @@ impl Core {
         let is_due = match relation {
             Relation::Unproven => self.has_stalled(2 * self.all_turns()),
             Relation::Foreign => self.has_waited(self.all_turns()),
+            Relation::Unconfirmed => self.has_waited(self.all_turns() + 1),
             _ => true,
         };
         if !is_due && !self.state.is_foreign() {
@@ -247,7 +252,7 @@ impl Core {
         let goes_on = relation == Relation::Unproven && self.changed_ms >= self.surveys.started_ms;
         self.hold = self
             .hold
-            .filter(|_| goes_on || relation == Relation::Vanished);
+            .filter(|_| goes_on || matches!(relation, Relation::Vanished | Relation::Unconfirmed));
         let error = Err::<(), _>(refusal(
             head,
             relation,
@@ -353,6 +358,11 @@ impl Core {
 
 /// A follower may only lack the evidence that its leader has, so it gives no advice.
 fn refusal(head: &Head, relation: Relation, advises: bool) -> ArchiveError {
+    if relation == Relation::Unconfirmed {
+        let text = "the archive is empty, and some members do not say whether they have had one at this URL. Check \
+                    their peer ports. If the location is new, `rusdctl backup now --take-over` starts the archive";
+        return ArchiveError::new(Kind::Unavailable, text);
+    }
     if relation == Relation::Vanished {
         let state = if head.timeline == 0 { "empty" } else { "new" };
         let text = format!(

@@ -69,8 +69,9 @@ pub trait Member {
     }
 
     /// Whether another member says that it has had the archive with this [`Provenance::archive_id`].
-    fn peer_had_archive(&self, _archive: u32) -> bool {
-        false
+    /// None if too few have responded.
+    fn peer_had_archive(&self, _archive: u32) -> Option<bool> {
+        Some(false)
     }
 
     /// A directory for temporary files, and a guard that fails when the member needs that disk's space.

@@ -136,14 +136,18 @@ impl Worker<'_> {
             lister.add_newest(&mut inventory, expected)?;
         }
         let mut found = self.identify(&inventory, expected, brief, facts)?;
-        if (found.number, found.relation) == (0, Relation::Successor)
-            && self.member.peer_had_archive(brief.options.archive)
-        {
-            // That member may have started the archive after the listing.
-            inventory = lister.outline(&brief.ends)?;
-            found = self.identify(&inventory, expected, brief, facts)?;
-            if found.number == 0 {
-                found.relation = Relation::Vanished;
+        if (found.number, found.relation) == (0, Relation::Successor) {
+            match self.member.peer_had_archive(brief.options.archive) {
+                None => found.relation = Relation::Unconfirmed,
+                Some(false) => {}
+                Some(true) => {
+                    // That member may have started the archive after the listing.
+                    inventory = lister.outline(&brief.ends)?;
+                    found = self.identify(&inventory, expected, brief, facts)?;
+                    if found.number == 0 {
+                        found.relation = Relation::Vanished;
+                    }
+                }
             }
         }
         // Each timeline is added once. Its log may have grown, and the new end needs its own evidence.

@@ -77,7 +77,8 @@ pub struct Cluster<'a> {
     /// Whether the members' disks have room for temporary files.
     pub has_room: bool,
     /// Whether the members tell each other which archives they have had. Release 1.1.0 does not.
-    pub tells_archives: bool,
+    /// None if they do not respond.
+    pub tells_archives: Option<bool>,
     /// The members that have begun a proof.
     pub provers: Vec<u64>,
     pub log: Vec<Committed>,
@@ -195,7 +196,7 @@ impl<'a> Cluster<'a> {
             identity: None,
             verify_interval_ms: None,
             has_room: true,
-            tells_archives: true,
+            tells_archives: Some(true),
             etcd_members: 0,
             provers: Vec::new(),
             log: Vec::new(),
@@ -606,14 +607,16 @@ impl Member for View<'_> {
         self.1.former.borrow().contains(anchor)
     }
 
-    fn peer_had_archive(&self, archive: u32) -> bool {
+    fn peer_had_archive(&self, archive: u32) -> Option<bool> {
         let mut peers = self
             .0
             .nodes
             .iter()
             .filter(|it| it.id != self.1.id && !it.is_cut_off);
-        self.0.tells_archives
-            && peers.any(|it| it.provenance.borrow().archives().contains(&archive))
+        Some(
+            self.0.tells_archives?
+                && peers.any(|it| it.provenance.borrow().archives().contains(&archive)),
+        )
     }
 
     fn scratch(&self) -> Option<(PathBuf, Guard)> {

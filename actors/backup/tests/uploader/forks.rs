@@ -616,7 +616,7 @@ fn a_new_member_replaces_no_archive_that_is_not_mounted_without_a_command() {
         let store = Store::new(0);
         store.is_directory.set(true);
         let mut cluster = started(&store, 2);
-        cluster.tells_archives = is_told;
+        cluster.tells_archives = Some(is_told);
         let mounted = store.objects.take();
         cluster.restart_all();
         cluster.join();
@@ -648,5 +648,34 @@ fn a_new_member_replaces_no_archive_that_is_not_mounted_without_a_command() {
                 (None, 1 + u32::from(is_lost && !is_told))
             );
         }
+    }
+}
+
+#[test]
+fn a_new_member_starts_no_archive_while_its_peers_are_silent() {
+    for is_ordered in [false, true] {
+        let store = Store::new(0);
+        store.is_directory.set(true);
+        let mut cluster = started(&store, 2);
+        cluster.tells_archives = None;
+        store.objects.take();
+        cluster.restart_all();
+        cluster.join();
+        cluster.run(8_000, 1);
+        assert!(store.names("").is_empty());
+        assert_eq!(
+            cluster.nodes[2].core.status().failure,
+            Some(Kind::Unavailable)
+        );
+        match is_ordered {
+            true => assert!(matches!(
+                order(&mut cluster, 2, TAKE_OVER),
+                Standing::Done { .. }
+            )),
+            false => cluster.tells_archives = Some(false),
+        }
+        cluster.run(8_000, 1);
+        assert_eq!(timelines(&store), [1]);
+        assert_eq!(cluster.nodes[2].core.status().failure, None);
     }
 }
