@@ -52,6 +52,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use threads::Threads;
+pub(crate) use threads::detached;
 use tokio::sync::watch;
 use tracing::warn;
 pub(crate) use tuner::Tuner;

@@ -1,7 +1,7 @@
 //! From the lock of the data directory to a running node, with `--auto-membership` or without.
 
+use super::ServeError;
 use super::directory::Directory;
-use super::{ServeError, restore};
 use crate::config::{AutoMembership, Config};
 use crate::disk::adoption::Locked;
 use crate::disk::membership::MembershipFiles;
@@ -39,7 +39,6 @@ impl Held {
                 .map_err(|error| membership_error(error.to_string()))?;
             return Ok(Self::Automatic(config.into(), settings, files));
         }
-        parts.node.continue_claim(restore::if_empty(&config)?);
         Ok(Self::Manual(Directory::lock(parts)?.into()))
     }
 

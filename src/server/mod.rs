@@ -27,10 +27,11 @@ use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::Endpoints;
 use accept::{DRAIN_TIMEOUT, Server};
 use bind::bind_all;
-use futures_util::future::{FutureExt, OptionFuture};
+use futures_util::future::{Either, FutureExt, OptionFuture, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
@@ -58,6 +59,10 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     crate::node::backup::obstacles::report(&config);
     let compared = insight::compared(&config);
     api::metrics::init(parts.metrics == MetricsDetail::Extensive);
+    match signals.block_on(select(pin!(restore::if_empty(config.clone())), &mut signal)) {
+        Either::Left((claim, _)) => parts.node.continue_claim(claim?),
+        Either::Right((signal, _)) => return caught(signal).map(Ended::Signal),
+    }
     let locked = Held::lock(config, &mut parts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;

@@ -8,13 +8,20 @@ use std::io;
 use std::path::Path;
 
 /// Restores the member if that is configured and it has no data. Returns the ID of the claim of its new timeline.
-pub(super) fn if_empty(config: &Config) -> Result<Option<u64>, ServeError> {
-    if !config.backup().is_some_and(|it| it.restore_if_empty) {
+/// The process may exit meanwhile, because the next start discards an unfinished restore.
+pub(super) async fn if_empty(config: Config) -> Result<Option<u64>, ServeError> {
+    let is_manual = config.extensions().auto_membership.is_none();
+    if !config
+        .backup()
+        .is_some_and(|it| it.restore_if_empty && is_manual)
+    {
         return Ok(None);
     }
-    alone(config).map_err(|error| ServeError::System {
+    let restore = move || alone(&config).map_err(io::Error::other);
+    let restored = crate::node::detached("restore", restore).await.flatten();
+    restored.map_err(|source| ServeError::System {
         doing: "restore from --backup-url, as --restore-if-empty asks",
-        source: io::Error::other(error),
+        source,
     })
 }
 

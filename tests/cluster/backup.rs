@@ -281,6 +281,29 @@ async fn the_member_serves_and_retains_its_log_while_the_archive_is_unusable() {
     assert_eq!(server.metric(failing), 0.0);
 }
 
+#[test]
+fn a_signal_ends_a_restore_that_waits_for_its_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", store.local_addr().unwrap());
+    let mut options = Options::args(&["--backup-url=s3://bucket/a", "--restore-if-empty"]);
+    let variables = [
+        ("AWS_ENDPOINT_URL", endpoint.as_str()),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+    ];
+    options
+        .env
+        .extend(variables.map(|(name, value)| (name.into(), value.into())));
+    let mut server = Server::spawn(directory.path(), &options);
+    store.set_nonblocking(true).unwrap();
+    wait_until("the first request", || store.accept().is_ok());
+    server.terminate();
+    server.wait_for_log("closed the server");
+    assert!(!directory.path().join("member").exists());
+}
+
 /// What `--restore-if-empty` leaves if it is killed after it has begun to write the log.
 fn leave_interrupted_restore(data_dir: &Path, wal_dir: &Path) {
     fs::create_dir_all(data_dir.join("member")).unwrap();
