@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -114,19 +115,23 @@ func (p *plane) follow(ctx context.Context, heading, endpoints string, status in
 	}
 }
 
-// serve writes and reads through another tenant's API server until the test ends. It holds the lock for each request.
-func serve(t *testing.T, s *server, lock *sync.Mutex) {
+// serve writes and reads through another tenant's API server until the test ends.
+// It never pauses. Only a write on the connection to a killed member may fail, because etcd's client cannot repeat it.
+func serve(t *testing.T, s *server, wasKilled *atomic.Bool) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		n := 0
 		for ; t.Context().Err() == nil && !t.Failed(); n++ {
 			own, body := fmt.Sprint(configMaps, "/n", n/3), fmt.Sprintf(`{"metadata": {"name": "n%d"}}`, n/3)
 			request := [][3]string{{"POST", configMaps, body}, {"GET", own}, {"DELETE", own}}[n%3]
-			lock.Lock()
-			if err := s.call(request[0], request[1], request[2], nil); err != nil {
+			err := s.call(request[0], request[1], request[2], nil)
+			if request[0] != "GET" && strings.Contains(fmt.Sprint(err), "error reading from server") && wasKilled.Swap(false) {
+				t.Logf("a write of the other tenant was in flight at the killed member: %v", err)
+				// Its outcome is unknown, so the next request is for a new object.
+				n += 2 - n%3
+			} else if err != nil {
 				t.Errorf("the other tenant: %v", err)
 			}
-			lock.Unlock()
 			time.Sleep(200 * time.Millisecond)
 		}
 		t.Logf("the other tenant has sent %d requests", n)
@@ -134,9 +139,8 @@ func serve(t *testing.T, s *server, lock *sync.Mutex) {
 	t.Cleanup(running.Wait)
 }
 
-// rollBack follows the runbook with a fault at the 20th write. The leader dies between two requests of the other
-// tenant, because a write that is in flight then may fail without any rollback.
-func (p *plane) rollBack(c *h.Cluster, fault string, otherTenant *sync.Mutex) {
+// rollBack follows the runbook with a fault at the 20th write.
+func (p *plane) rollBack(c *h.Cluster, fault string, wasKilled *atomic.Bool) {
 	leader, follower := h.Need(c.Leader())(p.t), c.Members[0]
 	if follower == leader {
 		follower = c.Members[1]
@@ -148,9 +152,8 @@ func (p *plane) rollBack(c *h.Cluster, fault string, otherTenant *sync.Mutex) {
 			kill()
 		}
 		if method == "Txn" && number == 20 && fault == "leader" {
-			otherTenant.Lock()
+			wasKilled.Store(true)
 			leader.Kill()
-			go func() { defer otherTenant.Unlock(); h.Must(c.Leader()) }()
 		}
 		return ctx.Err()
 	}) + "," + follower.Addr
@@ -175,8 +178,8 @@ func TestTheRollbackRunbookRestoresOneTenant(t *testing.T) {
 		kind, url := h.Options{Bin: h.SubjectBin()}, "file://"+t.TempDir()
 		c := h.Need(h.StartCluster([]h.Options{kind, kind, kind}, "--backup-url="+url))(t)
 		t.Cleanup(c.Close)
-		var otherTenant sync.Mutex
-		serve(t, startServer(t, c.Members...), &otherTenant)
+		var wasKilled atomic.Bool
+		serve(t, startServer(t, c.Members...), &wasKilled)
 		keys := h.File(t, fmt.Appendf(nil, encryption, rand.Text()+rand.Text()))
 		p := &plane{t: t, api: newServer(t, c.Members, "--etcd-prefix=/tenant", "--encryption-provider-config="+keys)}
 		p.start()
@@ -208,7 +211,7 @@ func TestTheRollbackRunbookRestoresOneTenant(t *testing.T) {
 				p.follow(t.Context(), "Roll back", c.Members[0].Addr, 2, "API server is running")
 			}
 			p.stop()
-			p.rollBack(c, fault, &otherTenant)
+			p.rollBack(c, fault, &wasKilled)
 			p.start()
 			// Once this orphan is gone, the garbage collector has seen the restored objects.
 			p.call("POST", "/api/v1/namespaces/shop/secrets", `{"metadata": {"name": "orphan",
