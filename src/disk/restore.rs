@@ -3,9 +3,9 @@
 //! Its log begins behind the state, as that of a member which was sent one. So there are no entries from which another
 //! member could come to the data, and each that joins is sent the state in turn.
 
-use super::data_dir::io_error;
+use super::data_dir::{io_error, make_dir};
 use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, UNFINISHED_TMP, has_log};
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, UNFINISHED_TMP, has_log, names};
 use super::offline::{Offline, OfflineError};
 use super::plan::{Part, Step};
 use super::small_files::Place;
@@ -17,7 +17,7 @@ use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
@@ -36,6 +36,7 @@ pub struct Restoring {
     path: PathBuf,
     dir: DataDir,
     engines: EngineDir,
+    mark: Vec<u8>,
 }
 
 /// What is in a directory, but for what a fresh file system has and what `--auto-membership` keeps.
@@ -83,16 +84,54 @@ fn unattended_mark(log_dir: Option<&Path>) -> Vec<u8> {
     [UNATTENDED, log_dir.as_encoded_bytes()].concat()
 }
 
-/// Marks a new `member/` as unfinished, and then gives it its format. Without the mark, a server would bootstrap an
-/// empty cluster in it.
-fn set_up(layout: &Layout, mark: &[u8]) -> Result<(), DataDirError> {
-    let path = layout.member.join(UNFINISHED);
+fn write_mark(member: &Path, mark: &[u8]) -> Result<(), DataDirError> {
+    let path = member.join(UNFINISHED);
     let marked = match mark {
         // A temporary file would pass for the server's own restore, which a start may discard.
         [] => File::create_new(&path).and_then(|it| it.sync_all()),
-        text => replace_file(&layout.member, UNFINISHED, text),
+        text => replace_file(member, UNFINISHED, text),
     };
-    marked.map_err(|source| io_error("create", &path, source))?;
+    marked.map_err(|source| io_error("create", &path, source))
+}
+
+/// Whether `member/` has nothing but the mark.
+fn has_failed(member: &Path) -> bool {
+    names(member).is_ok_and(|it| it == [UNFINISHED])
+}
+
+/// Whether this machine has failed, and not the source or a flag. Engines and archives keep only an error's text.
+fn is_io_failure(error: &str) -> bool {
+    let codes = [
+        libc::EIO,
+        libc::ENOSPC,
+        libc::EDQUOT,
+        libc::EMFILE,
+        libc::ENFILE,
+        libc::ENOMEM,
+    ];
+    codes
+        .iter()
+        .any(|it| error.contains(&format!("(os error {it})")))
+}
+
+/// Leaves a directory alone if it has anything else.
+fn mark_if_empty(path: &Path) -> Result<(), OfflineError> {
+    let member = path.join("member");
+    if contents(path)?.iter().all(|it| *it == member) && contents(&member)?.is_empty() {
+        make_dir(&member)?;
+        write_mark(&member, b"")?;
+        let synced = [&member, path]
+            .iter()
+            .try_for_each(|it| File::open(it)?.sync_all());
+        synced.map_err(OfflineError::at(path))?;
+    }
+    Ok(())
+}
+
+/// Marks a new `member/` as unfinished, and then gives it its format. Without the mark, a server would bootstrap an
+/// empty cluster in it.
+fn set_up(layout: &Layout, mark: &[u8]) -> Result<(), DataDirError> {
+    write_mark(&layout.member, mark)?;
     migration::perform(layout, Step::Prepare)?;
     migration::perform(layout, Step::WriteFormat)
 }
@@ -113,6 +152,24 @@ fn clear_unstarted_log(dir: &Path) -> Result<(), OfflineError> {
 }
 
 impl Restoring {
+    /// Runs a command that restores into `path`. After an I/O error, no server starts there until a restore succeeds.
+    pub fn guard<E: std::fmt::Display>(
+        path: &Path,
+        restore: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let had_failed = has_failed(&path.join("member"));
+        let outcome = catch_unwind(AssertUnwindSafe(restore));
+        let needs_mark = match &outcome {
+            Ok(Ok(())) => false,
+            Ok(Err(error)) => had_failed || is_io_failure(&error.to_string()),
+            Err(_) => true,
+        };
+        if needs_mark {
+            let _first_error_is_reported = mark_if_empty(path);
+        }
+        outcome.unwrap_or_else(|payload| resume_unwind(payload))
+    }
+
     /// Whether no member has ever had data in the directory. Removes what a failed start or an interrupted
     /// `--restore-if-empty` has left.
     pub(crate) fn clear_if_unused(
@@ -121,9 +178,12 @@ impl Restoring {
     ) -> Result<bool, OfflineError> {
         let member = path.join("member");
         let lock = File::open(member.join(LOCK_FILE)).ok().map(HeldLock);
-        if path.join(FORMAT_FILE).exists() || lock.as_ref().is_some_and(|it| it.try_lock().is_err())
-        {
-            return Ok(false);
+        // An error must not pass for data, or the server would skip the restore and start empty.
+        match lock.as_ref().map(|it| it.try_lock()) {
+            Some(Err(TryLockError::Error(error))) => return Err(OfflineError::Io(member, error)),
+            Some(Err(TryLockError::WouldBlock)) => return Ok(false),
+            _ if path.join(FORMAT_FILE).exists() => return Ok(false),
+            _ => {}
         }
         let is_ours = |file: &PathBuf| {
             [
@@ -139,20 +199,26 @@ impl Restoring {
             .iter()
             .any(|it| file.ends_with(it))
         };
-        let is_empty = |dir: &Path| contents(dir).is_ok_and(|files| files.is_empty());
+        let is_empty = |dir: &Path| match contents(dir) {
+            // etcd's `snap/db` is a file.
+            Err(OfflineError::Io(_, error)) if error.kind() == io::ErrorKind::NotADirectory => {
+                Ok(false)
+            }
+            listed => listed.map(|files| files.is_empty()),
+        };
         let is_unused = contents(&member)?.iter().all(is_ours)
             && contents(&member.join("snap"))?
                 .iter()
                 .all(|file| file.ends_with("db"))
-            && is_empty(&member.join("snap/db"))
-            && is_empty(&member.join("wal"))
-            && log_dir.is_none_or(is_empty);
+            && is_empty(&member.join("snap/db"))?
+            && is_empty(&member.join("wal"))?
+            && log_dir.map_or(Ok(true), is_empty)?;
         let mark = fs::read(member.join(UNFINISHED)).unwrap_or_default();
         let is_interrupted = mark.starts_with(UNATTENDED);
         if let Some(dir) = log_dir.filter(|_| mark == unattended_mark(log_dir)) {
             clear_unstarted_log(dir)?;
         }
-        if (is_unused || is_interrupted) && !is_empty(&member) {
+        if (is_unused || is_interrupted) && !is_empty(&member)? {
             own_files::delete(&member, Place::Member)?;
         }
         Ok(is_unused || is_interrupted)
@@ -214,12 +280,16 @@ impl Restoring {
         stored.write(store).map_err(OfflineError::at(store))
     }
 
-    /// Takes directories that are empty, or not there.
+    /// Takes directories that are empty, not there, or only marked by [`guard`](Self::guard).
     pub fn begin(
         path: &Path,
         log_dir: Option<&Path>,
         options: &EngineOptions,
     ) -> Result<Self, OfflineError> {
+        let member = path.join("member");
+        if has_failed(&member) && contents(path)?.len() == 1 {
+            own_files::clear(&member, Place::Member)?;
+        }
         Self::begin_marked(path, log_dir, options, b"")
     }
 
@@ -259,7 +329,12 @@ impl Restoring {
         let path = path.join("member");
         let engines = EngineDir::open(&dir.store, options);
         let engines = engines.inspect_err(|_| drop(undo(&path, &dir)))?;
-        Ok(Self { path, dir, engines })
+        Ok(Self {
+            path,
+            dir,
+            engines,
+            mark: mark.to_vec(),
+        })
     }
 
     /// The engine to fill.
@@ -279,7 +354,10 @@ impl Restoring {
         let complete = || self.complete(Identity { cluster, member }, members, applied);
         // A failed sync of the log is a panic.
         let completed = catch_unwind(AssertUnwindSafe(complete));
-        if !matches!(completed, Ok(Ok(()))) {
+        // The mark may be gone already. Without it, data that is partly deleted could pass for a new directory.
+        let is_marked =
+            || self.path.join(UNFINISHED).exists() || write_mark(&self.path, &self.mark).is_ok();
+        if !matches!(completed, Ok(Ok(()))) && is_marked() {
             drop(undo(&self.path, &self.dir));
         }
         completed.unwrap_or_else(|payload| resume_unwind(payload))

@@ -1,6 +1,6 @@
-//! A restore that fails at its last step leaves its directories empty.
+//! What a failed restore leaves in its directories.
 
-use rusd::disk::Restoring;
+use rusd::disk::{DataDir, DataDirError, Restoring};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_storage::LogPosition;
@@ -31,4 +31,27 @@ fn a_restore_that_cannot_finish_leaves_nothing() {
         [data, wal].map(|it| fs::read_dir(it).unwrap().count()),
         [0, 0]
     );
+}
+
+#[test]
+fn after_an_io_error_only_another_restore_can_use_the_directory() {
+    let (dir, options) = (
+        tempfile::tempdir().unwrap(),
+        EngineOptions::new(EngineKind::Store),
+    );
+    let (data, live) = (dir.path().join("data"), dir.path().join("live"));
+    let eio = || std::io::Error::from_raw_os_error(5);
+    for error in [eio(), std::io::Error::other("the next source is damaged")] {
+        let attempt = || {
+            let restoring = Restoring::begin(&data, None, &options).unwrap();
+            restoring.abandon().unwrap();
+            Err(error)
+        };
+        Restoring::guard(&data, attempt).unwrap_err();
+        let refusal = DataDir::open(&data, None).unwrap_err();
+        assert!(matches!(refusal, DataDirError::Unfinished { .. }));
+    }
+    DataDir::open(&live, None).unwrap();
+    Restoring::guard(&live, || Err(eio())).unwrap_err();
+    DataDir::open(&live, None).unwrap();
 }

@@ -3,9 +3,10 @@
 use crate::Result;
 use crate::cli::{self, Args, flag, switch};
 use crate::output::{size, with_progress};
-use crate::snapshot::{NewCluster, SnapshotFile};
+use crate::snapshot::{NewCluster, SnapshotFile, data_dir};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
+use rusd::disk::Restoring;
 use rusd_archive::{
     Access, Archive, Identities, KeyChange, Location, Point, Provenance, Removal, Restored, Store,
     Target, Window, time,
@@ -124,10 +125,17 @@ pub fn run(args: Args<'_>) -> Result {
     let (name, args) = args.0.subcommand().ok_or("a command is missing")?;
     let args = Args(args);
     let location: Location = args.get::<String>("URL")?.parse()?;
-    let store = Store::open(&location, Access::Restore)?.with_notice(|text| eprintln!("{text}"));
+    let open = || {
+        Store::open(&location, Access::Restore).map(|it| it.with_notice(|text| eprintln!("{text}")))
+    };
+    if name == "restore" && args.path("output").is_none() {
+        return Restoring::guard(&data_dir(args)?, || {
+            restore_directory(args, &open()?, &location)
+        });
+    }
+    let store = open()?;
     match name {
-        "restore" if args.path("output").is_some() => restore_file(args, &store),
-        "restore" => restore_directory(args, &store, &location),
+        "restore" => restore_file(args, &store),
         "list" => list(args, &store),
         "remove" => remove(args, &store),
         "verify" => verify(args, &store),

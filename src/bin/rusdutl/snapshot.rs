@@ -60,7 +60,17 @@ fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
     Ok((members, derived_ids::cluster_id(&ids), own))
 }
 
+/// The directory that a restore creates.
+pub fn data_dir(args: Args<'_>) -> Result<PathBuf> {
+    let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
+    Ok(args.path("data-dir").map_or(default, Path::to_owned))
+}
+
 pub fn restore(args: Args<'_>) -> Result {
+    Restoring::guard(&data_dir(args)?, || restore_source(args))
+}
+
+fn restore_source(args: Args<'_>) -> Result {
     let cluster = NewCluster::of(args)?;
     let source = Source::open(args, HashCheck::Required)?;
     if source.is_of_one_member() && !cluster.is_single() {
@@ -114,11 +124,7 @@ impl NewCluster {
             own,
             bump,
         } = self;
-        let default = PathBuf::from(format!("{}.etcd", args.get::<String>("name")?));
-        let (path, wal_dir) = (
-            args.path("data-dir").unwrap_or(&default),
-            args.path("wal-dir"),
-        );
+        let (path, wal_dir) = (&data_dir(args)?, args.path("wal-dir"));
         let options = EngineOptions::new(*args.get("storage-engine")?);
         let dir = Restoring::begin(path, wal_dir, &options)?;
         let map_bytes = args.optional("initial-memory-map-size").copied();

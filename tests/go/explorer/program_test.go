@@ -128,6 +128,10 @@ func (w *world) run(p program) result {
 		if strings.Contains(r.stderr, "no space left") {
 			written = written.withEnginesOf(p.writes)
 		}
+		// After an I/O error, a restore marks its directory with this empty file.
+		if sum, isMarked := fingerprint(p.writes)["member/RESTORING"]; isMarked && p.isFresh && strings.Contains(r.stderr, "(os error") {
+			written["member/RESTORING"] = sum
+		}
 		hasCleanedUp := p.original != nil && p.original.changes(p.writes) == ""
 		if changes := written.changes(p.writes); changes != "" && !hasCleanedUp {
 			w.report(4, p.name+" refuses and changes files", "%s; %s", changes, r)

@@ -78,6 +78,16 @@ func onlyBackedUp(l *lab) {
 
 func restoresBackup(l *lab) bool { return l.restore("backup", l.archiveURL()) }
 
+// restoresItself may exit, but must not serve without the archive's keys.
+func restoresItself(l *lab) bool {
+	return l.start("--backup-url="+l.archiveURL(), "--restore-if-empty")
+}
+
+// An attempt may have claimed a timeline without data. The operator must then choose the previous one.
+func restoresAgain(l *lab, _ bool) {
+	l.require(restoresItself(l) || l.logged("--timeline"), "the second attempt fails")
+}
+
 // The backup must continue without an operator.
 func backupContinues(l *lab, succeeded bool) {
 	if succeeded {

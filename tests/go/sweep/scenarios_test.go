@@ -83,6 +83,8 @@ var scenarios = []scenario{
 	{name: "restore-backup", prepare: onlyBackedUp, run: restoresBackup, check: isRestored(restoresBackup),
 		files: backupFiles, except: engines[1:], reaches: []string{`read .*/base/`, `read .*/log/`, `rename .*RESTORED_FROM`},
 		always: `store EIO pread .*#\* \(deleted\) #[13]$`},
+	{name: "restore-if-empty", prepare: onlyBackedUp, run: restoresItself, check: restoresAgain, shows: "restored from the archive",
+		files: `^data(/member(/wal|/snap|/snap/db|/RESTORING.*)?)?$`, except: engines[1:], always: `store EIO open data/member/(wal|snap/db) #1$`},
 	{name: "build-index", prepare: withoutIndex, run: mergesIndex, check: regainsIndex, files: `/index`, except: engines[1:],
 		reaches: []string{`mkdir .*/index`, `write .*/journal-`, `rename .*/base.tmp`, `remove .*/journal-`}},
 	{name: "load-index", prepare: largeAndKilled, run: extendsIndex, check: regainsIndex, shows: "loaded the key index",
@@ -363,11 +365,11 @@ func (l *lab) restore(command, source string) bool {
 		"--name=m0", "--initial-cluster=m0="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
 }
 
-// What a failed restore leaves is refused or complete, unless it has not begun to create the storage.
+// What a failed restore leaves is refused or complete, unless it was killed before it began to create the storage.
 func isRestored(restores func(*lab) bool) func(*lab, bool) {
 	return func(l *lab, succeeded bool) {
 		if !succeeded {
-			if len(l.glob("member/snap/db/*")) > 0 && l.start() {
+			if (l.fault.errno != kill || len(l.glob("member/snap/db/*")) > 0) && l.start() {
 				return
 			}
 			if l.fault.errno == kill {
