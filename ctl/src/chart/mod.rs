@@ -85,7 +85,7 @@ fn required<'a, T: Clone + Send + Sync + 'static>(
 /// Returns the output.
 pub fn run(args: &ArgMatches) -> Result<String> {
     match args.subcommand() {
-        Some(("prepare", args)) => block_on(until_terminated(prepare::run(args))),
+        Some(("prepare", args)) => block_on(prepare::run(args)),
         Some(("roll-out", args)) => block_on(until_terminated(roll_out(args))),
         Some(("wait", args)) => block_on(until_terminated(wait(args))),
         Some(("idle", args)) => maintenance::idle(args).map(|()| String::new()),

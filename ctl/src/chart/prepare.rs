@@ -4,7 +4,7 @@ use super::kubernetes::{Kubernetes, number};
 use super::members::{Members, TEMPLATE, annotation};
 use super::pause::Pause;
 use super::plan::{self, State};
-use super::{POLL_INTERVAL, jobs, pod_names, required, secrets};
+use super::{POLL_INTERVAL, jobs, pod_names, required, secrets, until_terminated};
 use crate::cli::Settings;
 use crate::{Result, resize};
 use clap::ArgMatches;
@@ -121,17 +121,30 @@ fn is_edited(set: &Value) -> bool {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Result<String> {
+    let (api, mut pause) = (Kubernetes::of_this_pod(*required(args, "timeout")?)?, None);
+    // The Job's deadline sends SIGTERM, which must also end the pause.
+    let result = until_terminated(prepare(&api, args, &mut pause)).await;
+    if let (Err(_), Some(pause)) = (&result, &pause) {
+        pause.undo().await;
+    }
+    result
+}
+
+async fn prepare<'a>(
+    api: &'a Kubernetes,
+    args: &'a ArgMatches,
+    pause: &mut Option<Pause<'a>>,
+) -> Result<String> {
     let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
     let (began, timeout): (_, Duration) = (Instant::now(), *required(args, "timeout")?);
     let wanted = serde_json::from_str(required::<String>(args, "secrets")?);
     let wanted =
         wanted.map_err(|error| format!("--secrets is not what the chart renders: {error}"))?;
-    let api = Kubernetes::of_this_pod(timeout)?;
-    check_fixed_values(&api, name, args).await?;
+    check_fixed_values(api, name, args).await?;
     if args.get_flag("no-policy") {
-        check_no_policy(&api, name).await?;
+        check_no_policy(api, name).await?;
     }
-    let (set, ready) = check_quorum(&api, args, began).await?;
+    let (set, ready) = check_quorum(api, args, began).await?;
     // A rollback or a reverted commit can bring the value back after the recovery.
     if args.get_flag("forced") && ready > 1 {
         return Err(format!(
@@ -146,42 +159,20 @@ pub(super) async fn run(args: &ArgMatches) -> Result<String> {
              resize afterwards"
         ));
     }
-    secrets::provide(&api, &wanted).await?;
+    secrets::provide(api, &wanted).await?;
     let job = args.get_one("job");
-    let was_running = job.is_some() && jobs::delete_earlier(&api, name, job).await?;
-    let pause = match args.get_one::<String>("template") {
-        Some(hash) if !args.get_flag("guarded") => {
-            Pause::if_needed(&api, name, replicas, hash).await?
-        }
-        _ => None,
-    };
-    let rest = async {
-        if let Some(pause) = &pause {
-            pause.begin().await?;
-        }
-        // An earlier Job or rolling update may have stopped a member since the check.
-        let is_settled = set["status"]["updatedReplicas"] == set["spec"]["replicas"];
-        if was_running || pause.is_some() || !is_settled {
-            check_quorum(&api, args, began).await?;
-        }
-        adapt(&api, args, (&set, ready), began).await
-    };
-    let result = rest.await;
-    if let (Err(_), Some(pause)) = (&result, &pause) {
-        pause.undo().await;
+    let was_running = job.is_some() && jobs::delete_earlier(api, name, job).await?;
+    let hash = args.get_one::<String>("template");
+    if let Some(hash) = hash.filter(|_| !args.get_flag("guarded"))
+        && let Some(needed) = Pause::if_needed(api, name, replicas, hash).await?
+    {
+        pause.insert(needed).begin().await?;
     }
-    result
-}
-
-/// Makes the member list and the strategy fit the next manifest.
-async fn adapt(
-    api: &Kubernetes,
-    args: &ArgMatches,
-    (set, ready): (&Value, usize),
-    began: Instant,
-) -> Result<String> {
-    let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
-    let timeout: Duration = *required(args, "timeout")?;
+    // An earlier Job or rolling update may have stopped a member since the check.
+    let is_settled = set["status"]["updatedReplicas"] == set["spec"]["replicas"];
+    if was_running || pause.is_some() || !is_settled {
+        check_quorum(api, args, began).await?;
+    }
     if set.is_null() {
         return Ok("No cluster is installed yet.\n".into());
     }
@@ -191,7 +182,7 @@ async fn adapt(
     // An upgrade may be the repair of a cluster that is down. Only a shrink has to wait for that cluster.
     let mut output = "No member has to be removed.\n".to_owned();
     if (replicas as usize) < installed || (replicas as usize > installed && ready > 0) {
-        if !args.contains_id("job") {
+        if job.is_none() {
             jobs::delete_earlier(api, name, None).await?;
         }
         let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));

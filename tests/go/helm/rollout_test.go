@@ -64,11 +64,11 @@ func TestRollbackPausesAnUnfinishedRollout(t *testing.T) {
 		slow, gate := core(r.namespace, "pods", "rusd-2"), core(r.namespace, "pods", "gate")
 		unschedulable.Store(slow, true)
 		unschedulable.Store(gate, true)
-		r.run(r.deploy("--no-hooks --set autoCompaction.retention=1h"))
+		r.run(r.deploy("--no-hooks --set autoCompaction.retention=1h") + "; kubectl delete job -l rusd/update=rusd")
 
 		// This Job reaches no member, so its resize fails during the pause.
 		cutOff.Store(r.namespace, true)
-		r.refuses(r.deploy("--set replicas=1,autoCompaction.retention=2h,hooks.timeoutSeconds=8"), "rusd-prepare")
+		r.refuses(r.deploy("--set replicas=1,autoCompaction.retention=2h,hooks.timeoutSeconds=20"), "rusd-prepare")
 		cutOff.Delete(r.namespace)
 		r.hasLogged("rusd-prepare-*", "Pausing")
 		r.equal("the partition after a refusal", r.run(partition), "0")
