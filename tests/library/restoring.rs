@@ -1,6 +1,6 @@
 //! What a failed restore leaves in its directories.
 
-use rusd::disk::{DataDir, DataDirError, Restoring};
+use rusd::disk::{DataDir, Restoring};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_storage::LogPosition;
@@ -49,7 +49,7 @@ fn after_an_io_error_only_another_restore_can_use_the_directory() {
         };
         Restoring::guard(&data, attempt).unwrap_err();
         let refusal = DataDir::open(&data, None).unwrap_err();
-        assert!(matches!(refusal, DataDirError::Unfinished { .. }));
+        assert!(refusal.to_string().contains("was not finished"));
     }
     DataDir::open(&live, None).unwrap();
     Restoring::guard(&live, || Err(eio())).unwrap_err();
