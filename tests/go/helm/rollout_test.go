@@ -64,14 +64,8 @@ func TestRollbackPausesAnUnfinishedRollout(t *testing.T) {
 		slow, gate := core(r.namespace, "pods", "rusd-2"), core(r.namespace, "pods", "gate")
 		unschedulable.Store(slow, true)
 		unschedulable.Store(gate, true)
-		r.run(r.deploy("--no-hooks --set autoCompaction.retention=1h") + "; kubectl delete job -l rusd/update=rusd")
-
-		// This Job reaches no member, so its resize fails during the pause.
-		cutOff.Store(r.namespace, true)
-		r.refuses(r.deploy("--set replicas=1,autoCompaction.retention=2h,hooks.timeoutSeconds=20"), "rusd-prepare")
-		cutOff.Delete(r.namespace)
-		r.hasLogged("rusd-prepare-*", "Pausing")
-		r.equal("the partition after a refusal", r.run(partition), "0")
+		upgrade := r.deploy("--no-hooks --set autoCompaction.retention=1h") + "; kubectl delete job -l rusd/update=rusd"
+		r.run(upgrade)
 
 		done := make(chan error, 1)
 		go func() { _, err := r.try("helm rollback rusd 1"); done <- err }()
@@ -83,6 +77,15 @@ func TestRollbackPausesAnUnfinishedRollout(t *testing.T) {
 		r.equal("the other pods", r.addresses(0, 1), others)
 		r.equal("the partition", r.run(partition), "0")
 		r.equal("the members", r.check(3), members)
+
+		unschedulable.Store(slow, true)
+		r.run(upgrade + "; rm ~/logs/" + r.namespace + "/rusd-prepare-*")
+		// This Job reaches no member, so its resize fails during the pause.
+		cutOff.Store(r.namespace, true)
+		r.refuses(r.deploy("--set replicas=1,autoCompaction.retention=2h,hooks.timeoutSeconds=20"), "rusd-prepare")
+		cutOff.Delete(r.namespace)
+		r.hasLogged("rusd-prepare-*", "Pausing")
+		r.equal("the partition after a refusal", r.run(partition), "0")
 	})
 }
 
