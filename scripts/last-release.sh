@@ -42,6 +42,8 @@ fi
 
 programs=(--bin rusd --bin rusdutl)
 [[ ! -d $tree/ctl ]] || programs+=(--bin rusdctl)
+# The model checker turns this feature on in target/debug. Without it, everything that uses serde is compiled again.
+! grep -q '^serde\.workspace' "$tree/Cargo.toml" || programs+=(--features serde/rc)
 # Naming a test gives the dependencies the features that they have in `cargo test`.
 (
     cd "$tree"
