@@ -200,7 +200,7 @@ impl Source {
             .await
     }
 
-    /// The source's lineage, which is empty for an earlier release. Ask after the first page, so that it covers the state.
+    /// The source's lineage, which is empty for an earlier release. It covers a state that was pinned before.
     pub(super) async fn lineage(&mut self) -> Result<Lineage, FetchError> {
         match self.request(Method::GET, LINEAGE_PATH, Bytes::new()).await {
             Err(FetchError::Refused { body, .. }) if body == UNKNOWN_PATH => Ok(Lineage::default()),

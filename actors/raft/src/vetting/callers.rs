@@ -242,7 +242,7 @@ impl Vetting {
             .peers
             .get_mut(&seen.member)
             .filter(|it| is_possible && it.next_admission_ms <= facts.now_ms)?;
-        // A full or stalled disk still answers heartbeats. A slow one reaches a recent commit index, but not the newest.
+        // A full or stalled disk still answers heartbeats. A slow one reaches only a recent commit index.
         peer.awaited.take_if(|it| it.1 <= facts.now_ms);
         let awaited = peer
             .awaited
