@@ -108,6 +108,8 @@ fn is_io_failure(error: &str) -> bool {
         libc::EMFILE,
         libc::ENFILE,
         libc::ENOMEM,
+        // `create_dir_all` reports this if it cannot examine an existing directory.
+        libc::EEXIST,
     ];
     codes
         .iter()
