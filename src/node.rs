@@ -330,7 +330,11 @@ async fn open_disk(
         opened => return Ok((opened?, listed, previous)),
     };
     let log = disk::open_log(config, settings.log_compression, data_dir)?;
-    peer::snapshot::rescue_for(&introduce(identity), &damaged, Some(&log)).await?;
+    let adopt = |source: &rusd_messages::lineage::Lineage, index, term| {
+        let adopted = log.adopt_lineage(source, index, term);
+        adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
+    };
+    peer::snapshot::rescue_for(&introduce(identity), &damaged, &adopt).await?;
     Ok((
         Disk::open(settings, data_dir, log, identity)?,
         listed,

@@ -236,14 +236,14 @@ impl Vetted {
                 false => Judgement::Accepted,
             });
         };
-        let seen = Box::new(Sighting {
-            member: self.id,
-            process: position::process(headers, self.own.token),
+        let seen = Box::new(Sighting::new(
+            self.id,
+            position::process(headers, self.own.token),
             contact,
-            applied: self.own.raft.applied(),
-            state: self.shared.published.load_full(),
-            serves: self.own.serves.load(Ordering::SeqCst),
-        });
+            self.own.raft.applied(),
+            self.shared.published.load_full(),
+            self.own.serves.load(Ordering::SeqCst),
+        ));
         let judgement = ask(inputs, |reply| PeerInput::Sighting(seen, reply)).await?;
         if self.is_forked() {
             // Ends the streams to the peer. It learns the reason when it dials again.

@@ -14,14 +14,13 @@ mod policies;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rusd_proto::admission;
 use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::ids::{Index, LeaseId, MemberId, Revision, Term};
 use rusd_proto::request::{first_request_field, has_plain_password};
-use rusd_proto::{ApplyReply, ApplyResult, EtcdError, membershippb};
+use rusd_proto::{ApplyReply, ApplyResult, EtcdError, admission, membershippb};
 use rusd_storage::engine::Engine;
 use rusd_storage::{
     Change, CompactStep, CompactionHash, LogPosition, MvccStore, ReadAt, SealedBatch, Sizes,
@@ -497,17 +496,10 @@ impl StateMachine {
         is_admission: bool,
     ) -> Applied {
         let applied = Applied::reply(ApplyReply::Done);
-        let id = request.member_id;
-        if self
-            .members
-            .set_attributes(request, is_admission, self.store.batch())
-        {
+        let batch = self.store.batch();
+        if self.members.set_attributes(request, is_admission, batch) {
             return applied.with(Effect::MembersChanged);
         }
-        tracing::warn!(
-            member = format!("{id:x}"),
-            "ignored attributes published by an unknown member or by a member that lost its data"
-        );
         applied
     }
 

@@ -513,7 +513,7 @@ const ROOMS: &[Room] = &[
         name: "rusd-model-check",
         ours: &[],
         foreign: &[],
-        ours_for_tests: &["rusd-kit", "rusd-raft"],
+        ours_for_tests: &["rusd-kit", "rusd-messages", "rusd-proto", "rusd-raft"],
     },
     Room {
         name: "rusd-simulation",

@@ -103,8 +103,8 @@ async fn a_member_that_has_missed_a_change_of_url_follows_the_moved_leader() {
     assert_eq!(value(&cluster, 2).await, "missed");
 }
 
-/// With `has_restarted`, the older copies also lack a start of their members. With `overtakes`, their present starts lie
-/// beyond the newest member's log.
+/// With `has_restarted`, the older copies also lack a start of their members. With `overtakes`, their present starts
+/// lie beyond the newest member's log.
 async fn outvote(has_restarted: bool, overtakes: bool) {
     let mut cluster = Cluster::start(3);
     insist(&cluster, &[0], "k", "copied").await;

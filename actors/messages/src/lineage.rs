@@ -11,6 +11,7 @@ const SPANS_MAX: usize = 1_000;
 
 /// Committed entries of one term. The term may have further entries on either side.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[non_exhaustive]
 pub struct Span {
     /// The term.
     #[prost(uint64, tag = "1")]
@@ -27,6 +28,16 @@ pub struct Span {
 }
 
 impl Span {
+    /// The entries from `first` through `last`.
+    pub fn new(term: u64, first: u64, last: u64, leader: u64) -> Self {
+        Self {
+            term,
+            first,
+            last,
+            leader,
+        }
+    }
+
     /// Whether no single history has both spans. A term has one leader, and terms never fall along a log.
     pub fn contradicts(&self, other: &Self) -> bool {
         // Term 1 has only the entries of a bootstrap or a restore, whose number differs between rusdutl and etcdutl.
@@ -43,6 +54,7 @@ impl Span {
 
 /// A log entry that admits a process for a member.
 #[derive(Clone, Copy, PartialEq, Message)]
+#[non_exhaustive]
 pub struct Admission {
     /// The term of the entry.
     #[prost(uint64, tag = "1")]
@@ -56,6 +68,18 @@ pub struct Admission {
     /// The process.
     #[prost(message, required, tag = "4")]
     pub process: Incarnation,
+}
+
+impl Admission {
+    /// The entry at `index`.
+    pub fn new(term: u64, index: u64, member: u64, process: Incarnation) -> Self {
+        Self {
+            term,
+            index,
+            member,
+            process,
+        }
+    }
 }
 
 /// See the module.

@@ -102,6 +102,7 @@ pub enum Judgement {
 
 /// One contact with a process.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Sighting {
     /// The member that it claims to be.
     pub member: MemberId,
@@ -117,7 +118,29 @@ pub struct Sighting {
     pub serves: bool,
 }
 
+impl Sighting {
+    /// The fields in their order.
+    pub fn new(
+        member: MemberId,
+        process: Process,
+        contact: Contact,
+        applied: Index,
+        state: Arc<Published>,
+        serves: bool,
+    ) -> Self {
+        Self {
+            member,
+            process,
+            contact,
+            applied,
+            state,
+            serves,
+        }
+    }
+}
+
 /// From the transport to Raft.
+#[expect(clippy::large_enum_variant, reason = "nearly all inputs are steps")]
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PeerInput {

@@ -13,7 +13,6 @@ use rusd_messages::lineage::Lineage;
 use rusd_messages::snapshot::{FailureKind, Outcome, Rescue, RescueStep, Step};
 use rusd_messages::{Index, MemberId, Term, fatal};
 use rusd_proto::raftpb::SnapshotMetadata;
-use rusd_raft::Log;
 use rusd_storage::engine::Replacement;
 use std::sync::Arc;
 use tracing::warn;
@@ -27,14 +26,17 @@ pub struct Removed;
 
 /// Asks one member after the other until the damaged store is replaced.
 pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
-    rescue_for(identity, damaged, None).await
+    rescue_for(identity, damaged, &|_, _, _| true).await
 }
 
-/// The same. With the member's log, it takes no state that provably lacks a committed entry.
+/// Stores the lineage of a state. False if that state provably lacks an entry that this member has committed.
+type Adopt<'a> = &'a (dyn Fn(&Lineage, Index, Term) -> bool + Sync);
+
+/// As [`rescue`], but takes only a state that `adopt` accepts.
 pub(crate) async fn rescue_for(
     identity: &Identity,
     damaged: &Damaged,
-    log: Option<&Log>,
+    adopt: Adopt<'_>,
 ) -> Result<(), Removed> {
     warn!(damage = %damaged.reason, "fetching a snapshot from another member to replace the local storage");
     let actor = Handle::standalone(Arc::default(), None);
@@ -57,7 +59,7 @@ pub(crate) async fn rescue_for(
         let mut attempt = Rescuing {
             identity,
             damaged,
-            log,
+            adopt,
             lineage: Lineage::default(),
             from: *from,
             url,
@@ -83,7 +85,7 @@ pub(crate) async fn rescue_for(
 struct Rescuing<'a> {
     identity: &'a Identity,
     damaged: &'a Damaged,
-    log: Option<&'a Log>,
+    adopt: Adopt<'a>,
     /// That of the source.
     lineage: Lineage,
     from: MemberId,
@@ -104,13 +106,12 @@ impl Rescuing<'_> {
     }
 
     fn adopt_lineage(&self, (index, term): (Index, Term)) -> Result<(), FetchError> {
-        match self.log.map_or(Ok(true), |it| it.adopt_lineage(&self.lineage, index, term)) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(FetchError::Unfit(
+        match (self.adopt)(&self.lineage, index, term) {
+            true => Ok(()),
+            false => Err(FetchError::Unfit(
                 "the history has forked: it lacks entries that this member has committed. See \"Copies and stale \
                  volumes\" in docs/cluster.md".to_owned(),
             )),
-            Err(error) => fatal("writing the log", &error),
         }
     }
 

@@ -298,6 +298,10 @@ impl Members {
         let known = self.incarnations.get(&id).copied().unwrap_or_default();
         let has_lost = !is_admission && request.incarnation.is_some_and(|now| now.has_lost(known));
         if self.get(id).is_none() || has_lost {
+            tracing::warn!(
+                member = id.to_string(),
+                "ignored attributes published by an unknown member or by a member that lost its data"
+            );
             return false;
         }
         if let Some(now) = request.incarnation {

@@ -13,12 +13,7 @@ use rusd_proto::{Incarnation, admission};
 fn admission_in(entry: &Entry) -> Option<Admission> {
     let is_request = entry.get_entry_type() == EntryType::EntryNormal;
     let (MemberId(member), process) = admission::decode(&entry.data).filter(|_| is_request)?;
-    Some(Admission {
-        term: entry.term,
-        index: entry.index,
-        member,
-        process,
-    })
+    Some(Admission::new(entry.term, entry.index, member, process))
 }
 
 /// Whether the sender must count. A leader and a candidate check that themselves, and a leader must be able to replace
@@ -141,12 +136,7 @@ impl Core {
             .filter(|_| self.gate.last().0 == index)
         {
             tracing::info!("remote-peer-id" = %seen.member, %process, index, "admitting a process of a member");
-            vetting.appended(Admission {
-                term,
-                index,
-                member: member.id,
-                process,
-            });
+            vetting.appended(Admission::new(term, index, member.id, process));
             self.gate.forget_progress(seen.member);
             self.lease.forget_promise(seen.member);
         }

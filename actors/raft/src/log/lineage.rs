@@ -22,12 +22,7 @@ impl Log {
     ) -> Result<bool, LogError> {
         let (mut own, last) = (self.lineage()?, self.vote.commit);
         if let Some(term) = self.term(last)? {
-            own.extend(Span {
-                term,
-                first: last,
-                last,
-                leader: 0,
-            });
+            own.extend(Span::new(term, last, last, 0));
         }
         let Some(next) = own.after_snapshot(source, index, term) else {
             return Ok(false);

@@ -71,12 +71,7 @@ impl Vetting {
             } else {
                 0
             };
-            self.is_unstored |= self.lineage.extend(Span {
-                term,
-                first,
-                last,
-                leader,
-            });
+            self.is_unstored |= self.lineage.extend(Span::new(term, first, last, leader));
             first = last + 1;
         }
     }

@@ -56,14 +56,7 @@ impl Case {
         (process.incarnation, process.applied) = (Some(start(6, 8)), Some(Index(90)));
         process.claims.get_or_insert_default().is_undisputed = true;
         let contact = called(Some(Found::Nobody));
-        let seen = Sighting {
-            member: PEER,
-            process,
-            contact,
-            applied: Index(100),
-            state: state.into(),
-            serves: true,
-        };
+        let seen = Sighting::new(PEER, process, contact, Index(100), state.into(), true);
         let facts = Facts {
             now_ms: NOW_MS,
             committed: Index(100),
@@ -90,12 +83,8 @@ impl Case {
     }
 
     fn append(&mut self, index: u64, process: Incarnation) {
-        self.core.appended(Admission {
-            term: 2,
-            index,
-            member: PEER.0,
-            process,
-        });
+        self.core
+            .appended(Admission::new(2, index, PEER.0, process));
     }
 }
 
@@ -199,12 +188,7 @@ fn terms_are_recorded_from_their_first_entry_and_only_the_current_one_gets_a_lea
     let spans = [(2, 3, 9, 0), (3, 10, 19, 0), (4, 20, 25, start(1, 7).mark)];
     assert_eq!(
         core.lineage.spans,
-        spans.map(|(term, first, last, leader)| Span {
-            term,
-            first,
-            last,
-            leader
-        })
+        spans.map(|(term, first, last, leader)| Span::new(term, first, last, leader))
     );
     assert!(core.take_unstored().is_some() && !core.hears_leader(4, start(1, 8)));
     core.record_terms((0, Index(29)), Term(4), term_at);

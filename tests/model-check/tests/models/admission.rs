@@ -96,12 +96,7 @@ impl Admission {
             let process = incarnation(entry.value.into());
             let (term, index) = (entry.term.into(), index.into());
             self.is_same_member(admitted, node)
-                .then_some(lineage::Admission {
-                    term,
-                    index,
-                    member: 0,
-                    process,
-                })
+                .then_some(lineage::Admission::new(term, index, 0, process))
         };
         (1..=log.len()).rev().filter_map(admission).collect()
     }

@@ -194,14 +194,14 @@ impl Cluster {
 
     fn judge(&mut self, host: usize, other: usize, contact: Contact) -> Judgement {
         let member = other % self.world.size;
-        let seen = Sighting {
-            member: id(member),
-            process: self.describe(other),
+        let seen = Sighting::new(
+            id(member),
+            self.describe(other),
             contact,
-            applied: self.process(host).status.applied(),
-            state: self.state(host).published.clone(),
-            serves: true,
-        };
+            self.process(host).status.applied(),
+            self.state(host).published.clone(),
+            true,
+        );
         let process = self.process(host);
         let judgement = process.raft.judge(&seen);
         let is_forked = process
