@@ -34,6 +34,7 @@ fn details(cluster: &Cluster) -> DetailsById {
     let of = |it: &Member| Details {
         recent: it.metrics().map(Counts::of),
         quotas: Some(Vec::new()),
+        knows_admission: it.kind() == Some("rusd"),
         ..Details::default()
     };
     cluster
@@ -319,13 +320,13 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "disk", "m2: 404", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),
     (|c| add_metric(c, 2, r#"etcd_disk_wal_fsync_duration_seconds_bucket{le="1"} 99"#), Warning, "disk", "m2", "yyy"),
-    (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyn"),
+    (|c| replace_link(c, 2, 3, r#"etcd_network_active_peers{Remote="3"} 0"#), Warning, "network", "to m3", "nyy"),
     (|c| add_metric(c, 2, "rusd_disk_short 1"), Warning, "space", "m2 is short of space", "yyy"),
     (|c| add_metric(c, 2, "rusd_disk_log_paused 1"), Blocker, "space", "m2 is full", "yyy"),
     (|c| add_metric(c, 2, "rusd_disk_full 1"), Blocker, "space", "m2 does not fit", "yyy"),
     (|c| add_metric(c, 2, "rusd_checkpoint_missing 1"), Warning, "space", "m2 has no usable checkpoint", "yyy"),
     (|c| probe(c, 2).metrics = Ok(Metrics(METRICS.replace("rusd_disk", "other"))), Unchecked, "space", "m2", "yyy"),
-    (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyn"),
+    (|c| replace_link(c, 2, 3, ""), Warning, "network", "to m3", "nyy"),
     (|c| add_certificate(c, true, &[86_400]), Warning, "certificates", "expires at 1970-01-02", "yyy"),
     (|c| add_certificate(c, true, &[-1]), Blocker, "certificates", "expired", "nnn"),
     (|c| add_certificate(c, true, &[1 << 30, -1]), Blocker, "certificates", "expired", "nnn"),

@@ -137,6 +137,7 @@ fn the_original_stops_counting_at_the_append_and_is_admitted_again_without_a_los
     assert!(!case.core.counts(PEER, Index(100)));
 
     (case.facts.committed, case.seen.applied) = (Index(101), Index(101));
+    case.facts.acknowledged_by_others = Index(101);
     case.publish(3, id(&copy));
     (case.seen.process, case.seen.contact) = (copy, called(None));
     assert_eq!(case.judge(), (Accepted, None));

@@ -10,9 +10,9 @@ fn level_of(report: &Report, text: &str) -> Option<Level> {
 }
 
 #[test]
-fn a_one_sided_link_forbids_a_restart_of_rusd_and_blocks_a_migration() {
+fn beside_etcd_a_one_sided_link_forbids_a_restart_of_rusd_and_blocks_a_migration() {
     for (kinds, unable, level, can_restart) in [
-        (["rusd"; 3], &[1, 2][..], Warning, false),
+        (["rusd"; 3], &[1, 2][..], Warning, true),
         ([ETCD; 3], &[1, 2], Blocker, true),
         ([ETCD; 3], &[2], Warning, true),
         ([ETCD, "rusd", "rusd"], &[2], Blocker, false),
