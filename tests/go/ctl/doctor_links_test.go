@@ -26,7 +26,7 @@ func forwardUntilClosed(listener net.Listener, to string) {
 	}
 }
 
-func TestDoctorForbidsARestartBehindANewFirewall(t *testing.T) {
+func TestDoctorWarnsOfANewFirewallAndAllowsARestartThatWorks(t *testing.T) {
 	needRusdctl(t)
 	firewall := h.Need(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer firewall.Close()
@@ -39,13 +39,16 @@ func TestDoctorForbidsARestartBehindANewFirewall(t *testing.T) {
 	m := cluster.Members
 	go forwardUntilClosed(firewall, strings.TrimPrefix(m[2].PeerURL, "http://"))
 	h.Check(t, cluster.Found([]string{"m1=" + m[0].PeerURL, "m2=" + m[1].PeerURL, "m3=" + url}))
-	await := func(canRestart string, findings ...string) {
-		members := "m1 rusd healthy true, m2 rusd healthy true, m3 rusd healthy " + canRestart
+	await := func(findings ...string) {
+		members := "m1 rusd healthy true, m2 rusd healthy true, m3 rusd healthy true"
 		h.Check(t, h.Until(h.Patience, func() error {
 			return doctor([]string{"ETCDCTL_ENDPOINTS=" + m[0].ClientURL}, 0, members, findings...)
 		}))
 	}
-	await("true")
+	await()
 	firewall.Close()
-	await("false", "warning network: m1, m2 cannot dial m3")
+	await("warning network: m1, m2 cannot dial m3")
+	m[2].Kill()
+	h.Check(t, m[2].Restart())
+	h.Check(t, m[2].CatchUp(m[0]))
 }
