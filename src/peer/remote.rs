@@ -65,17 +65,19 @@ pub struct Remote {
     streams: Mutex<usize>,
     /// Whether a stream was established since the last refused connection.
     was_connected: AtomicBool,
+    /// Whether the stream of [`Kind::Messages`] is open.
+    reads_messages: AtomicBool,
     absence: redial::Absence,
     /// Connections between two questions.
     idle: Mutex<Vec<dial::Connection>>,
 }
 
 /// A stream that holds.
-struct Open<'a>(&'a Remote);
+struct Open<'a>(&'a Remote, Kind);
 
 impl<'a> Open<'a> {
     /// `headers` are those of the other side's answer.
-    fn new(remote: &'a Remote, headers: &HeaderMap) -> Self {
+    fn new(remote: &'a Remote, kind: Kind, headers: &HeaderMap) -> Self {
         let mut streams = remote.streams();
         *streams += 1;
         remote.absence.end();
@@ -100,7 +102,10 @@ impl<'a> Open<'a> {
             remote.tell(PeerReport::Connected(remote.id));
             events::active(remote.id);
         }
-        Self(remote)
+        remote
+            .reads_messages
+            .fetch_or(kind == Kind::Messages, Ordering::Relaxed);
+        Self(remote, kind)
     }
 }
 
@@ -108,6 +113,9 @@ impl Drop for Open<'_> {
     fn drop(&mut self) {
         let mut streams = self.0.streams();
         *streams -= 1;
+        self.0
+            .reads_messages
+            .fetch_and(self.1 != Kind::Messages, Ordering::Relaxed);
         if *streams == 0 {
             self.0.shared.connections.set(self.0.id, None);
             metrics::connected(self.0.shared.identity.member, self.0.id, false);
@@ -201,6 +209,7 @@ impl Remote {
             url: AtomicUsize::new(0),
             streams: Mutex::default(),
             was_connected: AtomicBool::new(false),
+            reads_messages: AtomicBool::new(false),
             absence: redial::Absence::default(),
             idle: Mutex::default(),
         }
@@ -230,6 +239,12 @@ impl Remote {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         self.vetted.admit(urls, headers).await
+    }
+
+    /// Whether it has no reason to send single messages. A broken stream of appends can look open until its next
+    /// heartbeat, and carries nothing else.
+    pub(super) fn is_heard_on_streams(&self) -> bool {
+        self.reads_messages.load(Ordering::Relaxed) && self.shared.hears_streams_of(self.id)
     }
 
     fn failure(&self) -> MutexGuard<'_, Option<String>> {
@@ -411,7 +426,7 @@ impl Remote {
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
-        let _open = Open::new(self, response.headers());
+        let _open = Open::new(self, kind, response.headers());
         self.report(Verdict::NoObjection).await;
         let support = PolicyGate::support(response.headers());
         let process = handshake::incarnation(response.headers()).unwrap_or_default();

@@ -312,7 +312,11 @@ impl PeerServer {
         if self.is_of_old_cluster(from, &head.headers).await {
             return Err(UNPROCESSED);
         }
-        if self.peers.shared().hears_streams_of(from) {
+        if self
+            .peers
+            .remote(from)
+            .is_some_and(|it| it.is_heard_on_streams())
+        {
             return Err(HEARD);
         }
         self.peers.meet(from, &handshake::peer_urls(&head.headers));
