@@ -111,9 +111,9 @@ fn is_io_failure(error: &str) -> bool {
         // `create_dir_all` reports this if it cannot examine an existing directory.
         libc::EEXIST,
     ];
-    codes
-        .iter()
-        .any(|it| error.contains(&format!("(os error {it})")))
+    // sled's errors have the second form.
+    let texts = codes.map(|it| [format!("(os error {it})"), format!("Os {{ code: {it},")]);
+    texts.iter().flatten().any(|it| error.contains(it))
 }
 
 /// Leaves a directory alone if it has anything else.
