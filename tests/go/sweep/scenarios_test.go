@@ -317,6 +317,7 @@ func (l *lab) startEtcd() bool {
 
 func ofEtcd(l *lab) {
 	l.require(l.startEtcd() && l.write(l.subject(), 5, 0), "etcd does not start")
+	h.Check(l, l.subject().AwaitClusterVersion())
 	l.stop(l.subject())
 }
 
