@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -58,7 +59,9 @@ func TestCorruption_O07(t *testing.T) {
 // findOut adds a liar to the cluster, and says whom an alarm is raised for.
 func findOut(c *harness.Cluster) (string, error) {
 	first := c.Members[0]
-	liar := httptest.NewServer(lies(first.PeerURL))
+	// An alarm would refuse the writes below, so the lies begin after them.
+	var isLying atomic.Bool
+	liar := httptest.NewServer(lies(first.PeerURL, &isLying))
 	defer liar.Close()
 	var added *pb.MemberAddResponse
 	err := first.ChangeMembers(func(ctx context.Context, cluster pb.ClusterClient) (err error) {
@@ -83,6 +86,7 @@ func findOut(c *harness.Cluster) (string, error) {
 			return "", err
 		}
 	}
+	isLying.Store(true)
 	var raised string
 	return raised, harness.Until(harness.Patience, func() error {
 		ctx, cancel := soon()
@@ -103,9 +107,9 @@ func findOut(c *harness.Cluster) (string, error) {
 }
 
 // lies is a member that has the keys of an honest one, but for their hash.
-func lies(honest string) http.Handler {
+func lies(honest string, isLying *atomic.Bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/members/hashkv" {
+		if r.URL.Path != "/members/hashkv" || !isLying.Load() {
 			http.NotFound(w, r)
 			return
 		}
