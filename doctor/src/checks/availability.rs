@@ -233,9 +233,7 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
     let others: Vec<&Member> = cluster.voters().filter(is_other).collect();
     let (remaining, quorum) = (others.len(), cluster.quorum());
     let can_lead = |candidate: &&Member| {
-        let is_linked = |it: &Member| {
-            !it.is_disconnected_from(candidate) && !candidate.is_disconnected_from(it)
-        };
+        let is_linked = |it: &Member| super::one_sided::carries_raft(cluster, it, candidate);
         others.iter().filter(|it| is_linked(it)).count() >= quorum
     };
     let blocks = |check| {

@@ -41,6 +41,18 @@ fn is_older(cluster: &Observed<'_>, member: &Member) -> bool {
                 .is_some_and(|it| !it.knows_admission))
 }
 
+/// Whether two members can exchange Raft messages. Between members of this release, one side's connection is enough.
+pub(super) fn carries_raft(cluster: &Observed<'_>, one: &Member, other: &Member) -> bool {
+    match (
+        one.is_disconnected_from(other),
+        other.is_disconnected_from(one),
+    ) {
+        (false, false) => true,
+        (true, true) => false,
+        _ => admits(cluster) && one.metrics().is_some() && other.metrics().is_some(),
+    }
+}
+
 /// Why the member might not be accepted after a restart. Any voter may be the leader by then.
 pub(super) fn hinders_restart(cluster: &Observed<'_>, member: &Member) -> Option<String> {
     let mut refusing = unable(cluster, member);

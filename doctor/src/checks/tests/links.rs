@@ -56,6 +56,20 @@ fn a_failed_dial_counts_while_the_streams_hold() {
 }
 
 #[test]
+fn a_restart_may_leave_a_quorum_with_a_one_sided_link_but_not_with_none() {
+    let mut cluster = healthy(3);
+    let mut details = details(&cluster);
+    details
+        .values_mut()
+        .for_each(|it| it.knows_admission = true);
+    for (from, to, can_restart) in [(2, 3, true), (3, 2, false)] {
+        replace_link(&mut cluster, from, to, "");
+        let report = crate::diagnose_with(&cluster, &details);
+        assert_eq!(report.members[0].can_restart, can_restart);
+    }
+}
+
+#[test]
 fn a_stopped_member_and_a_partition_are_not_one_sided() {
     let mut cluster = of_kinds(&[ETCD, "rusd", "stopped"]);
     replace_link(&mut cluster, 1, 2, "");
