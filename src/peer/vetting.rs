@@ -98,7 +98,7 @@ impl Vetting {
     /// Takes each new applied state.
     pub(super) fn follow(&self, state: &Published) {
         // A snapshot from etcd has no incarnations, so its receiver may not know this start.
-        if state.members.iter().any(|it| state.looks_like_etcd(it)) {
+        if state.has_etcd() {
             self.has_met_etcd.store(true, Ordering::SeqCst);
         }
     }

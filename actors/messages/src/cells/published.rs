@@ -29,6 +29,11 @@ impl Published {
         !member.client_ur_ls.is_empty() && !self.incarnations.contains_key(&MemberId(member.id))
     }
 
+    /// Whether any member [looks like etcd](Self::looks_like_etcd).
+    pub fn has_etcd(&self) -> bool {
+        self.members.iter().any(|it| self.looks_like_etcd(it))
+    }
+
     /// Whether an alarm of this kind is raised by any member.
     pub fn has_alarm(&self, kind: pb::AlarmType) -> bool {
         self.alarms.iter().any(|a| a.alarm == kind as i32)

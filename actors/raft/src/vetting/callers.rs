@@ -15,8 +15,7 @@ fn held_index(process: &Process) -> u64 {
 
 /// Whether the last start of a member was one of etcd or of an earlier release.
 fn has_older_program(state: &Published) -> bool {
-    state.members.iter().any(|it| state.looks_like_etcd(it))
-        || state.incarnations.values().any(|it| !it.knows_admission())
+    state.has_etcd() || state.incarnations.values().any(|it| !it.knows_admission())
 }
 
 impl Vetting {

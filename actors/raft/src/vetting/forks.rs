@@ -15,8 +15,7 @@ const OUTVOTED_MS: u64 = 1_000;
 fn lacks_start(seen: &Sighting) -> bool {
     let (state, member, process) = (&seen.state, seen.member, id(&seen.process));
     // A snapshot from etcd has no incarnations, so its receiver may keep outdated ones.
-    let has_etcd = state.members.iter().any(|it| state.looks_like_etcd(it));
-    let Some(joined) = seen.process.joined.filter(|_| !has_etcd) else {
+    let Some(joined) = seen.process.joined.filter(|_| !state.has_etcd()) else {
         return false;
     };
     match state.incarnations.get(&member) {
