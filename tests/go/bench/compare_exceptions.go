@@ -49,9 +49,9 @@ func findFault(faults []scheduledFault, names ...string) int {
 	return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
 }
 
-// A disk without any free space is no exception, because it stops etcd too.
+// Without any free space, etcd accepts writes for a few more seconds, and then exits.
 func quorumNeedsReserve(faults []scheduledFault) bool {
-	short, lost := findFault(faults, "nearly-full-disk"), findFault(faults, absences...)
+	short, lost := findFault(faults, "nearly-full-disk", "full-disk"), findFault(faults, absences...)
 	return min(short, lost) >= 0 && faults[short].role != faults[lost].role
 }
 

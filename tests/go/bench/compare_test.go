@@ -121,6 +121,19 @@ func TestScoresShowAStopOfPutsWhileGetsSucceed(t *testing.T) {
 	}
 }
 
+func TestLateEventsDoNotShortenAStop(t *testing.T) {
+	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
+	for _, delay := range []int{0, 6} {
+		events := []localCall{
+			{kind: "event", due: at(2), done: at(2 + delay), revision: 1},
+			{kind: "event", due: at(20), done: at(20), revision: 2},
+		}
+		if stop := scoreCalls(events, at(0), at(21))[stopSeconds]; stop != 18 {
+			t.Errorf("a delay of %d s gives a stop of %v s", delay, stop)
+		}
+	}
+}
+
 func TestMissingWritesAreFound(t *testing.T) {
 	put := localCall{kind: "put", revision: 5}
 	calls := map[string]localCall{"kept": put, "gone": put, "altered": put, "reapplied": put, "failed": {kind: "put"}, "read": {kind: "get", revision: 5}}
@@ -140,7 +153,7 @@ func TestAFaultIsAnExceptionOnlyIfTheQuorumNeedsItsMember(t *testing.T) {
 		"stopped@other+restarted@follower+undialable@follower": false,
 		"stopped@other+undialable@follower+restarted@leader":   false,
 		"stopped@other+nearly-full-disk@follower":              true,
-		"stopped@other+full-disk@follower":                     false,
+		"stopped@other+full-disk@follower":                     true,
 		"nearly-full-disk@follower+stopped@follower":           false,
 		"nearly-full-disk@follower":                            false,
 		"undialable@follower+restarted@follower":               false,

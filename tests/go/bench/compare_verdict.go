@@ -72,13 +72,13 @@ func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 	const recoveryWindow = 2 * time.Second
 	var took []time.Duration
 	var failed, failedLate float64
-	successes := map[string][]time.Time{}
+	successes := map[string][]localCall{}
 	for _, call := range calls {
 		if call.due.Before(from) {
 			continue
 		}
 		if successes[call.kind] == nil {
-			successes[call.kind] = []time.Time{from, to}
+			successes[call.kind] = []localCall{{done: to}}
 		}
 		if call.revision == 0 {
 			failed, took = failed+1, append(took, localDeadline)
@@ -89,7 +89,7 @@ func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 		}
 		took = append(took, min(call.done.Sub(call.due), localDeadline))
 		if call.done.Before(to) {
-			successes[call.kind] = append(successes[call.kind], call.done)
+			successes[call.kind] = append(successes[call.kind], call)
 		}
 	}
 	if len(took) == 0 {
@@ -98,11 +98,8 @@ func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 	// Locks are too rare to time a stop.
 	delete(successes, "lock")
 	var stop time.Duration
-	for _, times := range successes {
-		slices.SortFunc(times, time.Time.Compare)
-		for i, at := range times[1:] {
-			stop = max(stop, at.Sub(times[i]))
-		}
+	for _, calls := range successes {
+		stop = max(stop, longestStop(calls, from))
 	}
 	slices.Sort(took)
 	// A watch has under 100 events, so a single failed put would decide its p99.
@@ -111,6 +108,21 @@ func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 		failedPercent: 100 * failed / float64(len(took)), stopSeconds: stop.Seconds(),
 		p99Millis: ms(p99), notRecovered: failedLate,
 	}
+}
+
+// longestStop is the longest wait for the next success. A watch is only as current as the put of its newest event.
+// Otherwise a server would shorten a stop by delivering earlier events late.
+func longestStop(successes []localCall, current time.Time) (stop time.Duration) {
+	slices.SortFunc(successes, func(a, b localCall) int { return a.done.Compare(b.done) })
+	for _, call := range successes {
+		stop = max(stop, call.done.Sub(current))
+		if call.kind != "event" {
+			current = call.done
+		} else if call.due.After(current) {
+			current = call.due
+		}
+	}
+	return stop
 }
 
 // differences has a line for each client whose best score with rusd is worse than its worst with etcd.
