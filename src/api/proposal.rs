@@ -7,6 +7,11 @@ use rusd_messages::{Timed, Turn, fatal};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, RequestKind};
 use rusd_storage::ReadAt;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Raft expires a proposal within a tick of the request timeout, unless its thread stalls.
+const EXPIRY_GRACE: Duration = Duration::from_secs(2);
 
 /// A request that every member applies.
 pub trait Proposal: Sized {
@@ -110,7 +115,7 @@ impl Consensus<'_> {
         self.check_serving()?;
         let applied = answered(self.proposer().propose_in_turn(entry(who, request), turn)?);
         let timed = Timed::proposal(P::KIND);
-        self.reply::<P>(timed, self.in_time(applied).await)
+        self.reply::<P>(timed, self.outcome(applied).await)
     }
 
     /// Compacts, and waits until what was superseded is removed: that may take long.
@@ -135,7 +140,21 @@ impl Consensus<'_> {
     ) -> Result<P::Reply, EtcdError> {
         let applied = answered(self.proposer().propose(entry(who, request))?);
         let timed = Timed::proposal(P::KIND);
-        self.reply::<P>(timed, self.in_time(applied).await)
+        self.reply::<P>(timed, self.outcome(applied).await)
+    }
+
+    /// Waits for a proposal until the request timeout. Without a leader, only Raft knows whether it was ever sent.
+    async fn outcome(self, applied: impl Future<Output = ApplyResult>) -> ApplyResult {
+        let mut applied = std::pin::pin!(applied);
+        if let Ok(outcome) = timeout(self.limits().request_timeout, &mut applied).await {
+            return outcome;
+        }
+        if self.raft().leader().is_none()
+            && let Ok(outcome) = timeout(EXPIRY_GRACE, applied).await
+        {
+            return outcome;
+        }
+        Err(self.timed_out())
     }
 
     /// The complete reply for what applying a request came to.

@@ -219,6 +219,22 @@ async fn g_13_every_call_that_waits_gives_up_by_itself_when_nobody_answers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn g_13_without_a_leader_raft_decides_how_a_write_times_out() {
+    let (world, caller) = (World::new(), caller());
+    world.raft.set_leadership(Term(3), None);
+    let put = || unanswered(world.api.put(&caller, put_of(3)));
+    let ((error, _), _) = tokio::join!(put(), async {
+        tokio::time::sleep(Duration::from_millis(7_020)).await;
+        apply(&world, Err(EtcdError::DeadlineExceeded)).await
+    });
+    assert_eq!(error, Some(EtcdError::DeadlineExceeded));
+    assert_eq!(
+        put().await,
+        (Some(EtcdError::Timeout), Duration::from_secs(9))
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn g_13_long_work_is_waited_for_while_the_member_gets_on() {
     let world = World::new();
     let caller = caller();

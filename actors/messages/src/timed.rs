@@ -153,5 +153,6 @@ fn is_timeout(error: &EtcdError) -> bool {
             | EtcdError::TimeoutLeaderFailure
             | EtcdError::TimeoutConnectionLost
             | EtcdError::TimeoutWaitApplied
+            | EtcdError::DeadlineExceeded
     )
 }

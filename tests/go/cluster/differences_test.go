@@ -23,10 +23,6 @@ var differences = []difference{
 		},
 	},
 	{
-		reason: "without a leader etcd cannot even propose, and tells that its own time is over as if it were the client's",
-		rows:   []string{"G-13 write", "L-05 grant"},
-	},
-	{
 		reason: "rusd words the reason otherwise, as it gives up earlier",
 		rows:   []string{"P-12 readiness"},
 	},

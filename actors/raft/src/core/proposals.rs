@@ -257,16 +257,21 @@ impl Proposals {
         Some(reply)
     }
 
-    /// Fails those proposed before `before_ms`. One that was still held will never be proposed.
-    pub(super) fn expire(&mut self, before_ms: u64, error: impl Fn(u64) -> EtcdError) {
-        while let Some(held) = self
-            .held
-            .front()
-            .filter(|held| held.proposed_ms < before_ms)
-        {
+    /// Fails those proposed before `before_ms`. One that was still held will never be applied. Without a leader it
+    /// gets etcd's `DeadlineExceeded`, after which etcd's Go client repeats any call.
+    pub(super) fn expire(
+        &mut self,
+        before_ms: u64,
+        has_leader: bool,
+        error: impl Fn(u64) -> EtcdError,
+    ) {
+        while let Some(held) = self.held.pop_front_if(|held| held.proposed_ms < before_ms) {
             tracing::debug!(id = %held.id, "proposal timed out waiting for a leader");
             self.held_bytes -= size_of(&held.entry);
-            self.held.pop_front();
+            if !has_leader && let Some(reply) = self.claim(held.id) {
+                self.failed += 1;
+                reply.send(Err(EtcdError::DeadlineExceeded));
+            }
         }
         self.changes.retain(|held| held.proposed_ms >= before_ms);
         while let Some((id, proposed_ms)) = self
@@ -344,7 +349,7 @@ mod tests {
         let mut proposals = Proposals::default();
         let mut callers: Vec<_> = (0..4).map(|id| add(&mut proposals, id, id * 10)).collect();
         drop(proposals.claim(RequestId(1)));
-        proposals.expire(20, |_| EtcdError::Timeout);
+        proposals.expire(20, true, |_| EtcdError::Timeout);
         assert!(matches!(
             callers[0].now(),
             Some(Ok(Err(EtcdError::Timeout)))

@@ -18,7 +18,8 @@ impl Core {
         let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
         if before_ms > 0 {
             let (status, election_ms) = (&self.status, self.config.election_ms);
-            self.proposals.expire(before_ms, |proposed_ms| {
+            let has_leader = self.standing.leader.is_some();
+            self.proposals.expire(before_ms, has_leader, |proposed_ms| {
                 status.timeout_error(proposed_ms, election_ms)
             });
             self.forwarded.expire(before_ms);

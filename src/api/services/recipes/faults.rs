@@ -47,7 +47,7 @@ impl Agent {
             EtcdError::Stopped => false,
             EtcdError::NoLeader => !self.caller.requires_leader,
             EtcdError::AuthOldRevision => self.caller.proven_user.is_some(),
-            EtcdError::TooManyRequests => true,
+            EtcdError::TooManyRequests | EtcdError::DeadlineExceeded => true,
             _ => error.code() == Code::Unavailable,
         }
     }
