@@ -1,7 +1,7 @@
 //! Which waiting process gets an intended name.
 
 use super::leading::{reseat, revised};
-use super::{Answer, Autopilot, Listed, Member, Report, State, Task, View};
+use super::{Answer, Autopilot, Decision, Listed, Member, Report, State, Task, View};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 
 impl Autopilot {
@@ -40,7 +40,7 @@ impl Autopilot {
             .find(|it| it.id != except && it.urls.iter().any(|url| urls.contains(url)))
     }
 
-    pub(super) fn admit(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+    pub(super) fn admit(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, Decision)> {
         let may_join = |it: &&Report| {
             it.cluster_token == self.config.cluster_token && self.peers.is_reachable(it)
         };
@@ -56,7 +56,7 @@ impl Autopilot {
     }
 
     /// One learner at a time, and only after the previous holder of its name is gone.
-    fn add(&self, view: &View, seat: &MembershipSeat, report: &Report) -> Option<(Task, String)> {
+    fn add(&self, view: &View, seat: &MembershipSeat, report: &Report) -> Option<(Task, Decision)> {
         let Listed { name, urls } = report.own.clone();
         let is_due = report.ticket() == Some(seat.member)
             && view
@@ -71,9 +71,9 @@ impl Autopilot {
             is_learner: true,
             has_started: false,
         };
-        let decision = format!(
-            "add {} as a learner, because it is intended and has no data",
-            member.label()
+        let decision = Decision::new(
+            format!("add {} as a learner", member.label()),
+            "it is intended and has no data",
         );
         is_due.then_some((Task::Add(member), decision))
     }
@@ -84,7 +84,7 @@ impl Autopilot {
         intent: &MembershipIntent,
         seat: &MembershipSeat,
         report: &Report,
-    ) -> Option<(Task, String)> {
+    ) -> Option<(Task, Decision)> {
         let is_new = |id: u64| {
             id != 0 && view.get(id).is_none() && !view.removed.contains(&id) && !view.is_leaving(id)
         };
@@ -104,14 +104,14 @@ impl Autopilot {
         let decision = match view.get(seat.member) {
             Some(old) => {
                 let seconds = self.health.silent_ms(old.id) / 1000;
-                format!(
-                    "replace {}, because it has been silent for {seconds} s and {reason}",
-                    old.label()
+                Decision::new(
+                    format!("replace {}", old.label()),
+                    format!("it has been silent for {seconds} s and {reason}"),
                 )
             }
-            None => format!(
-                "admit {} as {member:x}, because its name is intended and vacant",
-                seat.name
+            None => Decision::new(
+                format!("admit {} as {member:x}", seat.name),
+                "its name is intended and vacant",
             ),
         };
         Some((

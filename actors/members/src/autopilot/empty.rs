@@ -1,7 +1,8 @@
 //! A member without data: it joins if any process has data, and otherwise tries to bootstrap.
 
 use super::{
-    Answer, Autopilot, Member, Owner, Report, Source, State, Step, Task, View, draw, names,
+    Answer, Autopilot, Decision, Member, Owner, Report, Source, State, Step, Task, View, draw,
+    names,
 };
 
 impl Autopilot {
@@ -50,8 +51,10 @@ impl Autopilot {
             };
             self.waiting = Some(doing.to_owned());
             let all = names(&proposal.members);
-            let decision =
-                format!("bootstrap a cluster of {all}{from}, because none of them had data");
+            let decision = Decision::new(
+                format!("bootstrap a cluster of {all}{from}"),
+                "none of them had data",
+            );
             return Ok((
                 Task::Bootstrap(proposal.owner(self.ticket), proposal),
                 Some(decision),
@@ -80,9 +83,12 @@ impl Autopilot {
             member: self.ticket,
             ..leader.owner
         };
-        let decision = format!(
-            "join cluster {:x} as member {:x}, because its leader {} has added this member",
-            owner.cluster, owner.member, leader.own.name
+        let decision = Decision::new(
+            format!(
+                "join cluster {:x} as member {:x}",
+                owner.cluster, owner.member
+            ),
+            format!("its leader {} has added this member", leader.own.name),
         );
         Some((Task::Join(owner, view.members.clone()), Some(decision)))
     }
@@ -109,9 +115,9 @@ impl Autopilot {
             .iter()
             .all(|it| !self.peers.of(it).is_empty());
         let is_agreed = has_asked_all && { lists }.all(|it| it.1.contains(own));
-        let decision = format!(
-            "join cluster {:x} as member {:x}, because an operator has added it",
-            owner.cluster, own.id
+        let decision = Decision::new(
+            format!("join cluster {:x} as member {:x}", owner.cluster, own.id),
+            "an operator has added it",
         );
         is_agreed.then(|| {
             (

@@ -1,7 +1,7 @@
 //! The leader's next change. The intent changes first and the membership follows it, so that a new leader can finish
 //! any replacement or resize.
 
-use super::{Autopilot, Member, Report, Step, Task, View, draw, quorum};
+use super::{Autopilot, Decision, Member, Report, Step, Task, View, draw, quorum};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 use std::cmp::Reverse;
 
@@ -79,7 +79,7 @@ impl Autopilot {
     }
 
     /// Creates the intent. A member loses it while it runs etcd, so this also repeats it.
-    fn replicate_intent(&self, view: &View) -> Option<(Task, String)> {
+    fn replicate_intent(&self, view: &View) -> Option<(Task, Decision)> {
         let healthy = view
             .members
             .iter()
@@ -94,7 +94,7 @@ impl Autopilot {
             let lacks_it = |it: &View| {
                 self.health.should_have_intent(it.applied) && it.intent.as_ref() != Some(newest)
             };
-            let decision = "repeat the intended members, because a member lacks them".to_owned();
+            let decision = Decision::new("repeat the intended members", "a member lacks them");
             return { views }
                 .any(lacks_it)
                 .then(|| (Task::Intend(revised(view, newest, |_| ())), decision));
@@ -131,9 +131,9 @@ impl Autopilot {
             seats: named.iter().map(seat).collect(),
             leaving: Vec::new(),
         };
-        let decision = format!(
-            "manage the members {}, because all have --auto-membership",
-            super::names(named)
+        let decision = Decision::new(
+            format!("manage the members {}", super::names(named)),
+            "all have --auto-membership",
         );
         self.is_safe(view.voters())
             .then_some((Task::Intend(intent), decision))
@@ -157,7 +157,7 @@ impl Autopilot {
     }
 
     /// Unhealthy members go first, and otherwise the last of the list.
-    fn remove(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+    fn remove(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, Decision)> {
         let leaving = intent.leaving.iter().rev().filter_map(|id| view.get(*id));
         let leaving = leaving.filter(|it| !self.awaits_successor(view, intent, it));
         let member = leaving.min_by_key(|it| !it.is_learner && self.health.is_healthy(it.id))?;
@@ -172,9 +172,9 @@ impl Autopilot {
             let rank = |id: u64| Reverse(ranked.iter().position(|it| it.0 == id));
             let successor = healthy.min_by_key(|it| (!is_seated(intent, it), rank(it.id)))?;
             if is_seated(intent, successor) || member.id == view.member {
-                let decision = format!(
-                    "move the leader to {}, because this member is leaving",
-                    successor.label()
+                let decision = Decision::new(
+                    format!("move the leader to {}", successor.label()),
+                    "this member is leaving",
                 );
                 return Some((Task::Transfer(successor.id), decision));
             }
@@ -186,11 +186,11 @@ impl Autopilot {
         };
         Some((
             Task::Remove(member.id),
-            format!("remove {}, because {reason}", member.label()),
+            Decision::new(format!("remove {}", member.label()), reason),
         ))
     }
 
-    fn update_urls(&self, view: &View) -> Option<(Task, String)> {
+    fn update_urls(&self, view: &View) -> Option<(Task, Decision)> {
         self.peers.running().find_map(|(report, theirs)| {
             let (member, urls) = (view.get(theirs.member)?, &report.own.urls);
             // The same process may listen at both.
@@ -212,12 +212,12 @@ impl Autopilot {
             } else {
                 format!("{old} is silent")
             };
-            let decision = format!("move {} to {new}, because {reason}", member.label());
+            let decision = Decision::new(format!("move {} to {new}", member.label()), reason);
             has_moved.then(|| (Task::Update(member.id, urls.clone()), decision))
         })
     }
 
-    fn settle_learner(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+    fn settle_learner(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, Decision)> {
         let mut learners = view
             .members
             .iter()
@@ -230,7 +230,7 @@ impl Autopilot {
             {
                 return Some((
                     Task::Promote(id),
-                    format!("promote {label}, because it has caught up and is stable"),
+                    Decision::new(format!("promote {label}"), "it has caught up and is stable"),
                 ));
             }
             let limit_ms = LEARNER_TIMEOUTS * self.config.timeout_ms;
@@ -242,7 +242,10 @@ impl Autopilot {
                 let seconds = limit_ms / 1000;
                 (
                     Task::Intend(next),
-                    format!("drop the learner {label}, because it has not run for {seconds} s"),
+                    Decision::new(
+                        format!("drop the learner {label}"),
+                        format!("it has not run for {seconds} s"),
+                    ),
                 )
             })
         })
@@ -250,15 +253,15 @@ impl Autopilot {
 }
 
 /// Takes a manual `member remove`, `member add` or change of `--name` into the intent.
-fn follow_operator(view: &View, intent: &MembershipIntent) -> Option<(Task, String)> {
+fn follow_operator(view: &View, intent: &MembershipIntent) -> Option<(Task, Decision)> {
     for seat in &intent.seats {
         let is_renamed = view.get(seat.member).is_some_and(|it| it.name != seat.name);
         if is_renamed || view.removed.contains(&seat.member) {
             let next = revised(view, intent, |next| next.seats.retain(|it| it != seat));
             let verb = if is_renamed { "renamed" } else { "removed" };
-            let decision = format!(
-                "drop the name {} until the next resize, because an operator has {verb} it",
-                seat.name
+            let decision = Decision::new(
+                format!("drop the name {} until the next resize", seat.name),
+                format!("an operator has {verb} it"),
             );
             return Some((Task::Intend(next), decision));
         }
@@ -276,6 +279,9 @@ fn follow_operator(view: &View, intent: &MembershipIntent) -> Option<(Task, Stri
     let next = revised(view, intent, |next| reseat(next, &added.name, added.id));
     Some((
         Task::Intend(next),
-        format!("manage {}, because an operator has added it", added.label()),
+        Decision::new(
+            format!("manage {}", added.label()),
+            "an operator has added it",
+        ),
     ))
 }

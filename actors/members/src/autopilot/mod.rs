@@ -150,8 +150,24 @@ pub enum Effect {
     Stop(String),
 }
 
-/// A task, and its log line if it is a decision.
-type Step = (Task, Option<String>);
+/// A task, and the decision to log for it, if any.
+type Step = (Task, Option<Decision>);
+
+/// What a task does and why, in words for the operator.
+#[derive(Debug)]
+struct Decision {
+    action: String,
+    reason: String,
+}
+
+impl Decision {
+    fn new(action: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self {
+            action: action.into(),
+            reason: reason.into(),
+        }
+    }
+}
 
 #[derive(Debug)]
 enum Phase {
@@ -392,17 +408,14 @@ impl Autopilot {
                 Task::Bootstrap(..) | Task::Join(..) => self.config.timeout_ms,
                 _ => self.config.election_ms,
             };
-            let text = decision.map_or(error.clone(), |it| {
-                format!(
-                    "cannot {}: {error}",
-                    it.split(", because").next().unwrap_or_default()
-                )
-            });
+            let text =
+                decision.map_or(error.clone(), |it| format!("cannot {}: {error}", it.action));
             self.failure = Some((text, self.now_ms + pause_ms));
             return;
         }
         self.failure = None;
-        if let Some(decision) = decision {
+        if let Some(Decision { action, reason }) = decision {
+            let decision = format!("{action}, because {reason}");
             self.note_decision(decision.clone());
             self.effects.push(Effect::Decided(decision));
         }

@@ -1,7 +1,7 @@
 //! A member whose data cannot be served. The data moves only when its own history has removed the member, and wants
 //! the name back.
 
-use super::{Autopilot, Effect, Notes, Owner, Phase, Report, Step, Task, View};
+use super::{Autopilot, Decision, Effect, Notes, Owner, Phase, Report, Step, Task, View};
 
 /// The backoff doubles up to this power of two, in units of `--auto-membership-timeout`.
 const DOUBLINGS_MAX: u32 = 10;
@@ -122,7 +122,7 @@ impl Autopilot {
             .notes
             .replacements
             .saturating_add(damage.is_some().into());
-        let decision = format!("set the data aside to join as a new member, because {cause}");
+        let decision = Decision::new("set the data aside to join as a new member", cause);
         Ok((
             Task::SetAside(Notes {
                 replacements,

@@ -7,7 +7,7 @@
 //!   cluster token.
 //! - `cluster VOTERS leader=N [learners=] [removed=] [old=] [unmanaged]` sets the replicated state. Lists are `1/2`.
 //! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`, `successors LIST`.
-//! - `wait SECONDS` lets time pass. Tasks succeed at once.
+//! - `wait SECONDS` lets time pass. Tasks succeed at once, but the first one after `fail ERROR` fails.
 
 use goldenscript::{Command, Context};
 use rusd_kit::Args;
@@ -24,6 +24,7 @@ struct Runner {
     cluster: View,
     peers: BTreeMap<u64, Command>,
     archive: Option<Listing>,
+    error: Option<String>,
     output: Vec<String>,
 }
 
@@ -283,8 +284,8 @@ impl Runner {
                     }
                     Effect::ListArchive => inputs.extend(self.archive.clone().map(Input::Listed)),
                     Effect::Do(task) => {
-                        self.perform(task);
-                        inputs.push_back(Input::Done(Ok(())));
+                        let outcome = self.error.take().map_or(Ok(()), Err);
+                        inputs.push_back(Input::Done(outcome.map(|()| self.perform(task))));
                     }
                     Effect::Decided(text) | Effect::Stop(text) => self.say(&text),
                     other => self.say(&format!("{other:?}")),
@@ -350,6 +351,7 @@ impl goldenscript::Runner for Runner {
                     other => self.say(&format!("{other:?}")),
                 }
             }
+            ("fail", error) => self.error = Some(error.to_owned()),
             ("wait", _) => self.wait(args.number(0)),
             (other, _) => return Err(format!("unknown command {other}").into()),
         }
