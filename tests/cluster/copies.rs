@@ -4,7 +4,7 @@ use crate::behaviour::{insist, read};
 use crate::hostile::ask;
 use crate::lost_data::{copy, put_back};
 use crate::membership::{learner, once_possible};
-use crate::support::cluster::{Cluster, connect, launch_at};
+use crate::support::cluster::{Cluster, connect_patiently, launch_at};
 use crate::support::{READY, Server, free_port};
 
 const FORKED: &str = "the history has forked";
@@ -63,6 +63,8 @@ async fn the_original_takes_its_place_back_from_an_admitted_copy() {
     cluster.restart(2);
     assert_eq!(value(&cluster, 2).await, "meanwhile");
     twin.wait_for_log("the sender runs on a copy");
+    // After a linearizable read, member 0 knows of that start too.
+    assert_eq!(value(&cluster, 0).await, "meanwhile");
     // Its next start needs no quorum without it.
     [1, 2].into_iter().for_each(|it| cluster.kill(it));
     cluster.restart(2);
@@ -184,7 +186,7 @@ async fn grow_and_put_back(mut cluster: Cluster) {
 
     put_back(&current, &cluster.data_dir_of(0));
     cluster.restart(0);
-    let found = read(&mut connect(&second.client_url).await, "k").await;
+    let found = read(&mut connect_patiently(&second.client_url).await, "k").await;
     assert_eq!(found.as_deref(), Some("grown"));
 }
 

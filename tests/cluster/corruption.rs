@@ -85,7 +85,10 @@ async fn o_07_a_member_with_other_keys_is_found_out_by_a_compaction() {
     let (cluster, spoilt) =
         with_a_spoilt_follower("--compact-hash-check-time=1s", Tree::KvRev).await;
     let mut client = cluster.patient_client(spoilt).await;
-    client.compact(4, None).await.unwrap();
+    // A put that timed out may have been applied twice.
+    let newest = client.get("c", None).await.unwrap();
+    let revision = newest.header().unwrap().revision();
+    client.compact(revision, None).await.unwrap();
     assert_blamed(&cluster, spoilt).await;
 }
 

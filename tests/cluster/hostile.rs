@@ -352,6 +352,9 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
     let mut victims = Victims::start().await;
     let removed = removed(&mut victims.cluster.patient_client(0).await).await;
     let target = (0..3).find(|member| victims.ids[*member] != victims.leader);
+    // After a linearizable read, the target has applied the removal.
+    let mut own = victims.cluster.patient_client(target.unwrap()).await;
+    own.get("k", None).await.unwrap();
     let port = victims.cluster.peer_port(target.unwrap());
     let good = Head {
         from: victims.leader,

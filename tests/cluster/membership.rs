@@ -214,13 +214,15 @@ async fn v_14_members_that_allow_different_numbers_of_learners_do_not_part() {
     client.member_add([url(port)], None).await.unwrap();
     let mut other = cluster.join("m2", port);
     other.wait_for_log("--max-learners is 1 here and 2 at this peer");
-    other.wait_for_log(READY);
+    other.logged(READY);
     // Who is asked goes by his own, and the other one follows.
     for port in [1, 2] {
         let options = MemberAddOptions::new().with_is_learner();
         client.member_add([url(port)], Some(options)).await.unwrap();
     }
     let mut own = connect_patiently(&other.client_url).await;
+    // After a linearizable read, it has applied both additions.
+    read(&mut own, "k").await;
     let options = MemberAddOptions::new().with_is_learner();
     let refused = refusal(own.member_add([url(3)], Some(options))).await;
     assert_eq!(refused, "etcdserver: too many learner members in cluster");
