@@ -22,6 +22,8 @@ func authCluster(t *testing.T, kinds ...harness.Options) *harness.Cluster {
 	harness.Check(t, err)
 	t.Cleanup(c.Close)
 	harness.Check(t, c.Lead(c.Members[0]))
+	// A new etcd leader drops membership changes until it has applied the entries of earlier terms.
+	harness.Check(t, c.Members[0].WaitReady(harness.Patience))
 	return c
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -37,7 +36,7 @@ func both(t *testing.T, f func(ctx context.Context, side *harness.Side, c *clien
 	defer pair.Close()
 	logs := map[*harness.Side]*transcript{pair.Etcd: {}, pair.Subject: {}}
 	pair.Both(func(side *harness.Side) string {
-		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Patience)
 		defer cancel()
 		l := logs[side]
 		c, err := clientv3.New(clientv3.Config{Endpoints: []string{side.Server.ClientURL}, Context: ctx, Logger: zap.NewNop(), DialTimeout: harness.Patience})

@@ -130,7 +130,8 @@ func TestClientProgress_W16(t *testing.T) {
 // go.
 func TestClientKeepAlive_L04(t *testing.T) {
 	both(t, func(ctx context.Context, _ *harness.Side, c *clientv3.Client, l *transcript) error {
-		grant, err := c.Grant(ctx, 2)
+		// The client renews after a third of this, so six renewals take longer.
+		grant, err := c.Grant(ctx, 4)
 		if err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func TestG10CompressedMessages(t *testing.T) {
 // sends. They are refused before they do anything.
 func TestG13TimeoutsAndEncodings(t *testing.T) {
 	cases := [][2]string{}
-	for _, value := range []string{"1S", "", "1", "S", "5x", "-1S", "+1S", "1.5S", " 1S", "123456789S", "99999999H", "0n", "00000000H", "1n"} {
+	for _, value := range []string{"9S", "", "1", "S", "5x", "-1S", "+1S", "1.5S", " 1S", "123456789S", "99999999H", "0n", "00000000H", "1n"} {
 		cases = append(cases, [2]string{"grpc-timeout", value})
 	}
 	for _, value := range []string{"identity", "zstd"} {

@@ -48,6 +48,7 @@ import (
 //	reply W                     (the next message)       quiet W [MS]  (nothing arrives)
 //	progress W                  (asked until answered)   close W  (half-close, and how it ends)
 //	cancel W                    (client cancels)         http METHOD PATH [BODY]
+//	notified W REVISION         (the next message, after any progress notifications below REVISION)
 //	repeat N STEP               ({i} counts, {i:04} padded)
 //	gone KEY SECONDS            (waits until the key is gone)
 //	expired ID                  (waits until the lease is revoked)

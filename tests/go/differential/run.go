@@ -227,7 +227,7 @@ func (r *runner) do(text string) (string, proto.Message, error) {
 	switch verb {
 	case "open":
 		return r.openStream(rest, md), nil, nil
-	case "watch", "send", "reply", "quiet", "events", "progress", "close", "cancel":
+	case "watch", "send", "reply", "quiet", "events", "progress", "notified", "close", "cancel":
 		return r.watchStep(verb, rest)
 	case "http":
 		return r.http(ctx, rest), nil, nil

@@ -120,6 +120,12 @@ func (r *runner) watchStep(verb, text string) (string, proto.Message, error) {
 		return r.events(w, n), nil, nil
 	case "progress":
 		return r.progress(w)
+	case "notified":
+		revision, err := strconv.ParseInt(rest, 10, 64)
+		if err != nil {
+			return "", nil, err
+		}
+		return r.notified(w, revision)
 	case "close":
 		w.call.CloseSend()
 		return "half-closed", nil, nil
@@ -232,14 +238,27 @@ func (w *watchStream) check(resp *pb.WatchResponse) (problems []string) {
 }
 
 // progress asks for progress until it is answered: a server may drop the
-// request silently while a watch is behind.
+// request silently while a watch is behind. Repeating a request that is only slow
+// would leave a second response for the next step, so each wait is long.
 func (r *runner) progress(w *watchStream) (string, proto.Message, error) {
-	for range 20 {
+	for range 3 {
 		w.call.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
-		m, ok := w.next(500 * time.Millisecond)
+		m, ok := w.next(replyTimeout / 2)
 		if ok {
 			return r.showMessage(m), m.resp, nil
 		}
 	}
 	return "never answered", nil, nil
+}
+
+// notified shows the next message that is not a progress notification from before a revision.
+func (r *runner) notified(w *watchStream, revision int64) (string, proto.Message, error) {
+	for deadline := time.Now().Add(replyTimeout); ; {
+		text, message, err := r.showNext(w)
+		m, ok := message.(*pb.WatchResponse)
+		isProgress := ok && !m.Created && !m.Canceled && len(m.Events) == 0
+		if !isProgress || m.Header.GetRevision() >= revision || time.Now().After(deadline) {
+			return text, message, err
+		}
+	}
 }
