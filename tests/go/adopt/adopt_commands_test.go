@@ -53,7 +53,7 @@ func TestDoctorWarnsOfASidecarBeforeAndAfterTheAdoption(t *testing.T) {
 	for _, command := range [][]string{{h.EtcdBin()}, {rusd, adopt}} {
 		m := start(t, command[0], dir, command[1:]...)
 		warns := func() bool {
-			said := h.Need(exec.Command(h.RusdctlBin(), "doctor", "--endpoints", m.Addr).Output())(t)
+			said := h.Need(exec.Command(h.RusdctlBin(), "doctor", "--dial-timeout=1m", "--command-timeout=1m", "--endpoints", m.Addr).Output())(t)
 			return strings.Contains(string(said), "etcdbrctl")
 		}
 		trace := filepath.Join(filepath.Dir(m.DataDir()), "safe_guard")

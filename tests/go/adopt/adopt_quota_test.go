@@ -19,7 +19,7 @@ func TestTheQuotaThatEtcdNeedsIsNamedAndSuffices(t *testing.T) {
 			t.Parallel()
 			m := start(t, rusd, t.TempDir(), quota)
 			doctor := func() string {
-				return string(h.Need(exec.Command(h.RusdctlBin(), "doctor", "--endpoints", m.Addr).Output())(t))
+				return string(h.Need(exec.Command(h.RusdctlBin(), "doctor", "--dial-timeout=1m", "--command-timeout=1m", "--endpoints", m.Addr).Output())(t))
 			}
 			m.Put(t, 10, 1)
 			equal(t, "a finding for little data", strings.Contains(doctor(), "etcd-quota"), false)

@@ -167,7 +167,8 @@ func (m *mixed) expired(at *harness.Member, lease int64) {
 		ctx, cancel := soon()
 		defer cancel()
 		left, err := pb.NewLeaseClient(at.Conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: lease})
-		if err == nil && left.TTL != -1 {
+		// etcd also reports -1 for a lease whose revocation is a second late.
+		if err == nil && (left.TTL != -1 || left.GrantedTTL != 0) {
 			err = fmt.Errorf("the lease is still there: %v", left)
 		}
 		return err

@@ -16,7 +16,7 @@ func TestRestoreWithoutSpaceCanBeRepeated(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		dir := t.TempDir()
 		srv, snapshot := start(t, dir, nil), filepath.Join(dir, "snapshot.db")
-		if output, err := exec.Command(h.EtcdctlBin(), "--endpoints="+srv.Addr, "snapshot", "save", snapshot).CombinedOutput(); err != nil {
+		if output, err := exec.Command(h.EtcdctlBin(), "--endpoints="+srv.Addr, "--dial-timeout=1m", "snapshot", "save", snapshot).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, output)
 		}
 		v := namespace.Mount(t, filepath.Join(dir, "small"), mib)

@@ -20,6 +20,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -235,6 +236,14 @@ func (s *Server) Kill() {
 		<-s.done
 		s.log.Close()
 	}
+}
+
+// Pause sends SIGSTOP, and waits until all threads have stopped.
+func (s *Server) Pause() error {
+	if err := s.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	return unix.Waitid(unix.P_PID, s.Pid(), &unix.Siginfo{}, unix.WSTOPPED, nil)
 }
 
 // Alive says whether the process is still running.

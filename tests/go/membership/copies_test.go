@@ -22,7 +22,7 @@ func TestAVolumeFromBeforeTheClusterGrewIsReplacedWithoutServing(t *testing.T) {
 	w.start(m[0])
 	w.settle(m[0])
 	w.history(m[0])
-	h.Check(t, syscall.Kill(m[0].Pid(), syscall.SIGSTOP))
+	h.Check(t, m[0].Pause())
 	alone := w.snapshot(m[0])
 	h.Check(t, syscall.Kill(m[0].Pid(), syscall.SIGCONT))
 	w.listed = m

@@ -149,7 +149,6 @@ func TestAVolumeThatArrivesLateIsUsed(t *testing.T) {
 	w.settle(m...)
 	w.history(m...)
 	startWithout := func(member *h.Member, dir string) (mount func()) {
-		w.stop(member)
 		h.Check(t, os.Rename(dir, dir+".late"))
 		h.Check(t, member.Relaunch())
 		return func() {
@@ -161,6 +160,7 @@ func TestAVolumeThatArrivesLateIsUsed(t *testing.T) {
 	}
 	// Without a quorum, nobody is replaced however long the volumes take.
 	for _, dir := range []string{wal, m[2].DataDir()} {
+		w.stop(m[2], m[1])
 		mountOne, mountOnly := startWithout(m[2], dir), startWithout(m[1], m[1].DataDir())
 		w.waits(m[2], "not mounted yet")
 		w.waits(m[1])
@@ -169,6 +169,7 @@ func TestAVolumeThatArrivesLateIsUsed(t *testing.T) {
 		w.unchanged(m...)
 	}
 	// A volume that comes after the replacement covers the new log.
+	w.stop(m[2])
 	mount := startWithout(m[2], wal)
 	w.replaced(m[2], m...)
 	mount()

@@ -40,6 +40,7 @@ func found(t *testing.T, kind h.Options) *street {
 	t.Parallel()
 	c := h.Need(h.StartCluster([]h.Options{kind}, "--bcrypt-cost=4"))(t)
 	t.Cleanup(c.Close)
+	h.Check(t, c.Members[0].AwaitClusterVersion())
 	return &street{t, c, c.Members[0]}
 }
 

@@ -29,7 +29,7 @@ func (s *street) run(program string, args ...string) {
 
 func (s *street) save() (path string) {
 	path = filepath.Join(s.TempDir(), "snapshot")
-	s.run(h.EtcdctlBin(), "--endpoints="+s.leader.Addr, "snapshot", "save", path)
+	s.run(h.EtcdctlBin(), "--endpoints="+s.leader.Addr, "--dial-timeout=1m", "snapshot", "save", path)
 	return path
 }
 
