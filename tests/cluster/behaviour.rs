@@ -1,8 +1,8 @@
 //! One situation at a time.
 
-use crate::support::cluster::{Cluster, STABLE_LEADER};
+use crate::support::cluster::{Cluster, REQUEST_INTERVAL, STABLE_LEADER};
 use crate::support::relay::Flow;
-use crate::support::{PATIENCE, POLL_INTERVAL, Server};
+use crate::support::{PATIENCE, Server};
 use crate::watcher::Watcher;
 use etcd_client::{Client, ConnectOptions, EventType, GetOptions, PutOptions, Txn, TxnOp};
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ pub async fn insist(cluster: &Cluster, members: &[usize], key: &str, value: &str
             began.elapsed() < PATIENCE,
             "no write is acknowledged any more"
         );
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     began.elapsed()
 }
@@ -59,7 +59,7 @@ pub async fn wait_for_leader(client: &mut Client, is_it: impl Fn(u64) -> bool) {
             Instant::now() < deadline,
             "it goes on believing in its leader, or in none"
         );
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 
@@ -79,6 +79,7 @@ pub async fn first_write(cluster: &Cluster, members: &[usize]) -> Duration {
             "no write is acknowledged any more"
         );
         patience += Duration::from_millis(5);
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     began.elapsed()
 }

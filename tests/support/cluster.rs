@@ -1,7 +1,7 @@
 //! Several server processes that are one cluster, and the network between them.
 
 use super::relay::Relay;
-use super::{PATIENCE, POLL_INTERVAL, READY, Server};
+use super::{PATIENCE, READY, Server};
 use etcd_client::{Client, ConnectOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 
 /// A member that is cut off answers nothing for longer than a test wants to wait.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two requests that poll a member. A request costs a debug build milliseconds of CPU time.
+pub const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Flags for a test that assumes who leads, or counts terms. A busy machine does not cause an election with them.
 pub const STABLE_LEADER: [&str; 2] = ["--heartbeat-interval=300", "--election-timeout=3000"];
@@ -275,7 +278,7 @@ impl Cluster {
             if let Some((_, member)) = leader {
                 return member;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(REQUEST_INTERVAL).await;
         }
         panic!("none of the members {members:?} leads");
     }

@@ -36,7 +36,7 @@ func (m member) awaitArchived(t *testing.T, url string) (listed listing) {
 	t.Helper()
 	// The write also carries earlier entries that made no revision.
 	revision := h.Need(m.Client.Put(m.Ctx, "/mark", ""))(t).Header.Revision
-	err := h.Until(2*h.Patience, func() error {
+	err := h.UntilSlowly(2*h.Patience, func() error {
 		out, err := exec.Command(rusd.tool, "backup", "list", url, "-wjson").Output()
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (m member) rusdctl(t *testing.T, input string, args ...string) (int, string
 
 func (m member) awaitFinding(t *testing.T, finding string) {
 	t.Helper()
-	h.Check(t, h.Until(h.Patience, func() error {
+	h.Check(t, h.UntilSlowly(h.Patience, func() error {
 		if _, out := m.rusdctl(t, "", "doctor", "--skip-hash"); !strings.Contains(out, finding) {
 			return fmt.Errorf("no %q in\n%s", finding, out)
 		}

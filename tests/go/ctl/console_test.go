@@ -47,7 +47,7 @@ func (p page) expect(path, body string, texts ...string) error {
 
 func (p page) await(t *testing.T, path, body string, texts ...string) {
 	t.Helper()
-	harness.Check(t, harness.Until(harness.Patience, func() error { return p.expect(path, body, texts...) }))
+	harness.Check(t, harness.UntilSlowly(harness.Patience, func() error { return p.expect(path, body, texts...) }))
 }
 
 func startConsole(t *testing.T, flags ...string) page {

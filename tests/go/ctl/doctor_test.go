@@ -84,7 +84,7 @@ func TestDoctor(t *testing.T) {
 	harness.Need(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "guest", Password: "guest"}))(t)
 	harness.Need(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))(t)
 	// Two members form a quorum before the third has connected to both.
-	harness.Check(t, harness.Until(harness.Patience, func() error { return doctor(env, 0, healthy) }))
+	harness.Check(t, harness.UntilSlowly(harness.Patience, func() error { return doctor(env, 0, healthy) }))
 	// A run during an election may rightly find a member unhealthy. Only such a run is repeated.
 	term := func() uint64 { return harness.Need(etcd.Status())(t).RaftTerm }
 	expect := func(env []string, status int, members string, findings ...string) {

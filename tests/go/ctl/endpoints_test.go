@@ -78,7 +78,7 @@ func TestDoctorThroughOneTunnel(t *testing.T) {
 	expect := func(endpoints, members string, findings ...string) {
 		t.Helper()
 		env := []string{"ETCDCTL_ENDPOINTS=" + endpoints}
-		h.Check(t, h.Until(h.Patience, func() error { return doctor(env, 0, members, findings...) }))
+		h.Check(t, h.UntilSlowly(h.Patience, func() error { return doctor(env, 0, members, findings...) }))
 	}
 	etcd, rusd := cluster.Members[0].ClientURL, cluster.Members[1].ClientURL
 	const healthy = "m1 etcd healthy true, m2 rusd healthy true, m3 rusd healthy true"

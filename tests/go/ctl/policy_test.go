@@ -75,7 +75,7 @@ func (g governed) ctl(at *h.Member, line string) string {
 // await repeats a command until its output has a text: members connect, and notice a lost peer, in their own time.
 func (g governed) await(at *h.Member, line, part string) {
 	g.t.Helper()
-	h.Check(g.t, h.Until(h.Patience, func() error {
+	h.Check(g.t, h.UntilSlowly(h.Patience, func() error {
 		output, _ := rusdctl(at, line)
 		return lacks(output, part)
 	}))

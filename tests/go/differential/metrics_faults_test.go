@@ -82,7 +82,7 @@ func (c monitored) rises(when string, members []*h.Member, act func(), selectors
 // reaches waits until a function of a member's metrics has a value.
 func (c monitored) reaches(what string, m *h.Member, want float64, value func(reading) float64) {
 	c.t.Helper()
-	h.Check(c.t, h.Until(h.Patience, func() error {
+	h.Check(c.t, h.UntilSlowly(h.Patience, func() error {
 		if got := value(c.read(m)); got != want {
 			return fmt.Errorf("%s is %v, not %v", what, got, want)
 		}
@@ -168,7 +168,7 @@ func (c monitored) learner(bin string) {
 	}
 	written := float64(h.Need(leader.Status())(c.t).RaftIndex)
 	for _, m := range c.Running() {
-		h.Check(c.t, h.Until(h.Patience, func() error {
+		h.Check(c.t, h.UntilSlowly(h.Patience, func() error {
 			// rusd truncates its log once the engine has been idle and flushed. The last entries stay.
 			if begins, isRusd := c.read(m)["rusd_raft_log_begins_after_index"]; isRusd && begins < written-values/2 {
 				return fmt.Errorf("the log of %s still begins after %v", m.Name, begins)

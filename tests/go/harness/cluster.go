@@ -250,6 +250,17 @@ func Until(timeout time.Duration, look func() error) error {
 	return UntilDone(timeout, func() (int64, error) { return 0, look() })
 }
 
+// UntilSlowly is Until for a check that costs much CPU time, such as starting a program or reading all metrics.
+func UntilSlowly(timeout time.Duration, check func() error) error {
+	return Until(timeout, func() error {
+		err := check()
+		if err != nil {
+			time.Sleep(150 * time.Millisecond)
+		}
+		return err
+	})
+}
+
 // UntilDone is Until for long work. The timeout starts again whenever poll reports more progress than ever before. The
 // progress must have an upper bound.
 func UntilDone(timeout time.Duration, poll func() (progress int64, err error)) error {

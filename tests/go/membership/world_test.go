@@ -183,13 +183,7 @@ func (w *world) lead(m *h.Member, voters ...*h.Member) {
 // await polls slowly, because many clusters share the machine.
 func (w *world) await(check func() error) {
 	w.t.Helper()
-	h.Check(w.t, h.Until(patience, func() error {
-		err := check()
-		if err != nil {
-			time.Sleep(150 * time.Millisecond)
-		}
-		return err
-	}))
+	h.Check(w.t, h.UntilSlowly(patience, check))
 }
 
 func (w *world) within(limit time.Duration) context.Context {
