@@ -32,6 +32,8 @@ const DICTIONARIES_EASY: u8 = 8;
 const VALUE_BYTES_MIN: usize = 32;
 /// No block of LZ4 expands to more than so many times its length.
 const EXPANSION_MAX: usize = 255;
+/// A read copies a dictionary for this many large values in a row. The copy costs about what it saves for one pod.
+const STREAK_MIN: u8 = 3;
 
 /// The dictionaries, numbered from 1. Readers take no lock.
 #[derive(Default)]
@@ -59,25 +61,90 @@ impl Dictionaries {
 
     /// Appends the value to `out`; `None` if what is stored makes no sense.
     pub fn expand(&self, stored: &[u8], out: &mut Vec<u8>) -> Option<()> {
-        let (&tag, mut rest) = stored.split_first()?;
-        if tag == PLAIN {
-            out.extend_from_slice(rest);
+        if let [PLAIN, value @ ..] = stored {
+            out.extend_from_slice(value);
             return Some(());
         }
-        let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-        if length / EXPANSION_MAX > rest.len() {
-            return None;
+        let (number, length, block) = split(stored)?;
+        lz4::decode(block, self.get(number)?, length, out)
+    }
+}
+
+/// The dictionary's number, the length and the block of a compressed value.
+fn split(stored: &[u8]) -> Option<(u8, usize, &[u8])> {
+    let (&tag, mut block) = stored.split_first()?;
+    let number = tag.checked_sub(1)?;
+    let length = usize::try_from(decode_varint(&mut block).ok()?).ok()?;
+    (length / EXPANSION_MAX <= block.len()).then_some((number, length, block))
+}
+
+/// Expands the values of one read. If several large ones in a row share a dictionary, it copies that dictionary, and
+/// expands further ones [directly after the copy](lz4::decode_adjoined).
+pub struct Expander<'a> {
+    dictionaries: &'a Dictionaries,
+    /// The dictionary `copied`, and the last value that was expanded with it. At most 128 KiB.
+    window: Vec<u8>,
+    copied: Option<u8>,
+    /// The dictionary of the last large value, and how many in a row have used it.
+    streak: (u8, u8),
+}
+
+impl<'a> Expander<'a> {
+    pub fn new(dictionaries: &'a Dictionaries) -> Self {
+        Self {
+            dictionaries,
+            window: Vec::new(),
+            copied: None,
+            streak: (0, 0),
         }
-        lz4::decode(rest, self.get(tag - 1)?, length, out)
     }
 
-    /// The value where it is stored if it is not compressed, and else in `buffer`.
-    pub fn view<'a>(&self, stored: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+    /// The value, in memory of its own and of its size. `None` if what is stored is invalid.
+    pub fn owned(&mut self, stored: &[u8]) -> Option<Vec<u8>> {
+        if let Some(value) = self.in_window(stored) {
+            return Some(value.to_vec());
+        }
+        let mut value = Vec::new();
+        self.dictionaries.expand(stored, &mut value).map(|()| value)
+    }
+
+    /// The value where it is stored, in the window, or in `buffer`. `None` if what is stored is invalid.
+    pub fn view<'v>(&'v mut self, stored: &'v [u8], buffer: &'v mut Vec<u8>) -> Option<&'v [u8]> {
         if let [PLAIN, value @ ..] = stored {
             return Some(value);
         }
+        let dictionaries = self.dictionaries;
+        if let Some(value) = self.in_window(stored) {
+            return Some(value);
+        }
         buffer.clear();
-        self.expand(stored, buffer).map(|()| &buffer[..])
+        dictionaries.expand(stored, buffer).map(|()| &buffer[..])
+    }
+
+    /// `None` if the window does not suit the value, or if the value is invalid.
+    fn in_window(&mut self, stored: &[u8]) -> Option<&[u8]> {
+        let (number, length, block) = split(stored)?;
+        if number == 0 || !lz4::ADJOINED_BYTES.contains(&length) {
+            return None;
+        }
+        let dictionary = self.dictionaries.get(number)?;
+        self.streak = match self.streak {
+            (last, count) if last == number => (number, count.saturating_add(1)),
+            _ => (number, 1),
+        };
+        if self.copied != Some(number) {
+            if self.streak.1 < STREAK_MIN {
+                return None;
+            }
+            self.window.clear();
+            let bytes = SAMPLE_BYTES_MAX + lz4::ADJOINED_BYTES.end();
+            self.window.reserve_exact(bytes);
+            self.window.extend_from_slice(dictionary);
+            self.copied = Some(number);
+        }
+        self.window.truncate(dictionary.len());
+        lz4::decode_adjoined(block, length, &mut self.window)?;
+        Some(&self.window[dictionary.len()..])
     }
 }
 
@@ -275,6 +342,7 @@ mod tests {
         dictionaries.push(&text[..SAMPLE_BYTES]);
         dictionaries.push(&text[..SAMPLE_BYTES_MAX]);
         let limits = [4 << 10, 64 << 10].map(|it| [it - 1, it, it + 1]);
+        let mut expander = Expander::new(&dictionaries);
         for number in 0..3 {
             let mut prepared = Prepared::new(number, dictionaries.get(number).unwrap());
             let mut start = 0;
@@ -285,9 +353,37 @@ mod tests {
                 prepared.compress(value, &mut stored);
                 dictionaries.expand(&stored, &mut expanded).unwrap();
                 assert!(expanded == value);
+                assert!(expander.owned(&stored).unwrap() == value);
+                assert!(expander.view(&stored, &mut expanded).unwrap() == value);
                 start = (start + length) % 100_000;
             }
         }
+    }
+
+    #[test]
+    fn the_window_follows_a_streak_and_survives_invalid_values() {
+        let (mut random, dictionaries) = (StdRng::seed_from_u64(1), Dictionaries::default());
+        let kinds = [(1, 9000), (2, 5000)].map(|(number, bytes)| {
+            let value: Vec<u8> = (0..bytes).map(|_| random.random()).collect();
+            let mut stored = Vec::new();
+            dictionaries.push(&value);
+            Prepared::new(number, &value).compress(&value, &mut stored);
+            (value, stored)
+        });
+        let mut expander = Expander::new(&dictionaries);
+        let copied = [1, 2, 1, 1, 1, 2, 1, 2, 2, 2].map(|number| {
+            let (value, stored) = &kinds[number - 1];
+            let found = expander.owned(stored).unwrap();
+            assert!(found == *value && found.capacity() == value.len());
+            expander.copied.unwrap_or(0)
+        });
+        assert_eq!(copied, [0, 0, 0, 0, 1, 1, 1, 1, 1, 2]);
+        let [(_, longer), (value, stored)] = &kinds;
+        assert!((0..stored.len()).all(|cut| expander.owned(&stored[..cut]).is_none()));
+        // Its match begins before the shorter dictionary.
+        let misplaced = [&stored[..1], &longer[1..]].concat();
+        assert!(expander.owned(&misplaced).is_none());
+        assert!(expander.in_window(stored).unwrap() == value);
     }
 
     #[test]

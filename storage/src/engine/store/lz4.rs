@@ -12,7 +12,7 @@ type State = *mut LZ4StreamEncode;
 
 /// A value of such a size is copied behind the dictionary. LZ4 then searches one buffer instead of two, which saves a
 /// fifth of its time. A shorter value does not repay the copy of the dictionary's index.
-const ADJOINED_BYTES: RangeInclusive<usize> = 4 << 10..=64 << 10;
+pub const ADJOINED_BYTES: RangeInclusive<usize> = 4 << 10..=64 << 10;
 /// LZ4's acceleration for those values. With pods it saves a tenth of the time, and adds 2% to the size.
 const ADJOINED_ACCELERATION: c_int = 2;
 
@@ -136,5 +136,21 @@ pub fn decode(
     unsafe {
         let made = LZ4_decompress_safe_usingDict(from, to, bytes, room, dictionary.as_ptr(), known);
         (made == room).then(|| out.advance_mut(value_bytes))
+    }
+}
+
+/// As [`decode`], with the content of `window` as the dictionary. LZ4 takes 40% less time if the value directly follows
+/// its dictionary.
+pub fn decode_adjoined(block: &[u8], value_bytes: usize, window: &mut Vec<u8>) -> Option<()> {
+    let (bytes, known) = (length(block)?, length(window)?);
+    let room = c_int::try_from(value_bytes).ok()?;
+    window.reserve(value_bytes);
+    let start = window.as_mut_ptr();
+    // SAFETY: the allocation has `known` initialized bytes, and `room` after them. The call stays within those and the
+    // block, whatever the block holds. It returns how many bytes it has written.
+    unsafe {
+        let to = start.add(window.len());
+        let made = LZ4_decompress_safe_usingDict(block.as_ptr(), to, bytes, room, start, known);
+        (made == room).then(|| window.advance_mut(value_bytes))
     }
 }

@@ -199,7 +199,7 @@ impl Engine for Store {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        wait_to_read(self.read(key))?
+        wait_to_read(self.read(key, &self.expander()))?
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {

@@ -1,10 +1,12 @@
 //! Gets and scans, from what is stored back to what was written.
 
+use std::cell::RefCell;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use super::compression::Expander;
 use super::long_keys::{self, head, is_long};
 use super::{NAME, Store, error, wait_to_read};
 use crate::engine::{Direction, EngineError, Tree, Visit};
@@ -32,36 +34,54 @@ impl Store {
         EngineError::rebuild(NAME, &self.dir, "a stored value cannot be decoded")
     }
 
-    fn value(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, EngineError> {
+    fn value(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+        expander: &RefCell<Expander>,
+    ) -> Result<Bytes, EngineError> {
         let value = if is_long(key) {
             long_keys::split(stored).map(|(_, value)| value)
         } else {
-            let mut value = Vec::new();
-            self.dictionaries
-                .expand(stored, &mut value)
-                .map(|()| value.into())
+            expander.borrow_mut().owned(stored).map(Bytes::from)
         };
         value.ok_or_else(|| self.damaged())
     }
 
-    pub(super) async fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    /// The gets of one call share it.
+    pub(super) fn expander(&self) -> RefCell<Expander<'_>> {
+        RefCell::new(Expander::new(&self.dictionaries))
+    }
+
+    pub(super) async fn read(
+        &self,
+        key: &[u8],
+        expander: &RefCell<Expander<'_>>,
+    ) -> Result<Option<Bytes>, EngineError> {
         let found = self.partition.get(&long_keys::stored_key(key)).await;
         let found = found.map_err(|failed| error(&self.dir, "read", failed))?;
-        found.map(|stored| self.value(key, &stored)).transpose()
+        found
+            .map(|stored| self.value(key, &stored, expander))
+            .transpose()
     }
 
     pub(super) fn read_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let (mut values, mut single) = (Vec::with_capacity(keys.len()), Vec::new());
+        let expander = self.expander();
         for run in keys.chunk_by(|left, right| are_near(left, right)) {
             let end = values.len() + run.len();
             if run.len() >= RUN_KEYS_MIN {
-                self.read_run(run, &mut values)?;
+                self.read_run(run, &mut values, &expander)?;
             }
             single.extend(values.len()..end);
             values.resize(end, None);
         }
         for places in single.chunks(GETS_IN_FLIGHT) {
-            let reads = join_all(places.iter().map(|place| self.read(keys[*place])));
+            let reads = join_all(
+                places
+                    .iter()
+                    .map(|place| self.read(keys[*place], &expander)),
+            );
             for (place, value) in places.iter().zip(wait_to_read(reads)?) {
                 values[*place] = value?;
             }
@@ -70,7 +90,12 @@ impl Store {
     }
 
     /// Appends the values of the first keys of a run, as far as a scan finds them close together.
-    fn read_run(&self, run: &[&[u8]], values: &mut Vec<Option<Bytes>>) -> Result<(), EngineError> {
+    fn read_run(
+        &self,
+        run: &[&[u8]],
+        values: &mut Vec<Option<Bytes>>,
+        expander: &RefCell<Expander>,
+    ) -> Result<(), EngineError> {
         let end = [run[run.len() - 1], &[0]].concat();
         let mut scan = self
             .run("read", self.partition.scan(run[0], Some(&end)))?
@@ -89,7 +114,7 @@ impl Store {
                 }
                 skipped_bytes += scan.key().len() + scan.value().len();
             }
-            values.push(Some(self.value(key, scan.value())?));
+            values.push(Some(self.value(key, scan.value(), expander)?));
         }
         Ok(())
     }
@@ -110,6 +135,7 @@ impl Store {
             true => ControlFlow::Continue(()),
             false => visit(key, value),
         };
+        let mut expander = Expander::new(&self.dictionaries);
         let (mut buffer, mut long) = (Vec::new(), Vec::<(Bytes, Bytes)>::new());
         loop {
             let has_more = self.run("scan", scan.advance())?;
@@ -136,7 +162,7 @@ impl Store {
                 long.push(long_keys::split(stored).ok_or_else(|| self.damaged())?);
                 continue;
             }
-            let value = self.dictionaries.view(stored, &mut buffer);
+            let value = expander.view(stored, &mut buffer);
             if visit(key, value.ok_or_else(|| self.damaged())?).is_break() {
                 return Ok(());
             }
