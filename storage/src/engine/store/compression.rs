@@ -80,7 +80,7 @@ fn split(stored: &[u8]) -> Option<(u8, usize, &[u8])> {
 
 /// Expands the values of one read. If several large ones in a row share a dictionary, it copies that dictionary, and
 /// expands further ones [directly after the copy](lz4::decode_adjoined).
-pub struct Expander<'a> {
+pub(super) struct Expander<'a> {
     dictionaries: &'a Dictionaries,
     /// The dictionary `copied`, and the last value that was expanded with it. At most 128 KiB.
     window: Vec<u8>,
@@ -90,7 +90,7 @@ pub struct Expander<'a> {
 }
 
 impl<'a> Expander<'a> {
-    pub fn new(dictionaries: &'a Dictionaries) -> Self {
+    pub(super) fn new(dictionaries: &'a Dictionaries) -> Self {
         Self {
             dictionaries,
             window: Vec::new(),
@@ -100,7 +100,7 @@ impl<'a> Expander<'a> {
     }
 
     /// The value, in memory of its own and of its size. `None` if what is stored is invalid.
-    pub fn owned(&mut self, stored: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn owned(&mut self, stored: &[u8]) -> Option<Vec<u8>> {
         if let Some(value) = self.in_window(stored) {
             return Some(value.to_vec());
         }
@@ -109,7 +109,11 @@ impl<'a> Expander<'a> {
     }
 
     /// The value where it is stored, in the window, or in `buffer`. `None` if what is stored is invalid.
-    pub fn view<'v>(&'v mut self, stored: &'v [u8], buffer: &'v mut Vec<u8>) -> Option<&'v [u8]> {
+    pub(super) fn view<'v>(
+        &'v mut self,
+        stored: &'v [u8],
+        buffer: &'v mut Vec<u8>,
+    ) -> Option<&'v [u8]> {
         if let [PLAIN, value @ ..] = stored {
             return Some(value);
         }

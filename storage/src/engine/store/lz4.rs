@@ -12,7 +12,7 @@ type State = *mut LZ4StreamEncode;
 
 /// A value of such a size is copied behind the dictionary. LZ4 then searches one buffer instead of two, which saves a
 /// fifth of its time. A shorter value does not repay the copy of the dictionary's index.
-pub const ADJOINED_BYTES: RangeInclusive<usize> = 4 << 10..=64 << 10;
+pub(super) const ADJOINED_BYTES: RangeInclusive<usize> = 4 << 10..=64 << 10;
 /// LZ4's acceleration for those values. With pods it saves a tenth of the time, and adds 2% to the size.
 const ADJOINED_ACCELERATION: c_int = 2;
 
@@ -141,7 +141,11 @@ pub fn decode(
 
 /// As [`decode`], with the content of `window` as the dictionary. LZ4 takes 40% less time if the value directly follows
 /// its dictionary.
-pub fn decode_adjoined(block: &[u8], value_bytes: usize, window: &mut Vec<u8>) -> Option<()> {
+pub(super) fn decode_adjoined(
+    block: &[u8],
+    value_bytes: usize,
+    window: &mut Vec<u8>,
+) -> Option<()> {
     let (bytes, known) = (length(block)?, length(window)?);
     let room = c_int::try_from(value_bytes).ok()?;
     window.reserve(value_bytes);
