@@ -266,7 +266,8 @@ impl Health {
         condition.is_short = facts.is_short;
         condition.is_slow = self.disk.holds() || self.scheduling.holds() || self.network.holds();
         // A candidate must sync its vote before the transfer times out.
-        condition.can_lead = serves && report.sync_ms < Some(self.config.interval_ms);
+        condition.can_lead =
+            serves && !self.facts.is_paused && report.sync_ms < Some(self.config.interval_ms);
         condition.is_backing_off = self.placement.is_backing_off(self.now_ms);
         condition.is_ready = serves && self.readiness.has_passed();
         condition.priority = self.config.priority;

@@ -166,9 +166,10 @@ impl Health {
         let facts = &self.facts;
         if facts.is_paused && facts.voters.len() > 1 {
             // Without a quorum of the others, a new leader could not even confirm reads or renew leases.
-            let is_peer = |id| id != self.config.member;
-            let is_needed = !(self.links.working())
-                .any(|id| facts.voters.contains(&id) && self.has_quorum(id, is_peer));
+            let appends = |id| id != self.config.member && !self.may_be_paused(id);
+            let is_needed = !(self.links.working()).any(|id| {
+                facts.voters.contains(&id) && appends(id) && self.has_quorum(id, appends)
+            });
             if is_needed && facts.raft.applied >= self.placement.committed[1] {
                 return None;
             }
@@ -336,9 +337,14 @@ impl Health {
             && self.facts.report(id).is_none_or(has_caught_up)
     }
 
-    /// Whether nothing shows that a voter would take an election timeout to sync its vote.
+    /// Whether nothing shows that a voter has paused its log, or would take an election timeout to sync its vote.
     fn is_timely(&self, id: MemberId) -> bool {
         self.report_of(id).is_none_or(|it| it.condition.can_lead)
+    }
+
+    /// A member that the quorum needs resumes its log, unless it has no space at all.
+    fn may_be_paused(&self, id: MemberId) -> bool {
+        !self.is_timely(id) && self.report_of(id).is_some_and(|it| it.condition.is_short)
     }
 
     fn is_timely_peer(&self, id: MemberId) -> bool {

@@ -210,6 +210,19 @@ fn a_full_leader_stays_until_the_others_have_a_quorum() {
 }
 
 #[test]
+fn a_paused_peer_makes_no_quorum_for_the_successor_of_a_full_leader() {
+    let mut world = World::new(0, &[0; 3]);
+    for at in [2, 0] {
+        world.members[at].faults.is_short = true;
+        assert_eq!((world.run(3), world.resignations), (0, 0));
+        world.members[at].faults.is_paused = true;
+        assert_eq!((world.run(3), world.resignations), (0, 0));
+    }
+    world.members[2].faults.is_paused = false;
+    assert_eq!((world.run(2), world.leader), (1, 1));
+}
+
+#[test]
 fn a_paused_leader_steps_down_for_a_quorum_that_is_only_short_of_space() {
     let mut world = World::new(0, &[0; 3]);
     for at in [2, 1, 0] {
