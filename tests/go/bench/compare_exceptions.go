@@ -21,6 +21,11 @@ var exceptions = []exception{
 		covers:   quorumNeedsReserve,
 	},
 	{
+		fault:    "A member starts while its free space is below its reserve.",
+		prevents: "It serves only after it has caught up, and that would use the reserve. If the quorum then needed it, it could not append even deletes. A recovery without a quorum can lose acknowledged writes.",
+		covers:   startsBelowReserve,
+	},
+	{
 		fault:    "A member that its peers cannot dial restarts beside etcd or an older release.",
 		prevents: "Those members would keep counting the original beside an admitted copy.",
 	},
@@ -45,14 +50,25 @@ var exceptions = []exception{
 // absences take a member out of the quorum until they heal.
 var absences = []string{"stopped", "killed", "frozen", "isolated"}
 
+// shortages leave a member less than its disk reserve.
+var shortages = []string{"nearly-full-disk", "full-disk"}
+
 func findFault(faults []scheduledFault, names ...string) int {
 	return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
 }
 
 // Without any free space, etcd accepts writes for a few more seconds, and then exits.
 func quorumNeedsReserve(faults []scheduledFault) bool {
-	short, lost := findFault(faults, "nearly-full-disk", "full-disk"), findFault(faults, absences...)
-	return min(short, lost) >= 0 && faults[short].role != faults[lost].role
+	short := findFault(faults, shortages...)
+	return short >= 0 && slices.ContainsFunc(faults, func(f scheduledFault) bool {
+		return f.role != faults[short].role && slices.Contains(slices.Concat(absences, shortages), f.name)
+	})
+}
+
+// etcd cannot start without any free space, so that is no exception.
+func startsBelowReserve(faults []scheduledFault) bool {
+	short, restart := findFault(faults, "nearly-full-disk"), findFault(faults, "restarted")
+	return short >= 0 && restart > short && faults[restart].role == faults[short].role
 }
 
 func quorumNeedsUndialable(faults []scheduledFault) bool {

@@ -43,8 +43,9 @@ var faultKinds = []faultKind{
 	{"frozen", "process", freeze},
 	{"full-disk", "disk", leaveFree(0)},
 	{"restarted", "process", takeDown(stopGrace, 0)},
-	// etcd waits 7 s for its streams, and still votes meanwhile. It must be down before the next fault.
-	{"stopped", "process", takeDown(3*time.Second, untilHealed)},
+	// etcd waits 7 s for its streams, and still votes meanwhile. rusd exits after 0.5 s. Both return at the same time,
+	// so a later SIGKILL would give etcd a shorter fault.
+	{"stopped", "process", takeDown(700*time.Millisecond, untilHealed)},
 	{"killed", "process", takeDown(0, untilHealed)},
 }
 

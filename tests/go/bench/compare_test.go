@@ -28,7 +28,7 @@ func TestDefaultSchedulesAreValidDistinctAndExcusedOnlyByTheReserve(t *testing.T
 	seen := map[string]bool{}
 	for seed, name := range defaultSchedules(1, 10_000) {
 		faults := h.Need(parseSchedule(name, uint64(seed)))(t)
-		if seen[name] || isException(faults) != quorumNeedsReserve(faults) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
+		if seen[name] || isException(faults) != (quorumNeedsReserve(faults) || startsBelowReserve(faults)) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
 			t.Errorf("%s: %v", name, faults)
 		}
 		seen[name] = true
@@ -102,7 +102,7 @@ func TestVerdicts(t *testing.T) {
 func TestScoresShowAStopOfPutsWhileGetsSucceed(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	for failsUntil, want := range map[int]map[string]float64{
-		0:  {failedPercent: 0, stopSeconds: 1, p99Millis: 1000, notRecovered: 0},
+		0:  {failedPercent: 0, stopSeconds: 2, p99Millis: 1000, notRecovered: 0},
 		15: {failedPercent: 12.5, stopSeconds: 6, p99Millis: 10_000, notRecovered: 0},
 		30: {failedPercent: 50, stopSeconds: 20, p99Millis: 10_000, notRecovered: 1},
 	} {
@@ -147,7 +147,7 @@ func TestMissingWritesAreFound(t *testing.T) {
 	}
 }
 
-func TestAFaultIsAnExceptionOnlyIfTheQuorumNeedsItsMember(t *testing.T) {
+func TestOnlyTheListedFaultsAreExceptions(t *testing.T) {
 	for name, want := range map[string]bool{
 		"stopped@other+undialable@follower+restarted@follower": true,
 		"stopped@other+restarted@follower+undialable@follower": false,
@@ -155,6 +155,9 @@ func TestAFaultIsAnExceptionOnlyIfTheQuorumNeedsItsMember(t *testing.T) {
 		"stopped@other+nearly-full-disk@follower":              true,
 		"stopped@other+full-disk@follower":                     true,
 		"nearly-full-disk@follower+stopped@follower":           false,
+		"full-disk@leader+full-disk@other":                     true,
+		"nearly-full-disk@leader+restarted@leader":             true,
+		"full-disk@leader+restarted@leader":                    false,
 		"nearly-full-disk@follower":                            false,
 		"undialable@follower+restarted@follower":               false,
 	} {

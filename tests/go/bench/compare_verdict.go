@@ -67,7 +67,7 @@ type trial struct{ Rusd, Etcd observation }
 func (t trial) isInvalid() bool { return t.Rusd.Invalid != "" || t.Etcd.Invalid != "" }
 
 // scoreCalls measures the calls that were due from one time until another.
-// A stop is the longest time without a successful put, get or event. In the p99, a failure counts as the deadline.
+// Puts, gets and events each have a stop, and the longest counts. In the p99, a failure counts as the deadline.
 func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 	const recoveryWindow = 2 * time.Second
 	var took []time.Duration
@@ -110,15 +110,13 @@ func scoreCalls(calls []localCall, from, to time.Time) map[string]float64 {
 	}
 }
 
-// longestStop is the longest wait for the next success. A watch is only as current as the put of its newest event.
-// Otherwise a server would shorten a stop by delivering earlier events late.
+// longestStop is the greatest age of the newest call that has succeeded. The gaps between responses would be no
+// measure: a server would shorten them by answering earlier calls late.
 func longestStop(successes []localCall, current time.Time) (stop time.Duration) {
 	slices.SortFunc(successes, func(a, b localCall) int { return a.done.Compare(b.done) })
 	for _, call := range successes {
 		stop = max(stop, call.done.Sub(current))
-		if call.kind != "event" {
-			current = call.done
-		} else if call.due.After(current) {
+		if call.due.After(current) {
 			current = call.due
 		}
 	}
