@@ -32,6 +32,7 @@
 mod answers;
 mod appends;
 mod archives;
+mod batch;
 mod comparison;
 mod diagnosis;
 mod dial;

@@ -1,6 +1,7 @@
 //! What this member does about one other member, for as long as both belong to the cluster: dials its two streams,
 //! sends single messages while the other side has not dialled ours, and remembers since when they are connected.
 
+mod posts;
 mod probe;
 
 use super::dial::{self, DialError, Driver};
@@ -20,7 +21,7 @@ use http_body_util::BodyExt;
 use prost::Message as _;
 use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::connections::Connection;
-use rusd_messages::cells::outbox::{Link, LinkReader, PeerQueue};
+use rusd_messages::cells::outbox::{Link, PeerQueue};
 use rusd_messages::participation::Verdict;
 use rusd_messages::raft::{PeerReport, Step};
 use rusd_messages::{MemberId, Refused};
@@ -37,8 +38,6 @@ use tracing::warn;
 
 /// How long a stream may be silent: the other side writes at least three times as often.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Single messages under way at a time (PP-21).
-const REQUESTS_MAX: usize = 4;
 /// Connections kept for questions.
 const IDLE_MAX: usize = 32;
 /// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
@@ -543,36 +542,6 @@ impl Remote {
         }
     }
 
-    /// Sends what waits while a stream is missing, each message in a request of its own and never twice.
-    async fn send_requests(self: Arc<Self>, mut reader: LinkReader) {
-        let mut under_way = JoinSet::new();
-        while let Some(message) = reader.next().await {
-            if self.absence.holds() {
-                metrics::send_failed(self.id);
-                continue;
-            }
-            while under_way.len() >= REQUESTS_MAX {
-                under_way.join_next().await;
-            }
-            let remote = self.clone();
-            under_way.spawn(async move { remote.send_request(&message).await });
-            while under_way.try_join_next().is_some() {}
-        }
-    }
-
-    async fn send_request(&self, message: &Message) {
-        let body = Bytes::from(message.encode_to_vec());
-        let bytes = body.len();
-        let sent = self.request(Method::POST, "/raft", body).await;
-        if sent.is_ok_and(|response| response.status() == StatusCode::NO_CONTENT) {
-            metrics::sent(self.id, bytes);
-        } else {
-            self.try_next_url();
-            metrics::send_failed(self.id);
-            self.tell(PeerReport::Unreachable(self.id));
-        }
-    }
-
     /// Asks it something over a connection that is kept for the next question. One that has been idle for long may be
     /// closed already; then the question goes out again on a new one, so it has to be one that may be repeated.
     pub async fn ask(
@@ -644,20 +613,6 @@ impl Remote {
 
     fn idle(&self) -> MutexGuard<'_, Vec<dial::Connection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn request(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<http::Response<hyper::body::Incoming>, DialError> {
-        let url = self.url().ok_or(DialError::NoAddress)?;
-        let headers = self.vetted.request_headers();
-        let request = dial::compose(headers, &url, method, path, body)?;
-        let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
-        let mut connection = dial::connect(connector, &url, timeout).await?;
-        self.response(&mut connection, request).await
     }
 
     async fn response(

@@ -1,6 +1,7 @@
 //! The peer port: what other members ask of this one.
 
 use super::archives;
+use super::batch;
 use super::handshake::{self, Identity, Refusal, refusal};
 use super::lease_times;
 use super::peers::Peers;
@@ -119,7 +120,9 @@ impl PeerServer {
         let promoted = path.strip_prefix("/members/promote/");
         let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
         let wanted = match path.as_str() {
-            "/raft" | snapshot::IMAGE_PATH | "/leases" | "/leases/internal" => Method::POST,
+            "/raft" | batch::PATH | snapshot::IMAGE_PATH | "/leases" | "/leases/internal" => {
+                Method::POST
+            }
             leadership::PATH | lease_times::PATH => Method::POST,
             _ if promoted.or(caught_up).is_some() || path == snapshot::PAGE_PATH => Method::POST,
             _ => Method::GET,
@@ -128,7 +131,7 @@ impl PeerServer {
             return Ok(wrong_method(&wanted));
         }
         match path.as_str() {
-            "/raft" => self.message(request).await,
+            "/raft" | batch::PATH => self.message(request).await,
             snapshot::IMAGE_PATH => self.image(request).await,
             mixed::AGREEMENT_PATH => Ok(self.agreement.answer().await),
             "/raft/probing" => Ok(probing()),
@@ -305,7 +308,7 @@ impl PeerServer {
         self.receiver.take_image(from, body).await
     }
 
-    /// One message for Raft.
+    /// One message for Raft, or a batch of them.
     async fn message(&self, request: Request<impl RequestBody>) -> Answer {
         let (head, body) = request.into_parts();
         let from = self.raft_sender(&head.headers)?;
@@ -328,27 +331,37 @@ impl PeerServer {
         });
         let bytes = u32::try_from(bytes.min(MESSAGE_BYTES_MAX)).unwrap_or(u32::MAX);
         let room = self.room.clone().try_acquire_many_owned(bytes);
-        let room = Some(room.map_err(|_| UNPROCESSED)?);
+        let mut room = Some(room.map_err(|_| UNPROCESSED)?);
         let body = collect(body, MESSAGE_BYTES_MAX).await?;
         let bytes = body.len();
-        let mut message = Message::decode(body).map_err(|_| NO_MESSAGE)?;
-        if rusd_messages::health::Report::of(&message).is_some() {
-            // It was queued for a stream that has ended since, so it proves no link.
-            return Ok(empty(StatusCode::NO_CONTENT));
-        }
-        if message.r#type == MessageType::MsgHeartbeat as i32 {
-            // One that commits too much proves that this member has lost data. Only what it has dialled itself does.
-            message.commit = 0;
-        }
+        let messages = match head.uri.path() {
+            batch::PATH => batch::decode(body),
+            _ => Message::decode(body).ok().map(|it| vec![it]),
+        };
+        let mut messages = messages.ok_or(NO_MESSAGE)?;
+        // A report was queued for a stream that has ended since, so it proves no link.
+        messages.retain(|it| rusd_messages::health::Report::of(it).is_none());
         if self.peers.remote(from).is_some() {
             metrics::received(from, bytes);
         }
-        // A full queue loses it, which Raft tolerates; the sender hears of it.
-        let step = Step { message, room };
         let process = handshake::incarnation(&head.headers).unwrap_or_default();
-        let stepped = self.peers.vetting().step(&self.step, step, from, process);
-        stepped.map_err(|_| UNPROCESSED)?;
-        Ok(empty(StatusCode::NO_CONTENT))
+        for (following, mut message) in (0..messages.len()).rev().zip(messages) {
+            if message.r#type == MessageType::MsgHeartbeat as i32 {
+                // One that commits too much proves that this member has lost data, but only on a dialled stream.
+                message.commit = 0;
+            }
+            // The messages share the body, so the last one holds its memory.
+            let room = room.take_if(|_| following == 0);
+            // A full queue loses it, which Raft tolerates; the sender hears of it.
+            let step = Step { message, room };
+            let stepped = self.peers.vetting().step(&self.step, step, from, process);
+            stepped.map_err(|_| UNPROCESSED)?;
+        }
+        let mut response = empty(StatusCode::NO_CONTENT);
+        if handshake::is_rusd(&head.headers) {
+            response.headers_mut().insert(batch::OFFER, 1.into());
+        }
+        Ok(response)
     }
 
     fn was_removed(&self, member: MemberId) -> bool {

@@ -67,6 +67,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/peer/neighbours.rs", 1, "retries a request before the member exists"),
     ("src/peer/peers.rs", 1, "closes the connections to a removed member"),
     ("src/peer/remote.rs", 1, "redials and times out one peer's streams"),
+    ("src/peer/remote/posts.rs", 1, "closes idle connections"),
     ("src/peer/remote/probe.rs", 1, "probes one peer"),
     ("src/peer/snapshot/pins.rs", 1, "limits the rate of pages"),
     ("src/peer/standalone.rs", 2, "the clock of a core for programs without its actor"),
