@@ -277,7 +277,9 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
             false,
             "A certificate has expired or a TLS file cannot be loaded. Repair that first.".into(),
         )
-    } else if let Some(reason) = super::one_sided::hinders_restart(cluster, member) {
+    } else if let Some(reason) = super::one_sided::hinders_restart(cluster, member)
+        .or_else(|| super::one_sided::hinders_handover(cluster, member))
+    {
         (false, reason)
     } else if member.is_leader() {
         (true, format!("{counts} It is the leader: restart it last."))

@@ -65,6 +65,20 @@ pub(super) fn hinders_restart(cluster: &Observed<'_>, member: &Member) -> Option
     })
 }
 
+/// Why the leader's restart could end leases. A follower renews them over a connection that it dials.
+pub(super) fn hinders_handover(cluster: &Observed<'_>, member: &Member) -> Option<String> {
+    let is_other = |it: &&Member| it.listed.id != member.listed.id;
+    let mut successors = cluster.voters().filter(is_other);
+    let hidden = successors.find(|it| unable(cluster, it).iter().any(is_other))?;
+    (member.is_leader() && admits(cluster)).then(|| {
+        format!(
+            "{} may take over, and a member that cannot dial it renews no leases. Move the leader to a \
+             third member first.",
+            hidden.name()
+        )
+    })
+}
+
 pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
     let migrates = cluster.members.iter().any(|it| is_older(cluster, it));
     let measured = cluster
@@ -93,7 +107,7 @@ pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
             ),
             false => (
                 "After a restart, it waits until a quorum of the others admits it. That link carries no snapshot and \
-                 no relayed call.",
+                 no relayed call. While it leads, a member that cannot dial it renews no leases.",
                 "If the quorum needs it and no copy of its data runs, start it with --assume-no-copy.",
             ),
         };

@@ -62,10 +62,10 @@ fn a_restart_may_leave_a_quorum_with_a_one_sided_link_but_not_with_none() {
     details
         .values_mut()
         .for_each(|it| it.knows_admission = true);
-    for (from, to, can_restart) in [(2, 3, true), (3, 2, false)] {
+    for (from, to, can_restart) in [(1, 3, true), (3, 1, false)] {
         replace_link(&mut cluster, from, to, "");
         let report = crate::diagnose_with(&cluster, &details);
-        assert_eq!(report.members[0].can_restart, can_restart);
+        assert_eq!(report.members[1].can_restart, can_restart);
     }
 }
 
