@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -39,15 +40,21 @@ func TestDoctorWarnsOfANewFirewallAndAllowsARestartThatWorks(t *testing.T) {
 	m := cluster.Members
 	go forwardUntilClosed(firewall, strings.TrimPrefix(m[2].PeerURL, "http://"))
 	h.Check(t, cluster.Found([]string{"m1=" + m[0].PeerURL, "m2=" + m[1].PeerURL, "m3=" + url}))
-	await := func(findings ...string) {
-		members := "m1 rusd healthy true, m2 rusd healthy true, m3 rusd healthy true"
-		h.Check(t, h.Until(h.Patience, func() error {
-			return doctor([]string{"ETCDCTL_ENDPOINTS=" + m[0].ClientURL}, 0, members, findings...)
-		}))
-	}
-	await()
+	env := []string{"ETCDCTL_ENDPOINTS=" + m[0].ClientURL}
+	h.Check(t, h.Until(h.Patience, func() error {
+		return doctor(env, 0, "m1 rusd healthy true, m2 rusd healthy true, m3 rusd healthy true")
+	}))
+	h.Check(t, cluster.Lead(m[0]))
 	firewall.Close()
-	await("warning network: m1, m2 cannot dial m3")
+	h.Check(t, h.Until(h.Patience, func() error {
+		leader, err := cluster.Leader()
+		if err != nil {
+			return err
+		}
+		// Another leader's restart could leave m3 as the leader, which nobody can dial.
+		members := fmt.Sprintf("m1 rusd healthy %t, m2 rusd healthy %t, m3 rusd healthy true", leader != m[0], leader != m[1])
+		return doctor(env, 0, members, "warning network: m1, m2 cannot dial m3")
+	}))
 	m[2].Kill()
 	h.Check(t, m[2].Restart())
 	h.Check(t, m[2].CatchUp(m[0]))
