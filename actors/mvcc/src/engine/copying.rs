@@ -291,7 +291,9 @@ impl Writer {
                 });
             }
             Err(error) => {
-                checkpoint_failed(&error.to_string());
+                checkpoint_failed(&format!(
+                    "cannot start the thread checkpoint-check: {error}. Raise the limit of processes"
+                ));
                 self.core.checkpoint_completed(false);
             }
         }
