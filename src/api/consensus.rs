@@ -29,7 +29,7 @@ handles! {
 }
 
 /// The error of a member that cannot follow the log. After this text, etcd's Go client and the proxy repeat any call at
-/// their next endpoint. So a call must not get it once it has proposed something.
+/// their next endpoint. So a call must not get it once it may have changed something.
 pub(crate) fn refusal() -> EtcdError {
     EtcdError::Unreadable {
         code: Code::Unavailable,

@@ -1,7 +1,7 @@
 //! Requests that go through the log: what each is wrapped in, and which reply it gets.
 
 use super::auth::Principal;
-use super::consensus::Consensus;
+use super::consensus::{Consensus, refusal};
 use super::context::answered;
 use rusd_messages::{Timed, Turn, fatal};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -146,15 +146,15 @@ impl Consensus<'_> {
     /// Waits for a proposal until the request timeout. Without a leader, only Raft knows whether it was ever sent.
     async fn outcome(self, applied: impl Future<Output = ApplyResult>) -> ApplyResult {
         let mut applied = std::pin::pin!(applied);
-        if let Ok(outcome) = timeout(self.limits().request_timeout, &mut applied).await {
-            return outcome;
+        let mut outcome = timeout(self.limits().request_timeout, &mut applied).await;
+        if outcome.is_err() && self.raft().leader().is_none() {
+            outcome = timeout(EXPIRY_GRACE, applied).await;
         }
-        if self.raft().leader().is_none()
-            && let Ok(outcome) = timeout(EXPIRY_GRACE, applied).await
-        {
-            return outcome;
+        match outcome {
+            Ok(Err(EtcdError::Unhealthy)) => Err(refusal()),
+            Ok(outcome) => outcome,
+            Err(_) => Err(self.timed_out()),
         }
-        Err(self.timed_out())
     }
 
     /// The complete reply for what applying a request came to.

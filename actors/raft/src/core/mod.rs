@@ -564,6 +564,9 @@ impl Core {
 
     fn halt(&mut self) {
         self.stopping = true;
+        if self.standing.leader.is_none() {
+            self.proposals.refuse_held();
+        }
         self.proposals.fail_all(&EtcdError::Stopped);
         self.reads.fail_all(&EtcdError::Stopped);
         if let Some(transfer) = self.transfer.take() {

@@ -300,6 +300,16 @@ impl Proposals {
         }
     }
 
+    /// Fails the held ones with `Unhealthy`. They will never be applied, so another member can take them.
+    pub(super) fn refuse_held(&mut self) {
+        self.held_bytes = 0;
+        for held in std::mem::take(&mut self.held) {
+            if let Some(reply) = self.claim(held.id) {
+                reply.send(Err(EtcdError::Unhealthy));
+            }
+        }
+    }
+
     /// Fails all of them.
     pub(super) fn fail_all(&mut self, error: &EtcdError) {
         self.held.clear();
