@@ -5,6 +5,9 @@ use std::ops::RangeInclusive;
 
 /// What a thread is assumed to hold: its stack, its part of the allocator's pages, and the values that it works on.
 const THREAD_BYTES: usize = 4 << 20;
+/// What the allocator keeps for a network thread that has served large values. On a large host, that may add up to a
+/// sixteenth of the index's part.
+const IDLE_THREAD_BYTES: usize = 1 << 20;
 /// tokio starts all workers of a runtime at once. So a large host gets several shared runtimes of this size.
 const SHARED_WORKERS: usize = 16;
 /// With two, one read that waits for the disk does not stop all others.
@@ -47,7 +50,8 @@ impl Pools {
 
     fn of(cpus: usize, budget: &MemoryBudget, files: usize) -> Self {
         // Like all that serves clients, these threads borrow from the index's part.
-        let network = cpus.min(budget.index / THREAD_BYTES).max(1);
+        let idle_max = (budget.index / 16 / IDLE_THREAD_BYTES).max(SHARED_WORKERS);
+        let network = cpus.min(budget.index / THREAD_BYTES).clamp(1, idle_max);
         let grpc = network.min((files / 64 / Self::RUNTIME_FILES).max(Self::INITIAL_GRPC));
         let shared = network
             .div_ceil(SHARED_WORKERS)
@@ -89,7 +93,7 @@ mod tests {
             (2, 8192, 65536, [2, 1, 2, 2, 1, 1]),
             (16, 8192, 65536, [16, 1, 16, 16, 8, 8]),
             (192, 8192, 65536, [192, 12, 16, 64, 8, 8]),
-            (96, 1024, 65536, [96, 6, 16, 16, 8, 8]),
+            (96, 1024, 65536, [38, 3, 13, 16, 8, 8]),
             (96, 128, 65536, [10, 1, 10, 2, 1, 8]),
             (96, 8192, 200, [2, 1, 96, 64, 8, 8]),
         ] {
