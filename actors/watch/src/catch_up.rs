@@ -49,6 +49,11 @@ enum Served {
 impl Hub {
     /// Feeds watchers from the ring and the page at hand, as far as a turn goes, and asks for history.
     pub(crate) fn catch_up(&mut self) {
+        // Old watchers go first. Recent ones could fill their stream in every turn.
+        if self.old > 0 {
+            self.page_round();
+            self.ask();
+        }
         for _ in 0..ROUNDS_PER_TURN {
             if !self.ring_round() {
                 break;
@@ -61,9 +66,10 @@ impl Hub {
     /// Whether [`turn`](Self::turn) has more to do without waiting for anything.
     pub fn has_more(&self) -> bool {
         let streams = self.ready.iter().map(|stream| &self.streams[*stream]);
-        streams
-            .into_iter()
-            .any(|stream| !stream.blocked && !stream.recent.is_empty())
+        self.page_is_due
+            || streams
+                .into_iter()
+                .any(|stream| !stream.blocked && !stream.recent.is_empty())
     }
 
     /// Serves a page of the ring to the recent watchers; false if there is none that could be served.
@@ -117,8 +123,24 @@ impl Hub {
         earliest
     }
 
+    /// Replaces the page at hand. The next round offers it to all ready streams.
+    pub(crate) fn set_page(&mut self, page: Page) {
+        let from = page.from;
+        // A single watcher never needs a page that it has passed.
+        if let Some(earlier) = self.page.replace(page)
+            && (self.old > 1 || earlier.from > from)
+        {
+            self.earlier_pages.keep(earlier);
+        }
+        self.page_is_due = true;
+        for stream in &self.ready {
+            self.streams[*stream].page_is_news = true;
+        }
+    }
+
     /// Offers the page at hand to the streams that have not had the chance.
     fn page_round(&mut self) {
+        self.page_is_due = false;
         let Some(page) = self.page.take() else {
             return;
         };
@@ -132,6 +154,8 @@ impl Hub {
         }
         if self.old > 0 {
             self.page = Some(page);
+        } else {
+            self.earlier_pages.clear();
         }
     }
 
@@ -265,7 +289,7 @@ impl Hub {
         KeySet::new(intervals.collect())
     }
 
-    /// Asks for history, unless it is asked already. The next request is on behalf of somebody else.
+    /// Reuses an earlier page or asks for one, unless a request is in flight. The next call is for another watcher.
     fn ask(&mut self) {
         if self.asked.is_some() || self.retry_at_tick {
             return;
@@ -276,6 +300,8 @@ impl Hub {
                 return;
             };
             let stream = &mut self.streams[*stream];
+            // A page that the stream cannot take would be replaced by the next one, and read again.
+            stream.blocked |= !stream.old.is_empty() && !stream.sink.has_room();
             if stream.blocked {
                 continue;
             }
@@ -283,6 +309,13 @@ impl Hub {
                 continue;
             };
             stream.old.push_back(key);
+            let watcher = &self.watchers[key];
+            if let Some(page) = self
+                .earlier_pages
+                .take(watcher.next_revision, watcher.wants.previous)
+            {
+                return self.set_page(page);
+            }
             let request = HistoryRequest {
                 token: self.next_token,
                 from_revision: self.watchers[key].next_revision,

@@ -4,6 +4,7 @@
 //! most one request for history. [`Hub::turn`] is called after each message, or after a few.
 
 mod check;
+mod pages;
 mod relay;
 
 use crate::groups::Groups;
@@ -135,6 +136,9 @@ pub struct Hub {
     /// Streams that sleep with something in their queues.
     wakers: Vec<Waker>,
     pub(crate) page: Option<Page>,
+    /// Whether no round has served `page` yet.
+    pub(crate) page_is_due: bool,
+    pub(crate) earlier_pages: pages::EarlierPages,
     pub(crate) asked: Option<HistoryRequest>,
     pub(crate) asked_keys: Arc<KeySet>,
     pub(crate) to_ask: Option<HistoryRequest>,
@@ -170,6 +174,8 @@ impl Hub {
             dirty: Vec::new(),
             wakers: Vec::new(),
             page: None,
+            page_is_due: false,
+            earlier_pages: pages::EarlierPages::default(),
             asked: None,
             asked_keys: Arc::default(),
             to_ask: None,
@@ -189,6 +195,11 @@ impl Hub {
     pub fn limit_queued_events(&mut self, bytes_max: usize) {
         self.budget = EventBudget::new(bytes_max);
         self.streams_read_history = true;
+    }
+
+    /// Keeps so many bytes of earlier pages of history while several watchers replay. The default is 0.
+    pub fn share_pages(&mut self, bytes_max: usize) {
+        self.earlier_pages.bytes_max = bytes_max;
     }
 
     /// How many watchers want previous records: the state machine looks them up only if there is one.
@@ -292,6 +303,7 @@ impl Hub {
         self.ready = VecDeque::new();
         self.dirty = Vec::new();
         self.page = None;
+        self.earlier_pages.clear();
         self.asked = None;
         self.asked_keys = Arc::default();
         self.to_ask = None;
@@ -511,16 +523,13 @@ impl Hub {
                     self.retry_at_tick = true;
                     return;
                 }
-                self.page = Some(Page {
+                self.set_page(Page {
                     from: asked.from_revision,
                     next,
                     with_previous: asked.with_previous,
                     revisions: found.revisions,
                     keys: (next == asked.from_revision + 1).then(|| self.asked_keys.clone()),
                 });
-                for stream in &self.ready {
-                    self.streams[*stream].page_is_news = true;
-                }
             }
             Err(HistoryError::Compacted { compacted_revision }) => {
                 self.compacted_through(compacted_revision, asked.from_revision);

@@ -126,6 +126,7 @@ pub fn start(arbiter: &ArbiterHandle, config: WatchConfig) -> Started {
         ..HubConfig::new(interval_ms.min(u64::MAX / 4), random.hash_one(0_u64))
     });
     hub.limit_queued_events(budget.clients.queued_events);
+    hub.share_pages(budget.clients.shared_pages);
     let demand = Arc::<WatchDemand>::default();
     let shown = demand.clone();
     let address = Watch::start_in_arbiter(arbiter, move |_| Watch::new(hub, demand, random));

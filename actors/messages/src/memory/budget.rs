@@ -217,6 +217,8 @@ pub struct ClientBudget {
     pub unread_events: usize,
     /// The events in the queues of all watch streams.
     pub queued_events: usize,
+    /// Earlier pages of history that replaying watchers share. 32 MiB hold about 750 updates of pods.
+    pub shared_pages: usize,
     /// Records of the audit log that are not written yet.
     pub audit: usize,
 }
@@ -245,6 +247,7 @@ impl ClientBudget {
             watches: limit.scale_usize(256 * MIB),
             unread_events: limit.scale_usize(256 * MIB),
             queued_events: limit.share(16),
+            shared_pages: min(limit.share(128), 32 * MIB),
             audit: max(limit.scale_usize(64 * MIB), 16 * MIB),
         }
     }
@@ -369,6 +372,7 @@ mod tests {
                 it.watches,
                 it.unread_events,
                 it.queued_events,
+                it.shared_pages,
                 it.audit,
             ];
             let largest = pools.into_iter().chain(others).max();

@@ -7,6 +7,7 @@
 //! A part has whole revisions with all their keys. Errors and oversized revisions are left to the sequential reader.
 
 use crate::events::{self, event};
+use bytes::Bytes;
 use rusd_messages::reader::History;
 use rusd_messages::watch::{Event, HistoryRevisions, RevisionEvents};
 use rusd_proto::ids::Revision;
@@ -33,7 +34,11 @@ pub(super) fn events_of(
             false => vec![None; changes.len()],
         };
         let pairs = changes.iter().zip(previous);
-        events.extend(pairs.map(|(change, previous)| event(change, previous)));
+        events.extend(pairs.map(|(change, previous)| Event {
+            // The hub may keep the page, and the change's key shares the whole record.
+            key: Bytes::copy_from_slice(&change.key),
+            ..event(change, previous)
+        }));
     }
     Ok(events)
 }

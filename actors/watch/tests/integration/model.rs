@@ -130,6 +130,7 @@ impl World {
     fn new(config: HubConfig, limits: SinkLimits) -> Self {
         let batch_revisions = config.batch_revisions;
         let mut rig = Rig::new(config);
+        rig.hub.share_pages(4096);
         for stream in 0..STREAMS {
             rig.open(stream, limits, stream);
         }

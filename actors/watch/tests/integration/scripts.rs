@@ -107,6 +107,7 @@ impl Script {
             *value = number(args, name, *value)?;
         }
         self.rig = Rig::new(config);
+        self.rig.hub.share_pages(number(args, "shared_bytes", 0)?);
         self.slow.clear();
         self.asked_before = None;
         Ok(())

@@ -20,8 +20,10 @@ pub struct WatchHub {
 
 impl WatchHub {
     pub fn start(host: &Host) -> Self {
+        let mut hub = Hub::new(host.settings.hub.clone());
+        hub.share_pages(4096);
         Self {
-            hub: Hub::new(host.settings.hub.clone()),
+            hub,
             continuing: false,
             page: Port::probe(1).0,
         }
