@@ -7,7 +7,18 @@ type exception struct {
 	fault, prevents string
 	// covers is nil if no schedule can inject the fault.
 	covers func([]scheduledFault) bool
+	// onlyDelays means that it excuses no failed request, lease or lock.
+	onlyDelays bool
 }
+
+// excuse is how much a schedule's exceptions allow.
+type excuse int
+
+const (
+	excusesNothing excuse = iota
+	excusesDelays
+	excusesFailures
+)
 
 var exceptions = []exception{
 	{
@@ -24,6 +35,12 @@ var exceptions = []exception{
 		fault:    "A member starts while its free space is below its reserve.",
 		prevents: "It serves only after it has caught up, and that would use the reserve. If the quorum then needed it, it could not append even deletes. A recovery without a quorum can lose acknowledged writes.",
 		covers:   startsBelowReserve,
+	},
+	{
+		fault:      "A member's free space is below its reserve, and the quorum without it is slow.",
+		prevents:   "Writes wait for the slow member. Otherwise they would use up the reserve, and a loss of the slow member would end the quorum. A recovery without a quorum can lose acknowledged writes.",
+		covers:     reserveLeavesSlowQuorum,
+		onlyDelays: true,
 	},
 	{
 		fault:    "A member that its peers cannot dial restarts beside etcd or an older release.",
@@ -53,17 +70,27 @@ var absences = []string{"stopped", "killed", "frozen", "isolated"}
 // shortages leave a member less than its disk reserve.
 var shortages = []string{"nearly-full-disk", "full-disk"}
 
+// slowdowns delay a member's acknowledgements.
+var slowdowns = []string{"slow-disk", "very-slow-disk", "distant", "narrow", "lossy", "throttled"}
+
 func findFault(faults []scheduledFault, names ...string) int {
 	return slices.IndexFunc(faults, func(f scheduledFault) bool { return slices.Contains(names, f.name) })
 }
 
-// Without any free space, etcd accepts writes for a few more seconds, and then exits.
-func quorumNeedsReserve(faults []scheduledFault) bool {
+// isShortBeside reports whether one member is below its reserve, and another has one of the named faults.
+func isShortBeside(faults []scheduledFault, names []string) bool {
 	short := findFault(faults, shortages...)
 	return short >= 0 && slices.ContainsFunc(faults, func(f scheduledFault) bool {
-		return f.role != faults[short].role && slices.Contains(slices.Concat(absences, shortages), f.name)
+		return f.role != faults[short].role && slices.Contains(names, f.name)
 	})
 }
+
+// Without any free space, etcd accepts writes for a few more seconds, and then exits.
+func quorumNeedsReserve(faults []scheduledFault) bool {
+	return isShortBeside(faults, slices.Concat(absences, shortages))
+}
+
+func reserveLeavesSlowQuorum(faults []scheduledFault) bool { return isShortBeside(faults, slowdowns) }
 
 // etcd cannot start without any free space, so that is no exception.
 func startsBelowReserve(faults []scheduledFault) bool {
@@ -76,6 +103,15 @@ func quorumNeedsUndialable(faults []scheduledFault) bool {
 	return min(blocked, lost) >= 0 && restart > max(blocked, lost) && faults[restart].role == faults[blocked].role
 }
 
-func isException(faults []scheduledFault) bool {
-	return slices.ContainsFunc(exceptions, func(e exception) bool { return e.covers != nil && e.covers(faults) })
+func excuseOf(faults []scheduledFault) (most excuse) {
+	for _, e := range exceptions {
+		if e.covers == nil || !e.covers(faults) {
+			continue
+		}
+		if !e.onlyDelays {
+			return excusesFailures
+		}
+		most = excusesDelays
+	}
+	return most
 }

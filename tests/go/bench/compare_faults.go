@@ -119,7 +119,7 @@ func (c *faultComparison) runAll(names []string, parallel int) error {
 
 // decide runs a schedule until it has a verdict.
 func (c *faultComparison) decide(name string) (v verdict, details []string) {
-	rules := criteria{c.p99Margin, isException(harness.Must(parseSchedule(name, c.seed)))}
+	rules := criteria{c.p99Margin, excuseOf(harness.Must(parseSchedule(name, c.seed)))}
 	var trials []trial
 	var notes []string
 	for v == undecided {

@@ -28,7 +28,7 @@ func TestDefaultSchedulesAreValidDistinctAndExcusedOnlyByTheReserve(t *testing.T
 	seen := map[string]bool{}
 	for seed, name := range defaultSchedules(1, 10_000) {
 		faults := h.Need(parseSchedule(name, uint64(seed)))(t)
-		if seen[name] || isException(faults) != (quorumNeedsReserve(faults) || startsBelowReserve(faults)) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
+		if seen[name] || (excuseOf(faults) == excusesFailures) != (quorumNeedsReserve(faults) || startsBelowReserve(faults)) || faults[0].at < faultEvery || faults[len(faults)-1].at+stopGrace > healAt {
 			t.Errorf("%s: %v", name, faults)
 		}
 		seen[name] = true
@@ -63,31 +63,33 @@ func TestVerdicts(t *testing.T) {
 	always := func(one trial) []trial { return slices.Repeat([]trial{one}, confirmingRuns) }
 	bad, invalid := run(stopSeconds, 9, 1), trial{Etcd: observation{Invalid: "no start"}}
 	for name, c := range map[string]struct {
-		trials      []trial
-		isException bool
-		want        verdict
+		trials []trial
+		excuse excuse
+		want   verdict
 	}{
-		"better":                 {[]trial{run(stopSeconds, 1, 9)}, false, noWorse},
-		"a slightly longer stop": {[]trial{run(stopSeconds, 3, 1)}, false, noWorse},
-		"a longer stop":          {always(run(stopSeconds, 3.1, 1)), false, worse},
-		"few more failures":      {[]trial{run(failedPercent, 44, 40)}, false, noWorse},
-		"more failures":          {always(run(failedPercent, 1.5, 0)), false, worse},
-		"only twice the p99":     {[]trial{run(p99Millis, 40, 4)}, false, noWorse},
-		"only 50 ms more":        {[]trial{run(p99Millis, 390, 200)}, false, noWorse},
-		"a higher p99":           {always(run(p99Millis, 410, 200)), false, worse},
-		"an orphaned lock":       {always(run(orphanedLocks, 1, 0)), false, worse},
-		"neither recovers":       {always(run(notRecovered, 1, 1)), false, worse},
-		"one good run of rusd":   {[]trial{bad, bad, run(stopSeconds, 1, 1)}, false, unconfirmed},
-		"overlapping ranges":     {[]trial{bad, run(stopSeconds, 20, 9)}, false, unconfirmed},
-		"different metrics":      {[]trial{bad, run(lostLeases, 1, 0)}, false, unconfirmed},
-		"never valid":            {[]trial{invalid, invalid, invalid}, true, unknown},
-		"no valid confirmation":  {[]trial{bad, invalid, invalid, invalid}, false, unknown},
-		"one invalid run":        {append([]trial{invalid}, always(bad)...), false, worse},
-		"an exception":           {always(bad), true, excepted},
-		"a lasting exception":    {always(run(notRecovered, 1, 0)), true, worse},
-		"a loss in any run":      {[]trial{{Rusd: observation{Invalid: "late", Lost: []string{"k"}}}}, true, lostWrites},
+		"better":                 {[]trial{run(stopSeconds, 1, 9)}, excusesNothing, noWorse},
+		"a slightly longer stop": {[]trial{run(stopSeconds, 3, 1)}, excusesNothing, noWorse},
+		"a longer stop":          {always(run(stopSeconds, 3.1, 1)), excusesNothing, worse},
+		"few more failures":      {[]trial{run(failedPercent, 44, 40)}, excusesNothing, noWorse},
+		"more failures":          {always(run(failedPercent, 1.5, 0)), excusesNothing, worse},
+		"only twice the p99":     {[]trial{run(p99Millis, 40, 4)}, excusesNothing, noWorse},
+		"only 50 ms more":        {[]trial{run(p99Millis, 390, 200)}, excusesNothing, noWorse},
+		"a higher p99":           {always(run(p99Millis, 410, 200)), excusesNothing, worse},
+		"an orphaned lock":       {always(run(orphanedLocks, 1, 0)), excusesNothing, worse},
+		"neither recovers":       {always(run(notRecovered, 1, 1)), excusesNothing, worse},
+		"one good run of rusd":   {[]trial{bad, bad, run(stopSeconds, 1, 1)}, excusesNothing, unconfirmed},
+		"overlapping ranges":     {[]trial{bad, run(stopSeconds, 20, 9)}, excusesNothing, unconfirmed},
+		"different metrics":      {[]trial{bad, run(lostLeases, 1, 0)}, excusesNothing, unconfirmed},
+		"never valid":            {[]trial{invalid, invalid, invalid}, excusesFailures, unknown},
+		"no valid confirmation":  {[]trial{bad, invalid, invalid, invalid}, excusesNothing, unknown},
+		"one invalid run":        {append([]trial{invalid}, always(bad)...), excusesNothing, worse},
+		"an exception":           {always(bad), excusesFailures, excepted},
+		"an excused delay":       {always(bad), excusesDelays, excepted},
+		"more than a delay":      {always(run(failedPercent, 5, 0)), excusesDelays, worse},
+		"a lasting exception":    {always(run(notRecovered, 1, 0)), excusesFailures, worse},
+		"a loss in any run":      {[]trial{{Rusd: observation{Invalid: "late", Lost: []string{"k"}}}}, excusesFailures, lostWrites},
 	} {
-		rules := criteria{defaultP99Margin, c.isException}
+		rules := criteria{defaultP99Margin, c.excuse}
 		for n := range c.trials {
 			if got, _ := rules.judge(c.trials[:n]); got != undecided {
 				t.Errorf("%s: %q after only %d runs", name, got, n)
@@ -148,20 +150,22 @@ func TestMissingWritesAreFound(t *testing.T) {
 }
 
 func TestOnlyTheListedFaultsAreExceptions(t *testing.T) {
-	for name, want := range map[string]bool{
-		"stopped@other+undialable@follower+restarted@follower": true,
-		"stopped@other+restarted@follower+undialable@follower": false,
-		"stopped@other+undialable@follower+restarted@leader":   false,
-		"stopped@other+nearly-full-disk@follower":              true,
-		"stopped@other+full-disk@follower":                     true,
-		"nearly-full-disk@follower+stopped@follower":           false,
-		"full-disk@leader+full-disk@other":                     true,
-		"nearly-full-disk@leader+restarted@leader":             true,
-		"full-disk@leader+restarted@leader":                    false,
-		"nearly-full-disk@follower":                            false,
-		"undialable@follower+restarted@follower":               false,
+	for name, want := range map[string]excuse{
+		"slow-disk@leader+nearly-full-disk@follower":           excusesDelays,
+		"distant@leader+nearly-full-disk@leader":               excusesNothing,
+		"stopped@other+undialable@follower+restarted@follower": excusesFailures,
+		"stopped@other+restarted@follower+undialable@follower": excusesNothing,
+		"stopped@other+undialable@follower+restarted@leader":   excusesNothing,
+		"stopped@other+nearly-full-disk@follower":              excusesFailures,
+		"stopped@other+full-disk@follower":                     excusesFailures,
+		"nearly-full-disk@follower+stopped@follower":           excusesNothing,
+		"full-disk@leader+full-disk@other":                     excusesFailures,
+		"nearly-full-disk@leader+restarted@leader":             excusesFailures,
+		"full-disk@leader+restarted@leader":                    excusesNothing,
+		"nearly-full-disk@follower":                            excusesNothing,
+		"undialable@follower+restarted@follower":               excusesNothing,
 	} {
-		if got := isException(h.Need(parseSchedule(name, 1))(t)); got != want {
+		if got := excuseOf(h.Need(parseSchedule(name, 1))(t)); got != want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

@@ -29,8 +29,8 @@ const (
 
 // criteria judge the runs of one schedule.
 type criteria struct {
-	p99Margin   time.Duration
-	isException bool
+	p99Margin time.Duration
+	excuse    excuse
 }
 
 // isWorse has the thresholds.
@@ -124,7 +124,7 @@ func longestStop(successes []localCall, current time.Time) (stop time.Duration) 
 }
 
 // differences has a line for each client whose best score with rusd is worse than its worst with etcd.
-func (c criteria) differences(trials []trial) (lines []string) {
+func (c criteria) differences(trials []trial, ignored ...string) (lines []string) {
 	scores := trials[0].Rusd.Scores
 	for _, client := range slices.Sorted(maps.Keys(scores)) {
 		var found []string
@@ -133,7 +133,7 @@ func (c criteria) differences(trials []trial) (lines []string) {
 			for _, t := range trials {
 				rusd, etcd = append(rusd, t.Rusd.Scores[client][metric]), append(etcd, t.Etcd.Scores[client][metric])
 			}
-			if c.isWorse(metric, slices.Min(rusd), slices.Max(etcd)) {
+			if !slices.Contains(ignored, metric) && c.isWorse(metric, slices.Min(rusd), slices.Max(etcd)) {
 				found = append(found, strings.ReplaceAll(fmt.Sprintf("%s %.1f, etcd %.1f", metric, rusd, etcd), ".0", ""))
 			}
 		}
@@ -178,10 +178,14 @@ func (c criteria) judge(trials []trial) (verdict, []string) {
 		return unconfirmed, c.differences(valid[:len(valid)-1])
 	case len(valid) < confirmingRuns:
 		return undecided, nil
-	case c.isException && !slices.ContainsFunc(valid, func(t trial) bool { return !t.Rusd.hasRecovered() }):
+	case c.excuses(valid) && !slices.ContainsFunc(valid, func(t trial) bool { return !t.Rusd.hasRecovered() }):
 		return excepted, found
 	}
 	return worse, found
+}
+
+func (c criteria) excuses(trials []trial) bool {
+	return c.excuse == excusesFailures || c.excuse == excusesDelays && c.differences(trials, stopSeconds, p99Millis) == nil
 }
 
 func (o observation) hasRecovered() bool {
