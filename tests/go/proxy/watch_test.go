@@ -130,6 +130,8 @@ func TestASlowWatcherCostsBoundedMemoryAndDelaysNobody(t *testing.T) {
 		equal(t, grown < 64, true)
 		slow.expect(2, last)
 		h.Need(member.kv().Compact(member.ctx, &pb.CompactionRequest{Revision: last}))(t)
+		// A watch that the proxy has opened for history may have all events already. It closes when it is idle.
+		member.awaitSeries("/metrics", watchesOnMember, 1)
 		response := overtaken.next()
 		for !response.Canceled {
 			response = overtaken.next()
