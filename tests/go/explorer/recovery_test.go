@@ -62,6 +62,12 @@ var remedies = []remedy{
 		func(w *world, m *member) bool { return m == nil },
 		(*world).makeRoom,
 	},
+	{
+		// A member whose index is within its budget must recover without an operator.
+		"delete keys and compact", regexp.MustCompile(`rejects writes for lack of memory.*Delete keys and compact`),
+		func(w *world, m *member) bool { return m == nil && w.config["index-percent"] == "115" },
+		(*world).halveIndex,
+	},
 }
 
 func hasExited(m *member) bool { return m != nil && !m.Running() }

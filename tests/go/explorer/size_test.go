@@ -99,6 +99,14 @@ func (w *world) grow(t turn) {
 	w.logf("with %d keys, %s uses %d MiB", keys, m.Name, h.Anonymous(m.Pid())>>20)
 }
 
+// halveIndex deletes half of the keys that grow has written, and compacts.
+func (w *world) halveIndex(*member) {
+	half := &pb.DeleteRangeRequest{Key: []byte(ballastPrefix), RangeEnd: []byte(ballastPrefix + "8")}
+	if m := w.members[0]; w.send(m, &request{DeleteRange: half}) == nil {
+		w.compact(turn{m: m})
+	}
+}
+
 // catchUp makes a member need a snapshot. Its variant is the fault that meets the transfer or the restart after it.
 func (w *world) catchUp(t turn) {
 	if !w.isCalm() || len(w.serving()) < 3 {
