@@ -46,9 +46,10 @@ func Run(t *testing.T, flags uintptr, test func(t *testing.T)) {
 		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
 		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
 	}
-	output, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("in namespaces of its own: %v\n%s", err, output)
+	// With -v, this shows the progress of a long test.
+	output := t.Output()
+	cmd.Stdout, cmd.Stderr = output, output
+	if err := cmd.Run(); err != nil {
+		t.Fatal("in namespaces of its own: ", err)
 	}
-	t.Logf("%s", output)
 }
