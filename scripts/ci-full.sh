@@ -114,7 +114,7 @@ step_apiserver() {
 
 step_sweep() {
     use_shipped
-    RUSD_SWEEP_TRIALS=chosen go_test ./sweep -v -parallel 3 -timeout 3h
+    GOGC=800 RUSD_SWEEP_TRIALS=chosen go_test ./sweep -v -parallel 3 -timeout 3h
 }
 
 step_explore() {

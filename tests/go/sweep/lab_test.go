@@ -11,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,7 +22,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	h "rusd/tests/harness"
 	"rusd/tests/namespace"
@@ -196,6 +199,18 @@ func (l *lab) launchProgram(m *member, bin string, flags []string) {
 	m.conn = h.Need(h.Dial(m.Addr))(l)
 }
 
+// connect fails while the member does not listen. A failed attempt of gRPC costs several times as much CPU time.
+func (m *member) connect() error {
+	if m.conn.GetState() != connectivity.Idle {
+		m.conn.ResetConnectBackoff()
+		return nil
+	}
+	socket := h.Must(unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))
+	defer unix.Close(socket)
+	to := netip.MustParseAddrPort(m.Addr)
+	return unix.Connect(socket, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
+}
+
 // await repeats a step until it succeeds. False if the member exits first.
 func (l *lab) await(m *member, step func(context.Context) error) (succeeded bool) {
 	l.Helper()
@@ -203,9 +218,11 @@ func (l *lab) await(m *member, step func(context.Context) error) (succeeded bool
 		if !m.Alive() {
 			return nil
 		}
+		if err := m.connect(); err != nil {
+			return err
+		}
 		ctx, cancel := context.WithTimeout(l.Context(), 5*time.Second)
 		defer cancel()
-		m.conn.ResetConnectBackoff()
 		err := step(ctx)
 		succeeded = err == nil
 		return err
