@@ -183,7 +183,7 @@ impl Health {
         (self.now_ms, self.facts) = (now_ms, facts);
 
         self.delay.ticked(now_ms);
-        self.trips.update(own, &self.facts);
+        self.trips.update(own, now_ms, &self.facts);
         self.links.update(own, &self.facts, ends_round);
         self.readiness.update(own, now_ms, &self.facts, &self.links);
         if ends_round {

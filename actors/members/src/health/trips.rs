@@ -42,6 +42,8 @@ struct Trip {
 #[derive(Debug, Default)]
 pub(super) struct Trips {
     peers: BTreeMap<MemberId, Trip>,
+    /// When the reports were last read.
+    read_ms: u64,
     /// When this round began, and [`Facts::busy_ms`] then.
     round: (u64, u64),
     /// How much of a round trip this member's load may explain.
@@ -84,7 +86,9 @@ impl Trip {
 
 impl Trips {
     /// Takes a sample from each new report of a voter.
-    pub(super) fn update(&mut self, own: MemberId, facts: &Facts) {
+    pub(super) fn update(&mut self, own: MemberId, now_ms: u64, facts: &Facts) {
+        // Reports that arrived since then may have been overwritten. So a silence is known only up to that time.
+        let read_ms = std::mem::replace(&mut self.read_ms, now_ms);
         // A stopped peer and a partition say nothing about the round trips afterwards.
         for (id, trip) in &mut self.peers {
             if facts.reports.is_empty() || !facts.reporting.contains(id) {
@@ -111,7 +115,7 @@ impl Trips {
             {
                 let sample_ms = arrived_ms
                     .saturating_sub(*echo_ms)
-                    .max(trip.overdue_ms(*arrived_ms));
+                    .max(trip.overdue_ms(read_ms));
                 trip.samples = (trip.samples.0 + 1, trip.samples.1 + sample_ms);
                 trip.peak_ms = trip.peak_ms.max(sample_ms);
             }

@@ -136,6 +136,15 @@ fn shared_trouble_and_a_dead_peer_make_nobody_sick() {
 }
 
 #[test]
+fn a_member_that_reads_only_some_reports_does_not_blame_the_network() {
+    // A member that is short of space ticks once a round, while its peers report three times.
+    let mut world = World::new(0, &[0; 3]);
+    world.members[1].faults.is_short = true;
+    world.run(15);
+    assert_eq!(world.sick(Cause::SlowNetwork), [0_usize; 0]);
+}
+
+#[test]
 fn load_and_a_short_delay_do_not_count_as_distance() {
     for (is_busy, seconds) in [(true, 30), (false, 2)] {
         for mut world in worlds(&[0; 3]) {
