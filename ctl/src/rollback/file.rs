@@ -102,7 +102,10 @@ impl Draft {
     /// `path` is absolute.
     pub fn new(path: &Path) -> Result<Self> {
         if path.symlink_metadata().is_ok() {
-            return Err(cannot_save(path, "it exists, and is never overwritten"));
+            let error = cannot_save(path, "it exists, and is never overwritten");
+            return Err(format!(
+                "{error}. If that plan's rollback was interrupted, give the file to --finish instead"
+            ));
         }
         let file =
             tempfile::tempfile_in(directory(path)).map_err(|it| cannot_save(path, it.kind()))?;

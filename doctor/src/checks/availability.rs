@@ -174,7 +174,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
         let failed = cluster
             .voters()
             .filter(|it| !it.is_healthy() && !cluster.is_unknown(it));
-        format!("Start or reconnect {}.", names(failed))
+        format!("Start, reconnect or repair {}.", names(failed))
     };
     let sick = names(cluster.members.iter().filter(|it| sickness::is_sick(it)));
     // A linearizable read proves a quorum, however few of its members have responded.
