@@ -17,6 +17,7 @@ use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
+use std::error::Error;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -100,7 +101,12 @@ fn has_failed(member: &Path) -> bool {
 }
 
 /// Whether this machine has failed, and not the source or a flag. Engines and archives keep only an error's text.
-fn is_io_failure(error: &str) -> bool {
+fn is_io_failure(error: &(dyn Error + 'static)) -> bool {
+    // The log is new, so the source cannot cause its errors. Their texts lack the system's code.
+    if let Some(OfflineError::Log(_)) = error.downcast_ref() {
+        return true;
+    }
+    let error = error.to_string();
     let codes = [
         libc::EIO,
         libc::ENOSPC,
@@ -155,15 +161,15 @@ fn clear_unstarted_log(dir: &Path) -> Result<(), OfflineError> {
 
 impl Restoring {
     /// Runs a command that restores into `path`. After an I/O error, no server starts there until a restore succeeds.
-    pub fn guard<E: std::fmt::Display>(
+    pub fn guard<E: Into<Box<dyn Error>>>(
         path: &Path,
         restore: impl FnOnce() -> Result<(), E>,
-    ) -> Result<(), E> {
+    ) -> Result<(), Box<dyn Error>> {
         let had_failed = has_failed(&path.join("member"));
-        let outcome = catch_unwind(AssertUnwindSafe(restore));
+        let outcome = catch_unwind(AssertUnwindSafe(|| restore().map_err(Into::into)));
         let needs_mark = match &outcome {
             Ok(Ok(())) => false,
-            Ok(Err(error)) => had_failed || is_io_failure(&error.to_string()),
+            Ok(Err(error)) => had_failed || is_io_failure(error.as_ref()),
             Err(_) => true,
         };
         if needs_mark {

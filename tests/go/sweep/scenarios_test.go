@@ -70,7 +70,7 @@ var scenarios = []scenario{
 	{name: "resume-revert", prepare: interrupted(killed, reverts), run: reverts, check: etcdServes,
 		always: `store EIO open data/member/FORMAT #4$`, isResumed: true},
 	{name: "restore", prepare: exported, run: restores, check: isRestored(restores),
-		always: `store ((EMFILE create .*member/LOCK|EIO stat .*CURRENT) #1|EIO sync .*raftlog #2)$`},
+		always: `store ((EMFILE create .*member/LOCK|EIO stat .*CURRENT|ENOSPC write .*raftlog) #1|EIO stat .*/wal #7|EIO sync .*raftlog #2)$`},
 	{name: "export", prepare: killed, run: exports, check: isExported,
 		always: `store EIO stat data/.*2.raftlog`},
 	{name: "check", prepare: torn, run: checks, check: isUnchanged,
