@@ -43,12 +43,25 @@ fn seeds_keep_the_rules_and_make_every_decision() {
     }
 }
 
+/// The seed that has found a rare bug comes first. The others follow, in case the simulation has changed.
+fn seeds(bug: Bug) -> impl Iterator<Item = u64> {
+    let first = match bug {
+        Bug::LiveMembersSeemSilent => 26,
+        Bug::TimeoutCountsAsEmpty => 78,
+        _ => 1,
+    };
+    (first..=300).chain(1..first)
+}
+
 macro_rules! found {
     ($($name:ident: $bug:ident, $rule:literal;)*) => {$(
         #[test]
         #[should_panic(expected = $rule)]
         fn $name() {
-            (1..=300).for_each(|seed| drop(run(seed, Some(Bug::$bug), false)));
+            for seed in seeds(Bug::$bug) {
+                println!("seed {seed}");
+                run(seed, Some(Bug::$bug), false);
+            }
         }
     )*};
 }
