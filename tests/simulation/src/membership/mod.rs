@@ -108,6 +108,7 @@ pub fn run(seed: u64, bug: Option<Bug>, traces: bool) -> BTreeSet<String> {
     }
     while !world.has_converged() && world.now_ms < FAULTS_MS + RECOVERY_MS {
         world.heal();
+        (0..=TWIN).for_each(|at| world.redial(at));
         world.step();
     }
     world.check_outcome();

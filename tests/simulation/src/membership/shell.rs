@@ -184,6 +184,20 @@ impl World {
             .for_each(|it| it.is_removed = true);
     }
 
+    /// A learner never times out on its leader. It learns of a missed removal when a peer rejects its stream.
+    pub(super) fn redial(&mut self, at: usize) {
+        let Some(Replica { view, .. }) = self.replica(at) else {
+            return;
+        };
+        let mut members = view.members.iter();
+        let mut peers = (members.clone()).filter_map(|it| self.replica(self.find(at, it.id)?));
+        if members.any(|it| it.id == view.member && it.is_learner)
+            && peers.any(|it| it.view.removed.contains(&view.member))
+        {
+            self.leave(at);
+        }
+    }
+
     fn request(&mut self, at: usize, target: Target, own: &Report) {
         let has_address = |it: &&super::Host| it.process.is_some() && it.resolves_ms <= self.now_ms;
         let urls = match &target {

@@ -43,6 +43,11 @@ fn seeds_keep_the_rules_and_make_every_decision() {
     }
 }
 
+#[test]
+fn a_learner_that_has_missed_its_removal_gives_up_its_url() {
+    assert!(run(318, None, false).contains("converged"));
+}
+
 /// The seed that has found a rare bug comes first. The others follow, in case the simulation has changed.
 fn seeds(bug: Bug) -> impl Iterator<Item = u64> {
     let first = match bug {
