@@ -319,9 +319,10 @@ impl Monitor {
     fn report(&self, usage: &Usage, plan: &Plan, before: Option<Plan>) {
         let log = usage.log.unwrap_or(usage.storage);
         let spare = |it: Volume| it.free_bytes.saturating_mul(16) / it.reserve_bytes();
-        let (path, volume) = match spare(log) < spare(usage.storage) {
-            true => (self.log.display(), log),
-            false => (self.engines.base().display(), usage.storage),
+        let (for_storage, for_log) = usage.wanted_bytes(true);
+        let (path, volume, wanted_bytes) = match spare(log) < spare(usage.storage) {
+            true => (self.log.display(), log, for_log),
+            false => (self.engines.base().display(), usage.storage, for_storage),
         };
         let free_bytes = volume.free_bytes;
         if before.is_none() && usage.storage.total_bytes < space::SUPPORTED_BYTES_MIN {
@@ -335,7 +336,7 @@ impl Monitor {
             plan.verdict.is_short,
         ) {
             (false, true) => warn!(
-                %path, free_bytes, wanted_bytes = volume.margin_bytes(),
+                %path, free_bytes, wanted_bytes,
                 "the disk is short of space; no checkpoint is kept, and the Raft log is not retained for slow members \
                  or the backup. Free space or enlarge the volume"
             ),

@@ -145,6 +145,19 @@ pub(crate) fn log_volume(storage: Volume, log: Volume, is_same_device: bool) -> 
 }
 
 impl Usage {
+    /// The free space below which the storage and the log are short. A shortage ends only with one more reserve, so
+    /// that the state does not flap.
+    pub(crate) fn wanted_bytes(&self, is_short: bool) -> (u64, u64) {
+        let wanted = |it: Volume| it.margin_bytes() + u64::from(is_short) * it.reserve_bytes();
+        let log = self.log.unwrap_or(self.storage);
+        (wanted(self.storage) + self.rewrite_bytes(), wanted(log))
+    }
+
+    /// What an engine that reuses no space needs for a defragmentation.
+    fn rewrite_bytes(&self) -> u64 {
+        u64::from(!self.reuses_space) * self.logical_bytes
+    }
+
     /// Whether one more append could fill a file system.
     fn is_exhausted(&self) -> bool {
         let pending = self.unpersisted_bytes.max(self.unwritten_bytes);
@@ -280,11 +293,7 @@ impl Space {
         let shared = usage.log.map_or(in_log, |_| Spare::default());
         let in_storage = Spare {
             reusable,
-            for_rewrite: if usage.reuses_space {
-                0
-            } else {
-                usage.logical_bytes
-            },
+            for_rewrite: usage.rewrite_bytes(),
             copies: usage.copies_bytes,
             housekeeping: usage.checkpoint_bytes
                 + shared.housekeeping
@@ -294,11 +303,8 @@ impl Space {
         };
         let of_storage = capacity(storage, in_storage);
         let of_log = usage.log.map_or(of_storage, |log| capacity(log, in_log));
-        // Space must come back by a whole reserve, so that the state does not flap.
-        let extra = u64::from(self.is_short);
-        let wanted = |it: Volume| it.margin_bytes() + extra * it.reserve_bytes();
-        self.is_short = storage.free_bytes < wanted(storage) + in_storage.for_rewrite
-            || log.free_bytes < wanted(log);
+        let (for_storage, for_log) = usage.wanted_bytes(self.is_short);
+        self.is_short = storage.free_bytes < for_storage || log.free_bytes < for_log;
         // Files change while they are measured, so one measurement proves nothing.
         let is_tight = of_storage.eventually.min(of_log.eventually) == 0;
         let was_tight = std::mem::replace(&mut self.was_tight, is_tight);

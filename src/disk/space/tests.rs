@@ -32,6 +32,20 @@ fn settle(space: &mut Space, usage: Usage) -> (bool, bool, bool) {
 }
 
 #[test]
+fn the_wanted_space_ends_a_shortage() {
+    for reuses_space in [true, false] {
+        let mut usage = usage(10, 100, 0, 30);
+        usage.reuses_space = reuses_space;
+        let space = &mut Space::new(10 * MB);
+        let (wanted, _) = usage.wanted_bytes(true);
+        for free_bytes in [10 * MB, wanted - 1, wanted] {
+            usage.storage.free_bytes = free_bytes;
+            assert_eq!(space.measured(0, &usage).is_short, free_bytes < wanted);
+        }
+    }
+}
+
+#[test]
 fn p11_the_retained_log_can_be_copied() {
     let retained = |free| {
         let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100));
