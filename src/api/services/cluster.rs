@@ -284,6 +284,7 @@ impl Cluster<'_> {
             }),
         );
         raft.set_leader_move(moved);
+        tracing::info!(%target, cause = "requested", "transferring leadership on request");
         let transferred = self.transfer_leader(target).await;
         if transferred.is_err() && raft.leader_move() == moved {
             raft.set_leader_move(before);

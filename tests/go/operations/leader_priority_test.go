@@ -1,6 +1,7 @@
 package operations
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -74,6 +75,12 @@ func TestLeaderPriorityBesideEtcd(t *testing.T) {
 			t.Fatalf("move-leader, attempt %d: %v", attempt, err)
 		}
 	}
+	h.Check(t, h.Until(patience, func() error {
+		if !strings.Contains(read(high.LogPath()), `"cause":"requested"`) {
+			return errors.New("the former leader has not logged the request")
+		}
+		return nil
+	}))
 	const transfer = "transferring leadership to a member with a higher priority"
 	logged := len(read(low.LogPath()))
 	time.Sleep(3 * time.Second)
