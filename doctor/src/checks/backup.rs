@@ -33,7 +33,7 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
         ),
         "damaged" => (
             "an object of the archive is damaged or lost",
-            "Run `rusdutl backup verify`.",
+            "Run `rusdutl backup verify URL`.",
         ),
         "foreign" => (
             "it cannot show that it has the archive's newest write, so this cluster has no backup",
@@ -205,7 +205,11 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
     };
     let latest = |it| f64::max(times(it).0, times(it).1);
     let members = || cluster.members.iter().filter(knows);
-    let Some(best) = members().max_by(|one, other| latest(one).total_cmp(&latest(other))) else {
+    // A member reports 0 until it has compared the archive with its log.
+    let has_age = |it| is_set(it, "rusd_backup_unproven_seconds");
+    let Some(best) = members().max_by(|one, other| {
+        (latest(one).total_cmp(&latest(other))).then(has_age(one).cmp(&has_age(other)))
+    }) else {
         return;
     };
     let intervals = members().map(|it| of(it, "rusd_backup_verify_interval_seconds"));
@@ -229,7 +233,7 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A restore matched the cluster {ago} ago, and took {took}.")
         }
     };
-    let remedy = "Run `rusdutl backup verify`. The member's log has the error.";
+    let remedy = "Run `rusdutl backup verify URL`. The member's log has the error.";
     if let Some(member) = members().find(|it| is_set(it, "rusd_backup_proof_failed")) {
         let message = format!("The last proof failed on {}. {message}", member.name());
         found.add(Level::Warning, message, remedy);
@@ -241,10 +245,10 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
         );
     } else if times(best).1 > times(best).0 {
         let remedy = "A restore needs free disk space and memory on a member, and --backup-identity if the archive is \
-                      encrypted. Or run `rusdutl backup verify` elsewhere.";
+                      encrypted. Or run `rusdutl backup verify URL` elsewhere.";
         found.add(Level::Unchecked, message, remedy);
     } else if latest(best) == 0.0 {
-        let remedy = "Run `rusdutl backup verify` to try one now.";
+        let remedy = "Run `rusdutl backup verify URL` to try one now.";
         found.add(Level::Unchecked, message, remedy);
     } else {
         found.ok(message);

@@ -597,6 +597,9 @@ fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
         for figure in figures.split(',').chain(common) {
             add_metric(&mut cluster, 2, &format!("rusd_backup_{figure}"));
         }
+        for figure in ["unproven_seconds 0"].into_iter().chain(common) {
+            add_metric(&mut cluster, 3, &format!("rusd_backup_{figure}"));
+        }
         let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup-proof").unwrap();
         assert!(found.level == level && found.message.contains(text), "{found:?}");
     }
