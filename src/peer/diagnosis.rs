@@ -183,7 +183,7 @@ impl Round<'_> {
         }
         let remote = self.peers.remote(MemberId(member.id));
         let remote = remote.filter(|_| !member.name.is_empty());
-        let remote = remote.ok_or("it was added, but has not started")?;
+        let remote = remote.ok_or("it was added, but has not started or caught up")?;
         let connections = &self.peers.shared().connections;
         if connections.supports(MemberId(member.id), Capability::Facts)
             && let (StatusCode::OK, body) = ask(&remote, FACTS_PATH).await?

@@ -169,7 +169,7 @@ impl Client {
             }
         }
         match errors.is_empty() {
-            true => Err("it was added, but has not started".into()),
+            true => Err("it was added, but has not started or caught up".into()),
             false => Err(errors.join("; ")),
         }
     }
