@@ -210,18 +210,26 @@ fn an_election_makes_no_time_unknown() {
     assert_eq!(refusals(&cluster, 500..14_000, 450), [0; 0]);
 }
 
+/// Whether the archive has all writes that are over a second old.
+fn has_uploaded_backlog(cluster: &Cluster<'_>) -> bool {
+    let end = cluster.store.peek().windows().last().unwrap().end;
+    let due_ms = EPOCH_MS + cluster.store.now_ms.get() - 1_000;
+    (cluster.log.iter()).all(|it| it.revision <= end.revision || it.time_ms > due_ms)
+}
+
 /// One clock of four is wrong at a time, or the store fails, while leaders change and members restart.
 #[test]
 fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
-    for seed in 0..rusd_kit::test_size(6, 200) {
+    for seed in (0..rusd_kit::test_size(6, 200)).chain([108, 174]) {
         println!("seed {seed}");
         let store = Store::new(seed);
         let mut cluster = keeping_all(&store, 3);
         // A restart loses the times of the writes that the member could not upload.
         let (mut uploaded_ms, mut forgotten) = (0, Vec::new());
+        let mut read_skew_ms = 0;
         for _ in 0..20 {
-            if store.failing_percent.get() < 100 {
-                uploaded_ms = store.now_ms.get();
+            if store.failing_percent.get() < 100 && has_uploaded_backlog(&cluster) {
+                (uploaded_ms, read_skew_ms) = (store.now_ms.get(), store.skew_ms.get());
             }
             let at = store.below(4) as usize;
             match store.below(6) {
@@ -237,6 +245,10 @@ fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
                         node.skew_ms = skew_ms * i64::from(other == at);
                     }
                     store.skew_ms.set(skew_ms * i64::from(at == 3));
+                    // In an outage, the store's last reading still votes. A tie puts the backlog's times in doubt.
+                    if at < 3 && skew_ms != 0 && skew_ms == read_skew_ms {
+                        forgotten.push(uploaded_ms..store.now_ms.get());
+                    }
                 }
             }
             cluster.run(1_000, store.below(3));

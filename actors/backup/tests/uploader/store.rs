@@ -84,6 +84,14 @@ impl Store {
         result
     }
 
+    /// The catalog, without an effect on later random choices.
+    pub fn peek(&self) -> Catalog {
+        let random = self.random.borrow().clone();
+        let catalog = self.catalog();
+        self.random.replace(random);
+        catalog
+    }
+
     pub fn catalog(&self) -> Catalog {
         Catalog::new(self.reliably(|| self.list(None)).unwrap())
     }
