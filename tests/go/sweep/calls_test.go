@@ -77,7 +77,7 @@ func (c call) kind() call {
 // varying matches the parts of paths that differ between runs, or between files of one kind. Log segments and engines
 // keep their numbers, because the old and the new one have different roles.
 var varying = regexp.MustCompile(`(rusd(?:utl)?-|\.tmp|etcd-kept-|snap\.)[\w.:-]+|` +
-	`(checkpoint-|part-|journal-|blobs/|#)\d+|(/base/|/log/|/probe/|/(?:intent|note)/[a-z]+-)[0-9a-f-]+`)
+	`(checkpoint-|part-|journal-|blobs/|#)\d+|(/base/|/log/|/probe/|/replaced/|/(?:intent|note)/[a-z]+-)[0-9a-f-]+`)
 
 // A fault is what happens to a call.
 type fault struct {

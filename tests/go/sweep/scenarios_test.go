@@ -289,8 +289,8 @@ func (l *lab) bootstrap(size int, flags ...string) {
 func survivor(l *lab) { l.bootstrap(2) }
 
 func beyondRepair(l *lab) {
-	// A learner is dropped if its start takes 12 timeouts. The short run shares the machine with other suites.
-	l.bootstrap(3, "--auto-membership", "--auto-membership-timeout="+h.Size("3s", "1s"),
+	// A learner is dropped if its start takes 12 timeouts. Other trials and suites share the machine.
+	l.bootstrap(3, "--auto-membership", "--auto-membership-timeout=3s",
 		"--heartbeat-interval=50", "--election-timeout=250")
 	l.end()
 	l.overwrite("member/wal/*.raftlog")
