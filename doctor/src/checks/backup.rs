@@ -222,6 +222,9 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
         (0.0, 0.0) if interval == 0.0 => {
             "Proofs are turned off, so no restore has been tried.".to_owned()
         }
+        (0.0, 0.0) if !has_age(best) => {
+            "It is unknown whether a restore has been tried.".to_owned()
+        }
         (0.0, 0.0) => format!("No restore has been tried yet. The timeline began {ago} ago."),
         (replayed, checked) if checked > replayed => {
             format!(

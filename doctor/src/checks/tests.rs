@@ -585,6 +585,7 @@ fn backup_settings_are_compared_between_members() {
 #[rustfmt::skip]
 fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
     for (figures, level, text) in [
+        ("unproven_seconds 0", Unchecked, "It is unknown"),
         ("unproven_seconds 30", Unchecked, "No restore has been tried yet"),
         ("unproven_seconds 9000", Warning, "overdue"),
         ("unproven_seconds 30,proof_timestamp_seconds 9,proof_duration_seconds 2", Level::Ok, "ago, and took 2.0 s"),

@@ -100,7 +100,8 @@ groups:
           description: 'A restore of "{{ $labels.job }}" needs --timeline. `rusdctl doctor` has the remedy.'
       - alert: rusdBackupUnproven
         expr: >-
-          min by (job) (rusd_backup_unproven_seconds) > 300 + 2 * (max by (job) (rusd_backup_verify_interval_seconds) > 0)
+          min by (job) (rusd_backup_unproven_seconds > 0)
+          > 300 + 2 * (max by (job) (rusd_backup_verify_interval_seconds) > 0)
           or max by (job) (rusd_backup_proof_failed) > 0
         for: 15m
         labels:

@@ -46,7 +46,7 @@ pub(super) fn memory(live: &ReadView) -> Guard {
     Arc::new(move || match MemoryUse::now() {
         memory if !fits || memory.spare_bytes() < step_bytes => Err(ArchiveError::local(format!(
             "a replay does not fit in memory: it needs about {needed_bytes} bytes, and the member uses {} of {}. \
-             Raise the memory limit, or run `rusdutl backup verify` elsewhere",
+             Raise the memory limit, or run `rusdutl backup verify URL` elsewhere",
             memory.used_bytes, memory.limit_bytes
         ))),
         _ => Ok(()),

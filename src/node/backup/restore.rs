@@ -86,7 +86,7 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
         if archive.is_empty()? {
             return Ok(Listing::Empty);
         }
-        let no_point = "it has no restorable point: run `rusdutl backup verify`";
+        let no_point = "it has no restorable point: run `rusdutl backup verify URL`";
         let mut timeline = archive.outline().windows().pop().ok_or(no_point)?.timeline;
         if config.backup().is_some_and(|it| it.restore_if_empty) {
             std::fs::create_dir_all(&config.member.data_dir)?;

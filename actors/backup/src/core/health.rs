@@ -16,7 +16,7 @@ pub struct Health {
     pub proof: Option<(u64, u64)>,
     /// When only the checksums were last verified.
     pub check_ms: Option<u64>,
-    /// The time since either succeeded, or since the timeline's start.
+    /// The time since either succeeded, or since the timeline's start. It is 0 while the member knows neither.
     pub unproven_ms: u64,
     /// Whether a proof of this member has failed since then.
     pub has_proof_failed: bool,
