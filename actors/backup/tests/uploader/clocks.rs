@@ -220,7 +220,8 @@ fn has_uploaded_backlog(cluster: &Cluster<'_>) -> bool {
 /// One clock of four is wrong at a time, or the store fails, while leaders change and members restart.
 #[test]
 fn under_seeded_clock_faults_no_restore_to_a_time_is_wrong() {
-    for seed in (0..rusd_kit::test_size(6, 200)).chain([108, 174]) {
+    let count = rusd_kit::test_size(6, 200);
+    for seed in (0..count).chain([108, 174].into_iter().filter(|it| *it >= count)) {
         println!("seed {seed}");
         let store = Store::new(seed);
         let mut cluster = keeping_all(&store, 3);

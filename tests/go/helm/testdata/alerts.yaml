@@ -52,3 +52,17 @@ tests:
             exp_annotations:
               summary: A member is sick. Clients may not notice it until another member fails.
               description: a is sick (slow_disk). `rusdctl doctor` has the remedy.
+  - name: a member that does not know the proof's age hides no overdue proof
+    interval: 1m
+    input_series:
+      - {series: 'rusd_backup_verify_interval_seconds{job="late",instance="a"}', values: 3600+0x20}
+      - {series: 'rusd_backup_unproven_seconds{job="late",instance="a"}', values: 9000+60x20}
+      - {series: 'rusd_backup_unproven_seconds{job="late",instance="b"}', values: 0+0x20}
+      - {series: 'rusd_backup_verify_interval_seconds{job="well",instance="a"}', values: 3600+0x20}
+      - {series: 'rusd_backup_unproven_seconds{job="well",instance="a"}', values: 9000+60x20}
+      - {series: 'rusd_backup_unproven_seconds{job="well",instance="b"}', values: 60+60x20}
+    promql_expr_test:
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {value: 1, labels: '{job="late",alertname="rusdBackupUnproven"}'}
