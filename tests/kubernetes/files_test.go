@@ -69,11 +69,19 @@ func TestFilesStaticPod(t *testing.T) {
 		for _, volume := range spec.Volumes {
 			sources[volume.Name] = filepath.Join(host, volume.HostPath.Path)
 		}
+		bind := func(source, target string) {
+			ok(syscall.Mount(source, target, "", syscall.MS_BIND, ""))
+			t.Cleanup(func() { ok(syscall.Unmount(target, syscall.MNT_DETACH)) })
+		}
 		for _, mount := range container.VolumeMounts {
 			target := filepath.Join(root, mount.MountPath)
 			run("mkdir", "-p", sources[mount.Name], target)
-			ok(syscall.Mount(sources[mount.Name], target, "", syscall.MS_BIND, ""))
-			t.Cleanup(func() { ok(syscall.Unmount(target, syscall.MNT_DETACH)) })
+			bind(sources[mount.Name], target)
+		}
+		// Every OCI runtime provides these devices. The static programs need them.
+		for _, device := range []string{"/dev/random", "/dev/urandom"} {
+			run("install", "-D", "/dev/null", root+device)
+			bind(device, root+device)
 		}
 		etcdctl := func(args string) string {
 			return run("chroot", strings.Fields(root+` /usr/local/bin/etcdctl --endpoints https://127.0.0.1:2379
