@@ -32,6 +32,8 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 const NOT_LEADER: Refusal = refusal(StatusCode::CONFLICT, "this member follows another leader");
@@ -39,6 +41,9 @@ const BUSY: Refusal = refusal(
     StatusCode::CONFLICT,
     "this member is taking another snapshot",
 );
+
+/// The time for a response to reach its socket before a restart. hyper does not report when it has.
+const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub struct Receiver {
@@ -122,6 +127,7 @@ impl Receiver {
             return Err(NOT_LEADER);
         }
         let receiver = self.clone();
+        let (before_restart, restarting) = oneshot::channel();
         // In its own task, so that an accepted transfer runs to its end when the sender disconnects.
         let transfer = tokio::spawn(async move {
             let actor = receiver.actor();
@@ -132,6 +138,7 @@ impl Receiver {
                 Some(Err(ImageRefused::Busy)) | None => return Err(BUSY),
             }
             let mut incoming = Incoming::new(receiver.clone(), from);
+            incoming.before_restart = Some(before_restart);
             let body = body.inspect_ok(move |piece| metrics::received(from, piece.len()));
             let transfer = async {
                 let spooled = incoming.spool(Arriving::new(body)).await;
@@ -141,7 +148,10 @@ impl Receiver {
             Ok(result.map_or_else(failed, |()| empty(StatusCode::NO_CONTENT)))
         });
         let stopping = |_| Ok(failed(FetchError::Stopping.into()));
-        transfer.await.unwrap_or_else(stopping)
+        match restarting.await {
+            Ok(()) => Ok(empty(StatusCode::NO_CONTENT)),
+            Err(_no_restart) => transfer.await.unwrap_or_else(stopping),
+        }
     }
 }
 
@@ -159,6 +169,8 @@ struct Incoming {
     lineage: Lineage,
     /// The position of the offered state.
     applied: (Index, Term),
+    /// Sends the response to etcd's request. Without one, etcd sends a newer snapshot, which causes another restart.
+    before_restart: Option<oneshot::Sender<()>>,
 }
 
 impl Incoming {
@@ -173,6 +185,7 @@ impl Incoming {
             machine: None,
             lineage: Lineage::default(),
             applied: Default::default(),
+            before_restart: None,
         }
     }
 
@@ -277,6 +290,16 @@ impl Incoming {
         .await
     }
 
+    /// The snapshot is durable by now.
+    async fn restart(&mut self) -> Result<(), FetchError> {
+        if let Some(request) = self.before_restart.take()
+            && request.send(()).is_ok()
+        {
+            tokio::time::sleep(RESPONSE_GRACE).await;
+        }
+        blocking(room::restart).await
+    }
+
     async fn offer(&mut self) -> Result<bool, FetchError> {
         let machine = present(self.machine.as_ref())?;
         self.applied = machine.applied();
@@ -329,7 +352,7 @@ impl Worker for Incoming {
                 };
                 ask(&self.receiver.install, install).await?;
                 if !has_index {
-                    blocking(room::restart).await?;
+                    self.restart().await?;
                 }
             }
             Step::ResetLog => {
