@@ -65,7 +65,7 @@ impl PageRead {
             let record_bytes = if self.keys_only {
                 let kv = key_only(key, meta);
                 let bytes = kv.len();
-                budget.spend(key.len() as u64 / 4);
+                budget.spend(copy_ns(key));
                 kvs.push(kv);
                 bytes
             } else {
@@ -85,6 +85,11 @@ impl PageRead {
         }
         Ok(self.rest.is_none())
     }
+}
+
+/// The cost of copying a key. It also bounds what a slice allocates before the memory limit is checked again.
+pub(super) fn copy_ns(key: &[u8]) -> u64 {
+    key.len() as u64 / 4
 }
 
 /// The keys that a request names.

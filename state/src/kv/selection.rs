@@ -13,7 +13,7 @@ use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use rusd_storage::{At, Budget, KeyMeta, KeyRange, ReadAt, Record, RecordRevision};
 
-use super::page::{Page, key_only, keys, records};
+use super::page::{Page, copy_ns, key_only, keys, records};
 use super::range::{has_revision_filters, is_default_order, limit};
 use super::size::ReplySize;
 use crate::error::KvError;
@@ -147,6 +147,7 @@ impl Selection {
                     true => Bytes::copy_from_slice(key),
                     false => Bytes::new(),
                 };
+                budget.spend(copy_ns(&key));
                 self.place(self.passed, *meta, key, None, Bytes::new());
             }
             budget.spend(PLACE_NS);
@@ -226,7 +227,7 @@ impl Selection {
             && let Some((_, candidate)) = self.best.pop_first()
         {
             self.best_bytes -= record_bytes(&candidate);
-            budget.spend(PLACE_NS);
+            budget.spend(PLACE_NS + copy_ns(&candidate.key));
             let kv = match candidate.record {
                 Some(record) if self.request.keys_only => without_value(&record)?,
                 Some(record) => record.bytes,
