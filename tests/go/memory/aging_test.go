@@ -3,6 +3,7 @@ package memory
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -25,9 +26,6 @@ func TestNothingGrowsWithAge(t *testing.T) {
 	c := start(t, kind, kind, kind)
 	oldest, samples := c.Members[0], map[string][]int{}
 	harness.Connect(t, oldest.Server, "").EnableAuth(t)
-	entries := func(dir string) int {
-		return len(harness.Need(os.ReadDir(fmt.Sprintf("/proc/%d/%s", oldest.Pid(), dir)))(t))
-	}
 	for round, began := 0, time.Now(); round < 40 || time.Since(began) < 3*time.Minute; round++ {
 		root := harness.Connect(t, oldest.Server, "root")
 		useAndRemoveUser(t, root, oldest, fmt.Sprint("job-", round))
@@ -46,8 +44,8 @@ func TestNothingGrowsWithAge(t *testing.T) {
 		for name, now := range map[string]int{
 			"MiB of anonymous memory": int(harness.Anonymous(oldest.Pid()) >> 20),
 			"lines of metrics":        strings.Count(oldest.Metrics(), "\n"),
-			"threads":                 entries("task"),
-			"open files":              entries("fd"),
+			"threads":                 threadsOutsideBackupPool(t, oldest),
+			"open files":              len(harness.Need(os.ReadDir(fmt.Sprintf("/proc/%d/fd", oldest.Pid())))(t)),
 		} {
 			samples[name] = append(samples[name], now)
 		}
@@ -60,6 +58,22 @@ func TestNothingGrowsWithAge(t *testing.T) {
 			t.Errorf("%s grow: %v", name, all)
 		}
 	}
+}
+
+// threadsOutsideBackupPool also checks that pool against a fixed bound. The pool grows once, after about two minutes,
+// when the backup first deletes files. It deletes ten at a time.
+func threadsOutsideBackupPool(t *testing.T, m *harness.Member) int {
+	const poolMax = 16
+	threads, pooled := harness.Need(filepath.Glob(fmt.Sprintf("/proc/%d/task/*/comm", m.Pid())))(t), 0
+	for _, path := range threads {
+		if name, err := os.ReadFile(path); err == nil && string(name) == "backup-io\n" {
+			pooled++
+		}
+	}
+	if len(threads) == 0 || pooled > poolMax {
+		t.Fatalf("%s has %d threads, and %d are in the backup's pool", m.Name, len(threads), pooled)
+	}
+	return len(threads) - pooled
 }
 
 // useAndRemoveUser has a new user log in, lock, watch and write under a lease. It then removes all that, and compacts.
