@@ -70,6 +70,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/peer/remote/posts.rs", 1, "closes idle connections"),
     ("src/peer/remote/probe.rs", 1, "probes one peer"),
     ("src/peer/snapshot/pins.rs", 1, "limits the rate of pages"),
+    ("src/peer/snapshot/receive.rs", 1, "lets one response leave before a restart in place"),
     ("src/peer/standalone.rs", 2, "the clock of a core for programs without its actor"),
     ("src/peer/stream.rs", 1, "the heartbeats of one stream"),
     ("src/rpc/otlp.rs", 1, "batches spans"),
