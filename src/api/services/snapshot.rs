@@ -7,6 +7,7 @@ use crate::api::context::{refused, unfailing};
 use crate::api::reading::Step;
 use crate::api::services::maintenance::Maintenance;
 use crate::api::{Answers, Api, Caller, Rpc, durations};
+use crate::process::MemoryUse;
 use bytes::Bytes;
 use rusd_backup::{BackupError, Checksum, Export};
 use rusd_messages::mvcc::PinState;
@@ -15,7 +16,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 
@@ -28,6 +29,8 @@ const BLOBS_AHEAD: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Each has a copy of all leases and users.
 const AT_ONCE_MAX: usize = 8;
+/// The memory of one snapshot whose values have the default maximum size.
+const MEMORY_BYTES: u64 = 12 << 20;
 
 type Blob = Result<pb::SnapshotResponse, EtcdError>;
 
@@ -44,6 +47,16 @@ impl Default for Snapshots {
     }
 }
 
+impl Snapshots {
+    /// Admits the first snapshot always, and further ones with spare memory. Those under way count again, because they
+    /// may not have reached their large values yet.
+    fn admit(&self, spare_bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let others = (AT_ONCE_MAX - self.0.available_permits()) as u64;
+        let place = self.0.clone().try_acquire_owned().ok()?;
+        (others * MEMORY_BYTES <= spare_bytes).then_some(place)
+    }
+}
+
 impl Api {
     /// Sends what this member has applied. It needs no leader.
     pub async fn snapshot(
@@ -52,8 +65,8 @@ impl Api {
         _: pb::SnapshotRequest,
     ) -> Result<Answers<Blobs>, EtcdError> {
         self.streaming(Rpc::Snapshot, caller, async {
-            let place = self.snapshots.0.clone().try_acquire_owned();
-            let place = place.map_err(|_| Overload::Snapshots.refuse())?;
+            let place = self.snapshots.admit(MemoryUse::now().spare_bytes());
+            let place = place.ok_or_else(|| Overload::Snapshots.refuse())?;
             let (context, caller) = (self.context.clone(), caller.clone());
             let export = Maintenance::of(&context).export().await?;
             let (blobs, stream) = mpsc::channel(BLOBS_AHEAD);
@@ -158,5 +171,20 @@ impl Maintenance<'_> {
             Ok(Step::Done(std::mem::take(&mut checksum)))
         };
         self.readers().in_turns(caller, step).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_snapshots_need_spare_memory() {
+        let admitted = [0, 11, 12, 60, 1000].map(|spare_mib| {
+            let snapshots = Snapshots::default();
+            let places = (0..10).filter_map(|_| snapshots.admit(spare_mib << 20));
+            Vec::from_iter(places).len()
+        });
+        assert_eq!(admitted, [1, 1, 2, 6, 8]);
     }
 }
