@@ -147,6 +147,7 @@ impl Unlinked {
         let raft = start_raft(configs, disk.log, &status, start, threads)?;
         raft.observe_peers(connections.clone(), read_lease.then_some(clock));
         let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
+        mvcc.check_memory_with(|| crate::process::MemoryUse::now().check_running_copy());
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());

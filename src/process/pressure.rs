@@ -68,6 +68,7 @@ impl MemoryUse {
                 allocator::release(true);
                 known.used_bytes = used_bytes().unwrap_or(known.used_bytes);
             }
+            allocator::discard_freed_blocks(!known.is_ample());
             USED_BYTES.store(known.used_bytes, Ordering::Relaxed);
         }
         known
@@ -110,6 +111,18 @@ impl MemoryUse {
             false => Err(format!(
                 "the copy needs about {needed_bytes} bytes of memory, and the member uses {} of {}. Delete keys and \
                  compact, or raise the memory limit",
+                self.used_bytes, self.limit_bytes
+            )),
+        }
+    }
+
+    /// Fails if a second engine must be dropped. Code pages and replication need the last quarter of the reserve.
+    pub(crate) fn check_running_copy(self) -> Result<(), String> {
+        match self.used_bytes < self.leaving(1) {
+            true => Ok(()),
+            false => Err(format!(
+                "with the copy, the member uses {} of its {} bytes of memory. Try again under less load, or raise \
+                 the memory limit",
                 self.used_bytes, self.limit_bytes
             )),
         }
@@ -159,6 +172,12 @@ mod tests {
             of(used, limit).check_copy(&budget).is_ok()
         });
         assert_eq!(fits, [true, false, true, false]);
+    }
+
+    #[test]
+    fn a_running_copy_leaves_a_quarter_of_the_reserve() {
+        let continues = [117, 118].map(|used| of(used, 128).check_running_copy().is_ok());
+        assert_eq!(continues, [true, false]);
     }
 
     #[test]

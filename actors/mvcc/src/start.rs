@@ -238,6 +238,11 @@ impl Started {
         self.writer.disk_reports()
     }
 
+    /// See [`EngineWriter::check_memory_with`].
+    pub fn check_memory_with(&self, check: crate::engine::MemoryCheck) {
+        self.writer.check_memory_with(check);
+    }
+
     /// Connects it: it tells everybody what was found on disk.
     pub fn connect(self, links: Links) -> Ports {
         self.connect_reporting(links, Arc::default())

@@ -161,6 +161,11 @@ impl Writer {
         let Some(copying) = &mut self.copying else {
             return;
         };
+        if let Copying::Defragmentation(_) = copying
+            && let Err(why) = (self.check_memory)()
+        {
+            return self.core.copy_failed(why);
+        }
         self.core.copy_advanced(copying.step_bytes());
         let stepped = copying.step(&mut self.parts);
         if let Copying::Increment(increment) = copying {

@@ -129,11 +129,16 @@ pub enum Work {
     },
 }
 
+/// Fails with the reason if the process has too little memory to keep a second engine.
+pub type MemoryCheck = fn() -> Result<(), String>;
+
 /// What the writer thread is sent.
 enum Job {
     Work(Work),
     /// From now on, batches wait for the sync of their entries.
     Follow(Arc<RaftStatus>),
+    /// From now on, each page of a defragmentation needs this check to pass.
+    CheckMemory(MemoryCheck),
     /// A report of the disk's space is waiting.
     Wake,
     /// Look whether another process has changed a file of the checkpoint.
@@ -222,6 +227,7 @@ impl EngineWriter {
         let reports = DiskReports { jobs, space };
         let writer = Writer {
             raft: Arc::default(),
+            check_memory: || Ok(()),
             space_reports,
             core,
             epoch: Instant::now(),
@@ -250,6 +256,11 @@ impl EngineWriter {
     /// Keeps the engine behind the synced log of this Raft.
     pub(crate) fn follow(&self, raft: Arc<RaftStatus>) {
         let _closed = self.work.send(Job::Follow(raft));
+    }
+
+    /// Runs `check` before each page of a defragmentation, and aborts the defragmentation if it fails.
+    pub fn check_memory_with(&self, check: MemoryCheck) {
+        let _closed = self.work.send(Job::CheckMemory(check));
     }
 
     /// Hands work over, waiting for the writer if it must.

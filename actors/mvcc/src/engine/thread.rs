@@ -24,6 +24,7 @@ const LOG_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct Writer {
     pub(super) core: Core,
     pub(super) raft: Arc<RaftStatus>,
+    pub(super) check_memory: super::MemoryCheck,
     /// When the core's time began.
     pub(super) epoch: Instant,
     pub(super) engine: Arc<dyn Engine>,
@@ -110,6 +111,7 @@ impl Writer {
     fn take_job(&mut self, job: Job) {
         match job {
             Job::Work(work) => self.take(work),
+            Job::CheckMemory(check) => self.check_memory = check,
             Job::Follow(raft) => self.raft = raft,
             Job::Wake => {}
             Job::LookAtCheckpoint => {

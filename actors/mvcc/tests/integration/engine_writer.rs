@@ -10,6 +10,7 @@ use rusd_storage::engine::{EngineDir, EngineKind, EngineOptions, Replacement, Tr
 use rusd_storage::{LogPosition, SealedBatch, Sizes};
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -282,4 +283,31 @@ fn a_defragmentation_waits_for_the_checkpoint_under_way() {
     world.wait_for(is_made);
     world.stop();
     assert_exact(base.path());
+}
+
+#[test]
+fn a_defragmentation_is_aborted_if_memory_runs_short_between_its_pages() {
+    static PAGES: AtomicUsize = AtomicUsize::new(0);
+    let base = tempfile::tempdir().unwrap();
+    let mut world = World::start_with(base.path(), None);
+    for _ in 0..4 {
+        world.write(1 << 20, 1);
+    }
+    world
+        .writer
+        .check_memory_with(|| match PAGES.fetch_add(1, Ordering::Relaxed) {
+            1 => Err("no memory".to_owned()),
+            _ => Ok(()),
+        });
+    let defragment = || {
+        let (reply, done) = Reply::channel();
+        world.writer.send(Work::Defragment { reply });
+        done.wait().unwrap().map_err(|error| error.to_string())
+    };
+    assert!(defragment().unwrap_err().contains("no memory"));
+    assert_eq!(defragment(), Ok(()));
+    let EngineReplaced { engine, .. } = world.replaced.wait(PATIENCE).unwrap();
+    assert!((1..=4).all(|index| engine.get(&own_key(index)).unwrap().is_some()));
+    drop(engine);
+    world.stop();
 }
