@@ -103,6 +103,11 @@ impl MemoryUse {
         self.leaving(5).saturating_sub(self.used_bytes)
     }
 
+    /// What can be allocated before all writes are rejected. A full key index leaves some, unlike spare memory.
+    pub(crate) fn room_bytes(self) -> u64 {
+        self.leaving(3).saturating_sub(self.used_bytes)
+    }
+
     /// Fails if a second engine does not fit. It may take the reserve: only a copy that risks a kill is refused.
     pub(crate) fn check_copy(self, budget: &MemoryBudget) -> Result<(), String> {
         let needed_bytes = COPY_CACHES * budget.store.engine_cache as u64 + COPY_BUFFER_BYTES;
@@ -121,8 +126,8 @@ impl MemoryUse {
         match self.used_bytes < self.leaving(1) {
             true => Ok(()),
             false => Err(format!(
-                "with the copy, the member uses {} of its {} bytes of memory. Try again under less load, or raise \
-                 the memory limit",
+                "with the copy, the member uses {} of its {} bytes of memory. Lower the load, delete keys and \
+                 compact, or raise the memory limit. Then run `etcdctl defrag`",
                 self.used_bytes, self.limit_bytes
             )),
         }

@@ -48,12 +48,12 @@ impl Default for Snapshots {
 }
 
 impl Snapshots {
-    /// Admits the first snapshot always, and further ones with spare memory. Those under way count again, because they
+    /// Admits the first snapshot always, and further ones if they have room. Those under way count again, because they
     /// may not have reached their large values yet.
-    fn admit(&self, spare_bytes: u64) -> Option<OwnedSemaphorePermit> {
+    fn admit(&self, room_bytes: u64) -> Option<OwnedSemaphorePermit> {
         let others = (AT_ONCE_MAX - self.0.available_permits()) as u64;
         let place = self.0.clone().try_acquire_owned().ok()?;
-        (others * MEMORY_BYTES <= spare_bytes).then_some(place)
+        (others * MEMORY_BYTES <= room_bytes).then_some(place)
     }
 }
 
@@ -65,7 +65,7 @@ impl Api {
         _: pb::SnapshotRequest,
     ) -> Result<Answers<Blobs>, EtcdError> {
         self.streaming(Rpc::Snapshot, caller, async {
-            let place = self.snapshots.admit(MemoryUse::now().spare_bytes());
+            let place = self.snapshots.admit(MemoryUse::now().room_bytes());
             let place = place.ok_or_else(|| Overload::Snapshots.refuse())?;
             let (context, caller) = (self.context.clone(), caller.clone());
             let export = Maintenance::of(&context).export().await?;
@@ -179,10 +179,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn further_snapshots_need_spare_memory() {
-        let admitted = [0, 11, 12, 60, 1000].map(|spare_mib| {
+    fn further_snapshots_need_memory() {
+        let admitted = [0, 11, 12, 60, 1000].map(|room_mib| {
             let snapshots = Snapshots::default();
-            let places = (0..10).filter_map(|_| snapshots.admit(spare_mib << 20));
+            let places = (0..10).filter_map(|_| snapshots.admit(room_mib << 20));
             Vec::from_iter(places).len()
         });
         assert_eq!(admitted, [1, 1, 2, 6, 8]);
