@@ -39,6 +39,8 @@ type scenario struct {
 	reaches []string
 	// except lists the engines that the scenario does not apply to.
 	except []string
+	// labsPerCore is for the long forms. The default is 2.
+	labsPerCore int
 }
 
 const adopt, force = "--adopt-etcd-data", "--force-new-cluster"
@@ -54,13 +56,14 @@ var scenarios = []scenario{
 		always: `store kill write .*raftlog #1$`},
 	{name: "start", prepare: torn, run: starts(), check: recovers(), shows: "truncating a torn write",
 		always: `store EIO (pread .*2.raftlog #(2|9)|stat .*2.raftlog #2)$`},
-	{name: "defragment", prepare: killed, run: defragments, check: recovers(), shows: "finished defragmentation"},
+	// Its trials wait for timers, so it begins early and runs beside the others.
+	{name: "set-aside", prepare: beyondRepair, run: rejoins, check: keptItsData, isDamaged: true, labsPerCore: 3},
 	{name: "checkpoint", prepare: checkpointed, run: checkpoints, check: canRepair, shows: "finished a checkpoint"},
 	{name: "purge", prepare: onSmallDisk, run: purges, check: recovers()},
 	{name: "short-disk", prepare: onShortDisk, run: givesWay, check: recovers(), shows: "giving up the checkpoint"},
 	{name: "repair", prepare: damaged, run: starts(), check: recovers(), shows: "restored the checkpoint", isDamaged: true},
 	{name: "snapshot", prepare: newLearner, run: catchesUp, check: repeats(catchesUp), shows: "receiving a snapshot"},
-	{name: "set-aside", prepare: beyondRepair, run: rejoins, check: keptItsData, isDamaged: true},
+	{name: "defragment", prepare: killed, run: defragments, check: recovers(), shows: "finished defragmentation"},
 	{name: "force", prepare: survivor, run: starts(force), check: recovers(force), shows: "forcing restart member",
 		always: `sled EIO pread .*1-sled/db #4$`},
 	{name: "adopt", prepare: ofEtcd, run: starts(adopt), check: recovers(adopt), shows: "adopted etcd's data"},

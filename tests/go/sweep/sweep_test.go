@@ -38,7 +38,9 @@ func TestSled(t *testing.T)  { sweepEngine(t, "sled") }
 func sweepEngine(t *testing.T, engine string) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		form := h.Need(parseForm(cmp.Or(os.Getenv("RUSD_SWEEP_TRIALS"), h.Size("2", "20"))))(t)
-		var tried, injected int64
+		var tried, injected atomic.Int64
+		var running sync.WaitGroup
+		places := make(chan struct{}, scenariosAtOnce(engine, form))
 		for i, s := range scenarios {
 			// A short run shares the scenarios among the engines, and leaves out those of single features.
 			isShort := s.files == "" && (engine == engines[i%len(engines)] || strings.HasPrefix(s.always, engine))
@@ -46,12 +48,26 @@ func sweepEngine(t *testing.T, engine string) {
 				continue
 			}
 			w := sweep{plan: plan{s, engine, form, os.Getenv("RUSD_SWEEP_FAULTS")}}
-			t.Run(s.name, w.runLabs)
-			tried, injected = tried+w.tried.Load(), injected+w.injected.Load()
+			places <- struct{}{}
+			running.Go(func() {
+				defer func() { <-places }()
+				t.Run(s.name, w.runLabs)
+				tried.Add(w.tried.Load())
+				injected.Add(w.injected.Load())
+			})
 		}
-		t.Logf("%s: %d tried, %d injected, %v of CPU", engine, tried, injected, cpuTime())
-		h.Check(t, checkInjected(tried, injected))
+		running.Wait()
+		t.Logf("%s: %d tried, %d injected, %v of CPU", engine, tried.Load(), injected.Load(), cpuTime())
+		h.Check(t, checkInjected(tried.Load(), injected.Load()))
 	})
+}
+
+// The engine store has most of the chosen faults. It outlasts the others, and a single scenario leaves cores idle.
+func scenariosAtOnce(engine string, f form) int {
+	if engine == "store" && f == chosenFaults {
+		return 2
+	}
+	return 1
 }
 
 func matches(pattern, text string) bool { return h.Must(regexp.MatchString(pattern, text)) }
@@ -83,10 +99,10 @@ type sweep struct {
 }
 
 func (w *sweep) runLabs(t *testing.T) {
-	count, before := 1, cpuTime()
+	count, started := 1, time.Now()
 	if w.form < 0 {
 		// A trial also waits for timers.
-		count = min(2*runtime.GOMAXPROCS(0), 16)
+		count = min(cmp.Or(w.labsPerCore, 2)*runtime.GOMAXPROCS(0), 16)
 	}
 	var labs sync.WaitGroup
 	for i := range count {
@@ -94,7 +110,7 @@ func (w *sweep) runLabs(t *testing.T) {
 	}
 	labs.Wait()
 	tried, injected := w.tried.Load(), w.injected.Load()
-	t.Logf("%s %s: %d tried, %d injected, %v of CPU", w.engine, w.name, tried, injected, cpuTime()-before)
+	t.Logf("%s %s: %d tried, %d injected in %v", w.engine, w.name, tried, injected, time.Since(started).Round(time.Second))
 	// A smaller sample can miss by chance. It counts only in the engine's sum.
 	if w.form < 0 || w.form >= 20 {
 		h.Check(t, checkInjected(tried, injected))
