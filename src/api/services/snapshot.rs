@@ -14,7 +14,7 @@ use rusd_messages::mvcc::PinState;
 use rusd_messages::{Overload, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,13 +37,13 @@ type Blob = Result<pb::SnapshotResponse, EtcdError>;
 /// What a snapshot is sent as.
 pub type Blobs = ReceiverStream<Blob>;
 
-/// The snapshots under way.
+/// The snapshots under way. The lock makes simultaneous callers count each other.
 #[derive(Debug)]
-pub(in crate::api) struct Snapshots(Arc<Semaphore>);
+pub(in crate::api) struct Snapshots(Mutex<Arc<Semaphore>>);
 
 impl Default for Snapshots {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(AT_ONCE_MAX)))
+        Self(Mutex::new(Arc::new(Semaphore::new(AT_ONCE_MAX))))
     }
 }
 
@@ -51,8 +51,9 @@ impl Snapshots {
     /// Admits the first snapshot always, and further ones if they have room. Those under way count again, because they
     /// may not have reached their large values yet.
     fn admit(&self, room_bytes: u64) -> Option<OwnedSemaphorePermit> {
-        let others = (AT_ONCE_MAX - self.0.available_permits()) as u64;
-        let place = self.0.clone().try_acquire_owned().ok()?;
+        let places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = (AT_ONCE_MAX - places.available_permits()) as u64;
+        let place = places.clone().try_acquire_owned().ok()?;
         (others * MEMORY_BYTES <= room_bytes).then_some(place)
     }
 }
