@@ -48,10 +48,12 @@ impl Process {
             Message::Verdict(verdict) => core.heard(*verdict),
             _ => {}
         }
+        // A member that has never had a log cannot campaign. It can only vote for one that has passed this check.
+        let has_configuration = !core.config().peers.is_empty();
         for effect in core.effects() {
             match effect {
                 Effect::Rule(ruling) => {
-                    if ruling == Ruling::Admitted {
+                    if ruling == Ruling::Admitted && has_configuration {
                         host.checks.admitted(self.identity.member);
                     }
                     host.send(Party::Members, Party::Raft, Message::Ruling(ruling));

@@ -97,6 +97,12 @@ fn every_promise_is_kept_with_two_wiped_members() {
 }
 
 #[test]
+fn a_member_that_was_forced_out_before_its_first_start_breaks_no_promise() {
+    let report = run(295_597_309, None, Tracing::Off).unwrap();
+    assert_eq!(report.tally.of("members forced"), 1);
+}
+
+#[test]
 fn a_seed_replays_bit_for_bit_traced_or_not() {
     let mut traces = std::collections::BTreeSet::new();
     for seed in 1..=10 {
