@@ -307,9 +307,10 @@ impl Graph {
             self.watch.stop.clone(),
             self.compactor.stop.clone(),
             self.consistency.stop.clone(),
-            self.lease.stop.clone(),
             self.members.stop.clone(),
             self.raft.stop.clone(),
+            // Raft answers a handover before it announces the successor, to which the lease timer sends its times.
+            self.lease.stop.clone(),
             self.mvcc.stop.clone(),
             self.snapshot.ports.stop.clone(),
         ];

@@ -51,3 +51,27 @@ async fn l_10_a_leader_that_stops_passes_on_the_times_of_leases_unless_the_gate_
         assert!((least_s..=most_s).contains(&left_s), "{left_s} s");
     }
 }
+
+/// Without connections to drain, the shutdown follows the handover within microseconds.
+#[tokio::test(flavor = "multi_thread")]
+async fn l_10_each_leader_of_a_rolling_restart_passes_on_the_times_of_leases() {
+    let mut cluster = Cluster::with_flags(3, &[PATIENT]);
+    let mut client = cluster.patient_client(cluster.leader().await).await;
+    client.lease_grant(600, None).await.unwrap();
+    drop(client);
+    for _ in 0..10 {
+        for member in 0..3 {
+            insist(&cluster, &[member], "k", "v").await;
+        }
+        let leader = cluster.leader().await;
+        cluster.server(leader).terminate();
+        let log = cluster.server(leader).rest_of_log().join("\n");
+        let (_, shutdown) = log.split_once("received signal").unwrap();
+        assert!(
+            shutdown.contains("passed on the remaining times"),
+            "{shutdown}"
+        );
+        cluster.kill(leader);
+        cluster.restart(leader);
+    }
+}

@@ -94,7 +94,8 @@ impl Lease {
                 Some(Ok(Err(EtcdError::TooManyRequests))) => {
                     timer.not_proposed(&Proposal::Revoke(*lease));
                 }
-                Some(Ok(Err(error))) if *error != EtcdError::LeaseNotFound => {
+                Some(Ok(Err(EtcdError::LeaseNotFound | EtcdError::Stopped))) => {}
+                Some(Ok(Err(error))) => {
                     tracing::warn!("lease-id" = %lease, %error, "failed to revoke lease");
                 }
                 _ => {}
