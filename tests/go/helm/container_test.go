@@ -34,7 +34,9 @@ func releasedImage(name string) func() (string, error) {
 	return sync.OnceValues(func() (string, error) {
 		return shell(`cd "$IMAGES"; cp -al rusd "$NAME"
 			cp --remove-destination "$RUSD" "$NAME/usr/local/bin/rusd"
-			cp --remove-destination "$RUSDCTL" "$NAME/usr/local/bin/rusdctl"`,
+			cp --remove-destination "$RUSDCTL" "$NAME/usr/local/bin/rusdctl"
+			# The image of static programs has no libraries.
+			ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "$NAME{}"`,
 			"RUSD="+os.Getenv(variable), "RUSDCTL="+os.Getenv(variable+"CTL"), "IMAGES="+directory("images"), "NAME="+name)
 	})
 }
