@@ -51,6 +51,8 @@ type member struct {
 	// logStart is where the output of its last start begins.
 	logStart int
 
+	// hasOutgrownMemory says that it has a higher memory limit, for as long as it uses sled.
+	hasOutgrownMemory bool
 	// cgroup is the path of its cgroup, if it has one.
 	cgroup string
 	// gauged is the process whose memory counts, or 0.
@@ -124,7 +126,11 @@ func (w *world) flags(m *member) []string {
 	// Later starts use the engine that they find, since a step may have changed it.
 	_, err := os.Stat(filepath.Join(m.dataDir, "member/snap/db/CURRENT"))
 	add(c.has("engine") && err != nil && !m.isDamaged, "--storage-engine="+c["engine"])
-	add(c.has("memory-mib"), "--memory-limit="+c["memory-mib"]+"MiB")
+	limit := c["memory-mib"] + "MiB"
+	if m.hasOutgrownMemory && m.hasEngine("sled") {
+		limit = "2GiB"
+	}
+	add(c.has("memory-mib"), "--memory-limit="+limit)
 	add(c.has("housekeeping"), "--checkpoint-interval=2s", "--engine-persist-interval=200ms", "--engine-persist-bytes=1048576",
 		"--raft-log-segment-bytes=1048576", "--snapshot-catchup-entries=10")
 	add(isLarge(c) && !c.has("housekeeping"), "--engine-persist-interval=200ms", "--snapshot-catchup-entries=10")

@@ -68,6 +68,15 @@ var remedies = []remedy{
 		func(w *world, m *member) bool { return m == nil && w.config["index-percent"] == "115" },
 		(*world).halveIndex,
 	},
+	{
+		// sled's memory is unbounded. The other engines must recover within their limit.
+		"raise the memory limit", regexp.MustCompile(`rejecting writes.*raise the memory limit`),
+		func(w *world, m *member) bool { return m != nil && m.hasEngine("sled") && !m.hasOutgrownMemory },
+		func(w *world, m *member) {
+			m.hasOutgrownMemory = true
+			w.restart(m)
+		},
+	},
 }
 
 func hasExited(m *member) bool { return m != nil && !m.Running() }
