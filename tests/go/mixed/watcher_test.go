@@ -79,7 +79,7 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 			continue
 		}
 		// etcd starts a watch before it notes prev_kv, so its first events can lack them. The next watch reads them again.
-		if len(seen.Responses) == 0 && !at.isRusd.Load() && lacksAllPrevKvs(response) {
+		if len(seen.Responses) == 0 && !at.isRusd.Load() && lacksAllPrevKvs(response, w.compacted()) {
 			return
 		}
 		seen.Responses, seen.ReceivedUs = append(seen.Responses, response), append(seen.ReceivedUs, w.nowUs())
@@ -98,14 +98,23 @@ func (w *watcher) watch(ctx context.Context, at *target) {
 	}
 }
 
-// lacksAllPrevKvs says whether no event has a previous value, though one after the first revision replaces a key.
-// Compaction can explain that for the first revision alone.
-func lacksAllPrevKvs(response *pb.WatchResponse) (lacks bool) {
+// compacted is the highest revision that a recorded call has asked to compact.
+func (tr *traffic) compacted() (revision int64) {
+	tr.locked(func() {
+		for _, call := range tr.record.Calls {
+			revision = max(revision, call.Request.Compaction.GetRevision())
+		}
+	})
+	return revision
+}
+
+// lacksAllPrevKvs says whether no event has a previous value, though one after the compacted revision replaces a key.
+func lacksAllPrevKvs(response *pb.WatchResponse, compacted int64) (lacks bool) {
 	for _, event := range response.Events {
 		if event.PrevKv != nil {
 			return false
 		}
-		lacks = lacks || event.Kv.Version != 1 && event.Kv.ModRevision > response.Events[0].Kv.ModRevision
+		lacks = lacks || event.Kv.Version != 1 && event.Kv.ModRevision > compacted
 	}
 	return lacks
 }
