@@ -55,7 +55,8 @@ func fullDisk(t *testing.T, engine, full string) {
 	if full == "log" {
 		small = wal
 	}
-	v := namespace.Mount(t, small, 16*mib)
+	// sled and the log can take 9 MiB for the first writes, which must not raise NOSPACE.
+	v := namespace.Mount(t, small, 32*mib)
 	srv := start(t, dir, flags)
 	acknowledged := write(t, srv)
 	exhaust(t, v, srv, srv)
