@@ -5,7 +5,7 @@
 
 A table in the manual selects its figures by its title, its row labels and its column headings. They must be those
 that the benchmark prints. A row label may end with the row's unit, and a number may have commas. Tables for which
-the outputs lack a figure are listed, and left unchanged.
+the outputs lack a figure are listed, and left unchanged. One table may combine the columns of several outputs.
 """
 
 import re
@@ -15,7 +15,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 # Each page, and the text between which its results are.
 PAGES = [
-    ("docs/performance.md", "\n## Three members at fixed rates\n", "\n## Where rusd is not faster\n"),
+    ("docs/performance.md", "\n## Three zones\n", "\n## Where rusd is not faster\n"),
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
 
@@ -53,6 +53,11 @@ def figures(output: str) -> dict[Place, str]:
 
     >>> figures("| | unit | rusd | ratio |\n|---|---|---|---|\n| start | ms | 5 | 0.1x |\n")["", "start, ms", "rusd"]
     '5 (0.1x)'
+
+    An empty cell was not measured.
+
+    >>> figures("| t | leader | follower |\n|---|---|---|\n| put |  | 7 |\n")
+    {('t', 'put', 'follower'): '7'}
     """
     found = {}
     for table in TABLE.findall(output):
@@ -65,7 +70,7 @@ def figures(output: str) -> dict[Place, str]:
                 else:
                     row[heading] = value
             for name in [label, f"{label}, {row['unit']}"] if "unit" in row else [label]:
-                found.update({place(title, name, heading): value for heading, value in row.items()})
+                found.update({place(title, name, heading): value for heading, value in row.items() if value})
     return found
 
 

@@ -9,6 +9,7 @@
 #   scripts/bench.sh backup          continuous backup, then save and restore of a million keys (or -keys N), instead
 #   scripts/bench.sh isolation       a quiet client beside floods, on three members; -memory-limit 256 limits each to 256 MiB
 #                                    -only ^spread: only the rows in which both use all members
+#                                    -distance zones: with members 2 ms apart, and syncs of 4 ms
 #   scripts/bench.sh scale           large data: 10 GB, and 10 million keys (an hour, and 42 GB of disk); -h lists the sizes
 #   scripts/bench.sh pods            pods of 15 kB, their pages and compaction, on one member and on three (ten minutes)
 #   scripts/bench.sh rollback        rolls back 10,000 of 100,000 keys, on etcd and on rusd (a minute)

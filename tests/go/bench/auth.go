@@ -49,7 +49,7 @@ func (r *recorder) authenticated(sub subject, kind string) error {
 	var headers [][2]string
 	if _, err = fillKeys(srv.Addr, s.keys, s.valueSize); err == nil && kind != "off" {
 		var token string
-		token, err = enableAuth(srv.Addr)
+		token, err = enableAuth(srv)
 		headers = [][2]string{{"token", token}}
 	}
 	if err != nil {
@@ -71,8 +71,8 @@ func newLogin(user string) operation {
 }
 
 // enableAuth returns the token of that user.
-func enableAuth(addr string) (string, error) {
-	conn, err := harness.Dial(addr)
+func enableAuth(srv *harness.Server) (string, error) {
+	conn, err := harness.DialTLS(srv.Addr, srv.TLS())
 	if err != nil {
 		return "", err
 	}

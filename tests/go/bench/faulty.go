@@ -52,6 +52,8 @@ type faultyOptions struct {
 	isIsolated bool
 	// hasTmpfs gives the first member a file system of its own. The others stay on the disk.
 	hasTmpfs bool
+	// distance delays all relayed links from the start. Single links then cannot fail.
+	distance *distance
 }
 
 // delay is the time that a fault adds to an operation.
@@ -60,6 +62,8 @@ type delay struct {
 	// end is when the fault heals, unless it is zero. Nothing waits beyond it.
 	end  time.Time
 	hits atomic.Int64
+	// isExact blocks a thread for the wait, because a timer can be a millisecond late.
+	isExact bool
 }
 
 // next returns the wait of one more operation. A nil delay has none.
@@ -74,6 +78,16 @@ func (d *delay) next() time.Duration {
 	return max(0, min(d.each, time.Until(d.end)))
 }
 
+func (d *delay) sleep(wait time.Duration) {
+	if d == nil || !d.isExact {
+		time.Sleep(wait)
+		return
+	}
+	for due := time.Now().Add(wait); wait > 0; wait = time.Until(due) {
+		sleep(wait)
+	}
+}
+
 // link is the connections that the member with an ID dials to another.
 type link struct {
 	from uint64
@@ -84,6 +98,9 @@ type link struct {
 func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
 	f := &faulty{faultyOptions: options, hosts: map[*harness.Member]*host{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
+	if f.distance != nil {
+		f.distance.delayLinks(f)
+	}
 	var err error
 	f.dir, err = os.MkdirTemp("", "rusd-faulty-")
 	for len(f.Members) < 3 && err == nil {
@@ -129,7 +146,11 @@ func (f *faulty) reserve(kind harness.Options) error {
 		kind.Under = append([]string{"setpriv", fmt.Sprint("--regid=", h.group()), "--keep-groups", "--pdeathsig=keep"}, kind.Under...)
 	}
 	if f.isRelayed {
-		kind.Flags = append(slices.Clone(kind.Flags), "--listen-peer-urls=http://"+addr(2))
+		scheme := "http://"
+		if kind.TLS != nil {
+			scheme = "https://"
+		}
+		kind.Flags = append(slices.Clone(kind.Flags), "--listen-peer-urls="+scheme+addr(2))
 	}
 	m, err := f.ReserveAt(kind, addr(0), addr(1))
 	if err != nil {
@@ -149,17 +170,29 @@ func (f *faulty) reserve(kind harness.Options) error {
 	if !f.isRelayed {
 		return nil
 	}
-	front, err := net.Listen("tcp", addr(1))
+	_, err = f.listen(addr(1), func(caller net.Conn) {
+		if f.distance != nil {
+			f.relayBytes(caller, addr(2), peerLinks)
+		} else {
+			f.relay(caller, m, addr(2))
+		}
+	})
+	return err
+}
+
+// listen serves connections until the cluster is closed. It returns the bound address.
+func (f *faulty) listen(addr string, serve func(net.Conn)) (string, error) {
+	front, err := net.Listen("tcp", addr)
 	if err != nil {
-		return err
+		return "", err
 	}
 	context.AfterFunc(f.ctx, func() { front.Close() })
 	go func() {
 		for caller, err := front.Accept(); err == nil; caller, err = front.Accept() {
-			go f.relay(caller, m, addr(2))
+			go serve(caller)
 		}
 	}()
-	return nil
+	return front.Addr().String(), nil
 }
 
 // relay passes a connection to a member's peer port. Its first request names the caller.
@@ -183,10 +216,11 @@ func (f *faulty) relay(caller net.Conn, to *harness.Member, addr string) {
 // pass copies one direction of a connection. It reads ahead, so that a delay does not limit the throughput.
 func (f *faulty) pass(l link, out net.Conn, in io.Reader) {
 	type chunk struct {
-		data []byte
-		due  time.Time
+		data  []byte
+		due   time.Time
+		delay *delay
 	}
-	inFlight := make(chan chunk, 256)
+	inFlight := make(chan chunk, 1024)
 	go func() {
 		defer close(inFlight)
 		buffer := make([]byte, 32<<10)
@@ -198,7 +232,7 @@ func (f *faulty) pass(l link, out net.Conn, in io.Reader) {
 			}
 			found, _ := f.distances.Load(l)
 			distance, _ := found.(*delay)
-			inFlight <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(distance.next())}
+			inFlight <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(distance.next()), distance}
 			if err != nil {
 				return
 			}
@@ -206,7 +240,7 @@ func (f *faulty) pass(l link, out net.Conn, in io.Reader) {
 	}()
 	defer out.Close()
 	for c := range inFlight {
-		time.Sleep(time.Until(c.due))
+		c.delay.sleep(time.Until(c.due))
 		if _, err := out.Write(c.data); err != nil {
 			// This ends the other direction, which closes the connection that is read here.
 			out.Close()

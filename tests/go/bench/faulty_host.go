@@ -40,7 +40,8 @@ type host struct {
 // serveSyncs serves the member's next process. If it fails, so do the syncs, and the member exits.
 func (h *host) serveSyncs() {
 	intercept.Serve(h.syncs, func(*intercept.Call) intercept.Outcome {
-		return intercept.Outcome{Delay: h.syncDelay.Load().next()}
+		d := h.syncDelay.Load()
+		return intercept.Outcome{Delay: d.next(), Sleep: d.sleep}
 	})
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -104,6 +105,8 @@ type isolationRun struct {
 	// limitBytes is the memory that a member of the subject may use; 0 for no limit.
 	limitBytes int64
 	cgroup     string
+	// distance is nil for plain loopback.
+	distance *distance
 }
 
 // isolation measures what a quiet client notices of a flood, on clusters of three.
@@ -121,7 +124,14 @@ func isolation(args []string) error {
 	engine := fs.String("engine", "store", "storage engine of rusd")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
+	fs.Func("distance", distanceSyntax+" (default: no relays or delays)", func(text string) (err error) {
+		run.distance, err = parseDistance(text)
+		return err
+	})
 	fs.Parse(args)
+	if run.distance != nil && run.cgroup != "" {
+		return errors.New("-cgroup does not work with -distance: use -memory-limit alone")
+	}
 	if !slices.ContainsFunc(floods, func(f flood) bool { return selects(*only, f.name) }) {
 		return fmt.Errorf("-only is %q, which matches no flood: try nothing, small, 100 kB, lists or spread", *only)
 	}
@@ -143,6 +153,9 @@ func isolation(args []string) error {
 	}
 	subjects = append(subjects, subject{"rusd", harness.SubjectBin(), flags})
 	rep := newReport()
+	if run.distance != nil {
+		rep.title = run.distance.String()
+	}
 	for round := 1; round <= *rounds; round++ {
 		for _, f := range floods {
 			if !selects(*only, f.name) {
@@ -168,6 +181,9 @@ func (r *isolationRun) conditions(rounds int, limitMiB int64) string {
 	text := fmt.Sprintf("%s. Clusters of three on this machine, a new one for each flood. A quiet client sends %d requests a second to the leader, half of them puts "+
 		"and half linearizable gets; its latency counts from when a request was due. The flood comes from the same address on %d connections, via: %s. "+
 		"In the spread rows, the quiet client and the flood both use all three members. Medians of %d alternate rounds of %v.", machine(), quietRate, floodConns, r.via, rounds, r.duration)
+	if r.distance != nil {
+		text += " " + r.distance.conditions()
+	}
 	if limitMiB > 0 {
 		text += fmt.Sprintf(" Members of rusd are limited to %d MiB.", limitMiB)
 	}
@@ -199,6 +215,13 @@ func (r *isolationRun) start(sub subject) (c *harness.Cluster, done func(), err 
 		case r.limitBytes > 0:
 			kinds[i].Flags = append([]string{fmt.Sprintf("--memory-limit=%d", r.limitBytes)}, sub.flags...)
 		}
+	}
+	if r.distance != nil {
+		f, err := r.distance.start(kinds[0])
+		if err != nil {
+			return nil, done, err
+		}
+		return &f.Cluster, f.close, nil
 	}
 	c, err = harness.StartCluster(kinds)
 	return c, done, err

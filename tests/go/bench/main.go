@@ -6,6 +6,7 @@
 //	bench starve    watches small calls while a few clients make expensive ones
 //	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
+//	bench zones     runs each kind of call on members that are a distance apart
 //	bench faults    watches the clients of a cluster with a sick member or a lost leader
 //	bench compare-faults reports the faults under which clients fare worse than with etcd
 //	bench membership replaces, resizes and restarts members that have --auto-membership
@@ -37,7 +38,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -52,6 +53,8 @@ func main() {
 		err = isolation(os.Args[2:])
 	case "cluster":
 		err = clusters(os.Args[2:])
+	case "zones":
+		err = zones(os.Args[2:])
 	case "faults":
 		err = faults(os.Args[2:])
 	case "compare-faults":

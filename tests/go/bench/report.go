@@ -12,6 +12,8 @@ import (
 
 // report holds all measures: per subject, per row, one per round.
 type report struct {
+	// title distinguishes tables that have the same rows.
+	title    string
 	subjects []string
 	rows     []string
 	all      map[string]map[string][]measure
@@ -72,7 +74,7 @@ func short(v float64) string {
 func (r *report) markdown(conditions, openConditions string) string {
 	var b strings.Builder
 	b.WriteString(conditions + "\n\n")
-	b.WriteString("| | unit |")
+	b.WriteString(strings.TrimSpace("| "+r.title) + " | unit |")
 	for i, s := range r.subjects {
 		b.WriteString(" " + s + " |")
 		if i > 0 {

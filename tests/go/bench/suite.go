@@ -48,6 +48,8 @@ type measure struct {
 	P50, P99, CPU float64
 	// Switches are the server's context switches per operation.
 	Switches float64
+	// Failed is the number of failed calls, in loads that continue after one.
+	Failed int64
 	// OpenLoop is said of latencies at a fixed rate, which have a table of
 	// their own.
 	OpenLoop bool

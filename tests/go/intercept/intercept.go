@@ -26,6 +26,8 @@ func init() { runtime.LockOSThread() }
 // Outcome is what becomes of a call. With the zero value, it proceeds.
 type Outcome struct {
 	Delay time.Duration
+	// Sleep waits for the delay. The default is time.Sleep.
+	Sleep func(time.Duration)
 	Fails bool
 	Errno unix.Errno
 }
@@ -143,8 +145,11 @@ func Serve(socket *net.UnixListener, decide func(*Call) Outcome) error {
 				r = response{id: n.id, errno: -int32(outcome.Errno)}
 			}
 			if outcome.Delay > 0 {
+				if outcome.Sleep == nil {
+					outcome.Sleep = time.Sleep
+				}
 				delayed.Go(func() {
-					time.Sleep(outcome.Delay)
+					outcome.Sleep(outcome.Delay)
 					ioctl(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&r))
 				})
 				continue
