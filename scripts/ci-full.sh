@@ -76,7 +76,7 @@ step_upgrade() {
     local commit release
     build_debug
     use_shipped
-    for commit in c6e45ee7 5e9ac2b2; do
+    for commit in c6e45ee7 5e9ac2b2 0212d35a; do
         release=$(scripts/last-release.sh $commit)
         RUSD_TEST_SERVER=$RUSD_BIN test_upgrade_from_last_release "$release"
     done

@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-5e9ac2b2}
+commit=${1:-0212d35a}
 program=${2:-rusd}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 binary=$target/releases/$program-$commit

@@ -11,11 +11,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-const RELEASES: [&str; 4] = [
+const RELEASES: [&str; 5] = [
     include_str!("releases/d290ad7/interface.txt"),
     include_str!("releases/2ff4538/interface.txt"),
     include_str!("releases/c6e45ee7/interface.txt"),
     include_str!("releases/5e9ac2b2/interface.txt"),
+    include_str!("releases/0212d35a/interface.txt"),
 ];
 
 /// Asserts that every listed name of a kind exists, and that `absent` does not.

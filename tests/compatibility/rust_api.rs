@@ -42,3 +42,4 @@ include!("releases/d290ad7/rust-api.txt");
 include!("releases/2ff4538/rust-api.txt");
 include!("releases/c6e45ee7/rust-api.txt");
 include!("releases/5e9ac2b2/rust-api.txt");
+include!("releases/0212d35a/rust-api.txt");
