@@ -65,6 +65,7 @@ pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};
 pub use seldom::Seldom;
 pub use timed::Timed;
 pub use transport::deferred::Deferred;
+pub use transport::pipeline::{Pipeline, Pipelines};
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};

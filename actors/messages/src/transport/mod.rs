@@ -2,6 +2,8 @@
 //! [`probe`] stands in for an actor in a test. [`ticker`] is the timer of an actor.
 
 pub mod deferred;
+pub mod pipeline;
+mod places;
 pub mod port;
 pub mod probe;
 mod receive;

@@ -3,15 +3,22 @@
 //! actix bounds nothing that we could rely on (`send().await` does not wait, `do_send` does not refuse, and a
 //! dropped `send` future takes its message back), so a port always uses `do_send` and keeps its own count:
 //! up at [`Port::tell`], down when the receiver opens the [`Delivery`].
+//!
+//! An actor cannot wait, so a full port refuses its `tell`. A client's call can: it uses [`Port::send`] or
+//! [`Port::send_for`].
 
 use super::deferred::{Deferred, Staging};
+use super::places::{Place, Places};
 use crate::metrics;
 use actix::{Actor, Addr, Handler, Recipient};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 use thiserror::Error;
+use tokio::task::JoinSet;
 
 static DEPTH: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     metrics::gauges(
@@ -57,6 +64,7 @@ struct Limit {
     bytes: AtomicUsize,
     depth_gauge: IntGauge,
     refusals: IntCounter,
+    places: Arc<Places>,
 }
 
 /// A message on its way. It counts against the port's bound until it is opened or dropped.
@@ -70,11 +78,15 @@ pub struct Delivery<M> {
 struct Permit {
     limit: Arc<Limit>,
     bytes: usize,
+    /// A message that has a place does not count in the depth.
+    place: Option<Box<Place>>,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.limit.leave(self.bytes);
+        if self.place.is_none() {
+            self.limit.leave(self.bytes);
+        }
         self.limit.depth_gauge.dec();
     }
 }
@@ -218,6 +230,7 @@ impl<M: Send + 'static> Port<M> {
             bytes: AtomicUsize::new(0),
             depth_gauge: DEPTH.with_label_values(&[name]),
             refusals: REFUSALS.with_label_values(&[name]),
+            places: Places::new(bound),
         };
         Self {
             sink,
@@ -251,22 +264,76 @@ impl<M: Send + 'static> Port<M> {
             self.limit.refusals.inc();
             return Err(Refused::Full(message));
         }
-        self.pass(message, bytes)
+        self.pass(message, bytes, None)
     }
 
     /// Tells even past the bound: for messages that something else bounds (the credits of Apply, one
     /// outstanding request at a time). Only a stopped actor refuses.
     pub fn deliver(&self, message: M) -> Result<(), Refused<M>> {
         self.limit.depth.fetch_add(1, Ordering::Relaxed);
-        self.pass(message, 0)
+        self.pass(message, 0, None)
     }
 
-    fn pass(&self, message: M, bytes: usize) -> Result<(), Refused<M>> {
+    /// Tells. If the port is full, waits as [`send_for`](Self::send_for) does, and all such callers count as one
+    /// connection. Only a stopped actor refuses.
+    pub async fn send(&self, message: M) -> Result<(), Refused<M>> {
+        if self.limit.enter(0) {
+            return self.pass(message, 0, None);
+        }
+        self.limit.leave(0);
+        // Boxed, so that the future of every call stays small.
+        Box::pin(self.send_for(0, 0, message)).await
+    }
+
+    /// Waits for a place, round-robin by client and then by connection, and tells. Only a stopped actor refuses.
+    ///
+    /// A port has as many places as its bound, and a connection may hold a quarter of them. They are apart from the
+    /// room for [`tell`](Self::tell), so that a queue of clients cannot shut out an actor. The message keeps its place
+    /// until it is opened or dropped, even if its caller has gone.
+    pub async fn send_for(
+        &self,
+        client: u64,
+        connection: u64,
+        message: M,
+    ) -> Result<(), Refused<M>> {
+        let port = self.clone();
+        let mut sending =
+            Box::pin(async move { port.send_while_polled(client, connection, message).await });
+        if let Poll::Ready(sent) = poll_fn(|task| Poll::Ready(sending.as_mut().poll(task))).await {
+            return sent;
+        }
+        // A stream is not polled while its client does not read, and would block the place that it is given. So a task
+        // waits instead. Dropping the set cancels it.
+        let mut task = JoinSet::from_iter([sending]);
+        // A runtime that shuts down drops the message, which its `Reply` reports.
+        task.join_next()
+            .await
+            .and_then(Result::ok)
+            .unwrap_or(Ok(()))
+    }
+
+    /// As [`send_for`](Self::send_for), for a caller that is polled whenever it is woken. If this future is dropped,
+    /// the message was not sent.
+    pub async fn send_while_polled(
+        &self,
+        client: u64,
+        connection: u64,
+        message: M,
+    ) -> Result<(), Refused<M>> {
+        let place = self.limit.places.clone().take(client, connection).await;
+        self.pass(message, 0, Some(Box::new(place)))
+    }
+
+    fn pass(&self, message: M, bytes: usize, place: Option<Box<Place>>) -> Result<(), Refused<M>> {
         self.limit.depth_gauge.inc();
         let limit = self.limit.clone();
         let delivery = Delivery {
             message,
-            permit: Permit { limit, bytes },
+            permit: Permit {
+                limit,
+                bytes,
+                place,
+            },
         };
         match &self.staging {
             Some(staging) if self.sink.is_open() => {
@@ -292,6 +359,25 @@ mod tests {
         assert!(port.tell(4).is_ok());
         assert_eq!(probe.all(), [2, 4]);
         assert_eq!(port.depth(), 0);
+    }
+
+    #[tokio::test]
+    async fn callers_wait_at_a_full_port_and_one_that_is_not_polled_blocks_nobody() {
+        let (port, probe) = Port::probe(1);
+        let task = &mut std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(port.send_for(1, 1, 1).await.is_ok());
+        assert!(port.tell(2).is_ok(), "clients leave room for actors");
+        let mut callers = Vec::from([3, 4, 5].map(|it| Box::pin(port.send(it))));
+        assert!(
+            callers
+                .iter_mut()
+                .all(|it| it.as_mut().poll(task).is_pending())
+        );
+        drop(callers.remove(1));
+        for expected in [&[1, 2][..], &[3], &[5], &[]] {
+            tokio::task::yield_now().await;
+            assert_eq!(probe.all(), expected);
+        }
     }
 
     #[test]
