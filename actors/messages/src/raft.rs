@@ -51,6 +51,20 @@ pub struct ReadIndex {
     pub reply: Reply<Result<Index, EtcdError>>,
 }
 
+/// A [`ReadIndex`] for which a leader starts a round at once, even while other rounds are in flight.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct UrgentReadIndex {
+    /// The request.
+    pub read: ReadIndex,
+}
+
+impl From<ReadIndex> for UrgentReadIndex {
+    fn from(read: ReadIndex) -> Self {
+        Self { read }
+    }
+}
+
 /// The state machine has applied entries: returns their credits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {

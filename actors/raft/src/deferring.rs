@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::limits::DEFERRED_BATCH_MAX;
 use crate::start::Ports;
 use rusd_messages::Deferred;
-use rusd_messages::raft::{Applied, Propose, ReadIndex};
+use rusd_messages::raft::{Applied, Propose, ReadIndex, UrgentReadIndex};
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +15,8 @@ pub(crate) struct Deferring {
     credits: Deferred<Applied>,
     proposals: Deferred<Propose>,
     reads: Deferred<ReadIndex>,
+    /// These arrive in batches, but always wake Raft.
+    pub(crate) urgent_reads: Deferred<UrgentReadIndex>,
 }
 
 impl Deferring {
@@ -43,6 +45,7 @@ impl Deferring {
         self.credits.close();
         self.proposals.close();
         self.reads.close();
+        self.urgent_reads.close();
     }
 
     /// Gives the core all that is released.
@@ -50,6 +53,13 @@ impl Deferring {
         self.credits.take().for_each(|it| core.applied(it.through));
         self.proposals.take().for_each(|it| core.propose(it));
         self.reads.take().for_each(|it| core.read_index(it));
+    }
+
+    /// Gives the core the released urgent reads. Other inputs do not pay for this queue.
+    pub(crate) fn give_urgent(&self, core: &mut Core) {
+        self.urgent_reads
+            .take()
+            .for_each(|it| core.urgent_read_index(it.read));
     }
 
     /// Call it after each drive. True if the core was given inputs that cannot wait, and must be driven again.

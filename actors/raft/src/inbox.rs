@@ -5,7 +5,7 @@ use crate::log::writer::Persisted;
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
-    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
+    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader, UrgentReadIndex,
 };
 use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Stop, receive};
@@ -18,6 +18,13 @@ receive! { ticking Raft:
     ProposeChange => |raft, proposal, context| raft.input(0, context, |core| core.propose_change(proposal));
     IsInSync => |raft, question, context| raft.input(0, context, |core| core.is_in_sync(question));
     ReadIndex => |raft, read, context| raft.input(0, context, |core| core.read_index(read));
+    UrgentReadIndex => |raft, urgent, context| {
+        let deferring = raft.deferring();
+        raft.input(0, context, |core| {
+            deferring.inspect(|it| it.give_urgent(core));
+            core.urgent_read_index(urgent.read);
+        });
+    };
     Step => |raft, step, context| raft.step(step, None, context);
     PeerInput => |raft, input, context| raft.take(input, context);
     PeerReport => |raft, report, context| {

@@ -79,6 +79,12 @@ pub const AFTER_PERSIST_MAX: usize = 1_024;
 /// Reads that may wait for a ReadIndex round.
 pub const READS_WAITING_MAX: usize = 65_536;
 
+/// Rounds that a leader has in flight for urgent reads. Further reads share the next free one.
+pub(crate) const URGENT_ROUNDS_MAX: u64 = 64;
+
+/// Urgent reads that wake Raft before their sender's thread is idle. Each wake-up starts a round.
+pub(crate) const URGENT_BATCH_MAX: usize = 1_024;
+
 /// A ReadIndex round is repeated after this long: a leader that has committed nothing in its term drops it.
 pub const READ_INDEX_RETRY_MS: u64 = 500;
 

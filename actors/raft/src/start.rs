@@ -27,7 +27,7 @@ use rusd_messages::participation::Ruling;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
-    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader,
+    ProposeChange, ReadIndex, SnapshotInstalled, Step, TransferLeader, UrgentReadIndex,
 };
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::vetting::PeerInput;
@@ -142,6 +142,19 @@ impl Started {
     /// input, at most a tick, and may pass earlier messages. The applied index in Raft's status lags by as much.
     pub fn deferring_ports(&self) -> Ports {
         self.deferring.ports(self.ports.clone())
+    }
+
+    /// A port for [`Core::urgent_read_index`]. The reads of one burst share a round.
+    pub fn urgent_reads(&self) -> Port<UrgentReadIndex> {
+        Port::new(
+            "raft_urgent_read_index",
+            limits::READ_INDEX_QUEUE,
+            &self.address,
+        )
+        .deferring(
+            self.deferring.urgent_reads.clone(),
+            limits::URGENT_BATCH_MAX,
+        )
     }
 
     /// A port for the rulings of the members actor: see [`Core::await_admission`].

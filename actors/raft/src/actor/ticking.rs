@@ -39,6 +39,11 @@ impl Ticking for Raft {
 }
 
 impl Raft {
+    /// None once it has stopped.
+    pub(crate) fn deferring(&self) -> Option<crate::deferring::Deferring> {
+        Some(self.running.as_ref()?.deferring.clone())
+    }
+
     /// Makes the next input take all deferred ones with it.
     pub(crate) fn releasing(&mut self) -> &mut Self {
         if let Some(running) = &self.running {

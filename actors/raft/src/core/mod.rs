@@ -328,6 +328,12 @@ impl Core {
         }
     }
 
+    /// The same, but a leader starts the next round without waiting for those in flight.
+    pub fn urgent_read_index(&mut self, read: ReadIndex) {
+        self.read_index(read);
+        self.reads.hurry();
+    }
+
     /// A message of another member.
     pub fn step(&mut self, mut message: Message) {
         if self.is_passive() || self.lost.is_some() {

@@ -4,25 +4,22 @@
 //! one is under way wait for the next: the running one may have taken its index before they came. The name of each
 //! attempt is unique by member, incarnation and counter, so that no answer is taken for another's, and what others
 //! say late to one attempt does not confirm the next. An answer to any attempt will do.
+//!
+//! At a leader, an urgent read starts the next round at once. An attempt also confirms all earlier rounds, because it
+//! began after their reads arrived. So only the newest round is ever repeated.
 
 use crate::limits;
 use rusd_messages::{Index, MemberId, Overload, Reply};
 use rusd_proto::EtcdError;
-use std::ops::RangeInclusive;
+use std::collections::VecDeque;
 
 type ReadReply = Reply<Result<Index, EtcdError>>;
 
 struct Waiting {
     reply: ReadReply,
     since_ms: u64,
-}
-
-struct Round {
-    /// The numbers of its attempts.
-    attempts: RangeInclusive<u64>,
-    sent_ms: u64,
-    leader: MemberId,
-    waiting: Vec<Waiting>,
+    /// The number of the first attempt after it arrived. That one or any later one confirms it.
+    attempt: u64,
 }
 
 /// See the module.
@@ -31,8 +28,13 @@ pub(super) struct Reads {
     incarnation: u64,
     /// How many attempts were made, for any round.
     attempts: u64,
-    next: Vec<Waiting>,
-    round: Option<Round>,
+    /// The oldest first.
+    waiting: VecDeque<Waiting>,
+    /// Whether an urgent read has arrived since the last attempt.
+    is_urgent: bool,
+    /// When the last attempt was sent, and to whom.
+    sent_ms: u64,
+    leader: MemberId,
     slow_rounds: u64,
     failed_rounds: u64,
 }
@@ -43,8 +45,10 @@ impl Reads {
             member,
             incarnation,
             attempts: 0,
-            next: Vec::new(),
-            round: None,
+            waiting: VecDeque::new(),
+            is_urgent: false,
+            sent_ms: 0,
+            leader: member,
             slow_rounds: 0,
             failed_rounds: 0,
         }
@@ -62,40 +66,40 @@ impl Reads {
 
     /// Lets a read wait for the next round.
     pub(super) fn add(&mut self, reply: ReadReply, now_ms: u64) {
-        let waiting = self.next.len() + self.round.as_ref().map_or(0, |round| round.waiting.len());
-        if waiting >= limits::READS_WAITING_MAX {
+        if self.waiting.len() >= limits::READS_WAITING_MAX {
             reply.send(Err(Overload::Reads.refuse()));
             return;
         }
-        self.next.push(Waiting {
+        self.waiting.push_back(Waiting {
             reply,
             since_ms: now_ms,
+            attempt: self.attempts + 1,
         });
     }
 
-    /// The name of an attempt to send to the leader now, if one is due: no round is under way and somebody waits, or
-    /// the running one got no answer for a while.
+    /// Starts the next round without waiting for those in flight.
+    pub(super) fn hurry(&mut self) {
+        self.is_urgent = self
+            .waiting
+            .back()
+            .is_some_and(|it| it.attempt > self.attempts);
+    }
+
+    /// The name of an attempt to send to the leader now, if one is due: no round is under way and somebody waits, an
+    /// urgent read waits, or the last attempt got no answer for a while.
     pub(super) fn due(&mut self, leader: MemberId, now_ms: u64) -> Option<Vec<u8>> {
-        let next = self.attempts + 1;
-        if let Some(round) = &mut self.round {
-            if now_ms < round.sent_ms + limits::READ_INDEX_RETRY_MS {
+        let in_flight = self.attempts + 1 - self.waiting.front()?.attempt;
+        let may_overlap =
+            self.is_urgent && leader == self.member && in_flight < limits::URGENT_ROUNDS_MAX;
+        if in_flight > 0 && !may_overlap {
+            if now_ms < self.sent_ms + limits::READ_INDEX_RETRY_MS {
                 return None;
             }
-            round.sent_ms = now_ms;
-            round.attempts = *round.attempts.start()..=next;
             self.slow_rounds += 1;
-        } else if self.next.is_empty() {
-            return None;
-        } else {
-            self.round = Some(Round {
-                attempts: next..=next,
-                sent_ms: now_ms,
-                leader,
-                waiting: std::mem::take(&mut self.next),
-            });
         }
-        self.attempts = next;
-        Some(self.name(next))
+        self.attempts += 1;
+        (self.is_urgent, self.sent_ms, self.leader) = (false, now_ms, leader);
+        Some(self.name(self.attempts))
     }
 
     fn name(&self, attempt: u64) -> Vec<u8> {
@@ -105,26 +109,24 @@ impl Reads {
 
     /// Whether a round is in flight.
     pub(super) fn has_round(&self) -> bool {
-        self.round.is_some()
+        self.waiting
+            .front()
+            .is_some_and(|it| it.attempt <= self.attempts)
     }
 
     /// When the last attempt of the round in flight was sent.
     pub(super) fn sent_ms(&self) -> Option<u64> {
-        Some(self.round.as_ref()?.sent_ms)
+        self.has_round().then_some(self.sent_ms)
     }
 
     /// Since when the first read has waited.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
-        let first = self
-            .round
-            .as_ref()
-            .map_or(&self.next, |round| &round.waiting);
-        Some(first.first()?.since_ms)
+        Some(self.waiting.front()?.since_ms)
     }
 
     /// Whether anybody waits.
     pub(super) fn any(&self) -> bool {
-        self.round.is_some() || !self.next.is_empty()
+        !self.waiting.is_empty()
     }
 
     /// The attempt of this name has been confirmed.
@@ -132,41 +134,36 @@ impl Reads {
         let Some(attempt) = name.last_chunk().map(|number| u64::from_be_bytes(*number)) else {
             return;
         };
-        if name != self.name(attempt) {
-            return;
-        }
-        if let Some(round) = self
-            .round
-            .take_if(|round| round.attempts.contains(&attempt))
-        {
-            for waiting in round.waiting {
-                waiting.reply.send(Ok(index));
-            }
+        if attempt <= self.attempts && name == self.name(attempt) {
+            self.answer(|it| it.attempt <= attempt, &Ok(index));
         }
     }
 
-    /// A former leader will not answer, so its round starts again.
+    /// Answers the oldest reads while `is_due` holds, and returns their number.
+    fn answer(
+        &mut self,
+        is_due: impl Fn(&Waiting) -> bool,
+        answer: &Result<Index, EtcdError>,
+    ) -> usize {
+        let count = self.waiting.iter().take_while(|it| is_due(it)).count();
+        for waiting in self.waiting.drain(..count) {
+            waiting.reply.send(answer.clone());
+        }
+        count
+    }
+
+    /// A former leader will not answer, so its rounds start again.
     pub(super) fn follow(&mut self, leader: MemberId) {
-        if let Some(round) = self.round.take_if(|round| round.leader != leader) {
-            self.next.splice(..0, round.waiting);
+        if self.leader != leader && self.has_round() {
+            self.waiting
+                .iter_mut()
+                .for_each(|it| it.attempt = self.attempts + 1);
         }
     }
 
     /// Fails those that have waited since before `before_ms`.
     pub(super) fn expire(&mut self, before_ms: u64) {
-        let mut expired = false;
-        let mut fail_old = |all: &mut Vec<Waiting>| {
-            for waiting in all.extract_if(.., |waiting| waiting.since_ms < before_ms) {
-                expired = true;
-                waiting.reply.send(Err(EtcdError::Timeout));
-            }
-        };
-        fail_old(&mut self.next);
-        if let Some(round) = &mut self.round {
-            fail_old(&mut round.waiting);
-        }
-        self.round.take_if(|round| round.waiting.is_empty());
-        if expired {
+        if self.answer(|it| it.since_ms < before_ms, &Err(EtcdError::Timeout)) > 0 {
             self.slow_rounds += 1;
             self.failed_rounds += 1;
         }
@@ -174,20 +171,15 @@ impl Reads {
 
     /// See [`Core::check`](super::Core::check).
     pub(super) fn check(&self) {
-        let in_round = self.round.as_ref().map_or(0, |round| round.waiting.len());
-        assert!(self.round.is_none() || in_round > 0, "a round for nobody");
-        assert!(in_round + self.next.len() <= limits::READS_WAITING_MAX);
+        let ends = self.waiting.front().zip(self.waiting.back());
+        assert!(ends.is_none_or(|(first, last)| {
+            (first.attempt..=self.attempts + 1).contains(&last.attempt)
+        }));
+        assert!(self.waiting.len() <= limits::READS_WAITING_MAX);
     }
 
     /// Fails all of them.
     pub(super) fn fail_all(&mut self, error: &EtcdError) {
-        let running = self
-            .round
-            .take()
-            .map(|round| round.waiting)
-            .unwrap_or_default();
-        for waiting in running.into_iter().chain(self.next.drain(..)) {
-            waiting.reply.send(Err(error.clone()));
-        }
+        self.answer(|_| true, &Err(error.clone()));
     }
 }

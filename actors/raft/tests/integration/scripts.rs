@@ -418,11 +418,14 @@ impl World {
                     self.propose(id, bytes, revoke, term.map(Term));
                 }
             }
-            "read" => {
+            "read" | "urgent-read" => {
                 for name in std::iter::from_fn(|| args.next_pos()) {
                     let (reply, pending) = Reply::channel();
                     self.reads.insert(name.to_owned(), pending);
-                    self.core().read_index(ReadIndex { reply });
+                    match command.name.as_str() {
+                        "read" => self.core().read_index(ReadIndex { reply }),
+                        _ => self.core().urgent_read_index(ReadIndex { reply }),
+                    }
                 }
             }
             "persisted" => {
@@ -621,4 +624,5 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     three_members
     truncation
     uncommitted_log_and_transfer
+    urgent_reads
 ]);

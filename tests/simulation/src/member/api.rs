@@ -130,7 +130,12 @@ impl Process {
 
     fn confirm(&self, read: Read, host: &mut Host) -> Stage {
         let Some(index) = self.lease_index(host) else {
-            let message = |reply| Message::ReadIndex(ReadIndex { reply });
+            let message = |reply| match read {
+                Read::KeepAlive(_) | Read::TimeToLive(_) => {
+                    Message::UrgentReadIndex(ReadIndex { reply })
+                }
+                _ => Message::ReadIndex(ReadIndex { reply }),
+            };
             return Stage::Confirming(host.call(Party::Api, Party::Raft, message), read);
         };
         host.tally.count("lease reads");

@@ -55,6 +55,7 @@ pub enum Message {
     MoveLeader(MemberId),
     Propose(Propose),
     ReadIndex(ReadIndex),
+    UrgentReadIndex(ReadIndex),
     LogPersisted(ReadyNumber),
     Credits(Applied),
     ConfApplied(ConfApplied),
@@ -113,6 +114,7 @@ impl Message {
                 format!("propose {}, {} bytes", propose.id, propose.data.len())
             }
             Self::ReadIndex(_) => "read index".to_owned(),
+            Self::UrgentReadIndex(_) => "urgent read index".to_owned(),
             Self::LogPersisted(ready) => format!("log has ready {}", ready.0),
             Self::Credits(applied) => format!("applied through {}", applied.through),
             Self::ConfApplied(change) => format!("{change:?}"),

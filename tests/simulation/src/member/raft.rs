@@ -104,6 +104,7 @@ impl Process {
             Message::Tick(now_ms) => core.tick(now_ms),
             Message::Propose(propose) => core.propose(propose),
             Message::ReadIndex(read) => core.read_index(read),
+            Message::UrgentReadIndex(read) => core.urgent_read_index(read),
             Message::LogPersisted(ready) => core.persisted(ready),
             Message::Credits(applied) => core.applied(applied.through),
             Message::ConfApplied(change) => core.conf_applied(change.index, change.rejected),
