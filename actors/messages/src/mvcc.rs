@@ -64,6 +64,36 @@ pub struct LeaseKeys {
     pub reply: Reply<Option<Vec<Bytes>>>,
 }
 
+type Verdict = Result<(), EtcdError>;
+
+/// A permission check on the keys of leases. The state machine runs it, so that no key is copied.
+pub struct CheckLeases<Leases> {
+    check: Box<dyn FnOnce(&Leases) -> Verdict + Send>,
+    reply: Reply<Verdict>,
+}
+
+impl<Leases> CheckLeases<Leases> {
+    /// `check` must be short, because no entry is applied while it runs.
+    pub fn new(
+        check: impl FnOnce(&Leases) -> Verdict + Send + 'static,
+        reply: Reply<Verdict>,
+    ) -> Self {
+        let check = Box::new(check);
+        Self { check, reply }
+    }
+
+    /// Runs the check and sends its verdict.
+    pub fn answer(self, leases: &Leases) {
+        self.reply.send((self.check)(leases));
+    }
+}
+
+impl<Leases> std::fmt::Debug for CheckLeases<Leases> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CheckLeases").finish_non_exhaustive()
+    }
+}
+
 /// What each part of the state adds up to, by its name.
 pub type Digest = BTreeMap<String, String>;
 

@@ -13,13 +13,15 @@ use actix::{Actor, ActorContext, Context, Handler};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rusd_messages::mvcc::{
-    Apply, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
+    Apply, CheckLeases, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys,
+    PinState,
 };
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::ticker::Ticker;
 use rusd_messages::{Index, Moment, Published, Reply, Stop, fatal, receive};
 use rusd_proto::RequestKind;
 use rusd_state::Applied;
+use rusd_state::lease::Leases;
 use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
 use std::collections::VecDeque;
@@ -182,9 +184,9 @@ receive! { ticking Mvcc:
     EngineReplaced => |actor, replaced, _context| actor.engine_replaced(replaced);
     EnginePersisted => |actor, persisted, _context| actor.persisted(persisted);
     LeaseKeys => |actor, wanted, _context| {
-        let keys = actor.connected().core.lease_keys(wanted.lease, wanted.from);
-        wanted.reply.send(keys);
+        wanted.reply.send(actor.connected().core.lease_keys(wanted.lease, wanted.from));
     };
+    CheckLeases<Leases> => |actor, check, _context| check.answer(actor.connected().core.machine().leases());
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.connected().core.digest_at(wanted.index));
     Defragment => |actor, wanted, _context| actor.connected().writer.send(Work::Defragment { reply: wanted.reply });
     PinState<Pin> => |actor, wanted, _context| actor.connected().pin(wanted.reply);

@@ -14,7 +14,7 @@ use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanc
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::mvcc::{
-    Apply, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
+    Apply, CheckLeases, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys, PinState,
 };
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
@@ -25,6 +25,7 @@ use rusd_messages::{
 };
 use rusd_state::StateMachine;
 use rusd_state::auth::AuthViews;
+use rusd_state::lease::Leases;
 use rusd_state::snapshot::Pin;
 use rusd_storage::Views;
 use std::io;
@@ -37,6 +38,8 @@ use tokio::sync::watch;
 const APPLY_QUEUE: usize = 64;
 /// Rare requests (keys of a lease, digests, defragmentation, pins).
 const REQUEST_QUEUE: usize = 256;
+/// Permission checks of leases. Each renewal by a user who is not root makes one.
+const LEASE_CHECKS_QUEUE: usize = 1024;
 /// What the engine's threads report: a few per batch that they have.
 const ENGINE_QUEUE: usize = 64;
 
@@ -231,6 +234,11 @@ impl Started {
     /// The port that makes it tick itself.
     pub fn ticker(&self) -> Port<StartTicking> {
         Port::new("mvcc_ticker", 1, &self.address)
+    }
+
+    /// The port for permission checks on the keys of leases.
+    pub fn lease_checks(&self) -> Port<CheckLeases<Leases>> {
+        Port::new("mvcc_check_leases", LEASE_CHECKS_QUEUE, &self.address)
     }
 
     /// Where the disk monitor sends its reports.

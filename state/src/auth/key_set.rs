@@ -31,15 +31,34 @@ impl KeySet {
         Self(intervals)
     }
 
+    /// Whether all keys of an ordered set are in this one. `first_from` gives its first key at or after a bound. That
+    /// is called once for each interval that has keys, and once more at most.
+    pub(super) fn covers_all<'k>(
+        &self,
+        mut first_from: impl FnMut(Bytes) -> Option<&'k Bytes>,
+    ) -> bool {
+        let mut from = Bytes::new();
+        while let Some(key) = first_from(from) {
+            match self.last_end_from(key) {
+                Some(End::Before(end)) if key < end => from = end.clone(),
+                end => return end == Some(&End::Never),
+            }
+        }
+        true
+    }
+
+    /// The end of the last interval that begins at or before `key`.
+    fn last_end_from(&self, key: &[u8]) -> Option<&End> {
+        let begun = self.0.partition_point(|(start, _)| **start <= *key);
+        self.0[..begun].last().map(|(_, end)| end)
+    }
+
     /// Whether all of a range is in the set. One that ends before it begins needs its first key.
     pub(super) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let begun = self.0.partition_point(|(start, _)| **start <= *key);
-        match self.0[..begun].last() {
+        match self.last_end_from(key) {
             None => false,
-            Some((_, End::Never)) => true,
-            Some((_, End::Before(end))) => {
-                *key < **end && range_end != b"\0" && *range_end <= **end
-            }
+            Some(End::Never) => true,
+            Some(End::Before(end)) => *key < **end && range_end != b"\0" && *range_end <= **end,
         }
     }
 }

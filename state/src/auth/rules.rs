@@ -6,7 +6,7 @@ use rusd_proto::apply_mode::{ApplyMode, Quirk};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op::Request};
 use rusd_proto::ids::LeaseId;
 
-use super::{Auth, User, has_role};
+use super::{Auth, KeySet, User, has_role};
 use crate::lease::Leases;
 
 /// Who asks. The default is nobody.
@@ -127,9 +127,13 @@ impl Rights<'_> {
 
     /// Access to all of a range.
     pub fn range(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), EtcdError> {
+        self.keys(access, |permitted| permitted.covers(key, range_end))
+    }
+
+    fn keys(&self, access: Access, are_in: impl Fn(&KeySet) -> bool) -> Result<(), EtcdError> {
         let covers = |user: &User| match access {
-            Access::Read => user.readable.covers(key, range_end),
-            Access::Write => user.writable.covers(key, range_end),
+            Access::Read => are_in(&user.readable),
+            Access::Write => are_in(&user.writable),
         };
         match self.user {
             _ if !self.auth.enabled => Ok(()),
@@ -149,6 +153,23 @@ impl Rights<'_> {
         let mut keys = keys.into_iter();
         self.root()
             .or_else(|_| keys.try_for_each(|key| self.range(access, key, b"")))
+    }
+
+    /// The verdict of [`leased`](Self::leased) on all keys of a lease. It looks at one key in each permitted range.
+    pub fn lease_in(&self, access: Access, leases: &Leases, id: LeaseId) -> Result<(), EtcdError> {
+        self.leased_in_order(access, |from| leases.keys_from(id, from)?.next())
+    }
+
+    /// `first_from` gives the first key of the lease at or after a bound.
+    pub(super) fn leased_in_order<'k>(
+        &self,
+        access: Access,
+        first_from: impl Fn(Bytes) -> Option<&'k Bytes>,
+    ) -> Result<(), EtcdError> {
+        if self.root().is_ok() || first_from(Bytes::new()).is_none() {
+            return Ok(());
+        }
+        self.keys(access, |permitted| permitted.covers_all(&first_from))
     }
 
     /// A put (KV-P03, KV-P06).
@@ -191,7 +212,8 @@ impl Rights<'_> {
     }
 
     fn lease(&self, id: i64) -> Result<(), EtcdError> {
-        let keys = self.leases.and_then(|leases| leases.keys(LeaseId(id)));
-        keys.map_or(Ok(()), |keys| self.leased(Access::Write, keys))
+        self.leases.map_or(Ok(()), |leases| {
+            self.lease_in(Access::Write, leases, LeaseId(id))
+        })
     }
 }

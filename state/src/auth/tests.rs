@@ -1,8 +1,13 @@
-//! Records that no request creates here, but that an import or a snapshot from etcd can contain.
+//! Records that no request creates here, but that an import or a snapshot from etcd can contain. Also the check
+//! of the keys of a lease, which must hold for such records too.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::lease::Leases;
+use proptest::prelude::*;
+use proptest::{collection::vec, sample::select, test_runner::TestRunner};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::WriteBatch;
 
 fn permission(perm_type: i32, key: &'static str, range_end: &'static str) -> authpb::Permission {
@@ -129,4 +134,69 @@ fn a_01_enabling_again_does_not_look_for_root() {
         entry.auth_enable = Some(pb::AuthEnableRequest {});
     });
     assert_eq!((auth.enabled, auth.revision), (true, 1));
+}
+
+/// The leases 1 to 3, with these keys.
+fn leases_with(keys: impl IntoIterator<Item = (i64, impl AsRef<[u8]>)>) -> Leases {
+    let mut leases = Leases::default();
+    for id in 1..=3 {
+        leases
+            .grant(LeaseId(id), 10, &mut WriteBatch::default())
+            .unwrap();
+    }
+    for (id, key) in keys {
+        leases.attach(key.as_ref(), LeaseId(id));
+    }
+    leases
+}
+
+#[test]
+fn kv_p06_skipping_gives_the_verdict_of_checking_every_key() {
+    const KEYS: &[&str] = &["", "\0", "a", "a\0", "a\0\0", "aa", "b", "b\0", "c", "d"];
+    let granted =
+        (0..3, select(KEYS), select(KEYS)).prop_map(|(kind, key, end)| permission(kind, key, end));
+    let case = (
+        vec(granted, 0..9),
+        vec((1..=3_i64, select(&KEYS[1..])), 0..12),
+    );
+    let callers = [("ann", 2), ("ann", 1), ("admin", 1), ("gone", 2), ("", 0)];
+    let cases = vec(case, 8);
+    let outcome = TestRunner::deterministic().run(&cases, |cases| {
+        for (permissions, keys) in cases {
+            let (mut auth, leases) = (imported(user(&["app"]), permissions), leases_with(keys));
+            Arc::make_mut(&mut auth).revision = 2;
+            for (user, revision) in callers {
+                let may = auth.rights(Identity { user, revision });
+                let ids = (0..=4).map(LeaseId);
+                for (id, access) in ids.flat_map(|id| [(id, Access::Read), (id, Access::Write)]) {
+                    let expected = may.leased(access, leases.keys(id).into_iter().flatten());
+                    prop_assert_eq!(may.lease_in(access, &leases, id), expected);
+                }
+            }
+        }
+        Ok(())
+    });
+    outcome.unwrap();
+}
+
+#[test]
+fn kv_p06_a_check_visits_as_many_keys_of_a_large_lease_as_of_a_small_one() {
+    let ranges = [("a", "b"), ("c", "d"), ("e", "f")];
+    let permissions = ranges.map(|(key, end)| permission(Type::Write as i32, key, end));
+    let auth = imported(user(&["app"]), permissions.into());
+    for (prefixes, verdict) in [
+        (["a", "e"], Ok(())),
+        (["a", "b"], Err(EtcdError::PermissionDenied)),
+    ] {
+        for count in [1, 5_000] {
+            let leases =
+                leases_with((0..count).flat_map(|n| prefixes.map(|it| (1, format!("{it}{n}")))));
+            let visited = std::cell::Cell::new(0);
+            let found = ann(&auth).leased_in_order(Access::Write, |from| {
+                let key = leases.keys_from(LeaseId(1), from)?.next();
+                key.inspect(|_| visited.set(visited.get() + 1))
+            });
+            assert_eq!((found, visited.get()), (verdict.clone(), 3));
+        }
+    }
 }
