@@ -397,8 +397,10 @@ fn api(
         connections: graph.connections,
         strict_reconfig_check,
         learners_max,
-        guard: Guard::new(graph.credentials, publications.auth, publications.tokens),
-        renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive),
+        guard: Guard::new(graph.credentials, publications.auth, publications.tokens)
+            .with_lease_checks(graph.check_leases),
+        renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive)
+            .with_confirmations(graph.urgent_reads),
         limits,
         stalls: Stalls::watch(clock, graph.status.clone(), publications.ticked),
         clock,

@@ -4,7 +4,7 @@ use super::context::{Limits, ask};
 use super::stalls::Stalls;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::ReadIndex;
-use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus};
+use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus, Renewer};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::{ReadAt, Views};
@@ -24,6 +24,7 @@ handles! {
         proposer: &'a Proposer = &context.proposer,
         ask_leader: &'a Port<AskLeader> = &context.ports.ask_leader,
         read_index: &'a Port<ReadIndex> = &context.ports.read_index,
+        renewer: &'a Renewer = &context.renewer,
         stalls: &'a Stalls = &context.stalls,
     }
 }
@@ -65,15 +66,22 @@ impl Consensus<'_> {
 
     /// Returns once the newest view is at least as new as every write acknowledged before the call.
     pub(super) fn linearize(self) -> impl Future<Output = Result<(), EtcdError>> {
-        self.read_barrier::<true>()
+        self.read_barrier::<true, _>(self.read_index())
     }
 
     /// The same, even while this member relays its clients' calls. Only the leader can renew a lease.
-    pub(super) fn linearize_as_leader(self) -> impl Future<Output = Result<(), EtcdError>> {
-        self.read_barrier::<false>()
+    /// It waits for no round that began earlier, so it takes one round trip.
+    pub(super) async fn linearize_as_leader(self) -> Result<(), EtcdError> {
+        match self.renewer().confirmations() {
+            Some(port) => self.read_barrier::<false, _>(port).await,
+            None => self.read_barrier::<false, _>(self.read_index()).await,
+        }
     }
 
-    async fn read_barrier<const MUST_SERVE: bool>(self) -> Result<(), EtcdError> {
+    async fn read_barrier<const MUST_SERVE: bool, M: From<ReadIndex> + Send + 'static>(
+        self,
+        port: &Port<M>,
+    ) -> Result<(), EtcdError> {
         if self.raft().reads_are_local() {
             return Ok(());
         }
@@ -90,7 +98,7 @@ impl Consensus<'_> {
         self.in_time(async {
             let index = match leased {
                 Some(index) => index,
-                None => match ask(self.read_index(), |reply| ReadIndex { reply }).await {
+                None => match ask(port, |reply| ReadIndex { reply }.into()).await {
                     Err(EtcdError::Unhealthy) => return Err(refusal()),
                     index => index?,
                 },

@@ -328,14 +328,36 @@ impl Context {
     }
 }
 
-/// Tells an actor something that it answers, and waits for the answer.
+/// Tells an actor something that it answers, and waits for the answer. It also waits at a full port.
 pub(super) async fn ask<M: Send + 'static, T>(
     port: &Port<M>,
     message: impl FnOnce(Reply<Result<T, EtcdError>>) -> M,
 ) -> Result<T, EtcdError> {
     let (reply, pending) = Reply::channel();
-    port.tell(message(reply)).map_err(refused)?;
+    port.send(message(reply)).await.map_err(refused)?;
     answered(pending).await
+}
+
+/// As [`ask`], for an answer of any type.
+pub(super) async fn query<M: Send + 'static, T>(
+    port: &Port<M>,
+    message: impl FnOnce(Reply<T>) -> M,
+) -> Result<T, EtcdError> {
+    let (reply, pending) = Reply::channel();
+    port.send(message(reply)).await.map_err(refused)?;
+    unfailing(pending).await
+}
+
+/// As [`query`], for costly work. Clients take turns at the port.
+pub(super) async fn query_for<M: Send + 'static, T>(
+    key: super::ClientKey,
+    port: &Port<M>,
+    message: impl FnOnce(Reply<T>) -> M,
+) -> Result<T, EtcdError> {
+    let (reply, pending) = Reply::channel();
+    let sent = port.send_for(key.client.0, key.connection.0, message(reply));
+    sent.await.map_err(refused)?;
+    unfailing(pending).await
 }
 
 /// The error for a message that an actor's port did not take.

@@ -61,7 +61,8 @@ impl Consensus<'_> {
                 }
             }
         };
-        let answered = tokio::time::timeout(self.limits().request_timeout, answer).await;
+        // Boxed, so that the future of a renewal at the leader stays small.
+        let answered = tokio::time::timeout(self.limits().request_timeout, Box::pin(answer)).await;
         answered.unwrap_or_else(|_| match self.raft().leader() {
             None => Err(EtcdError::NoLeader),
             Some(_) => Err(self.timed_out()),

@@ -97,6 +97,7 @@ pub struct Api {
     context: Arc<Context>,
     insight: insight::Insight,
     streams: watch::Streams,
+    renewals: Arc<rusd_messages::Pipelines>,
     snapshots: snapshot::Snapshots,
     costly_writes: costly::CostlyWrites,
     write_gate: Arc<fairness::Gate>,
@@ -117,10 +118,11 @@ impl Api {
         context.guard.connect(&context.proposer, context.clock);
         let memory = rusd_messages::MemoryBudget::of_process();
         Self {
-            write_gate: fairness::Gate::new(context.raft.clone(), memory),
+            write_gate: fairness::Gate::new(context.raft.clone(), context.applied.clone(), memory),
             context: Arc::new(context),
             insight: insight::Insight::default(),
             streams: watch::Streams::default(),
+            renewals: rusd_messages::Pipelines::new(memory.clients.renewals),
             snapshots: snapshot::Snapshots::default(),
             costly_writes: costly::CostlyWrites::default(),
             modes: Default::default(),

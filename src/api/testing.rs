@@ -8,7 +8,7 @@ use super::{Api, Caller, Context, Peer, PeerAddress};
 use crate::config::{Auth, AuthToken};
 use rusd_messages::lease::{KeepAlive, ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
-use rusd_messages::mvcc::Defragment;
+use rusd_messages::mvcc::{CheckLeases, Defragment};
 use rusd_messages::raft::{Propose, ReadIndex};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{
@@ -43,6 +43,7 @@ pub(crate) struct World {
     pub(crate) close: Probe<CloseStream>,
     pub(crate) defragment: Probe<Defragment>,
     pub(crate) read: Probe<Read>,
+    pub(crate) check_leases: Probe<CheckLeases<rusd_state::lease::Leases>>,
     /// What the published views are made from.
     pub(crate) machine: StateMachine,
     /// What health checks were told last.
@@ -86,6 +87,7 @@ impl World {
         let (request_port, watch_request) = port();
         let (close_port, close) = port();
         let (defragment_port, defragment) = port();
+        let (check_port, check_leases) = port();
         let (read, read_probe) = port();
         let (time_to_live, time_to_live_probe) = port();
         let (list_leases, list_leases_probe) = port();
@@ -130,7 +132,8 @@ impl World {
             connections: Arc::default(),
             strict_reconfig_check: true,
             learners_max: 1,
-            guard: Guard::new(credentials(), machine.auth_views(), Arc::default()),
+            guard: Guard::new(credentials(), machine.auth_views(), Arc::default())
+                .with_lease_checks(check_port),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
             raft: raft.clone(),
             views: machine.views(),
@@ -181,6 +184,7 @@ impl World {
             close,
             defragment,
             read: read_probe,
+            check_leases,
             machine,
             serving,
             _others: (

@@ -76,10 +76,14 @@ pub struct Graph {
     pub raft: raft::Ports,
     /// What it receives from the transport.
     pub(super) peer_inputs: Port<rusd_messages::vetting::PeerInput>,
+    /// What it receives from the Lease service.
+    pub(super) urgent_reads: Port<rusd_messages::raft::UrgentReadIndex>,
     /// The runtime of its thread.
     pub raft_runtime: Handle,
     /// The state machine.
     pub mvcc: mvcc::Ports,
+    /// Its port for permission checks.
+    pub(super) check_leases: Port<rusd_messages::mvcc::CheckLeases<rusd_state::lease::Leases>>,
     /// The watch hub.
     pub watch: watch::Ports,
     /// The lease timer.
@@ -231,8 +235,7 @@ impl Unlinked {
     /// Links them. Raft comes last, as it sets everything in motion.
     pub fn link(self) -> Result<Graph, NodeError> {
         let links = self.mvcc_links();
-        let raft = &self.raft.ports;
-        let mvcc = &self.mvcc.ports;
+        let (raft, mvcc) = (&self.raft.ports, &self.mvcc.ports);
         let proposer = Proposer::new(raft.propose.clone(), self.request_ids.clone());
         let Publications { auth, tokens, .. } = self.publications.clone();
         let auth = self.auth.connect(proposer.clone(), auth, tokens);
@@ -258,6 +261,7 @@ impl Unlinked {
             compact_step: mvcc.compact_step.clone(),
         });
         let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
+        let (check_leases, urgent_reads) = (self.mvcc.lease_checks(), self.raft.urgent_reads());
         let mvcc = self.mvcc.connect_reporting(links, self.status.clone());
         // The proposals of one actor must stay in order. Those of clients have none.
         let (raft, peer_inputs) = (self.raft.deferring_ports(), self.raft.peer_inputs());
@@ -277,8 +281,10 @@ impl Unlinked {
             credentials: self.credentials,
             raft,
             peer_inputs,
+            urgent_reads,
             raft_runtime: self.raft_runtime,
             mvcc,
+            check_leases,
             watch,
             lease,
             lease_times: self.lease_times,

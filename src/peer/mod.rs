@@ -27,6 +27,7 @@
 //! | `policy_gate` | peers that do not support quotas and rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
 //! | `leadership`, `lease_times` | the notices of `--leader-priority`; the times of leases after a handover |
+//! | `lease_batches` | a follower's renewals and TTL queries, on one connection to the leader |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
 mod answers;
@@ -42,6 +43,7 @@ mod greeting;
 mod handshake;
 mod join;
 mod leadership;
+mod lease_batches;
 mod lease_times;
 mod messages;
 mod metrics;

@@ -2,13 +2,14 @@
 
 use super::answers::NO_LEARNER;
 use super::dial::{DialError, LEASE_PATH};
+use super::lease_batches::Link;
 use super::peers::Peers;
 use super::remote::Remote;
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
 use prost::Message;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
-use rusd_messages::{Delivery, LeaseId, MemberId, Reply};
+use rusd_messages::{Delivery, LeaseId, MemberId, MemoryBudget, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::lease_internal::{LeaseInternalRequest, LeaseInternalResponse};
@@ -17,53 +18,85 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Questions under way at a time. The others wait in the port, which refuses when it is full.
+/// Renewals in flight as single requests. Each has a connection, and that many are kept open.
+const RENEWALS_MAX: usize = 32;
+/// Other single requests in flight.
 const QUESTIONS_MAX: usize = 256;
+/// How long a failed request keeps its slot. Thousands of renewals would otherwise dial a dead leader without a pause.
+const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 /// How often a request in flight checks that its caller still waits.
 const ABANDON_POLL: Duration = Duration::from_millis(100);
 
-/// Asks what comes in, in tasks of their own, until nobody asks any more.
+/// Asks what comes in, until nobody asks any more. What the lease link does not take goes in a request of its own.
 pub async fn ask_leader(peers: Arc<Peers>, questions: flume::Receiver<Delivery<AskLeader>>) {
-    let places = Arc::new(Semaphore::new(QUESTIONS_MAX));
-    while let (Ok(place), Ok(question)) = (
-        places.clone().acquire_owned().await,
-        questions.recv_async().await,
-    ) {
-        let peers = peers.clone();
-        tokio::spawn(async move {
-            let AskLeader { leader, question } = question.open();
-            ask(&peers, leader, question).await;
-            drop(place);
-        });
+    // Further questions wait in the port. Renewals leave half of the places to the others.
+    let places = Arc::new(Semaphore::new(
+        2 * MemoryBudget::of_process().clients.renewals,
+    ));
+    let slots = Arc::new([RENEWALS_MAX, QUESTIONS_MAX].map(Semaphore::new));
+    let mut link: Option<Link> = None;
+    while let Ok(question) = questions.recv_async().await {
+        let AskLeader { leader, question } = question.open();
+        // This frees the places of the questions to a former leader.
+        link.take_if(|it| it.leader != leader);
+        let Ok(place) = places.clone().acquire_owned().await else {
+            return;
+        };
+        let link = link.get_or_insert_with(|| Link::new(leader));
+        if let Err((question, place)) = link.offer(&peers, (question, place)) {
+            let (remote, slots) = (peers.remote(leader), slots.clone());
+            tokio::spawn(async move {
+                ask(remote.as_deref(), &slots, question).await;
+                drop(place);
+            });
+        }
     }
 }
 
-async fn ask(peers: &Peers, leader: MemberId, question: LeaderQuestion) {
-    let remote = peers.remote(leader);
-    let remote = remote.as_deref();
+async fn ask(
+    remote: Option<&Remote>,
+    [renewals, others]: &[Semaphore; 2],
+    question: LeaderQuestion,
+) {
     match question {
         LeaderQuestion::Renew { lease, reply } => {
             let request = pb::LeaseKeepAliveRequest { id: lease.0 };
             let body = request.encode_to_vec().into();
-            answer(reply, put(remote, "/leases", body, renewed)).await;
+            answer(renewals, reply, || put(remote, "/leases", body, renewed)).await;
         }
         LeaderQuestion::TimeToLive { lease, keys, reply } => {
-            answer(reply, time_to_live(remote, lease, keys)).await;
+            answer(others, reply, || time_to_live(remote, lease, keys)).await;
         }
         LeaderQuestion::Promote {
             member,
             token,
             reply,
-        } => reply.send(promote(remote, member, token).await),
+        } => {
+            let _slot = others.acquire().await;
+            reply.send(Box::pin(promote(remote, member, token)).await);
+        }
     }
 }
 
 /// Stops when the caller has turned to a new leader. Requests to a frozen one would otherwise hold every slot.
-async fn answer<T: Send + 'static>(reply: Reply<T>, response: impl Future<Output = T>) {
-    let mut response = std::pin::pin!(response);
+async fn answer<T, F>(
+    slots: &Semaphore,
+    reply: Reply<Result<T, EtcdError>>,
+    request: impl FnOnce() -> F,
+) where
+    F: Future<Output = Result<T, EtcdError>>,
+{
+    let _slot = slots.acquire().await;
+    // Boxed, so that a question takes little memory while it waits for a slot.
+    let mut response = Box::pin(request());
     while !reply.is_abandoned() {
         if let Ok(response) = tokio::time::timeout(ABANDON_POLL, &mut response).await {
-            return reply.send(response);
+            let has_failed = response.is_err();
+            reply.send(response);
+            if has_failed {
+                tokio::time::sleep(FAILURE_PAUSE).await;
+            }
+            return;
         }
     }
 }

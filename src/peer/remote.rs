@@ -69,6 +69,8 @@ pub struct Remote {
     absence: redial::Absence,
     /// Connections between two questions.
     idle: Mutex<Vec<dial::Connection>>,
+    /// Ends the lease link that it has opened to this member.
+    pub(super) lease_link: Mutex<Option<tokio::sync::oneshot::Sender<()>>>,
 }
 
 /// A stream that holds.
@@ -211,6 +213,7 @@ impl Remote {
             reads_messages: AtomicBool::new(false),
             absence: redial::Absence::default(),
             idle: Mutex::default(),
+            lease_link: Mutex::default(),
         }
     }
 

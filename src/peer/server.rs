@@ -3,6 +3,7 @@
 use super::archives;
 use super::batch;
 use super::handshake::{self, Identity, Refusal, refusal};
+use super::lease_batches;
 use super::lease_times;
 use super::peers::Peers;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
@@ -39,6 +40,8 @@ const QUESTION_BYTES_MAX: usize = 64 << 10;
 
 /// The largest question for a page of the state: it may name a key.
 const CURSOR_BYTES_MAX: usize = 16 << 20;
+
+const PROMOTE_PATH: &str = "/members/promote/";
 
 /// A body of a request.
 pub trait RequestBody:
@@ -117,16 +120,9 @@ impl PeerServer {
 
     async fn route(&self, request: Request<impl RequestBody>) -> Answer {
         let path = request.uri().path().to_owned();
-        let promoted = path.strip_prefix("/members/promote/");
+        let promoted = path.strip_prefix(PROMOTE_PATH);
         let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
-        let wanted = match path.as_str() {
-            "/raft" | batch::PATH | snapshot::IMAGE_PATH | "/leases" | "/leases/internal" => {
-                Method::POST
-            }
-            leadership::PATH | lease_times::PATH => Method::POST,
-            _ if promoted.or(caught_up).is_some() || path == snapshot::PAGE_PATH => Method::POST,
-            _ => Method::GET,
-        };
+        let wanted = method_of(&path);
         if request.method() != wanted {
             return Ok(wrong_method(&wanted));
         }
@@ -165,6 +161,7 @@ impl PeerServer {
                 self.vetted_sender(request.headers()).await?;
                 lease_times::receive(&self.peers, read(request).await?)
             }
+            lease_batches::PATH => lease_batches::serve(self, request).await,
             "/leases" => answers::renew(self.api.context(), read(request).await?).await,
             "/leases/internal" => {
                 answers::time_to_live(self.api.context(), read(request).await?).await
@@ -414,6 +411,19 @@ impl PeerServer {
                 .insert(handshake::LOG_COMPRESSION, lz4);
         }
         response
+    }
+}
+
+fn method_of(path: &str) -> Method {
+    match path {
+        "/raft" | batch::PATH | snapshot::IMAGE_PATH | snapshot::PAGE_PATH | leadership::PATH => {
+            Method::POST
+        }
+        "/leases" | "/leases/internal" | lease_times::PATH | lease_batches::PATH => Method::POST,
+        _ if path.starts_with(PROMOTE_PATH) || path.starts_with(snapshot::CATCH_UP_PATH) => {
+            Method::POST
+        }
+        _ => Method::GET,
     }
 }
 

@@ -66,6 +66,8 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/peer/join.rs", 1, "retries a peer whose name does not resolve, before the member exists"),
     ("src/peer/neighbours.rs", 1, "retries a request before the member exists"),
     ("src/peer/peers.rs", 1, "closes the connections to a removed member"),
+    ("src/peer/questions.rs", 1, "pauses after a failed request to the leader"),
+    ("src/peer/lease_batches/link.rs", 1, "the pings of one connection"),
     ("src/peer/remote.rs", 1, "redials and times out one peer's streams"),
     ("src/peer/remote/posts.rs", 1, "closes idle connections"),
     ("src/peer/remote/probe.rs", 1, "probes one peer"),

@@ -11,6 +11,7 @@
 //! lost_data  members whose data was lost, or replaced by an older copy
 //! transfer   members that get the state of another one
 //! read_lease linearizable reads under a leader lease
+//! renewals   the round trips of lease renewals
 //! rolling    all members replaced, one by one
 //! upgrade    all members upgraded from the last release, one by one
 //! faults     anything that can go wrong, for as long as wanted
@@ -43,6 +44,7 @@ mod lost_data;
 mod membership;
 mod probes;
 mod read_lease;
+mod renewals;
 mod rolling;
 #[path = "../support/mod.rs"]
 mod support;

@@ -3,10 +3,15 @@
 use crate::lease::KeepAlive;
 use crate::live_leases::InPlace;
 use crate::metrics::counter;
+use crate::raft::UrgentReadIndex;
 use crate::{LeaseId, LiveLeases, Pending, Port, Refused, Reply};
 use prometheus::IntCounter;
 use rusd_proto::EtcdError;
 use std::sync::{Arc, LazyLock};
+use tokio::sync::Semaphore;
+
+/// Renewals at the lease timer. It has room for twice as many, because abandoned ones stay until its next tick.
+const AT_TIMER_MAX: usize = 8_192;
 
 /// Renewals that succeeded on the leader: counted by the lease timer and by those who renew in place.
 pub static RENEWED: LazyLock<IntCounter> = LazyLock::new(|| {
@@ -30,28 +35,61 @@ pub enum Renewing {
 pub struct Renewer {
     live: Arc<LiveLeases>,
     keep_alive: Port<KeepAlive>,
+    at_timer: Arc<Semaphore>,
+    confirmations: Option<Port<UrgentReadIndex>>,
 }
 
 impl Renewer {
     /// Over the table that the state machine publishes, and the port of the lease timer.
     pub fn new(live: Arc<LiveLeases>, keep_alive: Port<KeepAlive>) -> Self {
-        Self { live, keep_alive }
+        Self {
+            live,
+            keep_alive,
+            at_timer: Arc::new(Semaphore::new(AT_TIMER_MAX)),
+            confirmations: None,
+        }
+    }
+
+    /// Sets the port of Raft at which callers confirm that this member leads.
+    pub fn with_confirmations(mut self, port: Port<UrgentReadIndex>) -> Self {
+        self.confirmations = Some(port);
+        self
+    }
+
+    /// That port. Without it, callers use the one for reads.
+    pub fn confirmations(&self) -> Option<&Port<UrgentReadIndex>> {
+        self.confirmations.as_ref()
     }
 
     /// Renews a lease as of `at_ms`, when its owner asked. Refused if the lease timer has to be asked, and its queue is
     /// full or it has stopped.
     pub fn renew(&self, id: LeaseId, at_ms: u64) -> Result<Renewing, Refused<KeepAlive>> {
+        if let Some(ttl_s) = self.renew_in_place(id, at_ms) {
+            return Ok(Renewing::Done(ttl_s));
+        }
+        let (reply, pending) = Reply::channel();
+        self.keep_alive.tell(KeepAlive { id, at_ms, reply })?;
+        Ok(Renewing::Asked(pending))
+    }
+
+    /// The granted time, or 0 for an unknown lease. None if the lease timer has to be asked.
+    pub fn renew_in_place(&self, id: LeaseId, at_ms: u64) -> Option<i64> {
         match self.live.renew(id, at_ms) {
             InPlace::Renewed(ttl_s) => {
                 RENEWED.inc();
-                Ok(Renewing::Done(ttl_s))
+                Some(ttl_s)
             }
-            InPlace::Unknown => Ok(Renewing::Done(0)),
-            InPlace::Closed => {
-                let (reply, pending) = Reply::channel();
-                self.keep_alive.tell(KeepAlive { id, at_ms, reply })?;
-                Ok(Renewing::Asked(pending))
-            }
+            InPlace::Unknown => Some(0),
+            InPlace::Closed => None,
         }
+    }
+
+    /// Waits for room at the lease timer, and then for its answer.
+    pub async fn renew_at_timer(&self, id: LeaseId, at_ms: u64) -> Result<i64, EtcdError> {
+        let _place = self.at_timer.acquire().await;
+        let (reply, pending) = Reply::channel();
+        let sent = self.keep_alive.send(KeepAlive { id, at_ms, reply }).await;
+        sent.map_err(|_| EtcdError::Stopped)?;
+        pending.await.unwrap_or(Err(EtcdError::Stopped))
     }
 }

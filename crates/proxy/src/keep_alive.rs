@@ -7,8 +7,9 @@ use crate::cluster::{Caller, Cluster};
 use crate::wire::{self, Requests};
 use crate::{methods, metrics};
 use bytes::Bytes;
-use futures_util::stream::{BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
+use rusd_messages::Pipelines;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use std::collections::HashMap;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// Unanswered keep-alives of one stream.
-const PIPELINE: usize = 64;
+/// Keep-alives in flight, beside one for each stream. Each is a call, and a member with 128 MiB accepts 3,125.
+const RUNNING_MAX: usize = 2_048;
 /// Leases that are being renewed.
 const RENEWALS_MAX: usize = 50_000;
 
@@ -26,6 +27,7 @@ type Waiter = oneshot::Sender<Result<Bytes, Status>>;
 
 pub struct KeepAlives {
     cluster: Arc<Cluster>,
+    pipelines: Arc<Pipelines>,
     /// Who waits for the next renewal. Each entry has a task.
     waiting: Mutex<HashMap<Key, Vec<Waiter>>>,
 }
@@ -34,6 +36,7 @@ impl KeepAlives {
     pub fn new(cluster: Arc<Cluster>) -> Self {
         Self {
             cluster,
+            pipelines: Pipelines::new(RUNNING_MAX),
             waiting: Mutex::default(),
         }
     }
@@ -44,10 +47,13 @@ impl KeepAlives {
         requests: Requests,
     ) -> BoxStream<'static, Result<Bytes, Status>> {
         let this = self.clone();
-        let responses = requests
+        let mut renewals = requests
             .into_stream()
-            .map(move |request| this.clone().answer(caller.clone(), request));
-        responses.buffered(PIPELINE).boxed()
+            .map(move |request| this.clone().answer(caller.clone(), request))
+            .boxed();
+        let mut pipeline = self.pipelines.open();
+        stream::poll_fn(move |task| pipeline.poll_next(task, |task| renewals.poll_next_unpin(task)))
+            .boxed()
     }
 
     async fn answer(

@@ -2,25 +2,22 @@
 
 use super::{Credentials, Principal};
 use crate::api::consensus::Consensus;
-use crate::api::{Caller, Rpc, lease};
+use crate::api::{Caller, Rpc};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::mvcc::LeaseKeys;
-use rusd_messages::{Clock, LeaseId, Port, Proposer};
+use rusd_messages::mvcc::{CheckLeases, LeaseKeys};
+use rusd_messages::{Clock, Port, Proposer};
 use rusd_proto::EtcdError;
-use rusd_state::auth::{Access, Auth, AuthViews, Rights};
+use rusd_state::auth::{Auth, AuthViews, Rights};
+use rusd_state::lease::Leases;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
-
-/// Checks that ask the state machine for the keys of a lease at a time: fewer than its port takes, so that many
-/// renewals at once wait rather than fail.
-const LEASE_CHECKS_MAX: usize = 64;
 
 /// What callers are checked against.
 pub struct Guard {
     pub(super) credentials: Credentials,
     pub(in crate::api) views: AuthViews,
     issued: Arc<SimpleTokens>,
-    lease_checks: Semaphore,
+    /// None in a guard that belongs to no node. That one fetches and checks every key of a lease.
+    pub(super) check_leases: Option<Port<CheckLeases<Leases>>>,
 }
 
 impl Guard {
@@ -30,8 +27,14 @@ impl Guard {
             credentials,
             views,
             issued,
-            lease_checks: Semaphore::new(LEASE_CHECKS_MAX),
+            check_leases: None,
         }
+    }
+
+    /// Has the state machine check the keys of leases in place.
+    pub(crate) fn with_lease_checks(mut self, port: Port<CheckLeases<Leases>>) -> Self {
+        self.check_leases = Some(port);
+        self
     }
 
     /// Connects the actor of [`Credentials::start`]. A node has connected its own.
@@ -125,7 +128,7 @@ impl Authorizer<'_> {
     }
 
     /// Catches up with the key files and the leader. False if neither can change the verdict.
-    async fn catches_up_after(self, refusal: &EtcdError) -> bool {
+    pub(super) async fn catches_up_after(self, refusal: &EtcdError) -> bool {
         let has_reloaded = self.reloads_keys_after(refusal).await;
         let raft = self.consensus().raft();
         if raft.reads_are_local() || raft.leader().is_none() {
@@ -135,7 +138,7 @@ impl Authorizer<'_> {
         true
     }
 
-    fn authorize_here(
+    pub(super) fn authorize_here(
         self,
         caller: &Caller,
         rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
@@ -176,31 +179,5 @@ impl Authorizer<'_> {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Checks for access to all keys of these leases (L-04, L-08).
-    pub(in crate::api) async fn authorize_leases(
-        self,
-        caller: &Caller,
-        access: Access,
-        leases: &[LeaseId],
-    ) -> Result<(), EtcdError> {
-        let to_every_key =
-            |may: &Rights<'_>| may.root().or_else(|_| may.range(access, b"\0", b"\0"));
-        if self.authorize_here(caller, to_every_key).is_ok() {
-            return Ok(());
-        }
-        Box::pin(async {
-            self.authorize(caller, |may| may.authenticated()).await?;
-            for lease in leases {
-                let turn = self.guard().lease_checks.acquire().await;
-                let keys = lease::keys(self.consensus(), self.lease_keys(), *lease).await?;
-                drop(turn);
-                self.authorize(caller, |may| may.leased(access, &keys))
-                    .await?;
-            }
-            Ok(())
-        })
-        .await
     }
 }

@@ -5,6 +5,7 @@
 
 mod credentials;
 mod guard;
+mod leases;
 mod login;
 #[cfg(test)]
 mod tests;

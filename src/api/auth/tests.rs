@@ -4,10 +4,12 @@
 use crate::api::testing::{World, caller};
 use crate::api::{Caller, Certificate};
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use prost::Message;
-use rusd_messages::{Index, Term};
+use rusd_messages::{Index, LeaseId, Term};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
+use rusd_state::auth::Access;
 use rusd_state::{Entry, EntryKind, StateMachine};
 use std::pin::pin;
 use std::sync::Arc;
@@ -119,4 +121,76 @@ async fn a_16_the_auth_actor_hashes_a_password_before_it_is_proposed() {
     let proposed = InternalRaftRequest::decode(proposed.unwrap().unwrap());
     let add = proposed.unwrap().auth_user_add.unwrap();
     assert_eq!((add.password.len(), add.hashed_password.len()), (0, 80));
+}
+
+#[tokio::test]
+async fn l_04_checks_of_leases_wait_at_a_full_port_and_each_has_its_verdict() {
+    let (mut world, ann) = (World::new(), certified("ann"));
+    apply(&mut world.machine, pb::LeaseGrantRequest { id: 1, ttl: 60 });
+    apply(&mut world.machine, pb::PutRequest { lease: 1, ..put() });
+    add_administrator(&mut world.machine, "root");
+    apply(&mut world.machine, pb::AuthEnableRequest {});
+    let auth = super::Authorizer::of(world.api.context());
+    // The lease with the key is in the second message of a listing.
+    let leases: Vec<_> = (1..=100).rev().map(LeaseId).collect();
+    let check = |n: usize| auth.authorize_leases(&ann, Access::Write, &leases[..99 + n % 2]);
+    let machine = async {
+        for _ in 0..10_000 {
+            tokio::task::yield_now().await;
+            for check in world.check_leases.all() {
+                check.answer(world.machine.leases());
+            }
+        }
+    };
+    let verdicts = tokio::select! {
+        verdicts = join_all((0..200).map(check)) => Some(verdicts),
+        () = machine => None,
+    };
+    for pair in verdicts.unwrap().chunks(2) {
+        assert_eq!(pair, [Ok(()), Err(EtcdError::PermissionDenied)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn w_08_refused_watches_catch_up_together_unless_they_are_large_and_keep_their_order() {
+    use pb::watch_request::RequestUnion;
+    use rusd_messages::watch::StreamRequest::{Progress, Refuse};
+    // In virtual time, this ends when every task waits.
+    let settle = || {
+        tokio::time::timeout(
+            std::time::Duration::from_millis(1),
+            std::future::pending::<()>(),
+        )
+    };
+    for (key_bytes, rounds) in [(1, &[3][..]), (20_000, &[1, 1, 1])] {
+        let world = with_auth();
+        world.raft.set_reads_are_local(false);
+        let create = RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: vec![1; key_bytes].into(),
+            ..Default::default()
+        });
+        let progress = RequestUnion::ProgressRequest(Default::default());
+        let requests = [create.clone(), create.clone(), create, progress].map(|it| {
+            Ok(pb::WatchRequest {
+                request_union: Some(it),
+            })
+        });
+        let _stream = world
+            .api
+            .watch(&certified("ann"), tokio_stream::iter(requests))
+            .await
+            .unwrap();
+        for together in rounds {
+            settle().await.unwrap_err();
+            let reads = world.read_index.all();
+            assert_eq!(reads.len(), *together);
+            reads.into_iter().for_each(|it| it.reply.send(Ok(Index(0))));
+        }
+        settle().await.unwrap_err();
+        let told = Vec::from_iter(world.watch_request.all().into_iter().map(|it| it.request));
+        assert!(matches!(
+            told[..],
+            [Refuse { .. }, Refuse { .. }, Refuse { .. }, Progress]
+        ));
+    }
 }

@@ -1,16 +1,19 @@
 //! The Lease service.
 
+#[cfg(test)]
+mod tests;
+
 use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
-use crate::api::context::{answered, ask, refused, unfailing};
+use crate::api::context::{ask, query, query_for};
 use crate::api::observe::metrics::Received;
-use crate::api::{Answers, Api, Caller, Context, REPLY_COPIES_MAX, Rpc, check_reply};
+use crate::api::{Answers, Api, Caller, ClientKey, Context, REPLY_COPIES_MAX, Rpc, check_reply};
 use bytes::Bytes;
 use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::mvcc::{LEASE_KEYS_MAX, LeaseKeys};
 use rusd_messages::peers::LeaderQuestion;
-use rusd_messages::{LeaseId, Port, Renewer, Renewing, Reply};
+use rusd_messages::{LeaseId, Port, Renewer};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::Access;
@@ -81,7 +84,7 @@ impl Api {
         self.unary(Rpc::LeaseRevoke, caller, request, answer).await
     }
 
-    /// Renews leases, one after the other, as the client asks.
+    /// Renews leases concurrently, and responds in the order of the requests.
     pub async fn lease_keep_alive<R>(
         &self,
         caller: &Caller,
@@ -94,13 +97,17 @@ impl Api {
         self.streaming(Rpc::LeaseKeepAlive, caller, async {
             let received = Received::on(Rpc::LeaseKeepAlive);
             let requires_leader = caller.requires_leader;
-            let (requests, caller) = (self.metered(caller, requests), caller.clone());
-            let renewed: Renewed = Box::pin(requests.then(move |request| {
+            let (requests, caller) = (self.metered(caller, requests), Arc::new(caller.clone()));
+            let mut renewals = Box::pin(requests.map(move |request| {
                 let (context, caller) = (context.clone(), caller.clone());
                 if request.is_ok() {
                     received.message();
                 }
                 async move { Leases::of(&context).renew(&caller, request?.id).await }
+            }));
+            let mut pipeline = self.renewals.open();
+            let renewed: Renewed = Box::pin(futures_util::stream::poll_fn(move |task| {
+                pipeline.poll_next(task, |task| renewals.as_mut().poll_next(task))
             }));
             Ok(match requires_leader {
                 true => while_led(renewed, self.context.clone()),
@@ -145,10 +152,11 @@ impl Api {
     ) -> Result<pb::LeaseLeasesResponse, EtcdError> {
         self.unary(Rpc::LeaseLeases, caller, (), async {
             let service = Leases::of(&self.context);
-            let (reply, pending) = Reply::channel();
-            let asked = service.list_leases().tell(ListLeases { reply });
-            asked.map_err(refused)?;
-            let leases = service.consensus().in_time(unfailing(pending)).await?;
+            let key = ClientKey::of(caller, service.auth().user_of(caller).as_deref());
+            let listed = query_for(key, service.list_leases(), |reply| ListLeases { reply });
+            let leases = service.consensus().in_time(listed).await?;
+            let bytes = size_of_val(&leases[..]) as u64;
+            check_reply(bytes, bytes * REPLY_COPIES_MAX as u64)?;
             service
                 .auth()
                 .authorize_leases(caller, Access::Read, &leases)
@@ -224,10 +232,11 @@ impl Leases<'_> {
     pub(in crate::api) async fn renew_here(self, lease: LeaseId) -> Result<i64, EtcdError> {
         let at_ms = self.consensus().clock().now_ms();
         self.confirm_leadership().await?;
-        match self.renewer().renew(lease, at_ms).map_err(refused)? {
-            Renewing::Done(ttl) => Ok(ttl),
-            Renewing::Asked(pending) => self.consensus().in_time(answered(pending)).await,
+        if let Some(ttl) = self.renewer().renew_in_place(lease, at_ms) {
+            return Ok(ttl);
         }
+        let renewed = Box::pin(self.renewer().renew_at_timer(lease, at_ms));
+        self.consensus().in_time(renewed).await
     }
 
     /// What is left of a lease, if this member leads; without a header.
@@ -270,13 +279,12 @@ pub(in crate::api) async fn keys(
         let from = keys
             .last()
             .map_or(Bytes::new(), |last| [&last[..], b"\0"].concat().into());
-        let (reply, pending) = Reply::channel();
-        let asked = port.tell(LeaseKeys { lease, from, reply });
-        asked.map_err(refused)?;
-        let more = consensus.in_time(unfailing(pending)).await?;
-        let more = more.unwrap_or_default();
+        let more = query(port, |reply| LeaseKeys { lease, from, reply });
+        let more = consensus.in_time(more).await?.unwrap_or_default();
         let is_last = more.len() < LEASE_KEYS_MAX;
         keys.extend(more);
+        // Any number of listings may be under way.
+        check_reply(size_of_val(&keys[..]) as u64, 0)?;
         if is_last {
             return Ok(keys);
         }

@@ -28,6 +28,8 @@ pub enum Capability {
     Relay,
     /// The remaining times of leases after a handover.
     LeaseTimes,
+    /// Renewals and TTL queries in batches, on one connection to the leader.
+    LeaseBatches,
 }
 
 /// The names in the handshake. A released name never changes its meaning.
@@ -43,6 +45,7 @@ const NAMES: &[(Capability, &str)] = &[
     (Capability::Receipts, "receipts"),
     (Capability::BoundProposals, "bound-proposals"),
     (Capability::Relay, "relay"),
+    (Capability::LeaseBatches, "lease-batches"),
 ];
 
 /// A set of capabilities. Its text is a list of names, separated by commas.

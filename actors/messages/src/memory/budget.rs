@@ -187,6 +187,8 @@ pub struct ClientBudget {
     pub socket_unsent: usize,
     /// Open calls.
     pub calls: usize,
+    /// Running lease renewals, of all clients or of one follower.
+    pub renewals: usize,
     /// What one call may have queued for its connection.
     pub call_buffer: usize,
     /// Large requests.
@@ -232,6 +234,7 @@ impl ClientBudget {
             connections_max: max(connections, (ample - PROGRAM_BYTES) / CONNECTION_BYTES),
             socket_unsent: limit.scale_usize(512 * KIB),
             calls: limit.scale_usize(100_000),
+            renewals: limit.scale_buffer(8192),
             call_buffer: limit.scale_buffer(400 * KIB),
             requests: limit.scale_usize(512 * MIB),
             requests_waiting: limit.scale_usize(8192),
