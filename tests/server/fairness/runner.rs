@@ -3,7 +3,8 @@
 //! - `write CONNECTION COST [count=N]`: `a1` is connection 1 of client `a`. Its writes are named `a1.1`, `a1.2`, ...
 //! - `reply [count=N]`: the oldest writes in flight, or all of them, get replies that leave the window as it is.
 //! - `cancel WRITE`: its caller leaves.
-//! - `wait MS`, `hold true|false`, `places N` (a new scheduler) and `status`.
+//! - `wait MS`, `hold true|false` and `status`.
+//! - `places N`, `largest COST`: a new scheduler with so many places, or with that largest window.
 //! - `rounds COUNT latency=MS [others=COST]`: keeps the window full for so many round trips, and shows its sizes.
 //!   In each round, other members commit `others`.
 
@@ -13,6 +14,10 @@ use rusd::api::fairness::{Bounds, Sample, Scheduler, Ticket};
 use rusd_kit::Args;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;
+
+/// The initial window, so the floor admits nothing beyond it.
+const WINDOW_MAX: u64 = 512 << 10;
+const PLACES: u64 = 10_000;
 
 struct Flight {
     name: String,
@@ -33,15 +38,14 @@ pub struct Runner {
     events: Vec<(&'static str, String)>,
 }
 
-fn scheduler<T>(places: u64) -> Scheduler<T> {
-    let window_max = 4 << 20;
+fn scheduler<T>(window_max: u64, places: u64) -> Scheduler<T> {
     Scheduler::new(Bounds { window_max, places })
 }
 
 impl Runner {
     pub fn new() -> Self {
         Self {
-            scheduler: scheduler(10_000),
+            scheduler: scheduler(WINDOW_MAX, PLACES),
             in_flight: VecDeque::new(),
             written: BTreeMap::new(),
             canceled: BTreeSet::new(),
@@ -155,7 +159,8 @@ impl goldenscript::Runner for Runner {
                 self.scheduler.tick(self.now_us);
             }
             "hold" => self.is_held = args.number(0),
-            "places" => self.scheduler = scheduler(args.number(0)),
+            "places" => self.scheduler = scheduler(WINDOW_MAX, args.number(0)),
+            "largest" => self.scheduler = scheduler(args.number::<u64>(0) << 10, PLACES),
             "rounds" => output = self.rounds(args.number(0), args.option("latency"), others_cost),
             "status" => {
                 let status = self.scheduler.status();

@@ -1,137 +1,20 @@
-//! The schedulers of three members feed one simulated log, in virtual time.
-//!
-//! The log commits in batches. A batch takes the time of a sync plus the time to process its cost, and the next one
-//! collects meanwhile.
+//! Floods, bursts and jumps of the commit time, on the simulated cluster.
 
-use super::key;
-use rusd::api::fairness::{Bounds, Sample, Scheduler, Ticket};
+use super::cluster::{Cluster, LARGE, POD, SMALL};
 
-const STEP_US: u64 = 250;
-const SMALL: u64 = 2_400;
-const LARGE: u64 = 102_000;
-/// The cost that the cluster processes in a microsecond: 40,000 small puts a second.
-const RATE: u64 = 100;
-/// A quiet client writes this often, at the last member.
-const QUIET_EVERY_US: u64 = 20_000;
+/// Times of a sync and of a round trip.
+const SLOW_COMMITS_US: [(u64, u64); 6] = [
+    (4_000, 2_000),
+    (10_000, 30_000),
+    (500, 70_000),
+    (500, 200_000),
+    (30_000, 0),
+    (100_000, 0),
+];
 
-#[derive(Clone, Copy)]
-struct Write {
-    member: usize,
-    /// Connection 0 is the quiet one.
-    connection: u64,
-    cost: u64,
-    called_us: u64,
-}
-
-type Proposed = (Write, u64, Ticket);
-
-struct Cluster {
-    members: [Scheduler<Write>; 3],
-    now_us: u64,
-    /// How long a write of a follower takes to reach member 0, the leader.
-    forward_us: u64,
-    collecting: Vec<Proposed>,
-    committing: (u64, Vec<Proposed>),
-    applied_cost: u64,
-    quiet_latency_max_us: u64,
-    cost_by_member: [u64; 3],
-}
-
-impl Cluster {
-    /// `callers` at each member repeat writes of one cost, on six connections.
-    fn flooded(callers: [u64; 3], cost: u64) -> Self {
-        let bounds = Bounds {
-            window_max: 32 << 20,
-            places: 75_000,
-        };
-        let mut cluster = Self {
-            members: [(); 3].map(|()| Scheduler::new(bounds)),
-            now_us: 0,
-            forward_us: 0,
-            collecting: Vec::new(),
-            committing: (0, Vec::new()),
-            applied_cost: 0,
-            quiet_latency_max_us: 0,
-            cost_by_member: [0; 3],
-        };
-        for (member, callers) in callers.into_iter().enumerate() {
-            cluster.members[member].set_members(3);
-            (0..callers).for_each(|caller| cluster.call(member, 1 + caller % 6, cost));
-        }
-        cluster
-    }
-
-    fn call(&mut self, member: usize, connection: u64, cost: u64) {
-        let write = Write {
-            member,
-            connection,
-            cost,
-            called_us: self.now_us,
-        };
-        let (scheduler, key) = (&mut self.members[member], key(1, connection));
-        let ticket = scheduler.admit(cost, false);
-        match ticket.or_else(|| scheduler.admit_express(key, cost)) {
-            Some(ticket) => self.collecting.push((write, self.now_us, ticket)),
-            None => assert!(scheduler.enqueue(key, cost, write).is_ok()),
-        }
-    }
-
-    fn commit(&mut self, sync_us: u64) {
-        let committed = std::mem::take(&mut self.committing.1);
-        self.applied_cost += committed.iter().map(|it| it.0.cost).sum::<u64>();
-        for (write, proposed_us, ticket) in committed {
-            let sample = ticket.is_timed().then_some(Sample {
-                now_us: self.now_us,
-                latency_us: self.now_us - proposed_us,
-                applied_cost: self.applied_cost,
-            });
-            self.members[write.member].finish(ticket, sample);
-            self.cost_by_member[write.member] += write.cost;
-            if write.connection == 0 {
-                let latency_us = self.now_us - write.called_us;
-                self.quiet_latency_max_us = self.quiet_latency_max_us.max(latency_us);
-            } else {
-                self.call(write.member, write.connection, write.cost);
-            }
-        }
-        for scheduler in &mut self.members {
-            scheduler.tick(self.now_us);
-            while let Some((write, ticket)) = scheduler.next(false, |_| true) {
-                self.collecting.push((write, self.now_us, ticket));
-            }
-        }
-        let has_arrived =
-            |it: &mut Proposed| it.0.member == 0 || it.1 + self.forward_us <= self.now_us;
-        let batch = Vec::from_iter(self.collecting.extract_if(.., has_arrived));
-        let cost: u64 = batch.iter().map(|it| it.0.cost).sum();
-        self.committing = (self.now_us + sync_us + cost / RATE, batch);
-    }
-
-    fn run(&mut self, duration_us: u64, sync_us: u64) {
-        (self.quiet_latency_max_us, self.cost_by_member) = (0, [0; 3]);
-        for _ in 0..duration_us / STEP_US {
-            self.now_us += STEP_US;
-            if self.now_us.is_multiple_of(QUIET_EVERY_US) {
-                self.call(2, 0, SMALL);
-            }
-            if self.now_us >= self.committing.0 {
-                self.commit(sync_us);
-            }
-        }
-    }
-
-    /// Lets the windows settle. Returns the quiet client's worst latency in milliseconds, and the throughput as a
-    /// percentage of [`RATE`].
-    fn measure(&mut self, sync_us: u64) -> (u64, u64) {
-        const MEASURED_US: u64 = 1_000_000;
-        self.run(500_000 + 100 * sync_us, sync_us);
-        self.run(MEASURED_US, sync_us);
-        let cost: u64 = self.cost_by_member.iter().sum();
-        (
-            self.quiet_latency_max_us / 1000,
-            cost * 100 / (RATE * MEASURED_US),
-        )
-    }
+/// The outcome with the scheduler, and without it.
+fn paired<T>(scenario: impl Fn(Cluster) -> T) -> (T, T) {
+    (scenario(Cluster::scheduled()), scenario(Cluster::default()))
 }
 
 #[test]
@@ -170,7 +53,7 @@ fn the_window_follows_a_disk_that_turns_slow_and_then_fast() {
 fn a_flood_that_starts_later_at_another_member_gets_its_share() {
     let mut cluster = Cluster::flooded([4000, 0, 0], SMALL);
     cluster.measure(500);
-    (0..4000).for_each(|caller| cluster.call(1, 1 + caller % 6, SMALL));
+    cluster.flood([0, 4000, 0], SMALL);
     let (latency_ms, _) = cluster.measure(500);
     let [first, second, _] = cluster.cost_by_member;
     println!("{latency_ms} ms, {first} and {second}");
@@ -185,4 +68,125 @@ fn followers_get_their_share_although_their_latency_is_higher() {
     let [leader, first, second] = cluster.cost_by_member;
     println!("{latency_ms} ms, {percent} %, {leader}, {first} and {second}");
     assert!(latency_ms <= 40 && leader <= 2 * first.min(second));
+}
+
+#[test]
+fn below_capacity_a_jump_of_the_commit_time_costs_at_most_two_commits_more() {
+    for (sync_us, round_trip_us) in SLOW_COMMITS_US {
+        for pods in [
+            [150, 0, 0],
+            [50; 3],
+            [150; 3],
+            [0, 1000, 0],
+            [1000; 3],
+            [4000, 0, 0],
+        ] {
+            for jump_us in [1_000_000, 1_130_000, 2_050_000] {
+                let (own_us, plain_us) = paired(|mut cluster| {
+                    cluster.pods_per_second = pods;
+                    cluster.run(jump_us, 500);
+                    cluster.round_trip_us = round_trip_us;
+                    cluster.run(3_000_000, sync_us);
+                    cluster.latency_max_us
+                });
+                let allowed_us = match pods.iter().sum() {
+                    // A load below the floor does not wait for any commit.
+                    ..=150u64 => 10_000,
+                    151..=1000 => 2 * plain_us,
+                    // At half of the capacity or more, the writes that have waited make a large batch.
+                    _ => 2 * plain_us + 130_000,
+                };
+                assert!(
+                    own_us <= plain_us + allowed_us,
+                    "{pods:?} at {jump_us}, {sync_us} + {round_trip_us}: {own_us} and {plain_us}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_burst_on_a_cold_window_completes_within_the_request_timeout() {
+    for (sync_us, round_trip_us) in SLOW_COMMITS_US {
+        for (writes, cost) in [
+            ([20_000, 0, 0], SMALL),
+            ([0, 1000, 0], LARGE),
+            ([2000; 3], POD),
+            ([30; 3], 1 << 20),
+        ] {
+            let mut cluster = Cluster::scheduled();
+            cluster.run(1_000_000, 500);
+            cluster.round_trip_us = round_trip_us;
+            cluster.burst(writes, cost);
+            cluster.run(6_000_000, sync_us);
+            println!(
+                "{writes:?} of {cost}, {sync_us} + {round_trip_us}: {} us",
+                cluster.latency_max_us
+            );
+            assert!(cluster.cost_by_member == writes.map(|it| it * cost));
+        }
+    }
+}
+
+#[test]
+fn at_a_distance_a_flood_keeps_its_rate_and_a_quiet_client_gains() {
+    for (sync_us, round_trip_us) in SLOW_COMMITS_US {
+        for callers in [[300, 0, 0], [0, 300, 0], [100; 3]] {
+            let (own, plain) = paired(|mut cluster| {
+                (cluster.forward_us, cluster.round_trip_us) = (round_trip_us / 2, round_trip_us);
+                cluster.apply_ns = 25;
+                cluster.flood(callers, LARGE);
+                cluster.measure(sync_us);
+                cluster.run(10_000_000, sync_us);
+                (
+                    cluster.quiet_latency_max_us,
+                    cluster.cost_by_member.iter().sum::<u64>(),
+                )
+            });
+            // With the longest commit times, the whole flood fits into the window.
+            let allowed_us = match sync_us + round_trip_us {
+                ..100_000 => plain.0,
+                commit_us => plain.0 + 2 * commit_us,
+            };
+            assert!(
+                own.0 <= allowed_us && own.1 >= plain.1 * 9 / 10,
+                "{callers:?}, {sync_us} + {round_trip_us}: {own:?} and {plain:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_queue_is_not_taken_for_distance_with_slow_applies_wrong_clocks_or_stalls() {
+    for callers in [[4000, 0, 0], [1300; 3]] {
+        for (apply_ns, skew_us, stall_us) in [
+            (100, 0, 500),
+            (25, 77_000, 500),
+            (25, 0, 300_000),
+            (25, 77_000, 50_000),
+        ] {
+            let mut cluster = Cluster::flooded(callers, SMALL);
+            (cluster.apply_ns, cluster.skew_us) = (apply_ns, [0, skew_us, 5 * skew_us]);
+            cluster.run(1_000_000, 500);
+            for run in 0..10 {
+                cluster.run(stall_us, stall_us);
+                let (latency_ms, _) = cluster.measure(500);
+                assert!(
+                    latency_ms <= 40,
+                    "{callers:?}, {apply_ns}, {skew_us}, {stall_us}: {latency_ms} ms in run {run}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_flood_does_not_inherit_the_steady_rate_of_cheaper_writes() {
+    let mut cluster = Cluster::scheduled();
+    cluster.pods_per_second = [4000, 0, 0];
+    cluster.run(1_000_000, 500);
+    (cluster.pods_per_second, cluster.apply_ns) = ([0; 3], 50);
+    cluster.flood([4000, 0, 0], SMALL);
+    cluster.run(2_000_000, 500);
+    assert!(cluster.quiet_latency_max_us <= 40_000);
 }

@@ -4,9 +4,12 @@ use crate::api::admit::costly::COSTLY_NS;
 use prost::Message;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::request_op::Request;
+use std::num::NonZeroU64;
 
-/// Replicating and applying one more key takes about as long as this many more bytes.
+/// Replicating and applying one more entry takes about as long as this many more bytes.
 pub(super) const KEY_COST: u64 = 2 << 10;
+/// The same for each further put of a transaction, which shares the call and the entry.
+const FURTHER_PUT_COST: u64 = 512;
 /// The apply time that counts as one byte, in the nominal nanoseconds of [`rusd_state::kv::cost`].
 const APPLY_NS_PER_BYTE: u64 = 10;
 
@@ -15,24 +18,22 @@ const APPLY_NS_PER_BYTE: u64 = 10;
 pub(in crate::api) struct Weight {
     /// Its share of the window.
     pub(super) cost: u64,
-    /// Whether its deletes and compares take so long that it must also wait in [`costly`](crate::api::admit::costly).
-    pub(super) is_costly: bool,
+    /// The apply time of its deletes and compares, if it must also wait in [`costly`](crate::api::admit::costly).
+    pub(super) costly_ns: Option<NonZeroU64>,
     /// Whether it adds data. Other writes are accepted even when memory has run out.
     pub(super) grows: bool,
 }
 
 impl Weight {
     fn new(bytes: usize, keys: u64, apply_ns: u64, grows: bool) -> Self {
-        // Costly writes go one at a time. Their apply time would close the window to everybody else.
-        let is_costly = apply_ns > COSTLY_NS;
-        let apply_cost = if is_costly {
-            0
-        } else {
-            apply_ns / APPLY_NS_PER_BYTE
+        // Costly writes have a limit of their own. Their apply time would close the window to everybody else.
+        let (costly_ns, apply_cost) = match apply_ns > COSTLY_NS {
+            true => (NonZeroU64::new(apply_ns), 0),
+            false => (None, apply_ns / APPLY_NS_PER_BYTE),
         };
         Self {
-            cost: bytes as u64 + keys.max(1) * KEY_COST + apply_cost,
-            is_costly,
+            cost: bytes as u64 + KEY_COST + keys.saturating_sub(1) * FURTHER_PUT_COST + apply_cost,
+            costly_ns,
             grows,
         }
     }
@@ -47,7 +48,7 @@ impl Weight {
 
     pub(in crate::api) const LEASE_GRANT: Self = Self {
         cost: KEY_COST,
-        is_costly: false,
+        costly_ns: None,
         grows: true,
     };
 

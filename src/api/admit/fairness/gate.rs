@@ -7,15 +7,17 @@ use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::api::ClientKey;
 use crate::listen::memory::had_large_message;
 use crate::process::Pressure;
-use rusd_messages::{MemoryBudget, Overload, RaftStatus};
+use rusd_messages::{Index, MemoryBudget, Overload, RaftStatus};
 use rusd_proto::EtcdError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
 
 /// Under pressure that large messages cause, waiting writes get a turn while less than this is in flight.
 const SMALL_WINDOW_COST: u64 = 64 << 10;
+/// Waiting writes stay here while more committed entries are unapplied. At twice as many, Raft would refuse them.
+const UNAPPLIED_MAX: u64 = 2_500;
 /// While writes wait, the scheduler gets the time this often. An idle or uncontended member has no timer.
 const TICK: Duration = Duration::from_millis(5);
 
@@ -30,6 +32,7 @@ struct State {
 pub(in crate::api) struct Gate {
     state: Mutex<State>,
     raft: Arc<RaftStatus>,
+    applied: watch::Receiver<Index>,
     rations: Rations,
     started: Instant,
     /// The wall-clock time at `started`.
@@ -37,7 +40,11 @@ pub(in crate::api) struct Gate {
 }
 
 impl Gate {
-    pub(in crate::api) fn new(raft: Arc<RaftStatus>, memory: &MemoryBudget) -> Arc<Self> {
+    pub(in crate::api) fn new(
+        raft: Arc<RaftStatus>,
+        applied: watch::Receiver<Index>,
+        memory: &MemoryBudget,
+    ) -> Arc<Self> {
         let scheduler = Scheduler::new(Bounds {
             window_max: memory.clients.write_window as u64,
             places: memory.clients.write_places as u64,
@@ -49,6 +56,7 @@ impl Gate {
                 is_ticking: false,
             }),
             raft,
+            applied,
             rations: Rations::new(memory),
             started: Instant::now(),
             started_us: UNIX_EPOCH.elapsed().map_or(0, micros),
@@ -90,8 +98,7 @@ impl Gate {
             }
             let (sender, turn) = oneshot::channel();
             if state.scheduler.enqueue(key, weight.cost, sender).is_err() {
-                METRICS.refused_by_queue.inc();
-                return Err(Overload::WriteQueue.refuse());
+                return Err(refuse_for_queue());
             }
             let is_ticking = std::mem::replace(&mut state.is_ticking, true);
             self.give_turns(state);
@@ -104,6 +111,22 @@ impl Gate {
         let waited_us = self.now_us().saturating_sub(arrived_us);
         METRICS.waited.observe(waited_us as f64 / 1e6);
         Ok(self.pass(ticket))
+    }
+
+    /// Waits for `turn` while a write could still commit within `time`. A later one would be applied, and still fail.
+    pub(super) async fn in_time<T>(
+        &self,
+        time: Duration,
+        turn: impl Future<Output = Result<T, EtcdError>>,
+    ) -> Result<T, EtcdError> {
+        let (mut turn, half) = (std::pin::pin!(turn), time / 2);
+        if let Ok(turn) = timeout(half, &mut turn).await {
+            return turn;
+        }
+        let latency = Duration::from_micros(self.lock().scheduler.latency_us());
+        let reserve = (2 * latency).max(time / 10);
+        (timeout(half.saturating_sub(reserve), turn).await)
+            .unwrap_or_else(|_| Err(refuse_for_queue()))
     }
 
     /// Reads the memory use, and what causes any pressure.
@@ -147,6 +170,9 @@ impl Gate {
     /// Under the lowest memory pressure, waiting writes go one at a time. If large messages cause the pressure, that
     /// applies to large writes only, and up to the last level.
     fn holds_queue(&self, state: &State) -> bool {
+        if self.has_unapplied_over(UNAPPLIED_MAX) {
+            return true;
+        }
         if !self.is_held(Pressure::None) {
             return false;
         }
@@ -155,6 +181,13 @@ impl Gate {
             true => in_flight >= SMALL_WINDOW_COST || self.is_held(Pressure::Full),
             false => in_flight > 0 || self.is_held(Pressure::Slowed),
         }
+    }
+
+    /// Whether more committed entries than these are unapplied. Raft's own figure is cheaper to read, but is stale
+    /// while a sole voter syncs.
+    pub(super) fn has_unapplied_over(&self, entries: u64) -> bool {
+        let needed = self.raft.committed().0.saturating_sub(entries);
+        self.raft.applied().0 < needed && self.applied.borrow().0 < needed
     }
 
     fn is_held(&self, tolerated: Pressure) -> bool {
@@ -169,6 +202,11 @@ impl Gate {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn refuse_for_queue() -> EtcdError {
+    METRICS.refused_by_queue.inc();
+    Overload::WriteQueue.refuse()
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -266,15 +304,19 @@ mod tests {
         client: ClientId(1),
         connection: ConnectionId(1),
     };
-    /// More than the initial window.
+    /// The largest window.
     const LARGE: Weight = Weight {
-        cost: 1 << 20,
-        is_costly: false,
+        cost: 32 << 20,
+        costly_ns: None,
         grows: true,
     };
 
     fn gate(memory: MemoryLimit) -> Arc<Gate> {
-        Gate::new(Arc::default(), &MemoryBudget::of(memory))
+        Gate::new(
+            Arc::default(),
+            watch::channel(Index(0)).1,
+            &MemoryBudget::of(memory),
+        )
     }
 
     #[tokio::test(start_paused = true)]
@@ -303,6 +345,32 @@ mod tests {
         resumed.unwrap().unwrap().finish(true);
         let stopped = tokio::time::timeout(4 * TICK, std::future::pending::<()>()).await;
         assert!(stopped.is_err() && !gate.lock().is_ticking);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_is_refused_only_when_it_can_no_longer_commit_in_time() {
+        let never = std::future::pending::<Result<(), EtcdError>>;
+        for (latency_ms, waits_ms) in [(10, 6_300), (1_000, 5_000), (3_000, 3_500)] {
+            let gate = gate(MemoryLimit::NONE);
+            let pass = gate.try_enter(LARGE).unwrap();
+            tokio::time::advance(Duration::from_millis(latency_ms)).await;
+            pass.finish(true);
+            let arrived = Instant::now();
+            let refused = gate.in_time(Duration::from_secs(7), never()).await;
+            assert_eq!(refused, Err(EtcdError::TooManyRequests));
+            assert_eq!(arrived.elapsed().as_millis(), waits_ms);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_keep_waiting_while_raft_might_refuse_them_for_its_backlog() {
+        let ((applied, receiver), last) = (watch::channel(Index(0)), Index(UNAPPLIED_MAX + 1));
+        let gate = Gate::new(Arc::default(), receiver, &MemoryBudget::AMPLE);
+        gate.raft.set_committed(last);
+        let mut held = Box::pin(gate.enter(KEY, LARGE, 1));
+        assert!(timeout(4 * TICK, &mut held).await.is_err());
+        applied.send_replace(last);
+        assert!(timeout(2 * TICK, held).await.unwrap().is_ok());
     }
 
     #[cfg(target_os = "linux")]

@@ -6,13 +6,15 @@
 //! ```text
 //!   put, delete, txn, grant, revoke --> gate --> Raft        compaction, membership, auth, alarms --> Raft
 //!                                        |
-//!                                    scheduler --+-- window   how much may be in Raft
+//!                                    scheduler --+-- window   how much may be in Raft, from base and floor
 //!                                                +-- queue    which write is next
 //! ```
 //!
-//! `scheduler`, `window` and `queue` are pure. `tests/fairness` drives them with golden scripts and a simulated log.
+//! The scheduler and its parts are pure. `tests/server/fairness` drives them with golden scripts and a simulated log.
 
+mod base;
 mod cost;
+mod floor;
 mod gate;
 mod metrics;
 mod queue;
@@ -29,9 +31,8 @@ use crate::api::auth::Principal;
 use crate::api::consensus::Consensus;
 use crate::api::proposal::Proposal;
 use crate::api::{Api, Caller, ClientKey};
-use metrics::METRICS;
-use rusd_messages::Overload;
 use rusd_proto::EtcdError;
+use std::time::Instant;
 
 impl Api {
     /// Proposes a client's write when it is its turn, and waits until it is applied.
@@ -42,7 +43,7 @@ impl Api {
         weight: Weight,
         request: P,
     ) -> Result<P::Reply, EtcdError> {
-        if !weight.is_costly
+        if weight.costly_ns.is_none()
             && let Some(pass) = self.write_gate.try_enter(weight)
         {
             let consensus = Consensus::of(&self.context);
@@ -63,24 +64,22 @@ impl Api {
     ) -> Result<P::Reply, EtcdError> {
         let key = ClientKey::of(caller, who.user.as_deref());
         let consensus = Consensus::of(&self.context);
+        let is_applying = || self.write_gate.has_unapplied_over(0);
         let turns = async {
-            let turn = match weight.is_costly {
-                true => Some(self.costly_writes.turn(key).await?),
-                false => None,
+            let turn = match weight.costly_ns {
+                Some(ns) => Some(self.costly_writes.turn(key, ns.get(), is_applying).await?),
+                None => None,
             };
             let members = self.context.published.load().members.len();
             Ok::<_, EtcdError>((turn, self.write_gate.enter(key, weight, members).await?))
         };
         let answer = consensus.in_time(async {
-            // A write that is proposed just before its timeout would be applied, and still fail.
-            let wait_max = consensus.limits().request_timeout / 2;
-            let Ok(turns) = tokio::time::timeout(wait_max, turns).await else {
-                METRICS.refused_by_queue.inc();
-                return Err(Overload::WriteQueue.refuse());
-            };
-            let (turn, pass) = turns?;
+            let timeout = consensus.limits().request_timeout;
+            let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+            let time = caller.deadline.map_or(timeout, left).min(timeout);
+            let (turn, pass) = self.write_gate.in_time(time, turns).await?;
             let answer = consensus.propose_for(who, request, turn).await;
-            pass.finish(answer.is_ok() && !weight.is_costly);
+            pass.finish(answer.is_ok() && weight.costly_ns.is_none());
             answer
         });
         answer.await

@@ -4,7 +4,8 @@
 //!
 //! 1. [`Scheduler::admit`]: the window has room, and no write waits. The client is not even looked at.
 //! 2. [`Scheduler::admit_express`]: the write is small, and its connection has none waiting and few in this lane.
-//! 3. [`Scheduler::enqueue`]: it waits for its turn, which [`Scheduler::next`] gives.
+//! 3. [`Scheduler::enqueue`]: it waits for its turn, which [`Scheduler::next`] gives within the window or at
+//!    the floor's rate.
 
 use super::queue::Queue;
 use super::window::{Sample, Window};
@@ -19,9 +20,9 @@ const EXPRESS_MAX: usize = 32;
 const EXPRESS_PER_CLIENT_MAX: usize = 16;
 /// The same for one connection.
 const EXPRESS_PER_CONNECTION_MAX: usize = 4;
-/// A full window drains to this share before it is filled again. Turns then come in groups, and each group shares one
-/// sync and one message to each peer. One turn for each reply would make many small batches.
-const REFILL_PERCENT: u64 = 50;
+/// A full window drains by half, or by this much, before it is filled again. Turns then come in groups, and each group
+/// shares one sync and one message to each peer. One turn for each reply would make many small batches.
+const REFILL_MAX: u64 = 1 << 20;
 /// While little is in flight, one write in so many is timed.
 const TIMED_EVERY: u32 = 16;
 /// If writes wait and none gets a turn for this long, those in flight are presumed lost, as after a leader change.
@@ -78,9 +79,10 @@ pub struct Status {
 pub struct Scheduler<T> {
     window: Window,
     in_flight: u64,
-    /// The window was full, and is not down to [`REFILL_PERCENT`] yet.
+    /// The window was full, and has not drained yet: see [`REFILL_MAX`].
     is_draining: bool,
     queue: Queue<T>,
+    waiting_cost: u64,
     places_taken: u64,
     places: u64,
     express: Vec<ClientKey>,
@@ -93,6 +95,8 @@ pub struct Scheduler<T> {
     /// After a stall, one window of writes is admitted even if writes are held.
     ignores_hold: bool,
     admissions: u32,
+    /// The time of the last tick.
+    now_us: u64,
 }
 
 fn places(cost: u64) -> u64 {
@@ -107,6 +111,7 @@ impl<T> Scheduler<T> {
             in_flight: 0,
             is_draining: false,
             queue: Queue::new(),
+            waiting_cost: 0,
             places_taken: 0,
             places: bounds.places,
             express: Vec::with_capacity(EXPRESS_MAX),
@@ -115,13 +120,14 @@ impl<T> Scheduler<T> {
             stalled_since_us: None,
             ignores_hold: false,
             admissions: 0,
+            now_us: 0,
         }
     }
 
     /// Admits a write if nothing is in its way. `is_held` says that the member is short of memory or its storage
     /// engine is behind. Then only the express lane is open.
     pub fn admit(&mut self, cost: u64, is_held: bool) -> Option<Ticket> {
-        let is_free = !is_held && self.queue.len() == 0 && self.in_flight < self.window.size();
+        let is_free = !is_held && self.queue.len() == 0 && self.in_flight < self.window.limit();
         is_free.then(|| self.issue(cost))
     }
 
@@ -156,6 +162,7 @@ impl<T> Scheduler<T> {
             return Err(caller);
         }
         self.places_taken += places(cost);
+        self.waiting_cost += cost;
         self.queue.push(key, cost, caller);
         Ok(())
     }
@@ -164,20 +171,24 @@ impl<T> Scheduler<T> {
     /// whose callers have gone are dropped. `is_held` is as for [`admit`](Self::admit).
     pub fn next(&mut self, is_held: bool, is_wanted: impl Fn(&T) -> bool) -> Option<(T, Ticket)> {
         while self.queue.len() > 0 {
-            let size = self.window.size();
+            let size = self.window.limit();
             self.is_draining = self.in_flight >= size
-                || self.is_draining && self.in_flight > size * REFILL_PERCENT / 100;
+                || self.is_draining && self.in_flight > size - REFILL_MAX.min(size / 2);
             if self.is_draining {
                 self.window.is_limiting();
                 self.ignores_hold = false;
-                return None;
+                if !self.window.is_below_floor(self.now_us, self.in_flight) {
+                    return None;
+                }
             }
             if is_held && !self.ignores_hold {
                 return None;
             }
             let (cost, caller) = self.queue.pop()?;
             self.places_taken -= places(cost);
+            self.waiting_cost -= cost;
             if is_wanted(&caller) {
+                (self.window).gave_turn(self.now_us, cost, self.waiting_cost, self.is_draining);
                 self.stalled_since_us = None;
                 return Some((caller, self.issue(cost)));
             }
@@ -217,6 +228,7 @@ impl<T> Scheduler<T> {
 
     /// The time. It is needed before a write takes way 2 or 3, and every few milliseconds while writes wait.
     pub fn tick(&mut self, now_us: u64) {
+        self.now_us = now_us;
         while self.abandoned.front().is_some_and(|(at, _)| *at <= now_us)
             && let Some((_, ticket)) = self.abandoned.pop_front()
         {
@@ -244,6 +256,11 @@ impl<T> Scheduler<T> {
             waiting: self.queue.len(),
             target_us: self.window.target_us(),
         }
+    }
+
+    /// How long a write has lately taken from its proposal to its reply.
+    pub(super) fn latency_us(&self) -> u64 {
+        self.window.latency_us
     }
 
     fn issue(&mut self, cost: u64) -> Ticket {

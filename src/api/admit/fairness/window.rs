@@ -7,8 +7,10 @@
 //! get the larger window that they need. All members feed one log and see the same queue in their latency. Each of them
 //! therefore shrinks its own window, without a message between them.
 //!
-//! A long flood hides a base latency that has fallen. So while the target is above its minimum, members *probe*: every
-//! few seconds they use the smallest window for a few round trips. They do so at the same wall-clock time.
+//! [`base`](super::base) measures that latency. Until it has, the [`floor`](super::floor) keeps writes flowing.
+
+use super::base::{Base, Load};
+use super::floor::{FLOOR_PER_MS, Floor};
 
 /// A few dozen small writes. One write is always admitted, whatever its cost.
 const WINDOW_MIN: u64 = 64 << 10;
@@ -21,28 +23,9 @@ const WINDOW_STEP: u64 = 8 << 10;
 const CATCH_UP_MAX: u64 = 192 << 10;
 /// At a latency of so many targets, a window does not catch up. It must be able to reach its minimum.
 const CATCH_UP_TARGETS_MAX: u64 = 3;
-/// No target is lower. Below it, batches become so small that they cost throughput.
-const TARGET_US_MIN: u64 = 10_000;
-/// With group commit, a write waits for the sync in progress and then for its own. The target allows for both, and for
-/// the work on a large batch.
-const TARGET_PERCENT_OF_BASE: u64 = 350;
-/// With no more than this cost in flight in the whole cluster, latency is base latency.
-const LIGHT_LOAD: u64 = 128 << 10;
 /// A member keeps a window of this fraction of the other members' load. Otherwise a member with a higher target, or an
 /// etcd member, would take all capacity. Up to ten members can still shrink their windows together.
 const OTHERS_LOAD_DIVISOR: u64 = 10;
-/// A sample counts as at most this many targets, so that one slow reply does not decide a round.
-const SAMPLE_TARGETS_MAX: u64 = 4;
-/// In one round, the base latency rises by at most half, plus this.
-const BASE_RISE_US: u64 = 500;
-/// A higher base latency must last this long to count. A short stall of the disk or the CPU does not raise the target.
-const RISE_US: u64 = 500_000;
-/// The time between two probes, at least. Periods are powers of two, so those of members with different targets meet.
-const PROBE_PERIOD_US_MIN: u64 = 1 << 23;
-/// The same in targets.
-const PROBE_PERIOD_TARGETS: u64 = 64;
-/// The length of a probe in targets: enough for the queue to drain, and for a round without it.
-const PROBE_TARGETS: u64 = 3;
 
 /// The measurement of one successful write.
 #[derive(Clone, Copy, Debug)]
@@ -68,14 +51,8 @@ struct Round {
     peak: u64,
     /// Whether a write had to wait for the window.
     was_full: bool,
-}
-
-/// An unloaded latency above the known one, until it has lasted for [`RISE_US`].
-#[derive(Clone, Copy, Debug)]
-struct Rise {
-    started_us: u64,
-    /// The lowest latency of the rounds since.
-    latency_us: u64,
+    /// Its samples are those of a probe, and say nothing about the window.
+    follows_probe: bool,
 }
 
 /// See the module.
@@ -84,11 +61,10 @@ pub(super) struct Window {
     size: u64,
     size_max: u64,
     pub(super) other_members: u64,
-    base_us: u64,
-    /// The latency that the base moves towards.
-    unloaded_us: u64,
-    rise: Option<Rise>,
-    probe_ends_us: u64,
+    /// The latency of the write that ended the last round.
+    pub(super) latency_us: u64,
+    base: Base,
+    floor: Floor,
     round: Round,
 }
 
@@ -99,29 +75,33 @@ impl Window {
             size: WINDOW_INITIAL.min(size_max),
             size_max,
             other_members: 0,
-            base_us: 0,
-            unloaded_us: 0,
-            rise: None,
-            probe_ends_us: 0,
+            latency_us: 0,
+            base: Base::default(),
+            floor: Floor::default(),
             round: Round::default(),
         }
     }
 
     pub(super) fn size(&self) -> u64 {
-        match self.is_probing() {
-            true => WINDOW_MIN,
+        self.size
+    }
+
+    /// Writes are admitted while less than this is in flight. A probe admits one at a time.
+    pub(super) fn limit(&self) -> u64 {
+        match self.base.is_probing() {
+            true => 1,
             false => self.size,
         }
     }
 
     pub(super) fn target_us(&self) -> u64 {
-        TARGET_US_MIN.max(self.base_us.saturating_mul(TARGET_PERCENT_OF_BASE) / 100)
+        self.base.target_us()
     }
 
-    /// Notes the cost in flight after an admission. True if that is enough for the window to matter.
+    /// Notes the cost in flight after an admission. True if the window needs a sample of that write.
     pub(super) fn admitted(&mut self, in_flight: u64) -> bool {
         self.round.peak = self.round.peak.max(in_flight);
-        in_flight >= WINDOW_MIN
+        in_flight >= WINDOW_MIN || self.base.is_probing()
     }
 
     /// A write waits because the window is full.
@@ -129,95 +109,117 @@ impl Window {
         self.round.was_full = true;
     }
 
+    /// Whether the floor gives a turn beyond the window.
+    pub(super) fn is_below_floor(&self, now_us: u64, in_flight: u64) -> bool {
+        in_flight < self.size_max && self.floor.is_due(now_us)
+    }
+
+    /// Counts a turn against the floor. `is_beyond` says that the window was full.
+    pub(super) fn gave_turn(&mut self, now_us: u64, cost: u64, waiting_cost: u64, is_beyond: bool) {
+        let rate = match self.base.is_probing() {
+            true => self.floor.fixed_rate(),
+            false => self.floor.rate(waiting_cost),
+        };
+        (self.floor).pay(now_us, cost.saturating_mul(1000) / rate, is_beyond);
+    }
+
     pub(super) fn finished(&mut self, cost: u64, sample: Option<Sample>) {
         self.round.own_cost += cost;
         let Some(sample) = sample else { return };
-        let longest_us = self.target_us().saturating_mul(SAMPLE_TARGETS_MAX);
         self.round.samples += 1;
-        self.round.latency_sum_us += sample.latency_us.min(longest_us);
+        // One slow reply must not decide a round.
+        self.round.latency_sum_us += sample.latency_us.min(self.base.outlier_us());
         if sample.now_us.saturating_sub(sample.latency_us) >= self.round.started_us {
             self.end_round(sample);
         }
-    }
-
-    /// Takes a lower latency at once. A round that is twice as fast as a rise disproves it.
-    fn follow_unloaded(&mut self, now_us: u64, latency_us: u64, is_unloaded: bool) {
-        let rise = (self.rise.take()).filter(|rise| latency_us > rise.latency_us / 2);
-        if latency_us < self.unloaded_us {
-            self.unloaded_us = latency_us;
-        } else if let Some(mut rise) = rise {
-            rise.latency_us = rise.latency_us.min(latency_us);
-            match is_unloaded && now_us >= rise.started_us + RISE_US {
-                true => self.unloaded_us = rise.latency_us,
-                false => self.rise = Some(rise),
-            }
-        } else if is_unloaded {
-            self.rise = Some(Rise {
-                started_us: now_us,
-                latency_us,
-            });
+        if self.base.starts_probe(sample) {
+            self.start_round(sample);
         }
     }
 
-    /// Moves the base towards the unloaded latency. One outlier moves it little.
-    fn follow_base(&mut self) {
-        self.base_us = match self.unloaded_us < self.base_us {
-            true => self.base_us.midpoint(self.unloaded_us),
-            false => (self.unloaded_us).min(self.base_us + self.base_us / 2 + BASE_RISE_US),
+    /// Returns the previous round.
+    fn start_round(&mut self, at: Sample) -> Round {
+        self.floor.count(self.round.own_cost);
+        let next = Round {
+            started_us: at.now_us,
+            applied_cost_at_start: at.applied_cost,
+            ..Round::default()
         };
+        std::mem::replace(&mut self.round, next)
     }
 
     fn end_round(&mut self, last: Sample) {
-        let next = Round {
-            started_us: last.now_us,
-            applied_cost_at_start: last.applied_cost,
-            ..Round::default()
-        };
-        let was_probing = self.is_probing();
-        let round = std::mem::replace(&mut self.round, next);
-        let latency_us = (round.latency_sum_us / round.samples).max(1);
-        let duration_us = (last.now_us - round.started_us).max(latency_us);
-        // Little's law: the cost in flight is the rate times the latency.
-        let load = |cost: u64| cost.saturating_mul(latency_us) / duration_us;
+        let round = self.start_round(last);
+        self.latency_us = last.latency_us;
+        let mean_us = (round.latency_sum_us / round.samples).max(1);
+        let duration_us = (last.now_us - round.started_us).max(mean_us);
+        let rate = |cost: u64| cost.saturating_mul(1000) / duration_us;
         let applied = (last.applied_cost).saturating_sub(round.applied_cost_at_start);
+        let others_rate = rate(applied.saturating_sub(round.own_cost));
+        self.floor.share(self.other_members, others_rate);
 
-        // Under load the latency includes the queue. A base that followed it would raise the target without end.
-        let cannot_shrink = self.size == WINDOW_MIN && latency_us > self.target_us();
-        let is_light = load(applied).max(round.peak) <= LIGHT_LOAD;
-        self.follow_unloaded(last.now_us, latency_us, is_light || cannot_shrink);
-        self.follow_base();
+        let was_probing = self.base.is_probing();
+        if !was_probing && !round.follows_probe {
+            self.resize(&round, mean_us, in_flight(others_rate, mean_us));
+            // A member that catches up stays above the target, with a window that is still open.
+            let is_open = self.size > self.light_load();
+            let fits = mean_us <= self.target_us() * if is_open { CATCH_UP_TARGETS_MAX } else { 1 };
+            self.base.review(last.now_us, fits);
+            if mean_us <= self.target_us() {
+                self.floor.on_target(last.now_us, round.was_full);
+            }
+        }
+        let own_load = in_flight(rate(round.own_cost), last.latency_us).max(round.peak);
+        let load = self.classify(own_load, in_flight(others_rate, last.latency_us));
+        if self.base.end_round(last, load) {
+            let needed = in_flight(self.floor.rate(0), self.target_us());
+            self.size = self.size.max(needed).min(self.size_max);
+        }
+        if was_probing && !self.base.is_probing() {
+            // The capacity may have fallen below that rate.
+            if self.base.is_in_doubt {
+                self.floor.forget_steady_rate();
+            }
+            self.base.review(last.now_us, true);
+            self.round.follows_probe = true;
+        }
+    }
 
+    fn light_load(&self) -> u64 {
+        in_flight(FLOOR_PER_MS, self.latency_us).max(WINDOW_MIN)
+    }
+
+    fn classify(&self, own_load: u64, others_load: u64) -> Load {
+        let light = self.light_load();
+        if own_load.saturating_add(others_load) <= light {
+            Load::Light
+        } else if others_load <= light.max(own_load.saturating_mul(2 * self.other_members)) {
+            Load::Own
+        } else {
+            Load::Others
+        }
+    }
+
+    fn resize(&mut self, round: &Round, latency_us: u64, others_load: u64) {
         let target_us = self.target_us();
         // A round shows the effect of the window before it. Half of the correction avoids oscillation.
         let corrected = self.size.saturating_mul(target_us.midpoint(latency_us)) / latency_us;
-        let others_load = load(applied.saturating_sub(round.own_cost));
         let average = others_load.checked_div(self.other_members).unwrap_or(0);
         let step = match latency_us < CATCH_UP_TARGETS_MAX * target_us {
             true => WINDOW_STEP + CATCH_UP_MAX.min(average.saturating_sub(self.size)),
             false => WINDOW_STEP,
         };
         let size = match latency_us > target_us {
-            _ if was_probing => self.size,
             _ if round.was_full => corrected.min(self.size + self.size / 2) + step,
             true if round.peak >= WINDOW_MIN => corrected,
             _ => self.size,
         };
         let fair_share = others_load / OTHERS_LOAD_DIVISOR;
         self.size = size.max(fair_share).clamp(WINDOW_MIN, self.size_max);
-        self.plan_probe(last.now_us);
     }
+}
 
-    /// A probe keeps its length when the target falls, so that the other members can finish theirs.
-    fn plan_probe(&mut self, now_us: u64) {
-        let target_us = self.target_us();
-        if target_us > TARGET_US_MIN && !self.is_probing() {
-            let period_us = (PROBE_PERIOD_TARGETS * target_us).next_power_of_two();
-            let boundary_us = now_us - now_us % period_us.max(PROBE_PERIOD_US_MIN);
-            self.probe_ends_us = boundary_us + PROBE_TARGETS * target_us;
-        }
-    }
-
-    fn is_probing(&self) -> bool {
-        self.round.started_us < self.probe_ends_us
-    }
+/// Little's law: the cost in flight is the rate times the latency.
+fn in_flight(cost_per_ms: u64, latency_us: u64) -> u64 {
+    cost_per_ms.saturating_mul(latency_us) / 1000
 }
