@@ -3,7 +3,7 @@
 //! and only while somebody waits for the answer.
 
 use super::auth::Authorizer;
-use super::context::{ask, reply_or_fatal};
+use super::context::{query_for, reply_or_fatal};
 use super::{Caller, ClientKey, check_reply};
 use rusd_messages::Port;
 use rusd_messages::reader::{Read, ReaderId, Slice};
@@ -36,7 +36,7 @@ handles! {
 }
 
 impl Readers<'_> {
-    /// Has something read in turns.
+    /// Has something read in turns. While too many reads run, it waits before its first step.
     pub(super) async fn in_turns<T: Send + 'static>(
         self,
         caller: &Caller,
@@ -53,7 +53,7 @@ impl Readers<'_> {
             Err(error) => Slice::Done(Err(reply_or_fatal(error))),
         };
         let read = |reply| Read::new(reader, reply, slice).for_client(key.client.0);
-        ask(self.read(), read).await
+        query_for(key, self.read(), read).await?
     }
 
     /// Has something read in turns from one view: the newest when the first turn comes. Compaction spares it from `at`
@@ -195,6 +195,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn reads_beyond_the_limit_wait_and_another_connection_passes() {
+        let (world, herd, quiet) = (World::new(), caller(), caller());
+        let readers = Readers::of(world.api.context());
+        let read = |caller| readers.on_a_view(caller, At::Newest, |_, _| Ok(Step::Done(())));
+        let calls = [&herd; 20].into_iter().chain([&quiet]).map(read);
+        let calls = futures_util::future::try_join_all(calls);
+        let mut calls = pin!(tokio::task::unconstrained(calls));
+        // The port has 16 places, so a connection has 4.
+        for running in [5, 4, 4, 4, 4] {
+            assert!(futures_util::FutureExt::now_or_never(calls.as_mut()).is_none());
+            tokio::task::yield_now().await;
+            let mut reads = world.read.all();
+            assert_eq!(reads.len(), running);
+            assert!(reads.iter_mut().all(|read| read.go_on(1).is_none()));
+        }
+        calls.await.unwrap();
+    }
+
+    #[tokio::test]
     async fn nobody_reads_for_a_caller_who_has_gone() {
         let (world, caller) = (filled(), caller());
         let mut call = Box::pin(world.api.range(&caller, everything()));
@@ -206,8 +225,8 @@ mod tests {
         assert!(!read.is_wanted());
     }
 
-    #[tokio::test]
-    async fn costly_writes_go_into_the_log_one_at_a_time_and_others_pass() {
+    #[tokio::test(start_paused = true)]
+    async fn a_costly_write_waits_for_the_previous_one_and_others_pass() {
         let (world, caller) = (filled(), caller());
         let delete = pb::DeleteRangeRequest {
             key: "\0".into(),

@@ -10,6 +10,7 @@ mod damage;
 mod disk_faults;
 mod failing_disk;
 mod fairness;
+mod herds;
 mod process;
 mod small_files;
 #[path = "../support/mod.rs"]

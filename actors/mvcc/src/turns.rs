@@ -23,7 +23,7 @@ use rusd_messages::{Delivery, MemoryBudget, MemoryLimit};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
-/// Reads of one connection that may wait or be under way. More are refused.
+/// Reads of one connection that may run. A client's further reads wait at the port, and do not arrive here.
 pub const READS_PER_CONNECTION_MAX: usize = 1024;
 /// What replies in the making may hold together before large ones wait for each other.
 pub const HELD_BYTES_MAX: u64 = MemoryBudget::AMPLE.clients.reads as u64;

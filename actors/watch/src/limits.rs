@@ -40,7 +40,7 @@ pub const WATCH_BYTES: usize = 256;
 /// Batches of revisions that wait for the hub. Beyond this the state machine says only how far it is, and the
 /// hub reads history.
 pub const COMMITTED_QUEUE: usize = 64;
-/// Streams that wait to be opened; a client finding it full is told `too many requests`.
+/// Streams that wait to be opened; further ones wait at the port.
 pub const OPEN_QUEUE: usize = 4096;
 /// Requests of streams. Never the bound in force: each stream has its credits ([`SINK`]).
 pub const REQUEST_QUEUE: usize = 4096;

@@ -200,8 +200,9 @@ impl Maintenance<'_> {
         let fits = MemoryUse::now().check_copy(MemoryBudget::of_process());
         fits.map_err(EtcdError::Defragment)?;
         let (reply, pending) = Reply::channel();
-        let asked = self.defragment_port().tell(Defragment { reply });
-        asked.map_err(refused)?;
+        let asked = self.defragment_port().send(Defragment { reply });
+        let asked = async { asked.await.map_err(refused) };
+        self.consensus().at_length(asked, || true).await?;
         if !self.stop_serving_on_defragment() {
             return self.consensus().at_length(answered(pending), || true).await;
         }

@@ -20,7 +20,7 @@ pub(crate) mod priority;
 pub use history::{history, spawn_history, spawn_history_for, spawn_history_pool};
 pub use priority::lower_priority;
 
-use crate::turns::{Turn, Turns};
+use crate::turns::{READS_PER_CONNECTION_MAX, Turn, Turns};
 use rusd_messages::reader::Read;
 use rusd_messages::{Delivery, MemoryBudget, Overload, Port};
 use std::io;
@@ -28,8 +28,8 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Large reads that may wait or be under way; a handler that finds no room answers `too many requests`.
-const READS_MAX: usize = 4096;
+/// Clients' large reads that may run. More wait in [`Port::send_for`], which gives a connection a quarter of these.
+const READS_MAX: usize = 4 * READS_PER_CONNECTION_MAX;
 /// What a slice may cost, in nominal nanoseconds: short enough for others to wait for, and long enough for the change
 /// between reads to cost nothing beside it.
 const SLICE_NS: u64 = 1_000_000;

@@ -13,6 +13,7 @@ use rusd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Res
 use rusd_proto::mvccpb::KeyValue;
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::KeyRange;
+use std::ops::ControlFlow;
 use std::sync::LazyLock;
 use tokio::sync::watch;
 
@@ -187,16 +188,41 @@ impl Place {
     }
 
     async fn outwait_others(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
-        let agent = &self.agent;
         loop {
-            let seen = agent
-                .outlast(|| agent.get(self.queue.before(self.created)))
-                .await?;
-            let Some(ahead) = seen.kv else {
-                return agent.outlast(|| self.claim()).await;
-            };
-            self.until_deleted(&ahead.key, seen.header.revision).await?;
+            match self.agent.outlast(|| self.look()).await? {
+                ControlFlow::Break(turn) => return Ok(turn),
+                ControlFlow::Continue((ahead, revision)) => {
+                    self.until_deleted(&ahead, revision).await?
+                }
+            }
         }
+    }
+
+    /// Finds the key ahead and the revision at which it was seen, or else claims the turn. One read serves both.
+    async fn look(
+        &self,
+    ) -> Result<ControlFlow<Option<pb::ResponseHeader>, (Bytes, i64)>, EtcdError> {
+        let [ahead, own] =
+            [self.queue.before(self.created), only(&self.key)].map(Request::RequestRange);
+        // A key of the same name that was made anew stands further back.
+        let txn = self
+            .agent
+            .if_created_at(
+                &self.key,
+                self.created,
+                vec![ahead.clone(), own],
+                vec![ahead],
+            )
+            .await?;
+        let header = txn.header.unwrap_or_default();
+        Ok(match (record(&txn, 0)?, record(&txn, 1)?) {
+            (Some(ahead), _) => ControlFlow::Continue((ahead.key, header.revision)),
+            (None, None) => ControlFlow::Break(None),
+            (None, Some(own)) if own.mod_revision == self.written.revision => {
+                ControlFlow::Break(Some(header))
+            }
+            (None, Some(_)) => ControlFlow::Break(self.claim().await?),
+        })
     }
 
     /// Resumes a watch that a fault has ended. Unlike a read, that needs no quorum.
@@ -216,21 +242,13 @@ impl Place {
         }
     }
 
-    /// Confirms that the key still exists, and that no other call's clean-up can delete it.
+    /// Puts the key again if it still exists, so that no other call's clean-up can delete it.
     async fn claim(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
         let (agent, key) = (&self.agent, &self.key);
-        let own = agent.get(only(key)).await?;
-        // A key of the same name that was made anew stands further back.
-        match own.kv.filter(|kv| kv.create_revision == self.created) {
-            None => Ok(None),
-            Some(kv) if kv.mod_revision == self.written.revision => Ok(Some(own.header)),
-            Some(_) => {
-                let txn = agent
-                    .if_created_at(key, self.created, vec![touch(key)], vec![])
-                    .await?;
-                Ok(txn.header.filter(|_| txn.succeeded))
-            }
-        }
+        let txn = agent
+            .if_created_at(key, self.created, vec![touch(key)], vec![])
+            .await?;
+        Ok(txn.header.filter(|_| txn.succeeded))
     }
 }
 

@@ -28,6 +28,8 @@ struct Member {
     loses_clean_ups: Cell<bool>,
     /// The next proposal times out, and is applied.
     loses_reply: Cell<bool>,
+    /// The reads that a quorum has confirmed.
+    confirmations: Cell<usize>,
 }
 
 impl Member {
@@ -114,12 +116,18 @@ async fn contest(test: impl AsyncFn(&Member)) {
             campaigns,
             loses_clean_ups: false.into(),
             loses_reply: false.into(),
+            confirmations: 0.into(),
         };
         let actors = async {
-            let mut index = Index(0);
+            let (mut index, mut streams) = (Index(0), Vec::new());
             for _ in 0..100_000 {
                 sleep(STEP).await;
                 drop((world.watch_request.all(), world.close.all()));
+                streams.extend(world.open.all());
+                for read in world.read_index.all() {
+                    member.confirmations.update(|count| count + 1);
+                    read.reply.send(Ok(Index(0)));
+                }
                 let Some(proposed) = world.propose.next() else {
                     continue;
                 };
@@ -148,7 +156,7 @@ async fn contest(test: impl AsyncFn(&Member)) {
                     true => Err(EtcdError::Timeout),
                     false => result,
                 });
-                world.open.all().into_iter().for_each(wake);
+                streams.drain(..).for_each(wake);
             }
         };
         let client = async {
@@ -253,6 +261,17 @@ async fn a_shutdown_waits_until_the_keys_of_waiters_are_deleted() {
         assert_eq!(member.api.revision(), before + 1);
         assert_eq!(waiter.await.unwrap().unwrap_err().code(), Code::Unavailable);
         assert!(!member.key_stays().await);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_wins_after_one_round_trip() {
+    contest(async |member| {
+        let waiter = member.enter(2).await;
+        member.api.context().raft.set_reads_are_local(false);
+        member.passes_to(waiter).await;
+        assert_eq!(member.confirmations.get(), 1);
     })
     .await;
 }

@@ -16,8 +16,9 @@ use crate::api::context::{Limits, WatchPorts, refused};
 use crate::api::observe::metrics::Received;
 use crate::api::observe::observed::Observed;
 use crate::api::observe::usage::Creating;
-use crate::api::{Answers, Api, Caller, Context, Rpc};
+use crate::api::{Answers, Api, Caller, ClientKey, Context, Rpc};
 use futures_core::Stream;
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt, unfold};
 use rusd_messages::Port;
 use rusd_messages::watch::{
     Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
@@ -31,10 +32,12 @@ use rusd_storage::{ReadAt, Views};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use tokio_stream::StreamExt;
+use tokio::sync::Semaphore;
 
 /// Never the bound in force: each stream is in at most one message.
 const WAKE_QUEUE: usize = 1024;
+/// The requests of one stream that are checked at a time. A request counts once for each KiB.
+const CHECKS_MAX: usize = 16;
 
 /// What the watch streams of a member share.
 #[derive(Debug, Default)]
@@ -68,11 +71,12 @@ impl Api {
     {
         self.streaming(Rpc::Watch, caller, async {
             self.open_stream(caller, self.metered(caller, requests))
+                .await
         })
         .await
     }
 
-    fn open_stream<R>(&self, caller: &Caller, requests: R) -> Result<Responses, EtcdError>
+    async fn open_stream<R>(&self, caller: &Caller, requests: R) -> Result<Responses, EtcdError>
     where
         R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin + 'static,
     {
@@ -90,8 +94,11 @@ impl Api {
             ..hub.sink_limits
         };
         let (sink, reader, credits) = sink(limits);
+        let key = ClientKey::of(caller, self.client_user(caller).as_deref());
+        // A call that is canceled here must leave no stream in the hub.
         hub.open
-            .tell(OpenStream { stream, sink })
+            .send_while_polled(key.client.0, key.connection.0, OpenStream { stream, sink })
+            .await
             .map_err(refused)?;
         let usage = self.usage.watches();
         let requests = Requests {
@@ -134,7 +141,7 @@ fn wake_streams_from_here(wake_through: &Port<WakeThrough>) {
 /// Resolves to the reason when the stream is to end before its client goes away.
 async fn until_over<R>(requests: Requests<R>) -> EtcdError
 where
-    R: Stream<Item = Result<WatchRequest, EtcdError>> + Unpin,
+    R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin,
 {
     let (context, requires_leader) = (requests.context.clone(), requests.caller.requires_leader);
     tokio::select! {
@@ -157,20 +164,72 @@ struct Requests<R> {
 
 impl<R> Requests<R>
 where
-    R: Stream<Item = Result<WatchRequest, EtcdError>> + Unpin,
+    R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin,
 {
     /// Tells the hub every request. A client that has no more of them keeps its watches: this returns only
     /// when something is wrong.
     async fn take_all(mut self) -> EtcdError {
-        let hub = Watches::of(&self.context).hub().request.clone();
+        let (stream, context, caller) = (self.stream, self.context.clone(), self.caller.clone());
+        let (hub, room) = (
+            &Watches::of(&context).hub().request,
+            Semaphore::new(CHECKS_MAX),
+        );
+        let mut checked = self.checked(&context, &caller, &room);
+        loop {
+            let request = match checked.next().await.unwrap_or(Err(EtcdError::Stopped)) {
+                Ok(request) => request,
+                Err(error) => return error,
+            };
+            if let Err(error) = hub.deliver(FromStream { stream, request }) {
+                return refused(error);
+            }
+        }
+    }
+
+    /// The requests in order. A member catches up before it refuses a watch, so they are checked concurrently to share
+    /// that round trip.
+    fn checked<'a>(
+        &'a mut self,
+        context: &'a Context,
+        caller: &'a Caller,
+        room: &'a Semaphore,
+    ) -> BoxStream<'a, Result<StreamRequest, EtcdError>> {
+        let checks = unfold(self, move |this| async move {
+            // A large request stays the last one read, because only that one counts against the memory for requests.
+            drop(room.acquire().await);
+            let union = this.next().await;
+            // An error takes all the room too, so that nothing is read after it.
+            let kib = union
+                .as_ref()
+                .map_or(CHECKS_MAX, |it| it.encoded_len() / 1024);
+            let held = room.acquire_many((kib + 1).min(CHECKS_MAX) as u32).await;
+            // Boxed, so that an idle stream keeps no room for it.
+            let check = Box::pin(async move {
+                let union = union?;
+                let refusal = match &union {
+                    RequestUnion::CreateRequest(create) => refusal(context, caller, create).await?,
+                    _ => None,
+                };
+                Ok((union, refusal, held))
+            });
+            Some((check, this))
+        });
+        checks
+            .buffered(CHECKS_MAX)
+            .map_ok(move |(union, refusal, _held)| Watches::of(context).typed(union, refusal))
+            .boxed()
+    }
+
+    /// The next request, once the stream has a credit for it.
+    async fn next(&mut self) -> Result<RequestUnion, EtcdError> {
         loop {
             let union = match self.requests.next().await {
                 Some(Ok(request)) => request.request_union,
                 None => std::future::pending().await,
                 Some(Err(error)) if error.code() == Code::Canceled => {
-                    return EtcdError::WatchCanceled;
+                    return Err(EtcdError::WatchCanceled);
                 }
-                Some(Err(error)) => return error,
+                Some(Err(error)) => return Err(error),
             };
             self.received.message();
             // Requests of no known kind are ignored (W-01).
@@ -178,30 +237,21 @@ where
                 continue;
             };
             if !self.credits.take().await {
-                return EtcdError::Stopped;
+                return Err(EtcdError::Stopped);
             }
-            let refusal = match &union {
-                RequestUnion::CreateRequest(create) => {
-                    self.creating.push(&create.key);
-                    match refusal(&self.context, &self.caller, create).await {
-                        Ok(refusal) => refusal,
-                        Err(error) => return error,
-                    }
-                }
-                _ => None,
-            };
-            let request = self.typed(union, refusal);
-            let stream = self.stream;
-            if let Err(error) = hub.deliver(FromStream { stream, request }) {
-                return refused(error);
+            if let RequestUnion::CreateRequest(create) = &union {
+                self.creating.push(&create.key);
             }
+            return Ok(union);
         }
     }
+}
 
-    fn typed(&self, union: RequestUnion, refusal: Option<WatchRefusal>) -> StreamRequest {
+impl Watches<'_> {
+    fn typed(self, union: RequestUnion, refusal: Option<WatchRefusal>) -> StreamRequest {
         match union {
             RequestUnion::CreateRequest(request) => {
-                let view = Watches::of(&self.context).views().peek();
+                let view = self.views().peek();
                 let seen = Seen {
                     revision: view.revision().0,
                     compacted_revision: view.compacted_revision().0,
