@@ -4,7 +4,7 @@
 # namespaces and on overlays, so nothing is left on the machine. ARTIFACTS names another folder than target/artifacts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
+source scripts/internal/targets.sh
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 artifacts=$(realpath -m "${ARTIFACTS:-target/artifacts}")
 

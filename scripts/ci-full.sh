@@ -20,9 +20,9 @@ else
     unset "${!RUSD_@}" "${!DIFF_@}" GOFLAGS PROFILE UPDATE_GOLDENFILES
     [[ ${PGO:-} == 1 ]] || unset PGO
 fi
-source scripts/ci-steps.sh
-source scripts/ci-record.sh
-source scripts/targets.sh
+source scripts/internal/ci-steps.sh
+source scripts/internal/ci-record.sh
+source scripts/internal/targets.sh
 share_go_builds
 
 # Builds the shipped programs for a processor, and notes them for the record. Sets $programs to their directory.
@@ -158,7 +158,7 @@ step_musl() {
     scripts/platforms.sh musl
 }
 
-step_install() { scripts/check-install.sh; }
+step_install() { scripts/internal/check-install.sh; }
 
 step_kubernetes() {
     use_shipped

@@ -5,7 +5,7 @@
 #   scripts/deb.sh --tool                               only builds cargo-deb, if there is none on the PATH
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
+source scripts/internal/targets.sh
 
 PATH="$PATH:$PWD/target/cargo-deb/bin"
 if ! command -v cargo-deb >/dev/null; then
@@ -28,6 +28,6 @@ for program in rusd rusdutl rusdctl; do
     "$built/$program" completion fish >$share/fish/$program.fish
 done
 gzip -9n <CHANGELOG.md >$share/changelog.gz
-scripts/dependencies.py licenses | gzip -9n >$share/licenses.txt.gz
+scripts/internal/dependencies.py licenses | gzip -9n >$share/licenses.txt.gz
 cargo deb --package rusd --target "$triple" --output "$output/" --no-build --no-strip --locked \
     --compress-type gzip --compress-system

@@ -12,8 +12,8 @@
 # vectorized.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
-source scripts/sources.sh
+source scripts/internal/targets.sh
+source scripts/internal/sources.sh
 
 arch=${1:-$host_arch} profile=${PROFILE:-dist}
 machine=$(machine_of "$arch")

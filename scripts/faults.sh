@@ -35,7 +35,7 @@ esac
 target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
 etcd=${ETCD_BIN:-target/go-bin/etcd}
 [[ -x $etcd ]] || scripts/go-tools.sh
-[[ -x $etcd-3.6 ]] || scripts/older-etcd.sh
+[[ -x $etcd-3.6 ]] || scripts/internal/older-etcd.sh
 [[ -n ${RUSD_BIN:-} ]] || cargo build --release --locked
 [[ -x $target/debug/rusd-history ]] || cargo build --locked -p rusd-history
 RUSD_BIN="$(realpath -e "${RUSD_BIN:-$target/release/rusd}")"

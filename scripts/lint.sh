@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 # These files are older than the linters. Do not add to the list.
 exempt=(
     packaging/debian/postinst packaging/rootfs.sh tests/kubernetes/testdata/docker
-    scripts/protoc scripts/{bench-cluster,bench,check-packaging,clients,deny,go-tools,k8s,mixed,older-etcd}.sh
+    scripts/protoc scripts/{bench-cluster,bench,check-packaging,clients,deny,go-tools,k8s,mixed,internal/older-etcd}.sh
     scripts/{round-trips,simulate,soak,store-soak,vendor}.sh scripts/contract-ids.py
     tests/go/clients/testdata/{over_gateway.py,over_grpc.py,with_password.js}
 )

@@ -22,8 +22,8 @@ case "${1:-}" in
     *) sed -n '2,11s/^# \?//p' "scripts/${0##*/}" >&2 && exit 2 ;;
 esac
 [[ -x target/go-bin/etcd ]] || scripts/go-tools.sh
-[[ -x target/go-bin/etcd-3.6 ]] || scripts/older-etcd.sh
-[[ "$1" != in-place || -x target/go-bin/etcd-3.5.21 ]] || scripts/older-etcd.sh all
+[[ -x target/go-bin/etcd-3.6 ]] || scripts/internal/older-etcd.sh
+[[ "$1" != in-place || -x target/go-bin/etcd-3.5.21 ]] || scripts/internal/older-etcd.sh all
 [[ -n "${RUSD_BIN:-}" ]] || cargo build --release --locked
 [[ "$1" == guide || "$1" == bench* ]] || cargo build --locked -p rusd-history
 exec go -C tests/go test ./mixed -count=1 -timeout 6h "${what[@]}"

@@ -9,7 +9,7 @@
 # `scripts/release.sh tools`, and tests $PROGRAMS_ARM64, or what scripts/dist.sh builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
+source scripts/internal/targets.sh
 target_dir="${CARGO_TARGET_DIR:-$PWD/target}"
 
 macos() {

@@ -12,8 +12,8 @@
 # those of scripts/dist.sh. PROGRAMS_AMD64 and PROGRAMS_ARM64 name directories that dist.sh has built elsewhere.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
-source scripts/sources.sh
+source scripts/internal/targets.sh
+source scripts/internal/sources.sh
 umask 022
 
 version=$(grep -m1 -oP '^version = "\K[^"]+' Cargo.toml)
@@ -45,7 +45,7 @@ make_archive() { # processor
     local name=rusd-$version-linux-$1
     install -D -t "$work/$name" "${programs[$1]}"/{rusd,rusdutl,rusdctl}
     # The manual links to the charts and to the example files.
-    cp -r --parents LICENSE ./*.md config docs benches/*.svg engine/compare/README.md \
+    cp -r --parents LICENSE ./*.md config docs benches/*.svg crates/store-compare/README.md \
         packaging/{debian,helm,kubernetes,prometheus} "$work/$name"
     cp "$work/licenses.txt" "$work/$name"
     pack --gzip --file "$new/$name.tar.gz" -C "$work" "$name"
@@ -84,7 +84,7 @@ join_images() {
 
 make_sbom() {
     install -D -t "$work/sbom" "$work/amd64/etcdctl"
-    scripts/dependencies.py lock >"$work/sbom/Cargo.lock"
+    scripts/internal/dependencies.py lock >"$work/sbom/Cargo.lock"
     install -D -m 644 -t "$work/sbom/etc" /etc/os-release
     mkdir -p "$work/sbom/var/lib/dpkg"
     dpkg --status libc6 libc6-arm64-cross ca-certificates >"$work/sbom/var/lib/dpkg/status"
@@ -118,7 +118,7 @@ done
 install_tools
 rm -rf "$out" "$work"
 mkdir -p "$new"
-scripts/dependencies.py licenses >"$work/licenses.txt"
+scripts/internal/dependencies.py licenses >"$work/licenses.txt"
 umoci init --layout "$work/image"
 for arch in amd64 arm64; do
     programs[$arch]=$(realpath -e "${programs[$arch]:-$(scripts/dist.sh $arch)}")

@@ -8,7 +8,7 @@
 # Builds rusd unless RUSD_BIN names a binary. Needs valgrind.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/targets.sh
+source scripts/internal/targets.sh
 
 build=${1:-}
 case $build in

@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 scripts/go-tools.sh >/dev/null
-scripts/older-etcd.sh
+scripts/internal/older-etcd.sh
 if [[ -z "${RUSD_BIN:-}" ]]; then
     cargo build --release --locked
 fi

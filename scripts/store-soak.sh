@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holds the engine `store` to its bound on memory: see engine/store/examples/soak.rs. Needs 1.5 GB of disk and no port,
+# Holds the engine `store` to its bound on memory: see crates/store/examples/soak.rs. Needs 1.5 GB of disk and no port,
 # and nothing in it depends on speed, so it may run beside anything.
 #
 #   scripts/store-soak.sh        20 minutes

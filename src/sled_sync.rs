@@ -1,6 +1,6 @@
 //! `sync_file_range` of this program: a real sync, for sled.
 //!
-//! sled calls it where it needs one (see `storage/src/engine/sled/sync.rs`). A definition in the program takes
+//! sled calls it where it needs one (see `crates/storage/src/engine/sled/sync.rs`). A definition in the program takes
 //! precedence over that of the C library, for everybody in the process; nobody but sled calls it. The library has no
 //! such definition, since a program that embeds it must not get its C functions replaced.
 

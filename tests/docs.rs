@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// What begins a path of the tree in running text.
-const ROOTS: [&str; 17] = [
-    ".ci/", "actors/", "archive/", "backup/", "bbolt/", "benches/", "config/", "docs/", "engine/",
-    "fuzz/", "proto/", "scripts/", "src/", "state/", "storage/", "tests/", ".cargo/",
+const ROOTS: [&str; 13] = [
+    ".ci/", "actors/", "benches/", "config/", "crates/", "docs/", "fuzz/", "proto/", "proxy/",
+    "scripts/", "src/", "tests/", ".cargo/",
 ];
 
 fn root() -> &'static Path {

@@ -16,11 +16,11 @@ struct Border {
 const ALL: &[&str] = &[
     "src/",
     "proto/src/",
-    "storage/src/",
-    "state/src/",
-    "bbolt/src/",
-    "backup/src/",
-    "archive/src/",
+    "crates/storage/src/",
+    "crates/state/src/",
+    "crates/bbolt/src/",
+    "crates/etcd-files/src/",
+    "crates/backup-archive/src/",
     "actors/",
 ];
 
@@ -29,25 +29,25 @@ const BORDERS: &[Border] = &[
     Border {
         name: "sled",
         outside: ALL,
-        home: &["storage/src/engine/sled/"],
+        home: &["crates/storage/src/engine/sled/"],
         why: "an engine is named by its adapter",
     },
     Border {
         name: "redb",
         outside: ALL,
-        home: &["storage/src/engine/redb/"],
+        home: &["crates/storage/src/engine/redb/"],
         why: "an engine is named by its adapter",
     },
     Border {
         name: "io_uring",
-        outside: &["engine/"],
-        home: &["engine/store/src/block/", "engine/store/src/executor/"],
+        outside: &["crates/store/", "crates/store-sharded/", "crates/store-compare/"],
+        home: &["crates/store/src/block/", "crates/store/src/executor/"],
         why: "the tree knows only a block device",
     },
     Border {
         name: "store",
         outside: ALL,
-        home: &["storage/src/engine/store/"],
+        home: &["crates/storage/src/engine/store/"],
         why: "an engine is named by its adapter",
     },
     Border { name: "raft_engine", outside: ALL, home: &["actors/raft/src/log/"], why: "the log hides its engine" },
@@ -72,7 +72,7 @@ const BORDERS: &[Border] = &[
     Border { name: "actix::Recipient", outside: ALL, home: PORTS, why: "actors are known by their ports" },
     Border {
         name: "actix",
-        outside: &["src/", "proto/", "storage/", "state/"],
+        outside: &["src/", "proto/", "crates/storage/", "crates/state/"],
         home: &[],
         why: "only rooms have actors",
     },
@@ -85,7 +85,12 @@ const BORDERS: &[Border] = &[
     },
     Border { name: "rusd_auth", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_uploader", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "object_store", outside: ALL, home: &["archive/src/store/"], why: "the archive hides its client" },
+    Border {
+        name: "object_store",
+        outside: ALL,
+        home: &["crates/backup-archive/src/store/"],
+        why: "the archive hides its client",
+    },
     Border { name: "rusd_raft", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_mvcc", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
@@ -118,14 +123,14 @@ const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
 /// File, a part of the finding, why.
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
-    ("archive/src/store/transfer.rs", "http", "the client of S3 watches the progress of each request"),
-    ("archive/src/store/checksum.rs", "http", "the checksum is a header of the request"),
-    ("archive/src/lib.rs", "store::", "its own module, not the crate"),
+    ("crates/backup-archive/src/store/transfer.rs", "http", "the client of S3 watches the progress of each request"),
+    ("crates/backup-archive/src/store/checksum.rs", "http", "the checksum is a header of the request"),
+    ("crates/backup-archive/src/lib.rs", "store::", "its own module, not the crate"),
     ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
-    ("storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
-    ("storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
-    ("storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
-    ("storage/src/engine/mod.rs", "store::FILE_FORMAT", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "store::FILE_FORMAT", "the adapter, not the crate"),
 ];
 
 /// `actor.rs` and `start.rs` of a room are where its actor is made; a port is made of its address.
@@ -176,14 +181,14 @@ fn a_crossing_is_reported() {
             "use tonic as t; fn f(_: t::Status) {}",
         ),
         (
-            "storage/src/engine/mod.rs",
+            "crates/storage/src/engine/mod.rs",
             "fn f() { ::redb::Database::create(p) }",
         ),
         (
-            "storage/src/engine/mod.rs",
+            "crates/storage/src/engine/mod.rs",
             "mod sled; fn f() { ::sled::open(p) }",
         ),
-        ("state/src/machine.rs", "use sled::Db;"),
+        ("crates/state/src/machine.rs", "use sled::Db;"),
         ("src/api/services/kv.rs", "use tonic::Status;"),
         (
             "src/api/services/watch/mod.rs",
@@ -213,7 +218,10 @@ fn a_crossing_is_reported() {
 #[test]
 fn what_stands_at_home_is_not_reported() {
     for (path, text) in [
-        ("storage/src/engine/redb/mod.rs", "use redb::Database;"),
+        (
+            "crates/storage/src/engine/redb/mod.rs",
+            "use redb::Database;",
+        ),
         ("src/rpc/kv.rs", "use tonic::Status;"),
         ("src/node/graph.rs", "fn f() { rusd_raft::start(a, b) }"),
         (

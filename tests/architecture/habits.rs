@@ -11,7 +11,7 @@ const PANICS: &[(&str, &str, &str)] = &[
     ("actors/raft/src/actor.rs", "panic!", "the state machine's thread has died: its panic is told already"),
     ("actors/raft/src/log/purge.rs", "panic!", "the thread that purges has died: its panic is told already"),
     ("actors/raft/src/log/writer.rs", "panic!", "the writer's thread has died: its panic is told already"),
-    ("engine/store/src/executor/mod.rs", ".expect", "a task or a timer without an executor is a bug"),
+    ("crates/store/src/executor/mod.rs", ".expect", "a task or a timer without an executor is a bug"),
 ];
 
 /// Where there is unsafe code: each block says why it is sound, which clippy checks.
@@ -19,17 +19,17 @@ const PANICS: &[(&str, &str, &str)] = &[
 const UNSAFE: &[(&str, &str, &str)] = &[
     ("actors/mvcc/src/readers/priority.rs", "unsafe", "setpriority of the thread has no safe form"),
     ("src/process/allocator.rs", "unsafe", "the allocator's options are calls of its C library"),
-    ("engine/store/src/block/buffer.rs", "unsafe", "frames are parts of one mapping, which a ring can register"),
-    ("engine/store/src/block/file/direct.rs", "unsafe", "the kernel uses buffers after the call has returned"),
-    ("engine/store/src/block/nvme/kernel.rs", "unsafe", "ioctl and passthrough commands have no safe form"),
-    ("engine/store/src/executor/ring.rs", "unsafe", "submitting to io_uring has no safe form"),
-    ("engine/store/src/executor/slots.rs", "unsafe", "registering buffers has no safe form"),
+    ("crates/store/src/block/buffer.rs", "unsafe", "frames are parts of one mapping, which a ring can register"),
+    ("crates/store/src/block/file/direct.rs", "unsafe", "the kernel uses buffers after the call has returned"),
+    ("crates/store/src/block/nvme/kernel.rs", "unsafe", "ioctl and passthrough commands have no safe form"),
+    ("crates/store/src/executor/ring.rs", "unsafe", "submitting to io_uring has no safe form"),
+    ("crates/store/src/executor/slots.rs", "unsafe", "registering buffers has no safe form"),
     ("src/process/files.rs", "unsafe", "umask has no safe form"),
     ("src/process/limits.rs", "unsafe", "getrlimit, setrlimit and mlockall have no safe form"),
     ("src/process/signals.rs", "unsafe", "restoring a signal's default has no safe form"),
     ("src/sled_sync.rs", "unsafe", "sled syncs through a symbol, which the binary defines"),
-    ("storage/src/engine/sled/sync.rs", "unsafe", "dup3 has no safe form for the descriptor of another"),
-    ("storage/src/engine/store/lz4.rs", "unsafe", "lz4-sys has no safe form for dictionaries"),
+    ("crates/storage/src/engine/sled/sync.rs", "unsafe", "dup3 has no safe form for the descriptor of another"),
+    ("crates/storage/src/engine/store/lz4.rs", "unsafe", "lz4-sys has no safe form for dictionaries"),
 ];
 
 /// Where the server sleeps, and why that decides nothing about the cluster. A loop that does belongs in an actor.
@@ -90,8 +90,8 @@ const IGNORED: &[(&str, &str, &str)] = &[
 const WITH_UNSAFE: &[&str] = &[
     "src/lib.rs",
     "actors/mvcc/src/lib.rs",
-    "engine/store/src/lib.rs",
-    "storage/src/lib.rs",
+    "crates/store/src/lib.rs",
+    "crates/storage/src/lib.rs",
 ];
 
 /// Code that says it is not finished, and tests that do not run.
@@ -131,7 +131,7 @@ fn ignored(tokens: TokenStream, source: &Source, found: &mut Vec<Violation>) {
 
 /// Threads that sleep, in the rooms where time is a value or a message; tests too, as sleeping orders nothing.
 pub fn sleeps(source: &Source) -> Vec<Violation> {
-    if !source.path.starts_with("actors/") && !source.path.starts_with("state/") {
+    if !source.path.starts_with("actors/") && !source.path.starts_with("crates/state/") {
         return Vec::new();
     }
     names(source.tokens.clone())
@@ -315,7 +315,7 @@ fn bad_habits_are_reported() {
         ),
         (
             sleeps,
-            "state/src/machine.rs",
+            "crates/state/src/machine.rs",
             "use std::thread; fn f() { thread::sleep(d) }",
         ),
         (

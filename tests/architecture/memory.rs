@@ -7,7 +7,7 @@ use crate::{assert_only, sources};
 const OWNERS: &[&str] = &[
     "actors/messages/src/memory/",
     "src/process/",
-    "crates/proxy/",
+    "proxy/",
     "fuzz/",
 ];
 

@@ -16,9 +16,9 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("actors/watch/benches/hub.rs", "fn fan_out", "one measurement, told in order"),
     ("actors/watch/tests/integration/model.rs", "fn perform", "an arm for each operation"),
     ("src/api/testing.rs", "fn with_quota", "wires a port to each neighbour"),
-    ("state/tests/integration/scripts.rs", "fn run", "an arm for each command"),
-    ("storage/benches/mvcc.rs", "fn mvcc", "one group of measurements"),
-    ("storage/tests/integration/scripts.rs", "fn run", "an arm for each command"),
+    ("crates/state/tests/integration/scripts.rs", "fn run", "an arm for each command"),
+    ("crates/storage/benches/mvcc.rs", "fn mvcc", "one group of measurements"),
+    ("crates/storage/tests/integration/scripts.rs", "fn run", "an arm for each command"),
     ("tests/model/src/model.rs", "fn apply", "an arm for each request"),
     ("tests/model/src/model.rs", "fn range", "an arm for each option of a range"),
 ];

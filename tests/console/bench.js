@@ -92,7 +92,7 @@ const [serverOpen, browserOpen] = await cpuShares(cluster.process.pid, browser);
 report("Server's share of a core, without and with an open overview", `${serverIdle}, ${serverOpen}`);
 report("Chromium's share of a core, with a blank page and with the overview", `${browserIdle}, ${browserOpen}`);
 
-const assets = join(ROOT, "console/assets");
+const assets = join(ROOT, "crates/console/assets");
 const files = readdirSync(assets, { recursive: true }).map((name) => statSync(join(assets, name)));
 const bytes = files.filter((file) => file.isFile()).reduce((sum, file) => sum + file.size, 0);
 report("Assets, uncompressed", `${Math.round(bytes / 1000)} kB`);

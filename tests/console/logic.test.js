@@ -2,13 +2,13 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { childOf, listChildren } from "../../console/assets/client/listing.js";
-import { Position } from "../../console/assets/client/watch.js";
-import * as bytes from "../../console/assets/lib/bytes.js";
-import { EventLog, EVENTS_MAX, KEY_BYTES_MAX } from "../../console/assets/lib/events.js";
-import { href, parse } from "../../console/assets/lib/route.js";
-import { covers, fromRequest, keySpan, prefixSpan, union } from "../../console/assets/lib/spans.js";
-import { squarify } from "../../console/assets/lib/squarify.js";
+import { childOf, listChildren } from "../../crates/console/assets/client/listing.js";
+import { Position } from "../../crates/console/assets/client/watch.js";
+import * as bytes from "../../crates/console/assets/lib/bytes.js";
+import { EventLog, EVENTS_MAX, KEY_BYTES_MAX } from "../../crates/console/assets/lib/events.js";
+import { href, parse } from "../../crates/console/assets/lib/route.js";
+import { covers, fromRequest, keySpan, prefixSpan, union } from "../../crates/console/assets/lib/spans.js";
+import { squarify } from "../../crates/console/assets/lib/squarify.js";
 
 function generator(seed) {
   const below = (n) => (seed = (seed * 48271) % 2147483647) % n;

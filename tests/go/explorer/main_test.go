@@ -1,7 +1,7 @@
 // Package explorer runs real members through seeded plans of client work,
 // operator commands and faults, and checks general rules against a model.
 // scripts/faults.sh runs it with new seeds, and CONTRIBUTING.md says how to
-// extend it. It needs scripts/older-etcd.sh and the program of tests/history.
+// extend it. It needs scripts/internal/older-etcd.sh and the program of tests/history.
 package explorer
 
 import (

@@ -1,5 +1,5 @@
 // Package mixed tries clusters of etcd and rusd members under faults, and the
-// ways from the one server to the other. It needs scripts/older-etcd.sh and the
+// ways from the one server to the other. It needs scripts/internal/older-etcd.sh and the
 // program of tests/history; scripts/mixed.sh runs it at length.
 package mixed
 

@@ -1,6 +1,6 @@
 // Package neighbours puts a rusd beside members of etcd that it must refuse, or
 // find out, and sends both the requests that they might apply differently. It
-// needs scripts/older-etcd.sh.
+// needs scripts/internal/older-etcd.sh.
 package neighbours
 
 import (

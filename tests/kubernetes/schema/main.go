@@ -1,8 +1,8 @@
 // Command schema prints the table from which rusd names the fields of Kubernetes objects. It reads the struct tags of
 // the Go types, because the .proto files do not say which structs JSON inlines and which values it omits.
-// console/src/decode/schema.rs describes the format. Run it after an update of Kubernetes:
+// crates/console/src/decode/schema.rs describes the format. Run it after an update of Kubernetes:
 //
-//	go -C tests/kubernetes run ./schema >console/src/decode/schema.txt
+//	go -C tests/kubernetes run ./schema >crates/console/src/decode/schema.txt
 package main
 
 import (

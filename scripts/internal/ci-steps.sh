@@ -59,7 +59,7 @@ install_go_tools() {
     export GOGC=400
     share_go_builds
     scripts/go-tools.sh
-    scripts/older-etcd.sh "$@"
+    scripts/internal/older-etcd.sh "$@"
     scripts/clients.sh
     scripts/seaweedfs.sh
     scripts/azurite.sh

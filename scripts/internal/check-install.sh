@@ -2,7 +2,7 @@
 # Runs `cargo install --git` on this clone's HEAD, as docs/installing.md describes it, but unoptimized. Then it installs
 # without the optional features, and checks that the programs name what they lack.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 clone=$PWD commit=$(git rev-parse HEAD) root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 # A user has neither this clone's .cargo/config.toml nor its protoc.

@@ -14,8 +14,8 @@ import tarfile
 from collections import Counter
 from pathlib import Path, PurePosixPath
 
-ROOT = Path(__file__).resolve().parent.parent
-PRODUCT_FILE = re.compile(r"(?!tests/|fuzz/|engine/compare/)(?P<crate>(?:[^/]+/)*?)src/.*\.rs")
+ROOT = Path(__file__).resolve().parents[2]
+PRODUCT_FILE = re.compile(r"(?!tests/|fuzz/|crates/store-compare/|engine/compare/)(?P<crate>(?:[^/]+/)*?)src/.*\.rs")
 COMMENT_OR_LITERAL = re.compile(
     r"""//[^\n]* | /\* | \b[bc]?r(\#*)".*?"\1 | "(?:\\.|[^"\\])*" | '(?:\\.[^']*|[^'\\])'""", re.DOTALL | re.VERBOSE
 )

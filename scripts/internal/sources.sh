@@ -2,8 +2,8 @@
 # The files that the programs and the steps of scripts/ci-full.sh depend on, as git pathspecs.
 
 readonly program_sources=(
-    Cargo.toml Cargo.lock rust-toolchain.toml .cargo actors archive backup bbolt console crates ctl doctor engine gateway
-    proto src state storage packaging/static-nss.c scripts/dist.sh 'tests/go/bench/train*' ':!*.md' ':!*/tests/*'
+    Cargo.toml Cargo.lock rust-toolchain.toml .cargo actors crates ctl proto proxy src
+    packaging/static-nss.c scripts/dist.sh 'tests/go/bench/train*' ':!*.md' ':!*/tests/*'
 )
 
 has_changes() { [[ -n $(git status --porcelain --untracked-files=all -- "$@") ]]; }
@@ -15,7 +15,7 @@ programs_commit() {
     if has_changes "${program_sources[@]}"; then echo "${commit:0:8}-dirty"; else echo "${commit:0:8}"; fi
 }
 
-# Fails unless the programs in a directory carry that commit. Needs scripts/targets.sh.
+# Fails unless the programs in a directory carry that commit. Needs scripts/internal/targets.sh.
 check_commit() { # processor, directory
     local built
     built=$("$(runnable "$1" "$2")/rusd" --version | sed -n 's/^Git SHA: //p')
@@ -33,30 +33,32 @@ programs_digest() { cat "$1"/{rusd,rusdutl,rusdctl} | short_hash; } # directory
 #
 # Calls the command with each group of the step's sources. An exclusion applies only within its group.
 sources_of() {
-    local go=(tests/go/{go.mod,go.sum,harness,intercept,namespace,tools} scripts/{go-tools,older-etcd}.sh)
+    local go=(tests/go/{go.mod,go.sum,harness,intercept,namespace,tools} scripts/{go-tools,internal/older-etcd}.sh)
     local rust=(tests/{history,kit,support})
     local upgrade=(tests/cluster/{backup,upgrade}.rs tests/go/{membership,operations} docs/{replacing,runbooks}.md scripts/last-release.sh)
     case $1 in
         # These slow steps run again only when a dependency, a protocol, a format or their own test changes.
-        older-upgrades) $2 Cargo.lock proto src/{disk,peer} actors/raft/src/log archive/src state/src "${upgrade[@]}" ;;
-        musl) $2 Cargo.lock rust-toolchain.toml engine/store/src src/{disk,listen} tests/go/smoke scripts/platforms.sh ;;
-        install) $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {console,proto}/build.rs scripts/check-install.sh ;;
+        older-upgrades)
+            $2 Cargo.lock proto src/{disk,peer} actors/raft/src/log crates/{backup-archive,state}/src "${upgrade[@]}"
+            ;;
+        musl) $2 Cargo.lock rust-toolchain.toml crates/store/src src/{disk,listen} tests/go/smoke scripts/platforms.sh ;;
+        install) $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {crates/console,proto}/build.rs scripts/internal/check-install.sh ;;
         kubernetes)
             $2 Cargo.lock proto src/api actors/{mvcc,watch}/src tests/kubernetes packaging/{kubernetes,rootfs.sh} scripts/k8s.sh
             ;;
         *)
             $2 "${program_sources[@]}"
-            $2 scripts/{ci-full,ci-steps,targets}.sh
+            $2 scripts/{ci-full,internal/{ci-steps,targets}}.sh
             ;;&
         dist) $2 "${go[@]}" tests/go/bench tests/request-budget.tsv scripts/request-cost.sh ;;
         arm64) $2 "${go[@]}" "${rust[@]}" tests/{compatibility,go/smoke} scripts/platforms.sh ;;
         packaging)
             $2 "${go[@]}" tests/go/{helm,smoke} config Dockerfile packaging ':!*.md' \
-                scripts/{check-packaging.sh,deb.sh,dependencies.py,helm.sh,release.sh}
+                scripts/{check-packaging.sh,deb.sh,internal/dependencies.py,helm.sh,release.sh}
             ;;
         # The two pages have doc tests. The gate runs the checks of other pages.
         test)
-            $2 tests '*/tests/*' config fuzz engine/{store/DESIGN,store-sharded/README}.md \
+            $2 tests '*/tests/*' config fuzz crates/{store/DESIGN,store-sharded/README}.md \
                 ':!tests/'{console,go,kubernetes,'*.tsv'}
             ;;
         upgrade) $2 "${go[@]}" "${rust[@]}" "${upgrade[@]}" tests/cluster ;;

@@ -1,5 +1,6 @@
 //! What each rung of the ladder costs one calling thread: 256-byte values, a cache of a tenth of them, no log. The file
-//! is in the temporary directory; on the last rung the kernel has all of it cached. Other engines are in `../compare`.
+//! is in the temporary directory; on the last rung the kernel has all of it cached. Other engines are in
+//! `../store-compare`.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Instant;

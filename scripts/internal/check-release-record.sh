@@ -2,8 +2,8 @@
 # Tests the record of scripts/ci-full.sh, and its checks in scripts/release.sh. They run in a scratch repository, in
 # which each step only notes its name and runs $STEP.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-source scripts/sources.sh
+cd "$(dirname "$0")/../.."
+source scripts/internal/sources.sh
 unset "${!GIT_@}" "${!PROGRAMS_@}" PROFILE
 trap 'echo "error: line $LINENO failed: $BASH_COMMAND" >&2' ERR
 
@@ -17,7 +17,7 @@ named=$(for step in $steps; do sources_of "$step" list; done | grep -v '[:*]' | 
 xargs ls -d <<<"$named" >/dev/null
 for source in $(sed -n '/^members/,/^]/s/^ *"\([a-z][^/"]*\).*/\1/p' Cargo.toml) \
     $(grep -rhoP --include='*.go' '(Chapters\(|runbooks = )"\K[\w-]+\.md' tests/go | sed 's,^,docs/,'); do
-    grep -qxF "$source" <<<"$named" || { echo "error: add $source to scripts/sources.sh" >&2 && exit 1; }
+    grep -qxF "$source" <<<"$named" || { echo "error: add $source to scripts/internal/sources.sh" >&2 && exit 1; }
 done
 
 scratch=$(mktemp -d)
@@ -28,7 +28,7 @@ mkdir -p docs src tests target/programs/dist/{amd64,arm64}
 tee target/programs/dist/{amd64,arm64}/{rusd,rusdutl,rusdctl} <<<tested >/dev/null
 echo 'echo target/programs/dist/amd64' >scripts/dist.sh
 sed -i 's/^install_tools$/fail "all checks passed"/' scripts/release.sh
-sed -i 's/^host_arch=.(uname -m)/host_arch=amd64/' scripts/targets.sh
+sed -i 's/^host_arch=.(uname -m)/host_arch=amd64/' scripts/internal/targets.sh
 sed -i '/^chosen=/r /dev/stdin' scripts/ci-full.sh <<'STEPS'
 step_prepare() { :; }
 note() { echo "$step" >>target/ran && build_shipped amd64 && eval "${STEP:-}"; }

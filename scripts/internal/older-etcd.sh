@@ -3,9 +3,9 @@
 # versions pinned in tests/go/tools/3.*. Those pin the libraries of 3.7 where they can, so that Go compiles them once.
 # Go leaves alone what is up to date.
 #
-# It also builds etcd-3.6.5 from tests/go/tools/patches. `scripts/older-etcd.sh all` builds every patch that is there.
+# It also builds etcd-3.6.5 from tests/go/tools/patches. `scripts/internal/older-etcd.sh all` builds every patch that is there.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 out="${RUSD_GO_BIN:-$PWD/target/go-bin}"
 mkdir -p "$out"

@@ -498,7 +498,7 @@ fn p7_redb_serves_no_page_that_rots_while_it_is_open() {
 #[test]
 fn files_of_format_1_are_loaded() {
     let fixture =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compatibility/releases/index-1");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compatibility/releases/index-1");
     let mut member = Member::new(EngineKind::Redb);
     for n in 0..330 {
         member.put(format!("key-{}", n % 70).as_bytes(), b"value", n % 3 - 1);

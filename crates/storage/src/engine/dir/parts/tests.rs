@@ -225,7 +225,7 @@ fn parts_go_with_their_checkpoint() {
 
 #[test]
 fn a_checkpoint_of_format_2_is_restored() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compatibility/releases");
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compatibility/releases");
     let (fixture, base) = (releases.join("checkpoint-2"), tempfile::tempdir().unwrap());
     for below in ["", DIR] {
         fs::create_dir_all(base.path().join(below)).unwrap();

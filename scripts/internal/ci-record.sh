@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Reads and writes the record of scripts/ci-full.sh: see docs/dev/releasing.md. Source it in the repository's root.
 
-source scripts/sources.sh
+source scripts/internal/sources.sh
 
 readonly record=tests/release-record.tsv
 

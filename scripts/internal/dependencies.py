@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Describes the code of others that a release contains.
 
-    scripts/dependencies.py lock        Cargo.lock without the crates of tests, builds and other systems
-    scripts/dependencies.py licenses    the license files of those crates, of etcdctl's modules and of the runtimes
+    scripts/internal/dependencies.py lock        Cargo.lock without the crates of tests, builds and other systems
+    scripts/internal/dependencies.py licenses    the license files of those crates, of etcdctl's modules and of the runtimes
 
 License files are taken from whole packages, because some crates bundle a C library under another license.
 """
@@ -14,7 +14,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 TRIPLES = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"]
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|go|py|sh)$)", re.IGNORECASE)
 
