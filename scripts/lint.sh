@@ -11,6 +11,9 @@ exempt=(
     scripts/{round-trips,simulate,soak,store-soak,vendor}.sh scripts/contract-ids.py
     tests/go/clients/testdata/{over_gateway.py,over_grpc.py,with_password.js}
 )
+for file in "${exempt[@]}"; do
+    [[ -f $file ]] || { echo "error: $0 exempts $file, which does not exist: correct that list" >&2 && exit 1; }
+done
 tools=$PWD/target/lint
 
 shell=() python=() python_source=() javascript=() javascript_source=()

@@ -13,8 +13,11 @@ diff <(xargs -n1 <<<"$steps" | sort) <(sed -n 's/^          - //p' .github/workf
 
 echo "each named source exists, and the sources include each crate and each page that a suite executes"
 list() { printf '%s\n' "$@"; }
-named=$(for step in $steps; do sources_of "$step" list; done | grep -v '[:*]' | sort -u)
-xargs ls -d <<<"$named" >/dev/null
+named=$(for step in $steps; do sources_of "$step" list; done | sed 's/^:!//' | sort -u)
+while IFS= read -r source; do
+    [[ -n $(find . -name target -prune -o -path "./$source" -print -quit) ]] ||
+        { echo "error: $source matches nothing: correct scripts/internal/sources.sh" >&2 && exit 1; }
+done <<<"$named"
 for source in $(sed -n '/^members/,/^]/s/^ *"\([a-z][^/"]*\).*/\1/p' Cargo.toml) \
     $(grep -rhoP --include='*.go' '(Chapters\(|runbooks = )"\K[\w-]+\.md' tests/go | sed 's,^,docs/,'); do
     grep -qxF "$source" <<<"$named" || { echo "error: add $source to scripts/internal/sources.sh" >&2 && exit 1; }

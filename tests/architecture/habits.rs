@@ -129,9 +129,11 @@ fn ignored(tokens: TokenStream, source: &Source, found: &mut Vec<Violation>) {
     }
 }
 
+const WITHOUT_SLEEP: &[&str] = &["actors/", "crates/state/"];
+
 /// Threads that sleep, in the rooms where time is a value or a message; tests too, as sleeping orders nothing.
 pub fn sleeps(source: &Source) -> Vec<Violation> {
-    if !source.path.starts_with("actors/") && !source.path.starts_with("crates/state/") {
+    if !WITHOUT_SLEEP.iter().any(|it| source.path.starts_with(it)) {
         return Vec::new();
     }
     names(source.tokens.clone())

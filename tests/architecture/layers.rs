@@ -2,6 +2,17 @@
 
 mod check;
 
+/// The top-level folders that have packages. A layer uses only itself and those after it. The empty name is the root
+/// package, whose sources are in `src`.
+const LAYERS: &[&[&str]] = &[
+    &["tests"],
+    &["", "ctl"],
+    &["proxy"],
+    &["actors"],
+    &["crates"],
+    &["proto"],
+];
+
 /// What a crate of the workspace may depend on: all of it, in the table of its kind.
 struct Room {
     name: &'static str,

@@ -4,7 +4,7 @@
 //! ```text
 //! tree     the sources as tokens: names, calls, functions
 //! purity   cores know no runtime, clock, file, thread, environment, network, metric
-//! layers   who may depend on whom, from all tables of dependencies
+//! layers   who may depend on whom, by folder and by crate
 //! modules  the order of the modules of src
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! context  api::Context gains no field, and has methods in one file only
@@ -12,6 +12,7 @@
 //! public   new items are pub only for other crates, and new types can grow
 //! size     lines of functions, files and shells; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
+//! paths    each path in these tables exists
 //! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
 //! ```
 //!
@@ -25,6 +26,7 @@ mod irreversible;
 mod layers;
 mod memory;
 mod modules;
+mod paths;
 mod public;
 mod purity;
 mod size;

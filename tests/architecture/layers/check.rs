@@ -1,8 +1,8 @@
 //! Compares the tables with the manifests.
 
-use super::{FOR_BUILDS_OF, FOR_TESTS, FOR_TESTS_OF, ROOMS, Room};
+use super::{FOR_BUILDS_OF, FOR_TESTS, FOR_TESTS_OF, LAYERS, ROOMS, Room};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 /// A crate and one of its dependencies, as `cargo metadata` tells them.
@@ -40,6 +40,37 @@ fn metadata() -> Value {
         String::from_utf8_lossy(&output.stderr)
     );
     serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// The name and the folder of each package. The folder of the root package is empty.
+fn folders(metadata: &Value) -> Vec<(String, String)> {
+    let of = |package: &Value| {
+        let manifest = std::path::Path::new(package["manifest_path"].as_str().unwrap());
+        let folder = manifest.parent().unwrap().strip_prefix(crate::root());
+        (
+            package["name"].as_str().unwrap().to_owned(),
+            folder.unwrap().to_string_lossy().into_owned(),
+        )
+    };
+    Vec::from_iter(metadata["packages"].as_array().unwrap().iter().map(of))
+}
+
+/// Packages outside every layer, and dependencies of the product on an earlier layer.
+fn against_the_layers(folders: &[(String, String)], dependencies: &[Dependency]) -> Vec<String> {
+    let (mut found, mut layers) = (Vec::new(), BTreeMap::new());
+    for (package, folder) in folders {
+        let top = folder.split('/').next().unwrap();
+        match LAYERS.iter().position(|layer| layer.contains(&top)) {
+            Some(layer) => drop(layers.insert(package, layer)),
+            None => found.push(format!("{folder} is in no layer")),
+        }
+    }
+    for Dependency { of, on, kind } in dependencies {
+        if kind != "dev" && layers.get(on).is_some_and(|it| Some(it) < layers.get(of)) {
+            found.push(format!("{of} depends on {on}, of an earlier layer"));
+        }
+    }
+    found
 }
 
 fn is_allowed(rooms: &[Room], dependency: &Dependency) -> bool {
@@ -143,26 +174,40 @@ fn crates_depend_on_the_rooms_below_them() {
 }
 
 #[test]
+fn a_folder_uses_only_the_layers_after_it() {
+    let metadata = metadata();
+    let found = against_the_layers(&folders(&metadata), &dependencies(&metadata));
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_use_of_an_earlier_layer_and_a_new_folder_are_reported() {
+    let folders = [("a", "actors/a"), ("b", "crates/b"), ("c", "new/c")]
+        .map(|(name, folder)| (name.to_owned(), folder.to_owned()));
+    let dependencies = [("a", "b", "normal"), ("b", "a", "dev"), ("b", "a", "build")]
+        .map(|it| <[&str; 3]>::from(it).map(str::to_owned))
+        .map(|[of, on, kind]| Dependency { of, on, kind });
+    assert_eq!(
+        against_the_layers(&folders, &dependencies),
+        [
+            "new/c is in no layer",
+            "b depends on a, of an earlier layer"
+        ]
+    );
+}
+
+#[test]
+fn each_package_has_a_description() {
+    for package in metadata()["packages"].as_array().unwrap() {
+        assert!(package["description"].is_string(), "{}", package["name"]);
+    }
+}
+
+#[test]
 fn every_dependency_is_named_in_a_source() {
     let metadata = metadata();
     let mut named = BTreeSet::new();
-    let folders: Vec<(String, String)> = metadata["packages"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|package| {
-            let manifest = package["manifest_path"].as_str().unwrap();
-            let folder = std::path::Path::new(manifest).parent().unwrap();
-            let folder = folder
-                .strip_prefix(crate::root())
-                .unwrap()
-                .to_string_lossy();
-            (
-                package["name"].as_str().unwrap().to_owned(),
-                folder.into_owned(),
-            )
-        })
-        .collect();
+    let folders = folders(&metadata);
     for source in crate::sources() {
         let of = folders
             .iter()
