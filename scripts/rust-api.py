@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Prints the public Rust API of a source tree as Rust code that uses every item once.
 
-    scripts/rust-api.py TREE > tests/compatibility/releases/NAME/rust-api.txt
+    list=tests/compatibility/releases/rust-api.txt
+    scripts/rust-api.py TREE | LC_ALL=C sort -u -o $list - $list
 
 TREE is a checkout of a release, or a directory with its rustdoc JSON files. tests/compatibility/rust_api.rs compiles
 the output, so a build fails if an item is gone, is private, or no longer accepts the same types. The output has one

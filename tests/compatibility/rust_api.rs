@@ -1,11 +1,11 @@
 //! The public Rust API of each release. This module has no test function: the compiler is the check.
 //!
-//! An included file uses every public path, field, variant, function and trait implementation of one release once,
+//! The included file uses every public path, field, variant, function and trait implementation of every release,
 //! with that release's types. If it does not compile, the change breaks programs. Restore the item, or re-export it
-//! from its old path. `scripts/rust-api.py` wrote the files.
+//! from its old path. `scripts/rust-api.py` wrote the file.
 #![allow(warnings, clippy::undocumented_unsafe_blocks)]
 
-// Only the included files use these crates.
+// Only the included file uses these crates.
 use actix as _;
 use rusd_bbolt as _;
 use store_sharded as _;
@@ -38,8 +38,4 @@ macro_rules! implements {
 // The script cannot write this call, because the bound on the body has no public name.
 check!(any::<&rusd::peer::PeerServer>().call(any::<http::Request<hyper::body::Incoming>>()));
 
-include!("releases/d290ad7/rust-api.txt");
-include!("releases/2ff4538/rust-api.txt");
-include!("releases/c6e45ee7/rust-api.txt");
-include!("releases/5e9ac2b2/rust-api.txt");
-include!("releases/0212d35a/rust-api.txt");
+include!("releases/rust-api.txt");
