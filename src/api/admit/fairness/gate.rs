@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 /// Under pressure that large messages cause, waiting writes get a turn while less than this is in flight.
 const SMALL_WINDOW_COST: u64 = 64 << 10;
-/// Waiting writes stay here while more committed entries are unapplied. At twice as many, Raft would refuse them.
+/// All writes wait here while more committed entries are unapplied. At twice as many, Raft would refuse them.
 const UNAPPLIED_MAX: u64 = 2_500;
 /// While writes wait, the scheduler gets the time this often. An idle or uncontended member has no timer.
 const TICK: Duration = Duration::from_millis(5);
@@ -66,7 +66,7 @@ impl Gate {
     /// Admits a write if there is no contention.
     pub(super) fn try_enter(&self, weight: Weight) -> Option<Pass<'_>> {
         self.rations.refresh();
-        let is_held = self.is_held(Pressure::None);
+        let is_held = self.is_held(Pressure::None) || self.has_unapplied_over(UNAPPLIED_MAX);
         let ticket = self.lock().scheduler.admit(weight.cost, is_held)?;
         Some(self.pass(ticket))
     }
@@ -92,7 +92,9 @@ impl Gate {
             let mut state = self.lock();
             state.scheduler.set_members(members);
             state.scheduler.tick(arrived_us);
-            if let Some(ticket) = state.scheduler.admit_express(key, weight.cost) {
+            if !self.has_unapplied_over(UNAPPLIED_MAX)
+                && let Some(ticket) = state.scheduler.admit_express(key, weight.cost)
+            {
                 drop(state);
                 return Ok(self.pass(ticket));
             }
@@ -120,10 +122,11 @@ impl Gate {
         turn: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
         let (mut turn, half) = (std::pin::pin!(turn), time / 2);
+        let arrived_us = self.now_us();
         if let Ok(turn) = timeout(half, &mut turn).await {
             return turn;
         }
-        let latency = Duration::from_micros(self.lock().scheduler.latency_us());
+        let latency = Duration::from_micros(self.lock().scheduler.latency_since(arrived_us));
         let reserve = (2 * latency).max(time / 10);
         (timeout(half.saturating_sub(reserve), turn).await)
             .unwrap_or_else(|_| Err(refuse_for_queue()))
@@ -350,11 +353,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_write_is_refused_only_when_it_can_no_longer_commit_in_time() {
         let never = std::future::pending::<Result<(), EtcdError>>;
-        for (latency_ms, waits_ms) in [(10, 6_300), (1_000, 5_000), (3_000, 3_500)] {
+        for (latency_ms, age_ms, waits_ms) in [
+            (10, 0, 6_300),
+            (1_000, 0, 5_000),
+            (3_000, 0, 3_500),
+            // A slow commit before the write arrived says nothing about its own.
+            (3_000, 1, 6_300),
+        ] {
             let gate = gate(MemoryLimit::NONE);
             let pass = gate.try_enter(LARGE).unwrap();
             tokio::time::advance(Duration::from_millis(latency_ms)).await;
             pass.finish(true);
+            tokio::time::advance(Duration::from_millis(age_ms)).await;
             let arrived = Instant::now();
             let refused = gate.in_time(Duration::from_secs(7), never()).await;
             assert_eq!(refused, Err(EtcdError::TooManyRequests));
@@ -367,7 +377,8 @@ mod tests {
         let ((applied, receiver), last) = (watch::channel(Index(0)), Index(UNAPPLIED_MAX + 1));
         let gate = Gate::new(Arc::default(), receiver, &MemoryBudget::AMPLE);
         gate.raft.set_committed(last);
-        let mut held = Box::pin(gate.enter(KEY, LARGE, 1));
+        assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
+        let mut held = Box::pin(gate.enter(KEY, Weight::LEASE_GRANT, 1));
         assert!(timeout(4 * TICK, &mut held).await.is_err());
         applied.send_replace(last);
         assert!(timeout(2 * TICK, held).await.unwrap().is_ok());

@@ -188,7 +188,8 @@ impl<T> Scheduler<T> {
             self.places_taken -= places(cost);
             self.waiting_cost -= cost;
             if is_wanted(&caller) {
-                (self.window).gave_turn(self.now_us, cost, self.waiting_cost, self.is_draining);
+                let costs = [cost, self.waiting_cost, self.in_flight];
+                self.window.gave_turn(self.now_us, costs, self.is_draining);
                 self.stalled_since_us = None;
                 return Some((caller, self.issue(cost)));
             }
@@ -258,9 +259,9 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// How long a write has lately taken from its proposal to its reply.
-    pub(super) fn latency_us(&self) -> u64 {
-        self.window.latency_us
+    /// The latest time from a proposal to its reply, or 0 if none was measured since `since_us`.
+    pub(super) fn latency_since(&self, since_us: u64) -> u64 {
+        self.window.latency_since(since_us)
     }
 
     fn issue(&mut self, cost: u64) -> Ticket {

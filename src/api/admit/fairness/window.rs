@@ -62,7 +62,7 @@ pub(super) struct Window {
     size_max: u64,
     pub(super) other_members: u64,
     /// The latency of the write that ended the last round.
-    pub(super) latency_us: u64,
+    latency_us: u64,
     base: Base,
     floor: Floor,
     round: Round,
@@ -98,6 +98,13 @@ impl Window {
         self.base.target_us()
     }
 
+    pub(super) fn latency_since(&self, since_us: u64) -> u64 {
+        match self.round.started_us >= since_us {
+            true => self.latency_us,
+            false => 0,
+        }
+    }
+
     /// Notes the cost in flight after an admission. True if the window needs a sample of that write.
     pub(super) fn admitted(&mut self, in_flight: u64) -> bool {
         self.round.peak = self.round.peak.max(in_flight);
@@ -115,10 +122,16 @@ impl Window {
     }
 
     /// Counts a turn against the floor. `is_beyond` says that the window was full.
-    pub(super) fn gave_turn(&mut self, now_us: u64, cost: u64, waiting_cost: u64, is_beyond: bool) {
-        let rate = match self.base.is_probing() {
+    pub(super) fn gave_turn(
+        &mut self,
+        now_us: u64,
+        [cost, waiting, in_flight]: [u64; 3],
+        is_beyond: bool,
+    ) {
+        // In a long stall, a high steady rate would reach Raft's bound on proposals, and Raft would refuse writes.
+        let rate = match self.base.is_probing() || in_flight > self.size_max / 2 {
             true => self.floor.fixed_rate(),
-            false => self.floor.rate(waiting_cost),
+            false => self.floor.rate(waiting),
         };
         (self.floor).pay(now_us, cost.saturating_mul(1000) / rate, is_beyond);
     }
