@@ -16,7 +16,7 @@ use rusd_proto::lease_internal::{LeaseInternalRequest, LeaseInternalResponse};
 use rusd_proto::member_json::MemberJson;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Renewals in flight as single requests. Each has a connection, and that many are kept open.
 const RENEWALS_MAX: usize = 32;
@@ -39,17 +39,39 @@ pub async fn ask_leader(peers: Arc<Peers>, questions: flume::Receiver<Delivery<A
         let AskLeader { leader, question } = question.open();
         // This frees the places of the questions to a former leader.
         link.take_if(|it| it.leader != leader);
-        let Ok(place) = places.clone().acquire_owned().await else {
-            return;
+        let Some(asked) = place_for(question, &places).await else {
+            continue;
         };
         let link = link.get_or_insert_with(|| Link::new(leader));
-        if let Err((question, place)) = link.offer(&peers, (question, place)) {
+        if let Err((question, place)) = link.offer(&peers, asked) {
             let (remote, slots) = (peers.remote(leader), slots.clone());
             tokio::spawn(async move {
                 ask(remote.as_deref(), &slots, question).await;
                 drop(place);
             });
         }
+    }
+}
+
+/// None once the caller has gone. A question to a frozen leader would otherwise block those to its successor.
+async fn place_for(
+    question: LeaderQuestion,
+    places: &Arc<Semaphore>,
+) -> Option<(LeaderQuestion, OwnedSemaphorePermit)> {
+    while !is_abandoned(&question) {
+        let place = places.clone().acquire_owned();
+        if let Ok(place) = tokio::time::timeout(ABANDON_POLL, place).await {
+            return Some((question, place.ok()?));
+        }
+    }
+    None
+}
+
+fn is_abandoned(question: &LeaderQuestion) -> bool {
+    match question {
+        LeaderQuestion::Renew { reply, .. } => reply.is_abandoned(),
+        LeaderQuestion::TimeToLive { reply, .. } => reply.is_abandoned(),
+        LeaderQuestion::Promote { reply, .. } => reply.is_abandoned(),
     }
 }
 
@@ -188,5 +210,22 @@ fn promoted(status: StatusCode, body: &[u8]) -> Result<Vec<pb::Member>, EtcdErro
         }
         StatusCode::REQUEST_TIMEOUT => Err(EtcdError::Timeout),
         _ => Err(EtcdError::NotLeader),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_question_waits_for_a_place_only_while_its_caller_does() {
+        let ((reply, pending), lease) = (Reply::channel(), LeaseId(1));
+        let (question, places) = (LeaderQuestion::Renew { lease, reply }, Semaphore::new(0));
+        let places = Arc::new(places);
+        let mut waiting = std::pin::pin!(place_for(question, &places));
+        let waited = tokio::time::timeout(10 * ABANDON_POLL, &mut waiting).await;
+        assert!(waited.is_err());
+        drop(pending);
+        assert!(waiting.await.is_none());
     }
 }

@@ -12,7 +12,7 @@ use tonic::Status;
 
 const GRANTS_REMEMBERED: usize = 100_000;
 /// Concurrent look-ups of one listing.
-const LOOKUPS: usize = 32;
+const LOOKUPS: usize = 256;
 
 /// The latest leases that were granted through this proxy.
 pub(crate) type Grants = Mutex<VecDeque<i64>>;
