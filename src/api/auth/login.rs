@@ -1,9 +1,8 @@
 //! The requests to the auth actor. A call with a valid token makes none.
 
 use super::{Authorizer, Tokens};
-use crate::api::context::ask;
+use crate::api::context::{ask, query};
 use crate::api::{Caller, ConnectionId, PeerAddress};
-use rusd_messages::Reply;
 use rusd_messages::auth::{HashPassword, Login, Password, ReloadKeys, Source};
 use rusd_proto::EtcdError;
 
@@ -54,11 +53,8 @@ impl Authorizer<'_> {
         if !is_signed || *refusal != EtcdError::InvalidAuthToken {
             return false;
         }
-        let (reply, reloaded) = Reply::channel();
-        credentials.reload_keys.tell(ReloadKeys { reply }).is_ok()
-            && tokio::time::timeout(self.consensus().limits().request_timeout, reloaded)
-                .await
-                .is_ok()
+        let reloaded = query(&credentials.reload_keys, |reply| ReloadKeys { reply });
+        self.consensus().in_time(reloaded).await.is_ok()
     }
 }
 

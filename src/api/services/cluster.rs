@@ -197,8 +197,12 @@ impl Cluster<'_> {
             change: ConfChange { id, change },
             reply,
         };
-        self.propose_change().tell(proposal).map_err(refused)?;
-        self.consensus().in_time(answered(pending)).await.map(drop)
+        let applied = async {
+            let sent = self.propose_change().send(proposal).await;
+            sent.map_err(refused)?;
+            answered(pending).await
+        };
+        self.consensus().in_time(applied).await.map(drop)
     }
 
     /// Looks at the members and this member's connections to them.
