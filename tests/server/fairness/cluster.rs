@@ -35,7 +35,7 @@ type Proposed = (Write, u64, Option<Ticket>);
 pub struct Cluster {
     /// Empty if every write is proposed at once, as in etcd.
     members: Vec<Scheduler<Write>>,
-    now_us: u64,
+    pub now_us: u64,
     /// Whether each reply leads to another write.
     repeats: bool,
     /// The pods that arrive at each member in a second, whatever the replies.

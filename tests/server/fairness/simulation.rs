@@ -190,3 +190,18 @@ fn a_flood_does_not_inherit_the_steady_rate_of_cheaper_writes() {
     cluster.run(2_000_000, 500);
     assert!(cluster.quiet_latency_max_us <= 40_000);
 }
+
+/// Thousands of callers that arrive together use up the CPU for a moment.
+#[test]
+fn a_slow_start_of_a_flood_raises_no_target() {
+    for start_us in (0..10).map(|it| 1_000_000 + it * 210_000) {
+        let mut cluster = Cluster::scheduled();
+        cluster.now_us = start_us;
+        cluster.flood([1300; 3], SMALL);
+        cluster.run(120_000, 20_000);
+        cluster.run(200_000, 500);
+        cluster.run(500_000, 500);
+        let latency_us = cluster.quiet_latency_max_us;
+        assert!(latency_us <= 25_000, "{latency_us} from {start_us}");
+    }
+}

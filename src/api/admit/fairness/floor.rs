@@ -20,6 +20,7 @@ pub(super) struct Floor {
     ceded_rate: u64,
     /// The rate that this member has lately committed without a queue.
     steady_rate: u64,
+    waiting_cost: u64,
     /// The cost that it has committed since `counted_us`.
     cost: u64,
     counted_us: u64,
@@ -28,12 +29,26 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// The floor while writes of so much cost wait.
-    pub(super) fn rate(&self, waiting_cost: u64) -> u64 {
-        match waiting_cost / STEADY_BACKLOG_MS_MAX <= self.steady_rate {
-            true => self.fixed_rate().max(self.steady_rate),
+    /// Notes the cost of the writes that wait.
+    pub(super) fn set_waiting(&mut self, cost: u64) {
+        self.waiting_cost = cost;
+    }
+
+    /// Whether the load is one that this member has committed without a queue.
+    pub(super) fn is_steady(&self) -> bool {
+        self.waiting_cost / STEADY_BACKLOG_MS_MAX < self.steady_rate
+    }
+
+    pub(super) fn rate(&self) -> u64 {
+        match self.is_steady() {
+            true => self.known_rate(),
             false => self.fixed_rate(),
         }
+    }
+
+    /// The rate that the window must allow.
+    pub(super) fn known_rate(&self) -> u64 {
+        self.fixed_rate().max(self.steady_rate)
     }
 
     pub(super) fn fixed_rate(&self) -> u64 {

@@ -201,6 +201,9 @@ impl<T> Scheduler<T> {
 
     /// A write has its reply, or was not proposed. Only a successful write has a sample.
     pub fn finish(&mut self, ticket: Ticket, sample: Option<Sample>) {
+        if let Some(sample) = sample.filter(|_| ticket.express.is_some()) {
+            self.window.observe(sample.latency_us);
+        }
         self.window.finished(ticket.cost, sample);
         if ticket.epoch != self.epoch {
             return;

@@ -128,12 +128,18 @@ impl Window {
         [cost, waiting, in_flight]: [u64; 3],
         is_beyond: bool,
     ) {
+        self.floor.set_waiting(waiting);
         // In a long stall, a high steady rate would reach Raft's bound on proposals, and Raft would refuse writes.
         let rate = match self.base.is_probing() || in_flight > self.size_max / 2 {
             true => self.floor.fixed_rate(),
-            false => self.floor.rate(waiting),
+            false => self.floor.rate(),
         };
         (self.floor).pay(now_us, cost.saturating_mul(1000) / rate, is_beyond);
+    }
+
+    /// A small write shows the base latency even beside large ones.
+    pub(super) fn observe(&mut self, latency_us: u64) {
+        self.base.observe(latency_us);
     }
 
     pub(super) fn finished(&mut self, cost: u64, sample: Option<Sample>) {
@@ -145,7 +151,7 @@ impl Window {
         if sample.now_us.saturating_sub(sample.latency_us) >= self.round.started_us {
             self.end_round(sample);
         }
-        if self.base.starts_probe(sample) {
+        if self.base.starts_probe(sample, self.floor.is_steady()) {
             self.start_round(sample);
         }
     }
@@ -185,7 +191,7 @@ impl Window {
         let own_load = in_flight(rate(round.own_cost), last.latency_us).max(round.peak);
         let load = self.classify(own_load, in_flight(others_rate, last.latency_us));
         if self.base.end_round(last, load) {
-            let needed = in_flight(self.floor.rate(0), self.target_us());
+            let needed = in_flight(self.floor.known_rate(), self.target_us());
             self.size = self.size.max(needed).min(self.size_max);
         }
         if was_probing && !self.base.is_probing() {
