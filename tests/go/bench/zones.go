@@ -51,7 +51,7 @@ func zones(args []string) error {
 		return fmt.Errorf("-only: %w", err)
 	}
 	if !slices.ContainsFunc(slices.Concat(plainRows, secureRows), run.wantsRow) {
-		return fmt.Errorf("-only is %q, which matches no row: docs/performance.md lists them", run.only)
+		return fmt.Errorf("-only is %q, which matches no row: tests/go/bench/zones_rows.go lists them", run.only)
 	}
 	// The harness puts members into the temporary directory.
 	dir, err := os.MkdirTemp(run.dir, "rusd-zones-")
