@@ -16,10 +16,15 @@ With RUSD_AUTO_MEMBERSHIP=true, the directory has a history ID and the intended 
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
 listens on PORT + 2 and PORT + 3.
 
+With ADMITTED=1, two other members first admit the member while they cannot dial it, and are then removed. The log's
+lineage has that admission. This listens on PORT + 2 through PORT + 6.
+
 With `backup` as the engine it writes backup.tar.gz instead: the archive of a continuous backup, with `expected.txt` and
 the private key `key.txt`, and the member's `BACKUP_LINEAGE`. The archive has packs, notes, and a plain and an encrypted
 part. That needs age-keygen. With SECOND=restored, the encrypted part is a second timeline after a restore. With
 SECOND=forked, it is a second line, because a copy of the member has continued the first.
+
+With `rollback` as the engine it writes tenant.plan, for tests/go/ctl/rollback_test.go. That needs rusdctl beside RUSD.
 
 It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
 """
@@ -34,7 +39,7 @@ import tempfile
 import time
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -115,6 +120,28 @@ def replace_etcd(member: Member, binary: str, directory: Path) -> None:
             etcd.kill()
 
 
+def get_admitted(member: Member, directory: Path) -> None:
+    """Bootstraps with two others, restarts where they cannot dial it, and removes them."""
+    urls = [f"http://127.0.0.1:{PORT + offset}" for offset in range(7)]
+    shared = [f"--initial-cluster=m1={urls[1]},m2={urls[3]},m3={urls[5]}", "--strict-reconfig-check=false"]
+    with ExitStack() as others:
+        for name, client, peer in [("m2", urls[2], urls[3]), ("m3", urls[4], urls[5])]:
+            command = [
+                *member.command, *shared, f"--name={name}", f"--data-dir={directory / name}",
+                f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
+                f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
+            ]  # fmt: skip
+            others.callback(others.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)).kill)
+        with member.running(*shared):
+            member.ctl("put", "a/bootstrapped", "v")
+        with member.running(*shared, f"--listen-peer-urls={urls[6]}"):
+            member.wait_for("the cluster has admitted this process")
+        with member.running(*shared):
+            for listed in member.ctl("member", "list")["members"]:
+                if listed["name"] != "m1":
+                    member.ctl("member", "remove", f"{listed['ID']:x}")
+
+
 def write_keys(member: Member, prefix: str) -> None:
     """Keys with several versions, deleted and recreated keys, unusual sizes, and leases."""
     member.transaction([f"put {prefix}/{n:03} first-{n * n}" for n in range(100)])
@@ -179,6 +206,8 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
         member = Member(binary, engine, directory)
         if etcd := os.environ.get("JOIN"):
             replace_etcd(member, etcd, directory)
+        if os.environ.get("ADMITTED"):
+            get_admitted(member, directory)
         with member.running("--checkpoint-interval=1s"):
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")
@@ -235,6 +264,18 @@ def make_backup(binary: str, archive: Path) -> None:
         pack(archive, directory, "archive", "data/member/snap/db/BACKUP_LINEAGE", "expected.txt", "key.txt")
 
 
+def make_plan(binary: str, plan: Path) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        member = Member(binary, "store", Path(name))
+        with member.running():
+            member.transaction(["put /a/changed old", "put /a/deleted old", "put /a/equal same"])
+            member.ctl("put", "/a/leased", "old", f"--lease={member.grant()}")
+            revision = member.ctl("put", "/a/empty", "")["header"]["revision"]
+            member.transaction(["put /a/changed new", "put /a/created new", "del /a/deleted", "del /a/empty"])
+            rollback = ["rollback", "/a/", f"--to-revision={revision}", f"--save={plan}", "--yes"]
+            subprocess.run([f"{binary}ctl", f"--endpoints={CLIENT_URL}", *rollback], check=True)
+
+
 def pack(archive: Path, directory: Path, *names: str) -> None:
     options = ["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-I", "gzip -9 -n"]
     subprocess.run(["tar", *options, "-cf", archive, "-C", directory, *names], check=True)
@@ -248,6 +289,9 @@ def main() -> None:
     for engine in sys.argv[3:] or ["redb", "sled", "store"]:
         if engine == "backup":
             make_backup(binary, output / "backup.tar.gz")
+            continue
+        if engine == "rollback":
+            make_plan(binary, output / "tenant.plan")
             continue
         for ending in ("stopped", "killed"):
             make(binary, engine, ending, output / f"data-{engine}-{ending}.tar.gz")

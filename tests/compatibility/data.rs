@@ -5,6 +5,7 @@
 
 use crate::support::{Options, Server};
 use etcd_client::{Client, ConnectOptions, GetOptions, LeaseTimeToLiveOptions};
+use rusd_raft::{Log, LogConfig};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -187,6 +188,34 @@ async fn a_backup_archive_of_1_1_0_is_restored_whole() {
     restore_archive("5e9ac2b2", &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_1_2_0_open_whole() {
+    open_all("0212d35a", &["redb", "sled", "store"]).await;
+    open_all_logging("0212d35a/large", &["store"], &["loaded the key index"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_1_2_0_is_restored_whole() {
+    restore_archive("0212d35a", &[]).await;
+}
+
+/// A single member would also start without its lineage, so the test reads the log too.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_an_admitted_member_keep_their_lineage() {
+    for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
+        let archive = PathBuf::from_iter([RELEASES, "0212d35a/admitted", name]);
+        open(&archive, &[]).await;
+        let directory = extracted(&archive);
+        let log = Log::open(LogConfig::new(directory.path().join("data/member/wal"))).unwrap();
+        let lineage = log.lineage().unwrap();
+        let held = lineage.held.unwrap();
+        assert_eq!(lineage.admissions, [held]);
+        let span = lineage.spans.iter().find(|it| it.term == held.term);
+        let span = span.unwrap();
+        assert!((span.first..=span.last).contains(&held.index), "{span:?}");
+    }
+}
+
 /// The first build with `IDENTITY`, and with checksummed copies of the small files.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_checksummed_files_open_whole() {
@@ -218,6 +247,7 @@ async fn directories_with_automatic_membership_keep_their_history() {
     keep_their_history("membership-1").await;
     keep_their_history("c6e45ee7/membership").await;
     keep_their_history("5e9ac2b2/membership").await;
+    keep_their_history("0212d35a/membership").await;
 }
 
 async fn keep_their_history(release: &str) {

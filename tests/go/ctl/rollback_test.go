@@ -332,8 +332,14 @@ func TestRollbackRefusesWhileAnAPIServerRuns(t *testing.T) {
 }
 
 func TestRollbackReadsPlanFormat1(t *testing.T) {
+	for _, release := range []string{"rollback-1", "0212d35a"} {
+		t.Run(release, func(t *testing.T) { finishAndUndoPlanOf(t, release) })
+	}
+}
+
+func finishAndUndoPlanOf(t *testing.T, release string) {
 	c := startTenants(t, ofRusd())
-	plan := h.Must(os.ReadFile(filepath.Join(h.Root(), "tests/compatibility/releases/rollback-1/tenant.plan")))
+	plan := h.Must(os.ReadFile(filepath.Join(h.Root(), "tests/compatibility/releases", release, "tenant.plan")))
 	before := []string{"/a/changed=new", "/a/created=new", "/a/equal=same", "/a/leased=ignored"}
 	c.set(before...)
 	for _, damaged := range [][]byte{nil, plan[:20], plan[:len(plan)-1], bytes.Replace(plan, []byte("old"), []byte("odd"), 1)} {
