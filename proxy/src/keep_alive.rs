@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 /// Keep-alives in flight, beside one for each stream. Each is a call, and a member with 128 MiB accepts 3,125 in all.
-const RUNNING_MAX: usize = 1_024;
+const RUNNING_MAX: usize = 2_048;
 /// Leases that are being renewed.
 const RENEWALS_MAX: usize = 50_000;
 
