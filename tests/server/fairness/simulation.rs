@@ -33,6 +33,21 @@ fn a_quiet_client_waits_little_whichever_members_take_the_flood() {
     }
 }
 
+/// One write of each member already takes longer than the lowest target.
+#[test]
+fn large_writes_of_other_members_do_not_raise_the_target() {
+    let mut cluster = Cluster::flooded([100; 3], LARGE);
+    cluster.apply_ns = 40;
+    cluster.run(1_000_000, 500);
+    cluster.run(5_000_000, 500);
+    let latency_us = cluster.quiet_latency_max_us;
+    let percent = cluster.cost_by_member.iter().sum::<u64>() * 40 / 50_000_000;
+    assert!(
+        latency_us <= 30_000 && percent >= 90,
+        "{latency_us} us, {percent} %"
+    );
+}
+
 #[test]
 fn the_window_follows_a_disk_that_turns_slow_and_then_fast() {
     for callers in [[300, 0, 0], [100, 100, 100]] {

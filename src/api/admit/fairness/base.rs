@@ -7,6 +7,9 @@
 //!
 //! Under a flood, busy processors or a stall can make two rounds slow too. A probe that finds a higher latency then
 //! lasts longer, and is soon repeated.
+//!
+//! Each member keeps one write in flight during a probe, and large ones still queue behind each other. So a probe
+//! under a flood deducts the part of its latency for which the other members kept the cluster busy.
 
 use super::window::Sample;
 
@@ -116,9 +119,15 @@ impl Base {
         self.probed_us = self.probed_us.min(latency_us);
     }
 
-    /// Takes the last sample of a round. True if it has measured the base.
-    pub(super) fn end_round(&mut self, last: Sample, load: Load) -> bool {
-        self.observe(last.latency_us);
+    /// Takes the last sample of a round, and the part of the cluster's capacity that the other members used in it.
+    /// True if it has measured the base.
+    pub(super) fn end_round(&mut self, last: Sample, load: Load, others_percent: u64) -> bool {
+        let queued_percent = match self.is_probing() && self.is_flood() && load != Load::Others {
+            // The target must stay above the latency of the probe, or the window could not find more capacity.
+            true => others_percent.min(100 - 100 * 110 / TARGET_PERCENT_OF_BASE),
+            false => 0,
+        };
+        self.observe(last.latency_us - last.latency_us / 100 * queued_percent);
         let next = match self.phase {
             Phase::Draining => Phase::Measuring(last.latency_us),
             Phase::Measuring(before_us) if self.continues_probe(before_us, last) => {
@@ -146,13 +155,18 @@ impl Base {
         is_falling || self.is_much_higher() && Some(last.now_us) < self.probe_ends_us
     }
 
+    /// Whether the last probe began under a load that was not steady.
+    fn is_flood(&self) -> bool {
+        self.probe_ends_us.is_some()
+    }
+
     fn is_much_higher(&self) -> bool {
         self.probed_us > self.target_us() / 2
     }
 
     /// The base after a probe has ended.
     fn probed(&mut self, load: Load, now_us: u64) -> Option<u64> {
-        let (latency_us, is_flood) = (self.probed_us, self.probe_ends_us.is_some());
+        let (latency_us, is_flood) = (self.probed_us, self.is_flood());
         let is_certain = self.is_in_doubt || !is_flood || latency_us > 2 * self.target_us();
         if is_flood && self.is_much_higher() && load != Load::Others {
             self.suspected_us = now_us;

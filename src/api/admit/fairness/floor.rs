@@ -13,6 +13,14 @@ const TAKEOVER_US: u64 = 30_000;
 /// If more than this much of the steady rate waits, the load has risen. The steady rate then proves nothing about it.
 const STEADY_BACKLOG_MS_MAX: u64 = 64;
 
+/// The cost of this member's unfinished writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) waiting: u64,
+    /// Without the express lane.
+    pub(super) in_flight: u64,
+}
+
 /// See the module. Rates are in cost per millisecond.
 #[derive(Debug, Default)]
 pub(super) struct Floor {
@@ -20,7 +28,6 @@ pub(super) struct Floor {
     ceded_rate: u64,
     /// The rate that this member has lately committed without a queue.
     steady_rate: u64,
-    waiting_cost: u64,
     /// The cost that it has committed since `counted_us`.
     cost: u64,
     counted_us: u64,
@@ -29,21 +36,9 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// Notes the cost of the writes that wait.
-    pub(super) fn set_waiting(&mut self, cost: u64) {
-        self.waiting_cost = cost;
-    }
-
     /// Whether the load is one that this member has committed without a queue.
-    pub(super) fn is_steady(&self) -> bool {
-        self.waiting_cost / STEADY_BACKLOG_MS_MAX < self.steady_rate
-    }
-
-    pub(super) fn rate(&self) -> u64 {
-        match self.is_steady() {
-            true => self.known_rate(),
-            false => self.fixed_rate(),
-        }
+    pub(super) fn is_steady(&self, backlog: Backlog) -> bool {
+        backlog.waiting / STEADY_BACKLOG_MS_MAX < self.steady_rate
     }
 
     /// The rate that the window must allow.

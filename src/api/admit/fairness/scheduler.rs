@@ -7,6 +7,7 @@
 //! 3. [`Scheduler::enqueue`]: it waits for its turn, which [`Scheduler::next`] gives within the window or at
 //!    the floor's rate.
 
+use super::floor::Backlog;
 use super::queue::Queue;
 use super::window::{Sample, Window};
 use crate::api::ClientKey;
@@ -78,11 +79,10 @@ pub struct Status {
 #[derive(Debug)]
 pub struct Scheduler<T> {
     window: Window,
-    in_flight: u64,
+    backlog: Backlog,
     /// The window was full, and has not drained yet: see [`REFILL_MAX`].
     is_draining: bool,
     queue: Queue<T>,
-    waiting_cost: u64,
     places_taken: u64,
     places: u64,
     express: Vec<ClientKey>,
@@ -108,10 +108,9 @@ impl<T> Scheduler<T> {
     pub fn new(bounds: Bounds) -> Self {
         Self {
             window: Window::new(bounds.window_max),
-            in_flight: 0,
+            backlog: Backlog::default(),
             is_draining: false,
             queue: Queue::new(),
-            waiting_cost: 0,
             places_taken: 0,
             places: bounds.places,
             express: Vec::with_capacity(EXPRESS_MAX),
@@ -127,7 +126,8 @@ impl<T> Scheduler<T> {
     /// Admits a write if nothing is in its way. `is_held` says that the member is short of memory or its storage
     /// engine is behind. Then only the express lane is open.
     pub fn admit(&mut self, cost: u64, is_held: bool) -> Option<Ticket> {
-        let is_free = !is_held && self.queue.len() == 0 && self.in_flight < self.window.limit();
+        let is_free =
+            !is_held && self.queue.len() == 0 && self.backlog.in_flight < self.window.limit();
         is_free.then(|| self.issue(cost))
     }
 
@@ -162,7 +162,7 @@ impl<T> Scheduler<T> {
             return Err(caller);
         }
         self.places_taken += places(cost);
-        self.waiting_cost += cost;
+        self.backlog.waiting += cost;
         self.queue.push(key, cost, caller);
         Ok(())
     }
@@ -172,12 +172,15 @@ impl<T> Scheduler<T> {
     pub fn next(&mut self, is_held: bool, is_wanted: impl Fn(&T) -> bool) -> Option<(T, Ticket)> {
         while self.queue.len() > 0 {
             let size = self.window.limit();
-            self.is_draining = self.in_flight >= size
-                || self.is_draining && self.in_flight > size - REFILL_MAX.min(size / 2);
+            self.is_draining = self.backlog.in_flight >= size
+                || self.is_draining && self.backlog.in_flight > size - REFILL_MAX.min(size / 2);
             if self.is_draining {
                 self.window.is_limiting();
                 self.ignores_hold = false;
-                if !self.window.is_below_floor(self.now_us, self.in_flight) {
+                if !self
+                    .window
+                    .is_below_floor(self.now_us, self.backlog.in_flight)
+                {
                     return None;
                 }
             }
@@ -186,10 +189,9 @@ impl<T> Scheduler<T> {
             }
             let (cost, caller) = self.queue.pop()?;
             self.places_taken -= places(cost);
-            self.waiting_cost -= cost;
+            self.backlog.waiting -= cost;
             if is_wanted(&caller) {
-                let costs = [cost, self.waiting_cost, self.in_flight];
-                self.window.gave_turn(self.now_us, costs, self.is_draining);
+                (self.window).gave_turn(self.now_us, cost, self.backlog, self.is_draining);
                 self.stalled_since_us = None;
                 return Some((caller, self.issue(cost)));
             }
@@ -204,12 +206,12 @@ impl<T> Scheduler<T> {
         if let Some(sample) = sample.filter(|_| ticket.express.is_some()) {
             self.window.observe(sample.latency_us);
         }
-        self.window.finished(ticket.cost, sample);
+        self.window.finished(ticket.cost, sample, self.backlog);
         if ticket.epoch != self.epoch {
             return;
         }
         let Some(key) = ticket.express else {
-            self.in_flight -= ticket.cost;
+            self.backlog.in_flight -= ticket.cost;
             return;
         };
         if let Some(at) = self.express.iter().position(|other| *other == key) {
@@ -245,7 +247,7 @@ impl<T> Scheduler<T> {
         let stall_us = STALL_US_MIN.max(STALL_TARGETS * self.window.target_us());
         if now_us.saturating_sub(since_us) >= stall_us {
             self.epoch += 1;
-            self.in_flight = 0;
+            self.backlog.in_flight = 0;
             self.express.clear();
             self.abandoned.clear();
             (self.stalled_since_us, self.ignores_hold) = (None, true);
@@ -256,7 +258,7 @@ impl<T> Scheduler<T> {
     pub fn status(&self) -> Status {
         Status {
             window: self.window.size(),
-            in_flight: self.in_flight,
+            in_flight: self.backlog.in_flight,
             waiting: self.queue.len(),
             target_us: self.window.target_us(),
         }
@@ -268,9 +270,9 @@ impl<T> Scheduler<T> {
     }
 
     fn issue(&mut self, cost: u64) -> Ticket {
-        self.in_flight += cost;
+        self.backlog.in_flight += cost;
         self.admissions = self.admissions.wrapping_add(1);
-        let is_busy = self.window.admitted(self.in_flight);
+        let is_busy = self.window.admitted(self.backlog.in_flight);
         Ticket {
             cost,
             epoch: self.epoch,

@@ -10,7 +10,7 @@
 //! [`base`](super::base) measures that latency. Until it has, the [`floor`](super::floor) keeps writes flowing.
 
 use super::base::{Base, Load};
-use super::floor::{FLOOR_PER_MS, Floor};
+use super::floor::{Backlog, FLOOR_PER_MS, Floor};
 
 /// A few dozen small writes. One write is always admitted, whatever its cost.
 const WINDOW_MIN: u64 = 64 << 10;
@@ -63,6 +63,8 @@ pub(super) struct Window {
     pub(super) other_members: u64,
     /// The latency of the write that ended the last round.
     latency_us: u64,
+    /// The most cost that the cluster has applied per millisecond in any round.
+    best_rate: u64,
     base: Base,
     floor: Floor,
     round: Round,
@@ -76,6 +78,7 @@ impl Window {
             size_max,
             other_members: 0,
             latency_us: 0,
+            best_rate: 0,
             base: Base::default(),
             floor: Floor::default(),
             round: Round::default(),
@@ -122,17 +125,12 @@ impl Window {
     }
 
     /// Counts a turn against the floor. `is_beyond` says that the window was full.
-    pub(super) fn gave_turn(
-        &mut self,
-        now_us: u64,
-        [cost, waiting, in_flight]: [u64; 3],
-        is_beyond: bool,
-    ) {
-        self.floor.set_waiting(waiting);
+    pub(super) fn gave_turn(&mut self, now_us: u64, cost: u64, backlog: Backlog, is_beyond: bool) {
         // In a long stall, a high steady rate would reach Raft's bound on proposals, and Raft would refuse writes.
-        let rate = match self.base.is_probing() || in_flight > self.size_max / 2 {
-            true => self.floor.fixed_rate(),
-            false => self.floor.rate(),
+        let has_room = !self.base.is_probing() && backlog.in_flight <= self.size_max / 2;
+        let rate = match has_room && self.floor.is_steady(backlog) {
+            true => self.floor.known_rate(),
+            false => self.floor.fixed_rate(),
         };
         (self.floor).pay(now_us, cost.saturating_mul(1000) / rate, is_beyond);
     }
@@ -142,7 +140,7 @@ impl Window {
         self.base.observe(latency_us);
     }
 
-    pub(super) fn finished(&mut self, cost: u64, sample: Option<Sample>) {
+    pub(super) fn finished(&mut self, cost: u64, sample: Option<Sample>, backlog: Backlog) {
         self.round.own_cost += cost;
         let Some(sample) = sample else { return };
         self.round.samples += 1;
@@ -151,7 +149,10 @@ impl Window {
         if sample.now_us.saturating_sub(sample.latency_us) >= self.round.started_us {
             self.end_round(sample);
         }
-        if self.base.starts_probe(sample, self.floor.is_steady()) {
+        if self
+            .base
+            .starts_probe(sample, self.floor.is_steady(backlog))
+        {
             self.start_round(sample);
         }
     }
@@ -177,6 +178,7 @@ impl Window {
         let others_rate = rate(applied.saturating_sub(round.own_cost));
         self.floor.share(self.other_members, others_rate);
 
+        self.best_rate = self.best_rate.max(rate(applied));
         let was_probing = self.base.is_probing();
         if !was_probing && !round.follows_probe {
             self.resize(&round, mean_us, in_flight(others_rate, mean_us));
@@ -190,7 +192,8 @@ impl Window {
         }
         let own_load = in_flight(rate(round.own_cost), last.latency_us).max(round.peak);
         let load = self.classify(own_load, in_flight(others_rate, last.latency_us));
-        if self.base.end_round(last, load) {
+        let others_percent = others_rate.saturating_mul(100) / self.best_rate.max(1);
+        if self.base.end_round(last, load, others_percent) {
             let needed = in_flight(self.floor.known_rate(), self.target_us());
             self.size = self.size.max(needed).min(self.size_max);
         }
