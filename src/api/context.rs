@@ -333,9 +333,7 @@ pub(super) async fn ask<M: Send + 'static, T>(
     port: &Port<M>,
     message: impl FnOnce(Reply<Result<T, EtcdError>>) -> M,
 ) -> Result<T, EtcdError> {
-    let (reply, pending) = Reply::channel();
-    port.send(message(reply)).await.map_err(refused)?;
-    answered(pending).await
+    query(port, message).await?
 }
 
 /// As [`ask`], for an answer of any type.
