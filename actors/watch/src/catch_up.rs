@@ -130,7 +130,7 @@ impl Hub {
         if let Some(earlier) = self.page.replace(page)
             && (self.old > 1 || earlier.from > from)
         {
-            self.earlier_pages.keep(earlier);
+            self.earlier_pages.keep(earlier, self.now_ms);
         }
         self.page_is_due = true;
         for stream in &self.ready {
@@ -310,9 +310,9 @@ impl Hub {
             };
             stream.old.push_back(key);
             let watcher = &self.watchers[key];
-            if let Some(page) = self
-                .earlier_pages
-                .take(watcher.next_revision, watcher.wants.previous)
+            if let Some(page) =
+                self.earlier_pages
+                    .take(watcher.next_revision, watcher.wants.previous, self.now_ms)
             {
                 return self.set_page(page);
             }

@@ -582,6 +582,7 @@ impl Hub {
         self.pass_on();
         self.now_ms = now_ms;
         self.retry_at_tick = false;
+        self.earlier_pages.tick(now_ms);
         let told = self.tell_progress();
         let due_ms = |stream: &Stream| stream.progress_from.map_or(stream.progress_at_ms, |_| 0);
         self.progress_ms = self.streams.iter().map(|(_, stream)| due_ms(stream)).min();
@@ -590,7 +591,8 @@ impl Hub {
 
     /// The earliest time at which a tick may do something, unless another input comes first.
     pub fn next_tick_ms(&self) -> Option<u64> {
-        self.retry_at_tick.then_some(0).or(self.progress_ms)
+        let due_ms = [self.progress_ms, self.earlier_pages.expires_ms()];
+        (self.retry_at_tick.then_some(0)).or(due_ms.into_iter().flatten().min())
     }
 
     /// Feeds watchers that are behind, and hands everything to the streams.
