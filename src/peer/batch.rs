@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use http::HeaderName;
 use prost::Message as _;
+use rusd_messages::raft::Step;
 use rusd_proto::raftpb::Message;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) const PATH: &str = "/rusd/raft";
 /// In the response to a message: the member serves [`PATH`].
@@ -33,9 +35,40 @@ pub(super) fn decode(mut body: Bytes) -> Option<Vec<Message>> {
     body.is_empty().then_some(messages)
 }
 
+/// Gives each message its part of the memory that `room` has reserved for the body. Raft keeps the part of an append
+/// while it is backlogged, and frees the others at once.
+pub(super) fn steps(
+    messages: Vec<Message>,
+    mut room: OwnedSemaphorePermit,
+) -> impl Iterator<Item = Step> {
+    messages.into_iter().map(move |message| Step {
+        room: room.split(message.encoded_len().min(room.num_permits())),
+        message,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_message_keeps_its_memory_when_the_rest_of_its_batch_is_dropped() {
+        let message = |bytes| Message {
+            context: vec![0; bytes].into(),
+            ..Message::default()
+        };
+        let pool = std::sync::Arc::new(tokio::sync::Semaphore::new(2_000));
+        let Ok(room) = pool.clone().try_acquire_many_owned(2_000) else {
+            panic!("the pool is unused");
+        };
+        let first = steps(vec![message(1_000), message(1)], room).next();
+        assert_eq!(
+            pool.available_permits(),
+            2_000 - message(1_000).encoded_len()
+        );
+        drop(first);
+        assert_eq!(pool.available_permits(), 2_000);
+    }
 
     #[test]
     fn a_batch_is_bounded_and_loses_no_message() {

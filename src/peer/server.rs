@@ -328,7 +328,7 @@ impl PeerServer {
         });
         let bytes = u32::try_from(bytes.min(MESSAGE_BYTES_MAX)).unwrap_or(u32::MAX);
         let room = self.room.clone().try_acquire_many_owned(bytes);
-        let mut room = Some(room.map_err(|_| UNPROCESSED)?);
+        let room = room.map_err(|_| UNPROCESSED)?;
         let body = collect(body, MESSAGE_BYTES_MAX).await?;
         let bytes = body.len();
         let messages = match head.uri.path() {
@@ -342,15 +342,12 @@ impl PeerServer {
             metrics::received(from, bytes);
         }
         let process = handshake::incarnation(&head.headers).unwrap_or_default();
-        for (following, mut message) in (0..messages.len()).rev().zip(messages) {
-            if message.r#type == MessageType::MsgHeartbeat as i32 {
+        for mut step in batch::steps(messages, room) {
+            if step.message.r#type == MessageType::MsgHeartbeat as i32 {
                 // One that commits too much proves that this member has lost data, but only on a dialled stream.
-                message.commit = 0;
+                step.message.commit = 0;
             }
-            // The messages share the body, so the last one holds its memory.
-            let room = room.take_if(|_| following == 0);
             // A full queue loses it, which Raft tolerates; the sender hears of it.
-            let step = Step { message, room };
             let stepped = self.peers.vetting().step(&self.step, step, from, process);
             stepped.map_err(|_| UNPROCESSED)?;
         }
