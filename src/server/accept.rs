@@ -133,7 +133,7 @@ impl Server {
             .tunnels
             .get_or_init(|| Arc::new(Tunnels::new(peers, security, Box::new(serve))));
         self.relay
-            .get_or_init(|| Relay::start(api, tunnels.clone(), connections));
+            .get_or_init(|| Relay::start(api, tunnels.clone(), connections, self.memory.share()));
     }
 
     /// Serves gRPC, HTTP or both on a listener.

@@ -66,7 +66,7 @@ async fn one(mut responses: Responses, call: &Call) -> Result<Answer, EtcdError>
     let start = responses.begin().await?.ok_or(EtcdError::Timeout)?;
     let bytes = checked_size(&start, &responses)?;
     let held = reserve(call, bytes).await?;
-    let reply = complete(start, &mut responses, call.share()).await?;
+    let reply = Box::new(Encoded(responses.complete(start, call.share()).await?));
     // Reads the status.
     responses.begin().await?;
     Ok(Answer::One(reply, held))
@@ -82,7 +82,7 @@ fn many(responses: Responses, share: Arc<Share>) -> Answer {
             true => share.clone().hold(bytes * REPLY_COPIES_MAX).await,
             false => None,
         };
-        let reply = complete(start, &mut responses, &share).await?;
+        let reply: Box<dyn Reply> = Box::new(Encoded(responses.complete(start, &share).await?));
         let memory = reserved.map_or(PartMemory::Own, PartMemory::Reserved);
         Ok(Some((Part::whole(reply, memory), (responses, share))))
     });
@@ -93,17 +93,4 @@ fn many(responses: Responses, share: Arc<Share>) -> Answer {
 fn checked_size(start: &[u8], responses: &Responses) -> Result<usize, EtcdError> {
     let bytes = start.len() + responses.rest_bytes();
     check_reply(bytes as u64, bytes as u64 * REPLY_COPIES_MAX as u64).map(|()| bytes)
-}
-
-async fn complete(
-    mut message: Vec<u8>,
-    responses: &mut Responses,
-    share: &Share,
-) -> Result<Box<dyn Reply>, EtcdError> {
-    message.reserve_exact(responses.rest_bytes());
-    while responses.rest_bytes() > 0 {
-        message.extend_from_slice(&responses.piece().await?);
-        share.moved();
-    }
-    Ok(Box::new(Encoded(message)))
 }

@@ -48,11 +48,16 @@ type OpenCall = (Responses, Arc<Link>);
 async fn next_message(
     (mut responses, link): OpenCall,
 ) -> Result<Option<(Bytes, OpenCall)>, EtcdError> {
-    let Some(mut message) = responses.begin().await? else {
+    let Some(start) = responses.begin().await? else {
         return Ok(None);
     };
-    while responses.rest_bytes() > 0 {
-        message.extend_from_slice(&responses.piece().await?);
-    }
+    // The handler's client cannot delay this part, so the memory is always freed.
+    // A whole message is then the handler's, as the result of a local read is.
+    let share = &link.relay.detour_memory;
+    let _reserved = match responses.rest_bytes() {
+        0 => None,
+        rest_bytes => share.clone().hold(start.len() + rest_bytes).await,
+    };
+    let message = responses.complete(start, share).await?;
     Ok(Some((message.into(), (responses, link))))
 }

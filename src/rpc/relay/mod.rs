@@ -17,6 +17,7 @@ pub(crate) use tunnel::{Dial, Requests, Tunnel};
 use crate::api::relaying::{AnyRpc, Subject};
 use crate::api::timeouts::until;
 use crate::api::{Api, Caller, Peer, Rpc, refusal};
+use crate::listen::memory::Share;
 use prometheus::IntCounterVec;
 use rusd_messages::metrics::counters;
 use rusd_messages::{MemberId, Seldom};
@@ -53,6 +54,8 @@ pub(crate) struct Relay {
     ended: Notify,
     /// At most one for each client connection.
     detours: std::sync::Mutex<Vec<Weak<Link>>>,
+    /// For the large responses that handlers collect. Together they may take as much as one connection.
+    detour_memory: Arc<Share>,
     logged: Seldom,
 }
 
@@ -62,6 +65,7 @@ impl Relay {
         api: Arc<Api>,
         dialer: Arc<dyn Dial>,
         connections: Arc<Semaphore>,
+        detour_memory: Arc<Share>,
     ) -> Arc<Self> {
         let relay = Arc::new(Self {
             api,
@@ -70,6 +74,7 @@ impl Relay {
             returned: AtomicI64::new(0),
             ended: Notify::new(),
             detours: Default::default(),
+            detour_memory,
             logged: Seldom::default(),
         });
         relay.api.set_detour(Arc::<Self>::downgrade(&relay));

@@ -3,7 +3,7 @@
 use super::{LOST, Tunnel};
 use crate::api::Rpc;
 use crate::api::relaying::AnyRpc;
-use crate::listen::memory::SMALL_BYTES;
+use crate::listen::memory::{SMALL_BYTES, Share};
 use crate::rpc::status::error;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -78,6 +78,20 @@ impl Responses {
         let piece = self.up_to(self.rest_bytes).await?;
         self.rest_bytes -= piece.len();
         Ok(piece)
+    }
+
+    /// The whole message that began with `start`. Each piece counts as progress of `share`.
+    pub(crate) async fn complete(
+        &mut self,
+        mut start: Vec<u8>,
+        share: &Share,
+    ) -> Result<Vec<u8>, EtcdError> {
+        start.reserve_exact(self.rest_bytes);
+        while self.rest_bytes > 0 {
+            start.extend_from_slice(&self.piece().await?);
+            share.moved();
+        }
+        Ok(start)
     }
 
     async fn exactly(&mut self, bytes: usize) -> Result<Vec<u8>, EtcdError> {
