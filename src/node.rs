@@ -138,6 +138,7 @@ pub struct Node {
     threads: Threads,
     tuner: Tuner,
     stops: Vec<Port<Stop>>,
+    handover: Port<rusd_messages::leadership::HandOver>,
     marker: PromiseMarker,
     monitor: DiskMonitor,
     intent: rusd_state::intent::IntentView,
@@ -187,6 +188,7 @@ impl Node {
         let backup = backup.start(&actors, &threads, clock)?;
         let monitor = DiskMonitor::start(log_files, &engines, identity.member, &actors)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
+        let handover = supervision::monitor(&actors);
         let (tickers, graph) = (actors.tickers(), actors.link()?);
         let tickers = clock::start_tickers(clock, &tickers);
         rewrite_if(has_grown, &graph);
@@ -210,6 +212,7 @@ impl Node {
             joined: Some(joined),
             threads,
             stops,
+            handover,
             marker,
             monitor,
             intent,
@@ -247,6 +250,11 @@ impl Node {
         if let Some(exit) = self.exit.take() {
             let _stopped = exit.await;
         }
+    }
+
+    /// Transfers leadership, if this member leads and there is a successor.
+    pub(crate) async fn hand_over(&self) {
+        self.api.context().hand_over_by(&self.handover).await;
     }
 
     /// What gives it new settings.

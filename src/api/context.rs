@@ -9,6 +9,7 @@ use super::stalls::Stalls;
 use super::{Caller, Rpc};
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
+use rusd_messages::leadership::HandOver;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::mvcc::{Defragment, Digest, DigestAt, LeaseKeys, PinState};
@@ -248,7 +249,15 @@ impl Context {
 
     /// Transfers leadership, if this member leads and there is a successor.
     pub async fn hand_over(&self) {
-        Cluster::of(self).hand_over().await;
+        let request = |reply| self.raft.succession.request_handover(reply);
+        Cluster::of(self).hand_over(request).await;
+    }
+
+    /// The same by a message to the members actor. A `Context` is released, and cannot gain that port.
+    pub(crate) async fn hand_over_by(&self, members: &Port<HandOver>) {
+        // A refused message drops its reply, as does an actor that finds no successor.
+        let request = |reply| drop(members.tell(HandOver::new(reply)));
+        Cluster::of(self).hand_over(request).await;
     }
 
     /// Whether a downgrade is in progress, read linearizably.

@@ -315,7 +315,7 @@ impl Graph {
             self.consistency.stop.clone(),
             self.members.stop.clone(),
             self.raft.stop.clone(),
-            // Raft answers a handover before it announces the successor, to which the lease timer sends its times.
+            // A handover may end after its caller's timeout. The lease timer then still hears of the successor.
             self.lease.stop.clone(),
             self.mvcc.stop.clone(),
             self.snapshot.ports.stop.clone(),

@@ -10,7 +10,7 @@ use crate::peer::{ModeGate, PolicyGate};
 use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::priority::PriorityConfig;
 use rusd_members::{ModeFacts, PriorityLinks, Space, SupervisionLinks};
-use rusd_messages::leadership::Notice;
+use rusd_messages::leadership::{HandOver, Notice};
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
 use std::sync::Arc;
@@ -119,7 +119,10 @@ fn prioritize(
         transfer: actors.raft.ports.transfer_leader.clone(),
         send,
     };
-    let heard = actors.members.prioritize(config, links);
-    actors.members.monitor(actors.outbox.clone());
-    (heard, outgoing)
+    (actors.members.prioritize(config, links), outgoing)
+}
+
+/// Starts the health monitoring, after [`link`]. Returns the port for the shutdown's handover.
+pub(super) fn monitor(actors: &Unlinked) -> Port<HandOver> {
+    (actors.members).monitor_with(actors.outbox.clone(), actors.raft.leader_commands())
 }

@@ -23,7 +23,7 @@ use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, PeerQueue};
 use rusd_messages::participation::Verdict;
-use rusd_messages::raft::{PeerReport, Step};
+use rusd_messages::raft::{PeerEvent, Step};
 use rusd_messages::{MemberId, Refused};
 use rusd_proto::Incarnation;
 use rusd_proto::raftpb::{Message, MessageType};
@@ -86,7 +86,7 @@ impl<'a> Open<'a> {
         let capabilities = handshake::capabilities(headers);
         if remote.shared.connections.announce(remote.id, capabilities) {
             // The peer has restarted as another build, and a stream of its previous process has not timed out yet.
-            remote.tell(PeerReport::Connected(remote.id));
+            remote.tell(PeerEvent::Connected);
         }
         if *streams == 1 {
             let version = handshake::version_text(headers);
@@ -100,7 +100,7 @@ impl<'a> Open<'a> {
             };
             remote.shared.connections.set(remote.id, Some(connection));
             metrics::connected(remote.shared.identity.member, remote.id, true);
-            remote.tell(PeerReport::Connected(remote.id));
+            remote.tell(PeerEvent::Connected);
             events::active(remote.id);
         }
         remote
@@ -120,7 +120,7 @@ impl Drop for Open<'_> {
         if *streams == 0 {
             self.0.shared.connections.set(self.0.id, None);
             metrics::connected(self.0.shared.identity.member, self.0.id, false);
-            self.0.tell(PeerReport::Disconnected(self.0.id));
+            self.0.tell(PeerEvent::Disconnected);
         }
     }
 }
@@ -221,9 +221,8 @@ impl Remote {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self, report: PeerReport) {
-        // Whoever does not hear it has stopped; a queue is never full of what comes a few times a second.
-        let _stopped = self.shared.report.deliver(report);
+    fn tell(&self, event: PeerEvent) {
+        self.vetted.tell(event);
     }
 
     /// It is at these URLs now. Connections that hold stay.
@@ -360,8 +359,7 @@ impl Remote {
         self.absence.dialled(is_gone);
         // A peer whose own connections are open still runs. A proxy in front of its port may be restarting.
         if is_gone && !queue.is_dialled() && self.was_connected.swap(false, Ordering::Relaxed) {
-            self.shared.connections.note_refusal(self.id);
-            self.tell(PeerReport::Unreachable(self.id));
+            self.tell(PeerEvent::Refused);
         }
     }
 

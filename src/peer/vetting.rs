@@ -13,7 +13,7 @@ use refusals::{BUSY, judgement_in, response_to};
 use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::PeerQueue;
 use rusd_messages::lineage::Lineage;
-use rusd_messages::raft::Step;
+use rusd_messages::raft::{PeerEvent, Step};
 use rusd_messages::vetting::{Contact, Judgement, PeerInput, Sighting};
 use rusd_messages::{MemberId, Port, Published, RaftStatus, Refused, Reply};
 use rusd_proto::Incarnation;
@@ -217,6 +217,19 @@ impl Vetted {
 
     pub(super) fn step(&self, step: Step, process: Incarnation) -> Result<(), Refused<()>> {
         self.own.step(&self.shared.step, step, self.id, process)
+    }
+
+    /// Gives Raft an event of this peer. Events come a few times a second at most, so they may pass the port's bound.
+    pub(super) fn tell(&self, event: PeerEvent) {
+        let Shared {
+            report,
+            connections,
+            ..
+        } = &self.shared;
+        match &self.own.inputs {
+            Some(inputs) => drop(inputs.deliver(PeerInput::Event(self.id, event))),
+            None => drop(report.deliver(connections.as_report(self.id, event))),
+        }
     }
 
     /// Whether a response is from a process of this peer. One without a position is taken for that.

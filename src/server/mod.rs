@@ -218,7 +218,7 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
     node.api().context().raft.set_stopping();
     if let Ended::Signal(signal) = ended {
         info!(signal = signal.name(), "received signal; shutting down");
-        node.api().context().hand_over().await;
+        node.hand_over().await;
     }
     if matches!(ended, Ended::Signal(_)) || !process::may_restart() {
         process::notify_service_manager(ServiceState::Stopping);

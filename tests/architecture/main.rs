@@ -7,6 +7,7 @@
 //! layers   who may depend on whom, by folder and by crate
 //! modules  the order of the modules of src
 //! borders  what is named in one place only: engines, actors, transports, unsafe
+//! cells    shared cells gain no field without a reason, and RaftStatus names its writers
 //! context  api::Context gains no field, and has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
 //! public   new items are pub only for other crates, and new types can grow
@@ -20,6 +21,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod borders;
+mod cells;
 mod context;
 mod habits;
 mod irreversible;

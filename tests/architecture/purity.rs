@@ -182,6 +182,7 @@ const SHELLS: &[&str] = &[
     "actors/compactor/src/start.rs",
     "actors/members/src/actor.rs",
     "actors/members/src/actor/",
+    "actors/members/src/commands.rs",
     "actors/members/src/lib.rs",
     "actors/members/src/metrics.rs",
     "actors/members/src/monitoring.rs",

@@ -19,7 +19,8 @@
 //! removal; `supervision` performs its effects. A third, `nospace`, decides when the NOSPACE alarm is cleared.
 //! A fourth, `modes`, decides when the apply mode changes. A fifth, [`priority`], decides when leadership moves to a
 //! member with a higher `--leader-priority`; `prioritizing` performs its effects.
-//! [`health`] decides whether this member is sick, and on every move of the leader; `monitoring` is its shell.
+//! [`health`] decides whether this member is sick, and on every move of the leader; `monitoring` is its shell,
+//! and `commands` its link to Raft.
 //! [`autopilot`] is the core of `--auto-membership`, and `piloting` is its actor.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
@@ -31,6 +32,7 @@
 
 mod actor;
 pub mod autopilot;
+mod commands;
 pub mod health;
 mod metrics;
 mod modes;

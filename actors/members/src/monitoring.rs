@@ -1,12 +1,14 @@
 //! The shell around the core [`Health`]: gathers its facts, performs its effects, and publishes its conclusions.
 
 use crate::actor::Members;
+use crate::commands::Commands;
 use crate::health::{Cause, Facts, Health};
 use crate::prioritizing::Prioritizing;
 use crate::{metrics, report};
 use actix::{AsyncContext, Context, Handler};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::outbox::Outbox;
+use rusd_messages::leadership::{HandOver, LeaderCommand};
 use rusd_messages::ticker::Ticking;
 use rusd_messages::{MemberId, Port, Published, receive};
 use std::sync::Arc;
@@ -15,7 +17,10 @@ use std::task::Wake;
 use tracing::{info, warn};
 
 /// Starts the monitoring, with the links of [`Prioritizing`].
-pub(crate) struct Monitor(pub(crate) Arc<Outbox>);
+pub(crate) struct Monitor {
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) raft: Option<Port<LeaderCommand>>,
+}
 
 impl actix::Message for Monitor {
     type Result = ();
@@ -42,12 +47,15 @@ pub(crate) struct Monitoring {
     pub(crate) core: Health,
     outbox: Arc<Outbox>,
     notifier: Arc<Notifier>,
+    commands: Commands,
+    /// It waits for the next tick.
+    handover: Option<HandOver>,
 }
 
 impl Handler<Monitor> for Members {
     type Result = ();
 
-    fn handle(&mut self, Monitor(outbox): Monitor, context: &mut Context<Self>) {
+    fn handle(&mut self, Monitor { outbox, raft }: Monitor, context: &mut Context<Self>) {
         let Some(Prioritizing { config, links, .. }) = &self.prioritizing else {
             return;
         };
@@ -67,18 +75,26 @@ impl Handler<Monitor> for Members {
             core,
             outbox,
             notifier,
+            commands: Commands::new(raft),
+            handover: None,
         });
     }
 }
 
 receive! { Members:
     Changed => |members, _changed, context| members.timed(context, |_, _| {});
+    HandOver => |members, handover, context| {
+        if let Some(monitoring) = &mut members.monitoring {
+            monitoring.handover = Some(handover);
+        }
+        members.timed(context, |_, _| {});
+    };
 }
 
 impl Monitoring {
-    /// Whether a connection or a condition has changed since the last tick.
+    /// Whether a connection or a condition has changed since the last tick, or a handover waits.
     pub(crate) fn has_news(&self) -> bool {
-        self.notifier.is_pending.load(Ordering::Acquire)
+        self.notifier.is_pending.load(Ordering::Acquire) || self.handover.is_some()
     }
 
     pub(crate) fn next_tick_ms(&self) -> Option<u64> {
@@ -96,7 +112,8 @@ impl Monitoring {
         leading: &mut Prioritizing,
     ) {
         self.notifier.is_pending.swap(false, Ordering::AcqRel);
-        let leaving = leading.links.raft.succession.take_request();
+        let requested = leading.links.raft.succession.take_request();
+        let leaving = self.handover.take().map(|it| it.reply).or(requested);
         let mut facts = facts(now_ms, has_joined, published, leading);
         facts.is_leaving = leaving.is_some();
         let term = facts.raft.term;
@@ -109,7 +126,12 @@ impl Monitoring {
         let shared = links.connections.health();
         shared.awaited.set(self.core.awaited().to_vec());
         shared.unfit.set(self.core.unfit());
-        links.raft.succession.successors.set(self.core.successors());
+        let resigns = effects
+            .transfer
+            .as_ref()
+            .is_some_and(|it| it.target.is_none());
+        let (successors, fallback) = (self.core.successors(), &links.raft.succession);
+        (self.commands).send(successors, resigns.then_some(term), fallback);
         for (cause, had) in before.into_iter().filter(|it| self.core.has(it.0) != it.1) {
             metrics::sick(cause, !had);
             match had {
@@ -129,9 +151,8 @@ impl Monitoring {
         }
         if let Some(decided) = effects.transfer {
             report::leader_move(&decided);
-            match decided.target {
-                Some(target) => leading.start_transfer(target, leaving),
-                None => leading.links.raft.succession.resign(term),
+            if let Some(target) = decided.target {
+                leading.start_transfer(target, leaving);
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::supervision::{Supervision, SupervisionLinks};
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
-use rusd_messages::leadership::Notice;
+use rusd_messages::leadership::{HandOver, LeaderCommand, Notice};
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
 use rusd_messages::ticker::StartTicking;
@@ -98,7 +98,14 @@ impl Started {
 
     /// Has it exchange health reports, and hand over when it is sick. Call it after [`prioritize`](Self::prioritize).
     pub fn monitor(&self, outbox: Arc<Outbox>) {
-        self.address.do_send(Monitor(outbox));
+        self.address.do_send(Monitor { outbox, raft: None });
+    }
+
+    /// As [`monitor`](Self::monitor), with a port for its commands to Raft. Returns the port for the shutdown.
+    pub fn monitor_with(&self, outbox: Arc<Outbox>, raft: Port<LeaderCommand>) -> Port<HandOver> {
+        let raft = Some(raft);
+        self.address.do_send(Monitor { outbox, raft });
+        Port::new("members_hand_over", 1, &self.address)
     }
 
     /// Connects it. Do so before anything is told to it.

@@ -1,8 +1,34 @@
-//! What members send to their leader for `--leader-priority`.
+//! The messages around a voluntary change of leader.
 
-use crate::{Index, MemberId, Term};
+use crate::{Index, MemberId, Reply, Term};
+use rusd_proto::EtcdError;
 
-/// A message to the leader. It may be lost.
+/// From the members actor to Raft.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaderCommand {
+    /// Step down at the next heartbeat, if this member still leads in that term.
+    Resign(Term),
+    /// Who should take over from this leader, the best last.
+    Successors(Vec<MemberId>),
+}
+
+/// From the shutdown to the members actor: hand leadership to the best successor.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HandOver {
+    /// It is dropped if there is no successor. The caller needs a timeout of its own.
+    pub reply: Reply<Result<(), EtcdError>>,
+}
+
+impl HandOver {
+    /// A request whose outcome goes to `reply`.
+    pub fn new(reply: Reply<Result<(), EtcdError>>) -> Self {
+        Self { reply }
+    }
+}
+
+/// A message to the leader for `--leader-priority`. It may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The addressee of a notice that is sent, or the sender of one that has arrived.

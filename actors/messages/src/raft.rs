@@ -129,6 +129,20 @@ pub struct Step {
     pub room: Option<OwnedSemaphorePermit>,
 }
 
+/// The successor of [`PeerReport`] for a transport. All events of a peer must take the same port, to keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerEvent {
+    /// The first stream is established, or the peer has announced other capabilities.
+    Connected,
+    /// The last stream has ended.
+    Disconnected,
+    /// A message did not reach the peer.
+    Unreachable,
+    /// Its streams have ended, and it has refused a new connection. Its process seems to have died.
+    Refused,
+}
+
 /// How it goes with another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerReport {

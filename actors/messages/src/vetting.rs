@@ -1,7 +1,7 @@
 //! What the transport reports about the processes of other members. Raft decides which of them speaks for a member.
 
 use crate::lineage::{Admission, Lineage, Span};
-use crate::raft::{OfferSnapshot, Step};
+use crate::raft::{OfferSnapshot, PeerEvent, Step};
 use crate::{Index, MemberId, Published, Reply};
 use rusd_proto::Incarnation;
 use std::sync::Arc;
@@ -152,4 +152,6 @@ pub enum PeerInput {
     Snapshot(OfferSnapshot, Box<Lineage>),
     /// A peer has fetched a snapshot, and needs this member's lineage.
     Lineage(Reply<Lineage>),
+    /// What has happened to the connections with a member.
+    Event(MemberId, PeerEvent),
 }

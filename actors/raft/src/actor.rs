@@ -5,6 +5,7 @@
 //! batch. A flood would put that off without end, so the core is also driven after so many inputs or bytes.
 
 mod ticking;
+mod transfers;
 
 use crate::core::{Core, Effect};
 use crate::limits;
@@ -38,6 +39,7 @@ pub(crate) struct Raft {
     /// The room that received entries take on their connections. While it is withheld, no more of them are read.
     pub(crate) withheld: Vec<tokio::sync::OwnedSemaphorePermit>,
     pub(crate) peers: crate::peer_inputs::PeerInputs,
+    pub(crate) transfers: transfers::Transfers,
 }
 
 impl Actor for Raft {
@@ -64,6 +66,7 @@ impl Raft {
             config,
             withheld: Vec::new(),
             peers: Default::default(),
+            transfers: Default::default(),
         }
     }
 
@@ -123,6 +126,7 @@ impl Raft {
             }
         }
         self.effects = effects;
+        self.transfers.reply();
     }
 
     /// Performs one effect; true if it was a write that is done already.

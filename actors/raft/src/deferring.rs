@@ -7,6 +7,7 @@ use crate::core::Core;
 use crate::limits::DEFERRED_BATCH_MAX;
 use crate::start::Ports;
 use rusd_messages::Deferred;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::{Applied, Propose, ReadIndex, UrgentReadIndex};
 
 /// See the module.
@@ -17,6 +18,8 @@ pub(crate) struct Deferring {
     reads: Deferred<ReadIndex>,
     /// These arrive in batches, but always wake Raft.
     pub(crate) urgent_reads: Deferred<UrgentReadIndex>,
+    /// These always wait for the next tick.
+    pub(crate) commands: Deferred<LeaderCommand>,
 }
 
 impl Deferring {
@@ -46,6 +49,7 @@ impl Deferring {
         self.proposals.close();
         self.reads.close();
         self.urgent_reads.close();
+        self.commands.close();
     }
 
     /// Gives the core all that is released.
@@ -60,6 +64,12 @@ impl Deferring {
         self.urgent_reads
             .take()
             .for_each(|it| core.urgent_read_index(it.read));
+    }
+
+    /// Call it before each tick.
+    pub(crate) fn give_commands(&self, core: &mut Core) {
+        self.commands.release();
+        self.commands.take().for_each(|it| core.command(it));
     }
 
     /// Call it after each drive. True if the core was given inputs that cannot wait, and must be driven again.

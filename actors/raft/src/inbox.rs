@@ -2,6 +2,7 @@
 
 use crate::actor::Raft;
 use crate::log::writer::Persisted;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, IsInSync, OfferSnapshot, PeerReport, Propose,
@@ -27,9 +28,8 @@ receive! { ticking Raft:
     };
     Step => |raft, step, context| raft.step(step, None, context);
     PeerInput => |raft, input, context| raft.take(input, context);
-    PeerReport => |raft, report, context| {
-        raft.input(0, context, raft.reporting(report));
-    };
+    PeerReport => |raft, report, context| raft.report(report, context);
+    LeaderCommand => |raft, command, context| raft.input(0, context, |core| core.command(command));
     Ruling => |raft, ruling, context| raft.input(0, context, |core| core.ruled(ruling));
     Persisted => |raft, persisted, context| raft.input(0, context, |core| core.persisted(persisted.ready));
     Applied => |raft, applied, context| raft.input(0, context, |core| core.applied(applied.through));
@@ -39,6 +39,9 @@ receive! { ticking Raft:
     EnginePersisted => |raft, persisted, context| raft.input(0, context, |core| core.engine_persisted(persisted));
     OfferSnapshot => |raft, offer, context| raft.input(0, context, |core| core.offer_snapshot(offer));
     SnapshotInstalled => |raft, done, context| raft.input(0, context, |core| core.snapshot_installed(done.reply));
-    TransferLeader => |raft, transfer, context| raft.input(0, context, |core| core.transfer_leader(transfer));
+    TransferLeader => |raft, transfer, context| {
+        let transfer = raft.transfers.intercept(transfer);
+        raft.input(0, context, |core| core.transfer_leader(transfer));
+    };
     Stop => |raft, stop, context| raft.releasing().input(0, context, |core| core.stop(stop.reply));
 }

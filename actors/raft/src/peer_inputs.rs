@@ -7,7 +7,7 @@ use crate::wire;
 use actix::{Context, Handler};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::raft::{PeerReport, Step};
+use rusd_messages::raft::{PeerEvent, PeerReport, Step};
 use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Clock, MemberId};
 use rusd_proto::Incarnation;
@@ -75,17 +75,17 @@ impl Raft {
                 self.input(0, context, |core| core.offer_snapshot_from(offer, &source))
             }
             PeerInput::Lineage(reply) => self.input(0, context, |core| reply.send(core.lineage())),
+            PeerInput::Event(member, event) => self.peer_event(member, event, context),
             _ => {}
         }
     }
 
-    /// The input for a report of the transport.
-    pub(crate) fn reporting(&self, report: PeerReport) -> impl FnOnce(&mut Core) + use<> {
-        let connections = self.peers.connections.clone();
-        move |core: &mut Core| match report {
-            PeerReport::Connected(member) => {
+    fn peer_event(&mut self, member: MemberId, event: PeerEvent, context: &mut Context<Self>) {
+        let announced = self.peers.connections.capabilities(member);
+        self.input(0, context, |core| match event {
+            PeerEvent::Connected => {
                 core.connection(member, true);
-                if let Some(announced) = connections.capabilities(member) {
+                if let Some(announced) = announced {
                     core.peer_announced(member, announced);
                     core.peer_supports_read_lease(
                         member,
@@ -93,13 +93,29 @@ impl Raft {
                     );
                 }
             }
-            PeerReport::Disconnected(member) => core.connection(member, false),
-            PeerReport::Unreachable(member) if connections.take_refusal(member) => {
-                core.connection_refused(member)
+            PeerEvent::Disconnected => core.connection(member, false),
+            PeerEvent::Unreachable => core.unreachable(member),
+            PeerEvent::Refused => core.connection_refused(member),
+            _ => {}
+        });
+    }
+
+    /// Takes a report of the snapshot actor, or of a transport that sends no [`PeerEvent`]s.
+    pub(crate) fn report(&mut self, report: PeerReport, context: &mut Context<Self>) {
+        let (member, event) = match report {
+            PeerReport::Connected(member) => (member, PeerEvent::Connected),
+            PeerReport::Disconnected(member) => (member, PeerEvent::Disconnected),
+            PeerReport::Unreachable(member) if self.peers.connections.take_refusal(member) => {
+                (member, PeerEvent::Refused)
             }
-            PeerReport::Unreachable(member) => core.unreachable(member),
-            PeerReport::KnowsMore(_) => core.lost_data(LostData::Incarnation),
-            PeerReport::Snapshot { member, arrived } => core.snapshot_sent(member, arrived),
-        }
+            PeerReport::Unreachable(member) => (member, PeerEvent::Unreachable),
+            PeerReport::KnowsMore(_) => {
+                return self.input(0, context, |core| core.lost_data(LostData::Incarnation));
+            }
+            PeerReport::Snapshot { member, arrived } => {
+                return self.input(0, context, |core| core.snapshot_sent(member, arrived));
+            }
+        };
+        self.peer_event(member, event, context);
     }
 }

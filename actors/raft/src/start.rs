@@ -22,6 +22,7 @@ use crate::peer_inputs::PeerInputs;
 use actix::{Actor, Addr, ArbiterHandle};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::participation::Ruling;
 use rusd_messages::peers::SendSnapshot;
@@ -160,6 +161,14 @@ impl Started {
     /// A port for the rulings of the members actor: see [`Core::await_admission`].
     pub fn rulings(&self) -> Port<Ruling> {
         Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
+    }
+
+    /// A port for [`Core::command`]. Commands wait for Raft's next tick, so a new ranking wakes no idle member.
+    pub fn leader_commands(&self) -> Port<LeaderCommand> {
+        let commands = self.deferring.commands.clone();
+        let _is_not_due = commands.defer(true);
+        Port::new("raft_leader_command", limits::CONTROL_QUEUE, &self.address)
+            .deferring(commands, 1)
     }
 
     /// A port for a transport that names the process behind each input: see [`Core::enable_vetting`].

@@ -296,14 +296,16 @@ impl Cluster<'_> {
         transferred
     }
 
-    /// Hands leadership to another member, if this one has it and there is another.
-    pub(in crate::api) async fn hand_over(self) {
+    /// Hands leadership to another member, if this one has it and there is another. `request` asks the members actor.
+    pub(in crate::api) async fn hand_over(
+        self,
+        request: impl FnOnce(Reply<Result<(), EtcdError>>),
+    ) {
         if !self.consensus().is_leader() || self.with_view(|view| view.successor()).is_none() {
             return;
         }
         let (reply, transferred) = Reply::channel();
-        let raft = self.consensus().raft();
-        raft.succession.request_handover(reply);
+        request(reply);
         // After that time the others elect a leader by themselves.
         let limit = self.consensus().limits().election_timeout;
         match tokio::time::timeout(limit, transferred).await {

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use prost::Message as _;
 use rusd_messages::cells::outbox::LinkReader;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::raft::PeerEvent;
 use std::iter;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -65,7 +65,7 @@ impl Remote {
                 if kept.is_none() {
                     remote.try_next_url();
                     metrics::send_failed(remote.id);
-                    remote.tell(PeerReport::Unreachable(remote.id));
+                    remote.tell(PeerEvent::Unreachable);
                 }
                 kept
             });

@@ -3,6 +3,7 @@
 
 mod actor;
 mod autopilot;
+mod handover;
 mod nospace;
 mod participation;
 mod priority;

@@ -4,6 +4,7 @@
 use super::capabilities::{Capabilities, Capability};
 use super::peer_health::PeerHealth;
 use crate::MemberId;
+use crate::raft::{PeerEvent, PeerReport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
@@ -69,7 +70,7 @@ impl Connections {
         announced.get(&member).copied()
     }
 
-    /// Records that a member's streams have ended, and that it has refused a new connection.
+    /// Makes the next [`PeerReport::Unreachable`] of `member` count as [`PeerEvent::Refused`].
     pub fn note_refusal(&self, member: MemberId) {
         let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
         refused.insert(member);
@@ -79,6 +80,19 @@ impl Connections {
     pub fn take_refusal(&self, member: MemberId) -> bool {
         let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
         refused.remove(&member)
+    }
+
+    /// An event as a released report, for a transport that has only that port.
+    pub fn as_report(&self, member: MemberId, event: PeerEvent) -> PeerReport {
+        match event {
+            PeerEvent::Connected => PeerReport::Connected(member),
+            PeerEvent::Disconnected => PeerReport::Disconnected(member),
+            PeerEvent::Unreachable => PeerReport::Unreachable(member),
+            PeerEvent::Refused => {
+                self.note_refusal(member);
+                PeerReport::Unreachable(member)
+            }
+        }
     }
 
     /// Records that a member's wall clock showed `time_ms` when this member's [`Clock`](crate::Clock) showed `at_ms`.

@@ -2,9 +2,9 @@
 //!
 //! | cell | writer | readers |
 //! |---|---|---|
-//! | [`raft_status`] | Raft | handlers, health, metrics |
+//! | [`raft_status`] | Raft, and those that its fields name | handlers, health, metrics |
 //! | [`apply_load`], a part of it | state machine | the write scheduler |
-//! | [`succession`], a part of it | Raft, members, the shutdown | Raft, members, lease timer |
+//! | [`succession`], a part of it | Raft, members | Raft, members, lease timer, automatic membership |
 //! | [`vetted`], a part of it | Raft | the connections to other members, members |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |

@@ -1,4 +1,4 @@
-//! Raft's numbers. Writer: the Raft thread. Readers: the handlers of requests, health and metrics.
+//! The facts about Raft that other threads read without a message. Each field names its writer.
 
 use super::apply_load::ApplyLoad;
 use super::moment::Moment;
@@ -12,56 +12,66 @@ use rusd_proto::EtcdError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// What the Raft thread publishes; each number by itself, so two of them may be of different moments.
+/// Each field is published by itself, so two of them may be of different moments.
 #[derive(Debug, Default)]
 pub struct RaftStatus {
+    /// Writer: Raft.
     term: AtomicU64,
+    /// Writer: Raft.
     leader: AtomicU64,
+    /// Writer: Raft.
     committed: AtomicU64,
+    /// Writer: Raft.
     applied: AtomicU64,
+    /// Writer: Raft.
     reads_are_local: AtomicBool,
+    /// Writer: Raft.
     is_learner: AtomicBool,
-    /// The first entry that the backup needs; 0 without a backup. The backup actor writes it, and Raft reads it.
+    /// The first entry that the backup needs; 0 without a backup. Writer: the backup actor.
+    /// It is no message, because the first hold must precede Raft's next truncation.
     log_hold: AtomicU64,
-    /// The bytes of log that may be retained for others while the disk is short of space; 0 while it is not. The disk
-    /// monitor writes it, and Raft reads it.
+    /// The bytes of log that may be retained for others while the disk is short of space; 0 while it is not.
+    /// Writer: the disk monitor. It is no message, because it must not queue behind appends.
     retained_bytes_max: AtomicU64,
+    /// Writer: Raft.
     unpersisted_bytes: AtomicU64,
-    /// 0 for no limit. The disk monitor writes it, and Raft reads it.
+    /// 0 for no limit. Writer: the disk monitor. It is no message, because it must not queue behind appends.
     unpersisted_bytes_max: AtomicU64,
-    /// 0 for no limit. The disk monitor writes it, and the log's purge reads it.
+    /// 0 for no limit. Writer: the disk monitor.
+    /// It is no message, because the log's purge thread reads it while Raft may wait for space.
     purge_bytes_max: AtomicU64,
-    /// Whether the member has begun to shut down. The server writes it, and the members actor reads it.
+    /// Whether the member has begun to shut down. Writer: the server.
     is_stopping: AtomicBool,
-    /// The last `MoveLeader` request. Its handler writes it, and the members actor reads it.
+    /// The last `MoveLeader` request. Writer: its handler.
+    /// It is no message, because the members actor must see it no later than the new term, or it bids to lead again.
     leader_move: Mutex<Option<LeaderMove>>,
-    /// The node writes it. Raft and the transport read it.
+    /// Writer: the node, once.
     joined: OnceLock<Index>,
-    /// A leader whose log contradicts a committed entry, or 0. Only a core without vetting writes it.
+    /// A leader whose log contradicts a committed entry, or 0. Writer: Raft, if it verifies no peers.
     conflict: AtomicU64,
-    /// The evidence of the fork for which this member stops.
+    /// The evidence of the fork for which this member stops. Writer: Raft, once.
     fork: OnceLock<String>,
-    /// When a leader was elected last.
+    /// When a leader was elected last. Writer: Raft.
     pub elected: Moment,
-    /// When this member last lost its leader.
+    /// When this member last lost its leader. Writer: Raft.
     pub leader_lost: Moment,
-    /// How far applied state may be stored.
+    /// How far applied state may be stored. Writer: Raft.
     pub synced: SyncedLog,
-    /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick.
+    /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick. Writer: Raft.
     pub ticked: Moment,
-    /// Since when a batch of the log is being written that is not durable yet.
+    /// Since when a batch of the log is being written that is not durable yet. Writer: Raft.
     pub writing: Moment,
-    /// Since when the oldest committed entries are with the state machine that are not applied yet.
+    /// Since when the oldest committed entries are with the state machine that are not applied yet. Writer: Raft.
     pub applying: Moment,
-    /// When the read lease of this leader expires. Read it with [`RaftStatus::lease_index`].
+    /// When the read lease of this leader expires. Read it with [`RaftStatus::lease_index`]. Writer: Raft.
     pub lease_expiry: Moment,
-    /// What becomes of committed entries. The state machine writes it.
+    /// What becomes of committed entries. Writer: the state machine.
     pub apply_load: ApplyLoad,
-    /// The facts and requests around a voluntary change of leader.
+    /// The facts around a voluntary change of leader. Writer: Raft and the members actor, as each field says.
     pub succession: Succession,
-    /// The decisions about copies and forks.
+    /// The decisions about copies and forks. Writer: Raft.
     pub vetted: Vetted,
-    /// The health of this member.
+    /// The health of this member. Writer: one for each field, which names it.
     pub vitals: Vitals,
 }
 

@@ -1,7 +1,11 @@
-//! The facts and requests around a voluntary change of leader. The members actor decides, and Raft acts.
+//! The facts around a voluntary change of leader. The members actor decides, and Raft acts.
+//!
+//! Their commands are [messages](crate::leadership). `leaving`, `request` and `resigned` are the fallback for a program
+//! that does not link those ports.
 
 use super::peer_health::MemberList;
 use super::vitals::Flag;
+use crate::leadership::LeaderCommand;
 use crate::{Index, Reply, Term};
 use rusd_proto::EtcdError;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,17 +16,20 @@ type Outcome = Reply<Result<(), EtcdError>>;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Succession {
-    /// The members actor decides. A program may embed Raft without it.
+    /// The members actor decides. A program may embed Raft without it. Writer: the members actor, once.
     pub monitored: Flag,
-    /// This leader's write is stalled, while a quorum of the others syncs in time. Raft writes it.
+    /// This leader's write is stalled, while a quorum of the others syncs in time. Writer: Raft.
     pub outpaced: Flag,
-    /// A request to hand over before a shutdown is waiting.
+    /// A request of [`request_handover`](Self::request_handover) is waiting.
     pub leaving: Flag,
-    /// Who should take over from this leader, the best last. The members actor writes it.
+    /// Who should take over from this leader, the best last. Writer: Raft, at each [`LeaderCommand::Successors`].
+    /// Automatic membership reads it too.
     pub successors: MemberList,
     request: Mutex<Option<Outcome>>,
     resigned: AtomicU64,
+    /// Writer: Raft. It is no message, because it belongs to a `RoleChanged`, which is released and cannot grow.
     handover: Mutex<(Term, Index)>,
+    /// Writer: Raft.
     busy_ms: AtomicU64,
 }
 
@@ -31,7 +38,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Succession {
-    /// Asks the members actor to hand over before a shutdown. It drops `reply` if there is no successor.
+    /// Has the effect of [`HandOver`](crate::leadership::HandOver).
     pub fn request_handover(&self, reply: Outcome) {
         *locked(&self.request) = Some(reply);
         self.leaving.set(true);
@@ -43,14 +50,22 @@ impl Succession {
         locked(&self.request).take()
     }
 
-    /// Tells Raft to step down at its next heartbeat, if it still leads in `term`.
+    /// Has the effect of [`LeaderCommand::Resign`].
     pub fn resign(&self, term: Term) {
         self.resigned.store(term.0, Ordering::Relaxed);
     }
 
-    /// Whether Raft was told so.
+    /// Whether that was called for `term`.
     pub fn must_resign(&self, term: Term) -> bool {
         self.resigned.load(Ordering::Relaxed) == term.0
+    }
+
+    /// Gives Raft a command without a port.
+    pub fn store_command(&self, command: LeaderCommand) {
+        match command {
+            LeaderCommand::Resign(term) => self.resign(term),
+            LeaderCommand::Successors(ranked) => self.successors.set(ranked),
+        }
     }
 
     /// Publishes that this member has left `term` by a handover. Raft does so before it announces its new role.

@@ -71,6 +71,7 @@ pub struct Vitals {
     /// The disk has no room for more data. The disk monitor writes it.
     pub short_of_space: Flag,
     /// The log takes no entries, to protect the disk's reserve. The disk monitor writes it.
+    /// It is no message, because handlers read it while Raft may wait for space, and it must not queue behind appends.
     pub appends_paused: Flag,
     /// Where the writers of the log and the engine wait for space.
     pub space: SpaceWait,

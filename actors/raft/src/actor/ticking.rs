@@ -14,6 +14,7 @@ impl Ticking for Raft {
     fn tick(&mut self, now_ms: u64, context: &mut Context<Self>) {
         // Before the deferred inputs, which are dated by the last tick.
         if let Some(running) = &mut self.running {
+            running.deferring.give_commands(&mut running.core);
             running.core.tick(now_ms);
             let busy = Handle::current().metrics().worker_total_busy_duration(0);
             let succession = &running.core.status().succession;

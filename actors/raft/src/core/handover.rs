@@ -6,6 +6,7 @@ use super::Core;
 use super::carry_over::is_bound;
 use super::forwarded::Forwarded;
 use raft::eraftpb::{Message, MessageType};
+use rusd_messages::leadership::LeaderCommand;
 
 const MESSAGES_MAX: usize = 1_024;
 
@@ -22,6 +23,15 @@ fn bytes(message: &Message) -> usize {
 }
 
 impl Core {
+    /// Takes a command of the members actor.
+    pub fn command(&mut self, command: LeaderCommand) {
+        match command {
+            LeaderCommand::Resign(term) => self.resigns_in = Some(term),
+            LeaderCommand::Successors(ranked) => self.status.succession.successors.set(ranked),
+            _ => {}
+        }
+    }
+
     /// Call it when the role changes. A term that outlasts the call by two election timeouts has ended otherwise.
     pub(super) fn publish_handover(&mut self) {
         if let Some((term, called_ms)) = self.called.take_if(|_| !self.gate.leads())

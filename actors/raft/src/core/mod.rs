@@ -155,6 +155,8 @@ pub struct Core {
     transfer: Option<Transfer>,
     /// The term and the time at which this member last told a successor to campaign.
     called: Option<(Term, u64)>,
+    /// The term in which the members actor has told this leader to step down.
+    resigns_in: Option<Term>,
     install: Option<Install>,
     stopping: bool,
     stopped: Option<Reply<()>>,
@@ -230,6 +232,7 @@ impl Core {
             announced: None,
             transfer: None,
             called: None,
+            resigns_in: None,
             install: None,
             stopping: false,
             stopped: None,
@@ -487,6 +490,7 @@ impl Core {
         if was_member && !self.gate.membership().has_me() {
             // It goes on for the others. Its own callers had better ask them.
             self.was_removed = true;
+            self.proposals.refuse_held();
             self.proposals.fail_all(&EtcdError::Stopped);
             self.reads.fail_all(&EtcdError::Stopped);
         }

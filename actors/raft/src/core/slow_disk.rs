@@ -134,7 +134,8 @@ impl Core {
     pub(super) fn must_resign(&self, is_full: bool) -> bool {
         let succession = &self.status.succession;
         if succession.monitored.get() {
-            return succession.must_resign(self.gate.standing().term);
+            let term = self.gate.standing().term;
+            return self.resigns_in == Some(term) || succession.must_resign(term);
         }
         is_full && !self.gate.is_transferring()
             || succession.outpaced.get()

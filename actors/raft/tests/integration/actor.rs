@@ -1,22 +1,27 @@
 //! The shell on a real log, with probes for its neighbours.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod leadership;
+
 use crate::common;
 
 use actix::{Arbiter, System};
 use bytes::Bytes;
 use common::*;
+use rusd_messages::cells::connections::Connections;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, Propose, ReadIndex, TransferLeader,
 };
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{
     Index, MemberId, Pending, Port, Probe, RaftStatus, Reply, RequestId, Role, RoleChanged,
 };
 use rusd_messages::{Stop, Tick};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, request};
-use rusd_raft::{Core, CoreConfig, Links, Log, LogConfig, Ports, RaftConfig, start};
+use rusd_raft::{Bootstrap, Core, CoreConfig, Links, Log, LogConfig, Ports, RaftConfig, start};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +34,10 @@ struct Node {
     deferring: Ports,
     apply: Probe<Apply>,
     roles: Probe<RoleChanged>,
+    role_changed: Port<RoleChanged>,
+    commands: Port<LeaderCommand>,
+    peer_inputs: Port<PeerInput>,
+    connections: Arc<Connections>,
     status: Arc<RaftStatus>,
     arbiter: Arbiter,
     applied: u64,
@@ -37,9 +46,13 @@ struct Node {
 impl Node {
     /// Must be called with a system running on another thread.
     fn start(dir: &Path, applied: u64) -> Self {
+        Self::start_as(&bootstrap(), dir, applied)
+    }
+
+    fn start_as(bootstrap: &Bootstrap, dir: &Path, applied: u64) -> Self {
         let mut log = Log::open(LogConfig::new(dir)).unwrap();
         if log.identity().is_none() {
-            log.bootstrap(&bootstrap()).unwrap();
+            log.bootstrap(bootstrap).unwrap();
         }
         let status = Arc::new(RaftStatus::default());
         let config = CoreConfig {
@@ -61,9 +74,12 @@ impl Node {
         let (role_changed, roles) = Port::probe(1_000);
         let started = start(&arbiter.handle(), core, writer, RaftConfig::default()).unwrap();
         let deferring = started.deferring_ports();
+        let (commands, peer_inputs) = (started.leader_commands(), started.peer_inputs());
+        let connections = Arc::<Connections>::default();
+        started.observe_peers(connections.clone(), None);
         let ports = started.connect(Links {
             apply,
-            role_changed: vec![role_changed],
+            role_changed: vec![role_changed.clone()],
             send_snapshot: Port::probe(1).0,
             outbox: Arc::default(),
         });
@@ -72,6 +88,10 @@ impl Node {
             deferring,
             apply: apply_probe,
             roles,
+            role_changed,
+            commands,
+            peer_inputs,
+            connections,
             status,
             arbiter,
             applied,

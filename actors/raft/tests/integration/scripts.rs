@@ -9,6 +9,7 @@ use disk::SharedDisk;
 use goldenscript::{Argument, Command, Context, Runner};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::cells::capabilities::Capabilities;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex, TransferLeader};
 use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId, Term};
@@ -488,7 +489,8 @@ impl World {
             }
             "successors" => {
                 let ranked = std::iter::from_fn(|| args.next_pos()).map(|it| MemberId(member(it)));
-                self.status.succession.successors.set(ranked.collect());
+                self.core()
+                    .command(LeaderCommand::Successors(ranked.collect()));
             }
             kind @ ("pause-log" | "resume-log") => {
                 self.status.vitals.appends_paused.set(kind == "pause-log");
