@@ -50,9 +50,10 @@ pub fn response(error: &EtcdError) -> Response<Full<Bytes>> {
 }
 
 /// The last line of a stream that failed. It names its HTTP status, because lua-resty-etcd raises an exception on an
-/// error without `http_code` or `http_status`.
+/// error without `http_code` or `http_status`. Patroni 3.3 to 4.1.0 reads the code from `grpc_code`.
 pub fn line(error: &EtcdError) -> Bytes {
     let (mut fields, status) = (object(error), status(error));
+    fields["grpc_code"] = fields["code"].clone();
     fields["http_code"] = status.as_u16().into();
     fields["http_status"] = status.canonical_reason().unwrap_or_default().into();
     format!("{}\n", json!({ "error": fields })).into()
@@ -91,6 +92,7 @@ mod tests {
     fn only_the_error_of_a_stream_names_its_http_status() {
         let mut fields = json!({ "code": 14, "message": "etcdserver: no leader" });
         assert_eq!(object(&EtcdError::NoLeader), fields);
+        fields["grpc_code"] = 14.into();
         fields["http_code"] = 503.into();
         fields["http_status"] = "Service Unavailable".into();
         let sent = serde_json::from_slice::<Value>(&line(&EtcdError::NoLeader));

@@ -203,7 +203,7 @@ func (s *lines) RecvMsg(reply any) error {
 	return readExactly(line["result"], reply.(proto.Message))
 }
 
-var httpStatus = regexp.MustCompile(`,"http_code":\d{3},"http_status":"[A-Za-z ]*"`)
+var httpStatus = regexp.MustCompile(`,"grpc_code":\d+,"http_code":\d{3},"http_status":"[A-Za-z ]*"`)
 
-// WithoutHTTPStatus removes the two fields that rusd adds to the error of a stream.
+// WithoutHTTPStatus removes the three fields that rusd adds to the error of a stream.
 func WithoutHTTPStatus(line string) string { return httpStatus.ReplaceAllString(line, "") }
