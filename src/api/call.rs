@@ -76,6 +76,7 @@ impl Api {
         asked: impl Asked,
         answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
+        let _open = self.count_unary_call();
         let counters = rpc.counters();
         counters.start(&caller.api_version);
         let mut call = Call {

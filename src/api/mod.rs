@@ -51,6 +51,7 @@ pub mod client;
 mod cold_reads;
 mod consensus;
 pub mod context;
+mod draining;
 mod leader;
 pub(crate) mod observe;
 pub(crate) mod own;
@@ -108,6 +109,7 @@ pub struct Api {
     backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
     steering: std::sync::OnceLock<Arc<dyn Steering>>,
     detour: std::sync::OnceLock<std::sync::Weak<dyn relaying::Detour>>,
+    draining: draining::Draining,
     /// True once waiters for locks must leave. Each holds a receiver until it has won, or its key is deleted.
     waiters_leave: tokio::sync::watch::Sender<bool>,
 }
@@ -132,6 +134,7 @@ impl Api {
             backup: None,
             steering: Default::default(),
             detour: Default::default(),
+            draining: Default::default(),
             waiters_leave: Default::default(),
         }
     }

@@ -22,6 +22,9 @@ use tracing::{info, warn};
 /// How long open calls may take to finish once a signal has come. Streams that never end are cut then.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// After a signal, unary calls may take this long in all, while the member has a leader.
+pub(super) const UNARY_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The listeners at work.
 pub(super) struct Server {
     options: ServeOptions,

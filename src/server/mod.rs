@@ -25,7 +25,7 @@ use crate::node::{Membership, Node, Parts};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::Endpoints;
-use accept::{DRAIN_TIMEOUT, Server};
+use accept::{DRAIN_TIMEOUT, Server, UNARY_DRAIN_TIMEOUT};
 use bind::bind_all;
 use futures_util::future::{Either, FutureExt, OptionFuture, select};
 use launch::{Held, membership_error};
@@ -223,8 +223,13 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
     if matches!(ended, Ended::Signal(_)) || !process::may_restart() {
         process::notify_service_manager(ServiceState::Stopping);
     }
+    let deadline = tokio::time::Instant::now() + UNARY_DRAIN_TIMEOUT;
     server.drain_clients().await;
     node.api().dismiss_waiters().await;
+    if matches!(ended, Ended::Signal(_)) && node.api().finish_unary_calls(deadline).await {
+        // Their responses are not written yet.
+        server.drain_clients().await;
+    }
     if matches!(ended, Ended::Removed) && *node.removed().borrow() {
         node.may_exit().await;
     }

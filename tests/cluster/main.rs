@@ -22,6 +22,7 @@
 //! load       clients who remember what they asked and were told
 //! logs       the log lines that scripts wait for
 //! probes     liveness and readiness before the first quorum
+//! shutdown   open calls after SIGTERM
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
 //! ```
@@ -46,6 +47,7 @@ mod probes;
 mod read_lease;
 mod renewals;
 mod rolling;
+mod shutdown;
 #[path = "../support/mod.rs"]
 mod support;
 mod tenant;

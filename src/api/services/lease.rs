@@ -7,7 +7,7 @@ use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::context::{ask, query, query_for};
 use crate::api::observe::metrics::Received;
-use crate::api::{Answers, Api, Caller, ClientKey, Context, REPLY_COPIES_MAX, Rpc, check_reply};
+use crate::api::{Answers, Api, Caller, ClientKey, REPLY_COPIES_MAX, Rpc, check_reply};
 use bytes::Bytes;
 use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
@@ -31,11 +31,9 @@ const NO_LEASE_TTL: i64 = -1;
 pub type Renewed =
     Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, EtcdError>> + Send>>;
 
-/// Ends a stream on a member without a leader, so that its client renews at another one in time (G-04).
-fn while_led(mut renewed: Renewed, context: Arc<Context>) -> Renewed {
-    let mut lost = Some(Box::pin(async move {
-        Consensus::of(&context).until_leaderless().await
-    }));
+/// Ends a stream with the error of `end`, so that its client renews at another member in time (G-04).
+fn until(mut renewed: Renewed, end: impl Future<Output = EtcdError> + Send + 'static) -> Renewed {
+    let mut lost = Some(Box::pin(end));
     Box::pin(futures_util::stream::poll_fn(move |task| {
         match lost.as_mut().map(|it| it.as_mut().poll(task)) {
             Some(Poll::Pending) => renewed.as_mut().poll_next(task),
@@ -109,10 +107,7 @@ impl Api {
             let renewed: Renewed = Box::pin(futures_util::stream::poll_fn(move |task| {
                 pipeline.poll_next(task, |task| renewals.as_mut().poll_next(task))
             }));
-            Ok(match requires_leader {
-                true => while_led(renewed, self.context.clone()),
-                false => renewed,
-            })
+            Ok(until(renewed, self.stream_end(requires_leader)))
         })
         .await
     }

@@ -104,7 +104,7 @@ impl Agent {
             && attempts < FORWARDED_ATTEMPTS_MAX
             && self.may_delete_late()
         {
-            return self.forward(txn).await;
+            return self.api.in_background(self.forward(txn)).await;
         }
         if attempts > 0 {
             // A member states its release in the log before it serves.
@@ -113,7 +113,8 @@ impl Agent {
                 return Err(EtcdError::NotCapable);
             }
         }
-        self.api.txn(&self.caller, txn).await.map(drop)
+        let deleted = self.api.txn(&self.caller, txn);
+        self.api.in_background(deleted).await.map(drop)
     }
 
     /// Proposes at a member that cannot follow the log. The others apply the delete, and check its permission again.

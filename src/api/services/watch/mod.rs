@@ -110,7 +110,10 @@ impl Api {
             caller: caller.clone(),
             context: context.clone(),
         };
-        let over = tokio::spawn(until_over(requests));
+        let over = tokio::spawn(until_over(
+            requests,
+            self.stream_end(caller.requires_leader),
+        ));
         Ok(Responses::new(
             (stream, reader),
             over,
@@ -139,15 +142,15 @@ fn wake_streams_from_here(wake_through: &Port<WakeThrough>) {
 }
 
 /// Resolves to the reason when the stream is to end before its client goes away.
-async fn until_over<R>(requests: Requests<R>) -> EtcdError
+async fn until_over<R>(requests: Requests<R>, end: impl Future<Output = EtcdError>) -> EtcdError
 where
     R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin,
 {
-    let (context, requires_leader) = (requests.context.clone(), requests.caller.requires_leader);
+    let context = requests.context.clone();
     tokio::select! {
         error = requests.take_all() => error,
         error = Consensus::of(&context).until_unable() => error,
-        error = Consensus::of(&context).until_leaderless(), if requires_leader => error,
+        error = end => error,
     }
 }
 
