@@ -108,7 +108,7 @@ pub struct Api {
     disk: Arc<DiskBudget>,
     backup: Option<rusd_messages::Port<rusd_messages::backup::BackUp>>,
     steering: std::sync::OnceLock<Arc<dyn Steering>>,
-    detour: std::sync::OnceLock<std::sync::Weak<dyn relaying::Detour>>,
+    relaying: relaying::Relaying,
     draining: draining::Draining,
     /// True once waiters for locks must leave. Each holds a receiver until it has won, or its key is deleted.
     waiters_leave: tokio::sync::watch::Sender<bool>,
@@ -133,7 +133,7 @@ impl Api {
             disk: Arc::new(DiskBudget::new().0),
             backup: None,
             steering: Default::default(),
-            detour: Default::default(),
+            relaying: Default::default(),
             draining: Default::default(),
             waiters_leave: Default::default(),
         }

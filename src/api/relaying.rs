@@ -1,11 +1,16 @@
-//! When this member relays its clients' calls, and which ones. `src/rpc/relay` carries them.
+//! The shell of relaying: gathers the facts for [`core`], and publishes its state. `src/rpc/relay` carries the calls.
 
+mod calls;
+pub(crate) mod core;
+
+pub(crate) use calls::AnyRpc;
+
+use self::core::{Core, Facts};
 use super::auth::Authorizer;
 use super::call::Method;
 use super::consensus::{Consensus, refusal};
 use super::observe::observed::Observed;
-use super::own::OwnRpc;
-use super::{Api, CallType, Caller, Rpc};
+use super::{Api, Caller, Rpc};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use prometheus::IntGauge;
@@ -15,7 +20,8 @@ use rusd_messages::metrics::gauge;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_storage::ReadAt;
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -45,73 +51,6 @@ pub(crate) fn cause(raft: &RaftStatus) -> Option<&'static str> {
     }
 }
 
-/// A call of etcd's services or of rusd's own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AnyRpc {
-    Etcd(Rpc),
-    Own(OwnRpc),
-}
-
-/// What a call is about. That decides where a relaying member has it answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
-    /// It stays local, and needs no login.
-    Probe,
-    /// It stays local. A peer checks the caller, if one is available.
-    Member,
-    /// It is relayed. Without a peer it stays local, because `doctor` needs it.
-    MemberList,
-    /// It is relayed. Without a peer, its serializable form may stay local.
-    Read,
-    /// It is relayed or refused.
-    Cluster,
-}
-
-impl AnyRpc {
-    /// The call at `/service/method`.
-    pub(crate) fn at(path: &str) -> Option<Self> {
-        Rpc::at(path)
-            .map(Self::Etcd)
-            .or_else(|| OwnRpc::at(path).map(Self::Own))
-    }
-
-    pub(crate) fn path(self) -> &'static str {
-        match self {
-            Self::Etcd(rpc) => rpc.path(),
-            Self::Own(rpc) => rpc.path(),
-        }
-    }
-
-    pub(crate) fn kind(self) -> CallType {
-        match self {
-            Self::Etcd(rpc) => rpc.kind(),
-            Self::Own(_) => CallType::Unary,
-        }
-    }
-
-    #[rustfmt::skip]
-    pub(crate) fn subject(self) -> Subject {
-        use {OwnRpc::*, Rpc::*};
-        match self {
-            Self::Etcd(HealthCheck | HealthList | HealthWatch) => Subject::Probe,
-            Self::Etcd(Status | Hash | HashKv | Defragment | MoveLeader)
-            | Self::Own(BackupNow | DiagnosisExamine | InsightMetrics | InsightDoctor | MembershipStatus)
-            | Self::Own(UsageActivity | UsageClients) => Subject::Member,
-            Self::Etcd(MemberList) => Subject::MemberList,
-            Self::Etcd(Range | RangeStream | Txn | Snapshot)
-            | Self::Own(UsageSizes | QuotaList | HistoryQuotaList | LimitList) => Subject::Read,
-            _ => Subject::Cluster,
-        }
-    }
-
-    pub(crate) fn has_password(self) -> bool {
-        matches!(
-            self,
-            Self::Etcd(Rpc::Authenticate | Rpc::UserAdd | Rpc::UserChangePassword)
-        )
-    }
-}
-
 /// Relays a call that a handler makes for its client.
 pub(crate) trait Detour: Send + Sync {
     /// The encoded responses to one encoded request. Without a peer, the first item is the [`refusal`].
@@ -123,18 +62,60 @@ pub(crate) trait Detour: Send + Sync {
     ) -> BoxStream<'static, Result<Bytes, EtcdError>>;
 }
 
+/// The core, and what every call reads of it without a lock.
+#[derive(Debug, Default)]
+pub(super) struct Relaying {
+    core: Mutex<Core>,
+    /// A copy of [`Core::returned`].
+    returned: AtomicI64,
+    detour: OnceLock<Weak<dyn Detour>>,
+}
+
 impl Api {
     pub(crate) fn set_detour(&self, detour: Weak<dyn Detour>) {
-        self.detour.get_or_init(|| detour);
+        self.relaying.detour.get_or_init(|| detour);
     }
 
     /// None while this member follows the log.
     pub(super) fn detour(&self) -> Option<Arc<dyn Detour>> {
-        self.detour.get().filter(|_| self.is_relaying())?.upgrade()
+        self.relaying
+            .detour
+            .get()
+            .filter(|_| self.is_relaying())?
+            .upgrade()
     }
 
     pub(crate) fn is_relaying(&self) -> bool {
         cause(&self.context.raft).is_some()
+    }
+
+    /// Whether a call must ask the core. A stream can return a revision just before this member applies it.
+    pub(crate) fn may_need_peer(&self) -> bool {
+        let returned = self.relaying.returned.load(Ordering::Acquire);
+        self.is_relaying() || returned > 0 && returned > self.revision()
+    }
+
+    /// Gives the core an input or a question, and publishes its state.
+    pub(crate) fn with_relaying<T>(&self, work: impl FnOnce(&mut Core, &Facts) -> T) -> T {
+        let (context, raft) = (&self.context, &self.context.raft);
+        let mut core = (self.relaying.core.lock()).unwrap_or_else(PoisonError::into_inner);
+        let facts = Facts {
+            takes_entries: raft.vitals.can_serve(),
+            revision: self.revision(),
+            has_auth: context.auth_enabled(),
+            others_may_commit: raft.leader().is_some_and(|it| match it == context.member {
+                true => !raft.vitals.appends_paused.get(),
+                false => !context.connections.health().is_paused(it),
+            }),
+        };
+        let result = work(&mut core, &facts);
+        (self.relaying.returned).store(core.returned(), Ordering::Release);
+        if raft.vitals.relaying.set(core.is_behind()) {
+            RELAYING.set(core.is_behind().into());
+            // Wakes the streams of the health service.
+            context.serving.send_modify(|_| {});
+        }
+        result
     }
 
     /// Waits until this member stops following the log, and returns when it has caught up again.
@@ -142,7 +123,7 @@ impl Api {
         let consensus = Consensus::of(&self.context);
         LazyLock::force(&RELAYING);
         consensus.until_unable().await;
-        self.publish_relaying(true);
+        self.with_relaying(|core, _| core.log_stopped());
         tracing::warn!(
             cause = cause(consensus.raft()),
             "this member cannot follow the Raft log; ending watches and relaying calls to another member"
@@ -150,19 +131,12 @@ impl Api {
         let limit = consensus.limits().election_timeout;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if timeout(limit, consensus.linearize()).await == Ok(Ok(())) {
+            let has_read = timeout(limit, consensus.linearize()).await == Ok(Ok(()));
+            if has_read && self.with_relaying(Core::read_completed) {
                 break;
             }
         }
-        self.publish_relaying(false);
         tracing::info!("this member follows the Raft log again; stopped relaying");
-    }
-
-    fn publish_relaying(&self, is_relaying: bool) {
-        self.context.raft.vitals.relaying.set(is_relaying);
-        RELAYING.set(is_relaying.into());
-        // Wakes the streams of the health service.
-        self.context.serving.send_modify(|_| {});
     }
 
     /// The newest revision that this member has applied.
@@ -181,19 +155,6 @@ impl Api {
         };
         !self.is_relaying()
             && timeout(self.context.limits.election_timeout, reached).await == Ok(true)
-    }
-
-    /// Whether this member may answer a call that no peer takes. It has returned revisions up to `returned`. Handlers
-    /// still refuse writes and linearizable reads while the log is not followed.
-    pub(crate) fn may_answer_alone(&self, rpc: AnyRpc, returned: i64) -> bool {
-        let is_current = self.revision() >= returned;
-        let can_serve = self.context.raft.vitals.can_serve();
-        match rpc.subject() {
-            Subject::Probe | Subject::Member | Subject::MemberList => true,
-            // This member misses revocations.
-            Subject::Read => is_current && (can_serve || !self.context.auth_enabled()),
-            Subject::Cluster => is_current && can_serve,
-        }
     }
 
     /// Rejects a call whose success would make this member look like a healthy voter.

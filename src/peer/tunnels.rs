@@ -7,9 +7,10 @@ use super::dial;
 use super::handshake::{self, Refusal, refusal};
 use super::responses::{Answer, PeerBody, empty, json};
 use super::server::PeerServer;
+use crate::api::relaying::core::{Carriage, rank_peers};
 use crate::config::Security;
 use crate::net::{Certificate, Peer, PeerAddress};
-use crate::rpc::relay::Dial;
+use crate::rpc::relay::{Dial, Dialed};
 use crate::tls::Stream;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -30,15 +31,12 @@ const PREFIX: &str = "/rusd/relay/";
 /// Both are followed by the nonce.
 const OPEN_PATH: &str = "/rusd/relay/open/";
 const CLAIM_PATH: &str = "/rusd/relay/claim/";
+/// In the response that opens a tunnel: the healthy member has dropped the name in the claim.
+const NAME_DROPPED: &str = "x-rusd-name-dropped";
 
 const UNCLAIMED: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "the member at the sender's recorded peer URL has not confirmed this tunnel",
-);
-const UNVERIFIED: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "the client has a certificate, and the members do not verify each other's: use peer TLS with \
-     --peer-trusted-ca-file",
 );
 const UNFIT: Refusal = refusal(
     StatusCode::SERVICE_UNAVAILABLE,
@@ -154,11 +152,11 @@ impl Tunnels {
         let Ok((StatusCode::OK, claim)) = remote.ask(Method::GET, &path, Bytes::new()).await else {
             return Err(UNCLAIMED);
         };
-        let claim: Claim = serde_json::from_slice(&claim).map_err(|_| UNCLAIMED)?;
+        let mut claim: Claim = serde_json::from_slice(&claim).map_err(|_| UNCLAIMED)?;
         let has_tls = is_secure && remote.url().is_some_and(|it| it.scheme().is_tls());
-        if claim.common_name.is_some() && !(has_tls && self.verifies_peers) {
-            return Err(UNVERIFIED);
-        }
+        let dropped = claim
+            .common_name
+            .take_if(|_| !(has_tls && self.verifies_peers));
         if !api.serves_revision(claim.revision).await
             || !(self.serve)(claim.into(), upgraded(upgrade).boxed())
         {
@@ -166,27 +164,24 @@ impl Tunnels {
         }
         let mut response = empty(StatusCode::SWITCHING_PROTOCOLS);
         add_upgrade(response.headers_mut());
+        if dropped.is_some() {
+            response.headers_mut().insert(NAME_DROPPED, 1.into());
+        }
         Ok(response)
     }
 
-    async fn open(
-        &self,
-        peer: MemberId,
-        client: &Peer,
-        revision: i64,
-    ) -> io::Result<(Box<dyn Stream>, bool)> {
+    async fn open(&self, peer: MemberId, client: &Peer, revision: i64) -> io::Result<Dialed> {
         let remote = self.server.peers.remote(peer);
         let found = remote.and_then(|it| Some((it.url()?, it.request_headers())));
         let (url, mut headers) =
             found.ok_or_else(|| io::Error::other(dial::DialError::NoAddress))?;
         let has_tls = url.scheme().is_tls();
-        if client.certificate.is_some() && !(has_tls && self.verifies_peers) {
-            return Err(io::Error::other(UNVERIFIED.body));
-        }
+        let sends_name = has_tls && self.verifies_peers;
+        let certificate = client.certificate.clone().filter(|_| sends_name);
         let claim = Claim {
             address: client.address.to_string(),
             is_secure: client.is_secure,
-            common_name: client.certificate.clone().map(|it| it.common_name),
+            common_name: certificate.map(|it| it.common_name),
             revision,
         };
         let offer = Offer(self, rand::random());
@@ -206,23 +201,25 @@ impl Tunnels {
             let body = dial::small_body(response).await.map_err(io::Error::other)?;
             return Err(io::Error::other(dial::reason(&body)));
         }
-        Ok((upgraded(hyper::upgrade::on(response)).await?, has_tls))
+        let has_name = sends_name && !response.headers().contains_key(NAME_DROPPED);
+        let carriage = Carriage {
+            lacks_tls: client.is_secure && !has_tls,
+            lacks_name: client.certificate.is_some() && !has_name,
+        };
+        Ok((upgraded(hyper::upgrade::on(response)).await?, carriage))
     }
 }
 
 impl Dial for Tunnels {
-    /// The leader comes first, because it has every revision and saves a hop.
     fn peers(&self) -> Vec<MemberId> {
         let context = self.server.api.context();
-        let (published, leader) = (context.published.load(), context.raft.leader());
-        let voters = published
+        let published = context.published.load();
+        let members = published
             .members
             .iter()
-            .filter(|it| !it.is_learner || leader == Some(MemberId(it.id)));
-        let mut peers: Vec<_> = voters.map(|it| MemberId(it.id)).collect();
-        peers.retain(|it| context.connections.supports(*it, Capability::Relay));
-        peers.sort_by_key(|it| Some(*it) != leader);
-        peers
+            .map(|it| (MemberId(it.id), it.is_learner));
+        let capable = members.filter(|it| context.connections.supports(it.0, Capability::Relay));
+        rank_peers(capable, context.raft.leader())
     }
 
     fn dial<'a>(
@@ -230,7 +227,7 @@ impl Dial for Tunnels {
         peer: MemberId,
         client: &'a Peer,
         revision: i64,
-    ) -> BoxFuture<'a, io::Result<(Box<dyn Stream>, bool)>> {
+    ) -> BoxFuture<'a, io::Result<Dialed>> {
         self.open(peer, client, revision).boxed()
     }
 }

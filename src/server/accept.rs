@@ -153,8 +153,8 @@ impl Server {
         };
         let (make, relay) = (self.apps(grpc, http), self.relay.clone());
         let app = move |peer: Arc<Peer>| {
-            let link = relay.get().map(|it| it.link(peer.clone()));
-            make(peer, link.map_or(Hop::None, Hop::First))
+            let (relay, link) = (relay.clone(), OnceLock::new());
+            make(peer, Hop::First { relay, link })
         };
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
         self.served.spawn(listen::serve_on(

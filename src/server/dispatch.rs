@@ -7,7 +7,10 @@ use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::node::Membership;
 use crate::peer::{Greeter, PeerBody, PeerServer, Tunnels, not_started};
-use crate::rpc::{self, relay::Link};
+use crate::rpc::{
+    self,
+    relay::{Link, Relay},
+};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
@@ -36,15 +39,26 @@ pub(super) struct App {
 
 /// The part of a connection in relaying.
 pub(super) enum Hop {
-    /// It was accepted before this member served clients.
-    None,
     /// A client's connection. Its calls are relayed while this member cannot follow the log.
-    First(Arc<Link>),
+    First {
+        /// Set once this member serves clients. A connection can be older.
+        relay: Arc<OnceLock<Arc<Relay>>>,
+        link: OnceLock<Arc<Link>>,
+    },
     /// A tunnel from a relaying member.
     Last,
 }
 
 impl App {
+    /// The link of this connection, while its calls may need a peer.
+    fn needed_link(&self) -> Option<&Arc<Link>> {
+        let Hop::First { relay, link } = &self.hop else {
+            return None;
+        };
+        let relay = relay.get().filter(|it| it.is_needed())?;
+        Some(link.get_or_init(|| relay.link(self.client.peer.clone())))
+    }
+
     /// Begins a probe although clients hold all calls. A connection that may carry gRPC streams gets no more calls.
     fn probe_call(&self, request: &Request<Incoming>) -> Result<Arc<Call>, Full> {
         let may_be_grpc = self.grpc.is_some() && request.version() == http::Version::HTTP_2;
@@ -95,15 +109,13 @@ impl hyper::service::Service<Request<Incoming>> for App {
             }
         };
         match (&self.grpc, &self.http) {
-            (Some(grpc), _) if rpc::is_grpc(&request) => match &self.hop {
-                Hop::First(link) if link.is_needed() => relay(grpc, link, request, call),
-                Hop::Last => respond_to_relayed(grpc, request, call),
+            (Some(grpc), _) if rpc::is_grpc(&request) => match (self.needed_link(), &self.hop) {
+                (Some(link), _) => relay(grpc, link, request, call),
+                (_, Hop::Last) => respond_to_relayed(grpc, request, call),
                 _ => Box::pin(grpc.respond(request, call).map(from_grpc)),
             },
             (_, Some(http)) => {
-                if let Hop::First(link) = &self.hop
-                    && link.is_needed()
-                {
+                if let Some(link) = self.needed_link() {
                     request.extensions_mut().insert(link.clone());
                 }
                 let (http, client) = (http.clone(), self.client.clone());

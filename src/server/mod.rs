@@ -177,10 +177,10 @@ async fn serve(
         ended = end.comes() => ended?,
         ready = ready(&mut node, membership.as_deref(), when_full) => {
             ready?;
+            server.start_relay(node.peers(), &parts.tls.peer);
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
-            server.start_relay(node.peers(), &parts.tls.peer);
             server.serve_clients(listeners, &parts.listen, node.grpc(), &http);
             process::notify_service_manager(ServiceState::Ready);
             end.comes().await?

@@ -23,6 +23,7 @@ const CORES: &[&str] = &[
     "src/api/admit/fairness/queue.rs",
     "src/api/admit/fairness/scheduler.rs",
     "src/api/admit/fairness/window.rs",
+    "src/api/relaying/",
     "src/disk/adoption/plan.rs",
     "src/disk/plan.rs",
     "src/disk/revert/plan.rs",

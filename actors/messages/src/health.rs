@@ -75,6 +75,9 @@ pub struct Condition {
     /// Its `--leader-priority`.
     #[prost(uint32, tag = "9")]
     pub priority: u32,
+    /// Whether its log takes no entries, for lack of space. rusd 1.2.0 and older never say so.
+    #[prost(bool, tag = "10")]
+    pub is_paused: bool,
 }
 
 impl Report {

@@ -23,7 +23,7 @@ use tonic::codec::{CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Status, Streaming};
 
 impl Connection {
-    /// Answers a client's call while [`Link::is_needed`].
+    /// Answers a client's call while [`Relay::is_needed`](super::Relay::is_needed).
     pub(crate) async fn relay(
         self,
         link: Arc<Link>,
@@ -51,6 +51,7 @@ impl Connection {
                 share: call.share().clone(),
                 kind: rpc.kind(),
                 reserved: None,
+                is_inside_message: false,
             },
             Err(error) => return ended(status(error), call),
         };
@@ -142,6 +143,8 @@ struct Forwarding {
     kind: CallType,
     /// The memory of the current message, if that is large.
     reserved: Option<Reserved>,
+    /// The client has a part of a message.
+    is_inside_message: bool,
 }
 
 impl Forwarding {
@@ -153,6 +156,10 @@ impl Forwarding {
                 let end = match this.next().await {
                     Ok(Some(data)) => return Some((Ok(Frame::data(data)), Some(this))),
                     Ok(None) => Status::ok(""),
+                    // A body that fails resets the stream. Some clients would take trailers for a damaged message.
+                    Err(error) if this.is_inside_message => {
+                        return Some((Err(status(error)), None));
+                    }
                     Err(error) => status(error),
                 };
                 let mut trailers = HeaderMap::new();
@@ -174,7 +181,7 @@ impl Forwarding {
                 None => piece,
             }));
         }
-        self.reserved = None;
+        (self.reserved, self.is_inside_message) = (None, false);
         let Some(start) = self.responses.begin().await? else {
             return Ok(None);
         };
@@ -190,6 +197,7 @@ impl Forwarding {
             }
             _ => self.share.clone().hold(buffered).await,
         };
+        self.is_inside_message = rest_bytes > 0;
         Ok(Some(prefixed(&start, rest_bytes)))
     }
 }

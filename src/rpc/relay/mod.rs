@@ -12,23 +12,20 @@ mod responses;
 mod tunnel;
 
 pub(crate) use responses::Responses;
-pub(crate) use tunnel::{Dial, Requests, Tunnel};
+pub(crate) use tunnel::{Dial, Dialed, Requests, Tunnel};
 
-use crate::api::relaying::{AnyRpc, Subject};
+use crate::api::relaying::AnyRpc;
+use crate::api::relaying::core::{self, LOST, Route};
 use crate::api::timeouts::until;
-use crate::api::{Api, Caller, Peer, Rpc, refusal};
+use crate::api::{Api, CallType, Caller, Peer, refusal};
 use crate::listen::memory::Share;
 use prometheus::IntCounterVec;
 use rusd_messages::metrics::counters;
 use rusd_messages::{MemberId, Seldom};
-use rusd_proto::{Code, EtcdError};
-use std::sync::atomic::{AtomicI64, Ordering};
+use rusd_proto::EtcdError;
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Instant;
 use tokio::sync::{Mutex, Notify, Semaphore};
-
-/// The error of a call whose tunnel broke after it was sent. Its outcome is unknown.
-const LOST: EtcdError = EtcdError::TimeoutConnectionLost;
 
 static CALLS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     counters(
@@ -49,8 +46,6 @@ pub(crate) struct Relay {
     dialer: Arc<dyn Dial>,
     /// A tunnel counts as a client connection.
     connections: Arc<Semaphore>,
-    /// The highest revision in a relayed response, or 0.
-    returned: AtomicI64,
     ended: Notify,
     /// At most one for each client connection.
     detours: std::sync::Mutex<Vec<Weak<Link>>>,
@@ -71,7 +66,6 @@ impl Relay {
             api,
             dialer,
             connections,
-            returned: AtomicI64::new(0),
             ended: Notify::new(),
             detours: Default::default(),
             detour_memory,
@@ -88,6 +82,11 @@ impl Relay {
         relay
     }
 
+    /// Whether a call has to go through [`Link::route`].
+    pub(crate) fn is_needed(&self) -> bool {
+        self.api.may_need_peer()
+    }
+
     /// The link of a new client connection.
     pub(crate) fn link(self: &Arc<Self>, client: Arc<Peer>) -> Arc<Link> {
         Arc::new(Link {
@@ -99,14 +98,12 @@ impl Relay {
 
     /// The revision that a member needs in order to answer a call that arrives now.
     fn floor(&self) -> i64 {
-        self.returned
-            .load(Ordering::Acquire)
-            .max(self.api.revision())
+        self.api.with_relaying(|core, facts| core.floor(facts))
     }
 
     /// Call it before a client can see the revision.
     fn raise_floor(&self, revision: i64) {
-        self.returned.fetch_max(revision, Ordering::AcqRel);
+        (self.api).with_relaying(|core, _| core.relays_revision(revision));
     }
 }
 
@@ -125,14 +122,6 @@ struct State {
 }
 
 impl Link {
-    /// Whether a call has to go through [`route`](Self::route). A relayed stream outlasts the fault, so it can return
-    /// a revision just before a healthy member applies it.
-    pub(crate) fn is_needed(&self) -> bool {
-        let Relay { api, returned, .. } = &*self.relay;
-        let returned = returned.load(Ordering::Acquire);
-        api.is_relaying() || returned > 0 && returned > api.revision()
-    }
-
     /// The tunnel for a call. None if this member answers it, for `caller` as it is afterwards.
     pub(crate) async fn route(
         self: &Arc<Self>,
@@ -140,15 +129,20 @@ impl Link {
         caller: &mut Caller,
     ) -> Result<Option<Arc<Tunnel>>, EtcdError> {
         let (api, floor) = (&self.relay.api, self.relay.floor());
-        if rpc.subject() == Subject::Probe || api.serves_revision(floor).await {
-            return Ok(None);
+        let route = || api.with_relaying(|core, facts| core.route(rpc, floor, facts));
+        if route() != Route::Here {
+            // A member that follows the log may only lack the floor.
+            api.serves_revision(floor).await;
         }
-        if rpc.subject() == Subject::Member {
-            return self.authorize(rpc, caller).await.map(|()| None);
-        }
-        match self.tunnel(rpc, &[]).await {
-            None if !api.may_answer_alone(rpc, floor) => Err(refuse()),
-            tunnel => Ok(tunnel),
+        match route() {
+            Route::Here => Ok(None),
+            Route::HereIfAllowed => self.authorize(rpc, caller).await.map(|()| None),
+            Route::Peer => match self.tunnel(rpc, &[]).await {
+                None if !api.with_relaying(|_, facts| core::answers_alone(rpc, floor, facts)) => {
+                    Err(refuse())
+                }
+                tunnel => Ok(tunnel),
+            },
         }
     }
 
@@ -161,20 +155,22 @@ impl Link {
         let asking = &*caller;
         let verdict = async {
             let first = self.tunnel(rpc, &[]).await?;
-            let ask = |tunnel: Arc<Tunnel>| async move { tunnel.authorize(rpc, asking).await };
-            Some(self.with_failover(first, rpc, ask).await)
+            let ask = |tunnel: Arc<Tunnel>| async move {
+                match tunnel.authorize(rpc, asking).await {
+                    Err(error) if core::may_repeat(rpc, &error) => Err(error),
+                    verdict => {
+                        Ok(verdict.map_err(|it| core::denial(rpc, it, tunnel.hides_user(asking))))
+                    }
+                }
+            };
+            self.with_failover(first, rpc, ask).await.ok()
         };
         // By default, this is below the timeouts of `etcdctl` and `doctor`.
         let limit = 2 * self.relay.api.context().limits.election_timeout;
-        let verdict = tokio::time::timeout(limit, verdict).await;
-        let denials = [
-            Code::Unauthenticated,
-            Code::PermissionDenied,
-            Code::InvalidArgument,
-        ];
-        match verdict {
+        match tokio::time::timeout(limit, verdict).await {
             Ok(Some(Ok(user))) => caller.set_authorized_by_peer(user),
-            Ok(Some(Err(denial))) if denials.contains(&denial.code()) => {
+            Ok(Some(Err(Some(denial)))) if denial == refusal() => return Err(refuse()),
+            Ok(Some(Err(Some(denial)))) => {
                 self.relay.api.audit_denial(rpc, caller, &denial);
                 return Err(denial);
             }
@@ -191,23 +187,29 @@ impl Link {
         caller: &Caller,
         requests: Requests,
     ) -> Result<Responses, EtcdError> {
+        let api = &self.relay.api;
         let single = match &requests {
             Requests::One(request) => Some(request.clone()),
             Requests::Many(_) => None,
         };
-        self.relay.api.check_relayed(rpc, single.as_ref())?;
+        api.check_relayed(rpc, single.as_ref())?;
         CALLS.with_label_values(&["relayed"]).inc();
-        // A stream of requests cannot be sent twice.
-        let Some(request) = single else {
-            return tunnel.call(rpc, caller, requests).await;
+        let is_awaited = rpc.kind() == CallType::Unary && !rpc.is_open_ended();
+        let _open = is_awaited.then(|| api.count_unary_call());
+        let sent = async {
+            // A stream of requests cannot be sent twice.
+            let Some(request) = single else {
+                return tunnel.call(rpc, caller, requests).await;
+            };
+            let send =
+                |tunnel: Arc<Tunnel>| tunnel.call(rpc, caller, Requests::One(request.clone()));
+            let sent = Box::pin(self.with_failover(tunnel, rpc, send));
+            (until(|| caller.deadline, sent).await).unwrap_or(Err(EtcdError::DeadlineExceeded))
         };
-        let send = |tunnel: Arc<Tunnel>| tunnel.call(rpc, caller, Requests::One(request.clone()));
-        let sent = until(
-            || caller.deadline,
-            Box::pin(self.with_failover(tunnel, rpc, send)),
-        )
-        .await;
-        sent.unwrap_or(Err(EtcdError::DeadlineExceeded))
+        tokio::select! {
+            responses = sent => responses?,
+            error = api.stream_end(caller.requires_leader), if rpc.is_open_ended() => Err(error),
+        }
     }
 
     /// Tries each further peer once, while the attempts so far cannot have had an effect.
@@ -217,12 +219,11 @@ impl Link {
         rpc: AnyRpc,
         attempt: impl Fn(Arc<Tunnel>) -> F,
     ) -> Result<T, EtcdError> {
-        let only_reads = rpc == AnyRpc::Etcd(Rpc::Range) || rpc.subject() == Subject::Member;
         let mut tried = Vec::new();
         loop {
             tried.push(tunnel.member);
             match attempt(tunnel).await {
-                Err(error) if error == refusal() || error == LOST && only_reads => {}
+                Err(error) if core::may_repeat(rpc, &error) => {}
                 outcome => return outcome,
             }
             tunnel = self.tunnel(rpc, &tried).await.ok_or_else(refuse)?;
@@ -242,8 +243,7 @@ impl Link {
             state.tunnel = self.open(peers).await;
             state.failed_at = state.tunnel.is_none().then(Instant::now);
         }
-        let needs_tls = rpc.has_password() && self.client.is_secure;
-        state.tunnel.clone().filter(|it| it.is_secure || !needs_tls)
+        state.tunnel.clone().filter(|it| it.carriage.carries(rpc))
     }
 
     async fn open(self: &Arc<Self>, peers: Vec<MemberId>) -> Option<Arc<Tunnel>> {

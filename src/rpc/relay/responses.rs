@@ -1,17 +1,19 @@
 //! Reads the responses of a relayed call. Only the header of each message is decoded.
 
-use super::{LOST, Tunnel};
-use crate::api::Rpc;
+use super::{LOST, Tunnel, refuse};
 use crate::api::relaying::AnyRpc;
+use crate::api::relaying::core::finds_no_user;
+use crate::api::{Caller, Rpc};
 use crate::listen::memory::{SMALL_BYTES, Share};
 use crate::rpc::status::error;
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt, pending};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::ResponseHeader;
+use rusd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use std::sync::{Arc, OnceLock};
 use tonic::{Code, Status};
 
@@ -25,6 +27,11 @@ pub(crate) struct Responses {
     body: Incoming,
     /// Why a request of the client could not be read. That resets the call.
     unreadable: Arc<OnceLock<EtcdError>>,
+    /// The floor when the call began.
+    floor: i64,
+    hides_user: bool,
+    /// What would end the same call at this member.
+    local_end: BoxFuture<'static, EtcdError>,
     unread: Bytes,
     rest_bytes: usize,
 }
@@ -33,10 +40,22 @@ impl Responses {
     pub(super) fn new(
         tunnel: Arc<Tunnel>,
         rpc: AnyRpc,
+        caller: &Caller,
         body: Incoming,
         unreadable: Arc<OnceLock<EtcdError>>,
     ) -> Self {
         Self {
+            floor: tunnel.relay.floor(),
+            hides_user: tunnel.hides_user(caller),
+            local_end: match rpc.is_open_ended() {
+                true => tunnel
+                    .relay
+                    .api
+                    .stream_end(caller.requires_leader)
+                    .fuse()
+                    .boxed(),
+                false => pending().boxed(),
+            },
             tunnel,
             rpc,
             body,
@@ -57,6 +76,9 @@ impl Responses {
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         let start = self.exactly(length.min(SMALL_BYTES)).await?;
         self.rest_bytes = length - start.len();
+        if self.hides_user && self.rpc == AnyRpc::Etcd(Rpc::Watch) && refuses_for_no_user(&start) {
+            return Err(refuse());
+        }
         let (relay, peer) = (&self.tunnel.relay, self.tunnel.member.0);
         let depth = usize::from(self.rpc == AnyRpc::Etcd(Rpc::RangeStream));
         let Some((start, revision)) =
@@ -110,34 +132,63 @@ impl Responses {
         }
     }
 
-    /// Ends an idle stream that clients resume, once its peer may be frozen. Pings take longer than a short lease.
+    /// Between two messages, ends a stream that clients resume: once this member can serve it, or once it is idle and
+    /// its peer may be frozen. Pings take longer than a short lease.
     async fn await_message(&mut self) -> Result<bool, EtcdError> {
-        if !matches!(self.rpc, AnyRpc::Etcd(Rpc::Watch | Rpc::LeaseKeepAlive)) {
+        if !self.rpc.is_resumed() {
             return self.fill().await;
         }
-        let interval = self.tunnel.relay.api.context().limits.election_timeout / 2;
-        loop {
+        let (api, rpc, floor) = (self.tunnel.relay.api.clone(), self.rpc, self.floor);
+        let interval = api.context().limits.election_timeout / 2;
+        while !api.with_relaying(|core, facts| core.takes_back(rpc, floor, facts)) {
             match tokio::time::timeout(interval, self.fill()).await {
                 Ok(filled) => return filled,
                 Err(_) if self.tunnel.has_leader_changed() => return Err(LOST),
                 Err(_) => {}
             }
         }
+        Err(taken_back())
     }
 
     /// Waits for unread data. False if the call has succeeded.
     async fn fill(&mut self) -> Result<bool, EtcdError> {
         while self.unread.is_empty() {
-            let Some(Ok(frame)) = self.body.frame().await else {
+            let frame = tokio::select! {
+                biased;
+                error = &mut self.local_end => return Err(error),
+                frame = self.body.frame() => frame,
+            };
+            let Some(Ok(frame)) = frame else {
                 return Err(self.unreadable.get().cloned().unwrap_or(LOST));
             };
             match frame.trailers_ref().and_then(Status::from_header_map) {
-                Some(status) if status.code() == Code::Ok => return Ok(false),
-                Some(status) => return Err(error(status)),
+                Some(status) => return self.outcome(status).map(|()| false),
                 None => self.unread = frame.into_data().map_err(|_| LOST)?,
             }
         }
         Ok(true)
+    }
+
+    fn outcome(&self, status: Status) -> Result<(), EtcdError> {
+        // As in etcd, an observer that may not read gets no error.
+        let is_denied = self.rpc == AnyRpc::Etcd(Rpc::Observe) && status.code() == Code::Ok;
+        match status.code() {
+            _ if self.hides_user && (is_denied || finds_no_user(status.message())) => Err(refuse()),
+            Code::Ok => Ok(()),
+            _ => Err(error(status)),
+        }
+    }
+}
+
+fn refuses_for_no_user(watch_response: &[u8]) -> bool {
+    WatchResponse::decode(watch_response).is_ok_and(|it| finds_no_user(&it.cancel_reason))
+}
+
+/// The end of a relayed stream that this member can serve again.
+fn taken_back() -> EtcdError {
+    EtcdError::Unreadable {
+        code: rusd_proto::Code::Unavailable,
+        text: "rusd: this member has stopped relaying: open the stream again".to_owned(),
     }
 }
 

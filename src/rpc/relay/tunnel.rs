@@ -1,7 +1,8 @@
 //! One HTTP/2 connection to a healthy member, and the calls that are sent on it.
 
-use super::{LOST, Relay, Responses};
+use super::{LOST, Relay, Responses, refuse};
 use crate::api::relaying::AnyRpc;
+use crate::api::relaying::core::{Carriage, finds_no_user};
 use crate::api::{ApiVersion, Caller, Peer, refusal};
 use crate::listen::{CONNECTION_WINDOW_BYTES, HEADERS_BYTES_MAX};
 use crate::rpc::status::error;
@@ -37,14 +38,17 @@ pub(crate) trait Dial: Send + Sync {
     /// The peers that may accept a tunnel, the best one first.
     fn peers(&self) -> Vec<MemberId>;
 
-    /// A connection that `peer` serves as one of `client`, and whether it has TLS. `peer` has reached `revision`.
+    /// A connection that `peer` serves as one of `client`. `peer` has reached `revision`.
     fn dial<'a>(
         &'a self,
         peer: MemberId,
         client: &'a Peer,
         revision: i64,
-    ) -> BoxFuture<'a, io::Result<(Box<dyn Stream>, bool)>>;
+    ) -> BoxFuture<'a, io::Result<Dialed>>;
 }
+
+/// A connection to a peer, and what it carries of the client's.
+pub(crate) type Dialed = (Box<dyn Stream>, Carriage);
 
 /// The encoded messages that a client sends in one call.
 pub(crate) enum Requests {
@@ -56,7 +60,7 @@ pub(crate) enum Requests {
 pub(crate) struct Tunnel {
     pub(super) relay: Arc<Relay>,
     pub(super) member: MemberId,
-    pub(super) is_secure: bool,
+    pub(super) carriage: Carriage,
     /// The leader when it was opened.
     leader: Option<MemberId>,
     has_failed: AtomicBool,
@@ -77,7 +81,7 @@ impl Tunnel {
             .map_err(|_| io::Error::other("this member is at its limit of client connections"))?;
         let context = relay.api.context();
         let leader = context.raft.leader();
-        let (io, is_secure) = relay.dialer.dial(member, client, relay.floor()).await?;
+        let (io, carriage) = relay.dialer.dial(member, client, relay.floor()).await?;
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(2 * context.limits.election_timeout)
@@ -97,7 +101,7 @@ impl Tunnel {
         Ok(Self {
             relay: relay.clone(),
             member,
-            is_secure,
+            carriage,
             leader,
             has_failed: AtomicBool::new(false),
             sender,
@@ -117,6 +121,10 @@ impl Tunnel {
             && !self.has_leader_changed()
     }
 
+    pub(super) fn hides_user(&self, caller: &Caller) -> bool {
+        self.carriage.hides_user(caller.token.is_some())
+    }
+
     /// The user of a caller who may make this call.
     pub(super) async fn authorize(
         &self,
@@ -130,12 +138,13 @@ impl Tunnel {
         Ok(verdict.message().into())
     }
 
+    /// The inner error is the refusal of a caller whose user the tunnel hides. No other peer would know it either.
     pub(super) async fn call(
         self: Arc<Self>,
         rpc: AnyRpc,
         caller: &Caller,
         requests: Requests,
-    ) -> Result<Responses, EtcdError> {
+    ) -> Result<Result<Responses, EtcdError>, EtcdError> {
         let unreadable = Arc::new(OnceLock::new());
         let body = match requests {
             Requests::One(request) => Body::new(Full::new(prefixed(&request, 0))),
@@ -147,10 +156,15 @@ impl Tunnel {
                 Body::new(StreamBody::new(frames))
             }
         };
-        let response = self.send(rpc, metadata(caller), body).await;
-        let response = response.map_err(|error| unreadable.get().cloned().unwrap_or(error))?;
+        let response = match self.send(rpc, metadata(caller), body).await {
+            Err(error) if self.hides_user(caller) && finds_no_user(&error.to_string()) => {
+                return Ok(Err(refuse()));
+            }
+            response => response.map_err(|error| unreadable.get().cloned().unwrap_or(error))?,
+        };
         self.relay.raise_floor(revision(response.headers()));
-        Ok(Responses::new(self, rpc, response.into_body(), unreadable))
+        let body = response.into_body();
+        Ok(Ok(Responses::new(self, rpc, caller, body, unreadable)))
     }
 
     /// Fails with the refusal only if the healthy member has not begun the call.

@@ -20,6 +20,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -165,8 +166,10 @@ func TestRelayServesClientsAndSaysSo(t *testing.T) {
 
 		relayed := h.Need(watchFrom(root, c.full.Conn, 0))(t)
 		c.free()
+		says(t, failure(relayed.Recv()), "Unavailable desc = rusd: this member has stopped relaying")
+		resumed := h.Need(watchFrom(root, c.full.Conn, 0))(t)
 		h.Need(pb.NewKVClient(c.full.Conn).Put(root, &pb.PutRequest{Key: []byte("k"), Value: []byte("afterwards")}))(t)
-		says(t, h.Need(relayed.Recv())(t), "afterwards")
+		says(t, h.Need(resumed.Recv())(t), "afterwards")
 		says(t, c.run(h.EtcdctlBin(), "endpoint", "health"), "is healthy")
 
 		// Without a peer, the member checks tokens only for the calls about itself.
@@ -280,9 +283,10 @@ func TestRelayCarriesCredentialsOnlyOverTLS(t *testing.T) {
 		"a certificate and plain peers": func(t *testing.T, ca *h.Certificate) {
 			c := startTrio(t, ca.Issue(t, "root"), nil)
 			c.fill()
+			c.useEachKindOfCall(c.ctx, c.full.Conn)
+			c.enableAuth()
 			says(t, failure(pb.NewKVClient(c.full.Conn).Put(c.ctx, put)), refusal)
-			// It has returned no newer revision.
-			h.Need(pb.NewKVClient(c.full.Conn).Range(c.ctx, &pb.RangeRequest{Key: put.Key, Serializable: true}))(t)
+			says(t, failure(pb.NewKVClient(c.full.Conn).Range(c.ctx, &pb.RangeRequest{Key: put.Key, Serializable: true})), refusal)
 		},
 		"a password and plain peers": func(t *testing.T, ca *h.Certificate) {
 			c := startTrio(t, ca.Issue(t, "root"), nil, "--client-cert-auth=false")
@@ -416,6 +420,57 @@ func TestRelayedStreamsEndWhenTheLeaderChanges(t *testing.T) {
 		h.Check(t, c.Lead(c.Members[2]))
 		says(t, failure(watch.Recv()), "Unavailable")
 		says(t, failure(renewals.Recv()), "Unavailable")
+	})
+}
+
+func TestAnObserverEndsWhenItsMemberFillsAndALargeCandidateStillWins(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		elections, name := electionpb.NewElectionClient(c.full.Conn), []byte("e")
+		campaign := func(lease int64) (*electionpb.CampaignResponse, error) {
+			return elections.Campaign(c.ctx, &electionpb.CampaignRequest{Name: name, Lease: lease, Value: make([]byte, 100_000)})
+		}
+		for _, id := range []int64{1, 2} {
+			h.Need(pb.NewLeaseClient(c.full.Conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: id, TTL: 3600}))(t)
+		}
+		first, won := h.Need(campaign(1))(t), make(chan error, 1)
+		go func() { won <- failure(campaign(2)) }()
+		h.Check(t, h.Until(h.Patience, func() error {
+			if own, err := pb.NewKVClient(c.full.Conn).Range(c.ctx, &pb.RangeRequest{Key: []byte("e/2")}); own.GetCount() != 1 {
+				return fmt.Errorf("the second candidate is not in the queue: %v", err)
+			}
+			return nil
+		}))
+		observer := h.Need(elections.Observe(c.ctx, &electionpb.LeaderRequest{Name: name}))(t)
+		h.Need(observer.Recv())(t)
+		c.fill()
+		says(t, failure(observer.Recv()), "Unavailable")
+		h.Need(elections.Resign(c.ctx, &electionpb.ResignRequest{Leader: first.Leader}))(t)
+		h.Check(t, <-won)
+	})
+}
+
+// The delete of the waiter's key gets no reply from a paused log. No client waits for it.
+func TestAShutdownOfARelayingMemberDoesNotWaitForAWaitersCleanUp(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		locks, request := lockpb.NewLockClient(c.full.Conn), &lockpb.LockRequest{Name: []byte("n")}
+		h.Need(locks.Lock(c.ctx, request))(t)
+		ended := make(chan error, 1)
+		go func() { ended <- failure(locks.Lock(c.ctx, request)) }()
+		h.Check(t, h.Until(h.Patience, func() error {
+			queue, err := pb.NewKVClient(c.full.Conn).Range(c.ctx, &pb.RangeRequest{Key: []byte("n/"), RangeEnd: []byte("n0")})
+			if queue.GetCount() != 2 {
+				return fmt.Errorf("the waiter is not in the queue: %v", err)
+			}
+			return nil
+		}))
+		c.fill()
+		h.Check(t, c.full.Terminate(h.Patience))
+		says(t, <-ended, "Unavailable")
+		if log := c.full.LogTail(50); strings.Contains(log, "waiting for the unary calls") {
+			t.Error(log)
+		}
 	})
 }
 

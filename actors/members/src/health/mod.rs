@@ -264,6 +264,7 @@ impl Health {
         condition.linked = self.links.working().map(|it| it.0).collect();
         condition.steady = self.links.steady().map(|it| it.0).collect();
         condition.is_short = facts.is_short;
+        condition.is_paused = facts.is_paused;
         condition.is_slow = self.disk.holds() || self.scheduling.holds() || self.network.holds();
         // A candidate must sync its vote before the transfer times out.
         condition.can_lead =

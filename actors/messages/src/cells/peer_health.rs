@@ -83,6 +83,11 @@ impl PeerHealth {
             .is_some_and(|it| now_ms < it + CALLER_MS)
     }
 
+    /// Whether the newest report of a peer says that its log is paused.
+    pub fn is_paused(&self, peer: MemberId) -> bool {
+        (locked(&self.reports).get(&peer)).is_some_and(|it| it.1.condition.is_paused)
+    }
+
     pub(super) fn wake(&self) {
         if let Some(reader) = self.reader.get() {
             reader.wake_by_ref();

@@ -5,10 +5,10 @@ use super::{Agent, Changes, failure, only, put};
 use crate::api::{Answers, Api, Caller, Rpc};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::mvccpb::KeyValue;
 use rusd_proto::v3electionpb::{self as pb, LeaderKey};
+use rusd_proto::{Code, EtcdError};
 use std::sync::Arc;
 
 const NOT_LEADER: &str = "election: not leader";
@@ -85,7 +85,8 @@ impl Api {
         .await
     }
 
-    /// Who leads an election, from now on. Like etcd's, the stream ends without an error if it cannot go on.
+    /// Who leads an election, from now on. After a fault of this member the stream ends with Unavailable.
+    /// Any other error ends it with OK, as in etcd.
     pub async fn observe(
         self: &Arc<Self>,
         caller: &Caller,
@@ -96,9 +97,12 @@ impl Api {
             queue: Queue::named(&request.name),
             proclamations: None,
         };
-        let leaders = stream::unfold(observer, |mut observer| async move {
-            let leader = observer.next().await.ok()?;
-            Some((Ok(leader), observer))
+        let leaders = stream::try_unfold(observer, |mut observer| async move {
+            match observer.next().await {
+                Ok(leader) => Ok(Some((leader, observer))),
+                Err(error) if error.code() == Code::Unavailable => Err(error),
+                Err(_) => Ok(None),
+            }
         });
         let leaders: Leaders = leaders.fuse().boxed();
         self.streaming(Rpc::Observe, caller, std::future::ready(Ok(leaders)))
