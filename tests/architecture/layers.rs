@@ -2,6 +2,8 @@
 
 mod check;
 
+pub use check::metadata;
+
 /// The top-level folders that have packages. A layer uses only itself and those after it. The empty name is the root
 /// package, whose sources are in `src`.
 const LAYERS: &[&[&str]] = &[

@@ -14,6 +14,7 @@
 //! size     lines of functions, files and shells; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
+//! targets  a target that runs no tests has none
 //! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
 //! ```
 //!
@@ -32,6 +33,7 @@ mod paths;
 mod public;
 mod purity;
 mod size;
+mod targets;
 mod tree;
 
 use std::collections::BTreeSet;

@@ -28,7 +28,7 @@ fn dependencies(metadata: &Value) -> Vec<Dependency> {
     found
 }
 
-fn metadata() -> Value {
+pub fn metadata() -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
         .current_dir(crate::root())
