@@ -352,13 +352,8 @@ fn start_raft(
         log.writer(),
         log.lineage().map_err(crate::disk::DiskError::from)?,
     );
-    let mut core = RaftCore::new(config, log.into_tail(), status.clone())?;
-    core.await_admission();
-    core.enable_early_apply();
-    core.enable_vetting(vetting, lineage, now_ms);
-    if marker.was_left {
-        core.inherit_promise(now_ms);
-    }
+    let (log, status) = ((log.into_tail(), lineage), status.clone());
+    let core = RaftCore::for_server(config, log, status, vetting, marker.was_left, now_ms)?;
     Ok(raft::start(&threads.raft, core, writer, raft_config)?)
 }
 
