@@ -13,6 +13,12 @@ fn held_index(process: &Process) -> u64 {
     held(process).map_or(0, |it| it.index)
 }
 
+/// Whether a process has committed nothing since the bootstrap or the restore, whose entries have term 1.
+fn is_blank(process: &Process) -> bool {
+    let tip = process.claims.map(|it| it.tip);
+    process.joined.is_none() && tip.is_some_and(|it| it.is_none_or(|it| it.term <= 1))
+}
+
 /// Whether the last start of a member was one of etcd or of an earlier release.
 fn has_older_program(state: &Published) -> bool {
     state.has_etcd() || state.incarnations.values().any(|it| !it.knows_admission())
@@ -113,13 +119,14 @@ impl Vetting {
             && !self.is_superseded(seen.member, &seen.process, facts)
     }
 
+    /// An admission protects the data of the processes that it excludes. A blank one has none.
     fn has_lost_data(&self, seen: &Sighting, facts: &Facts) -> bool {
         let starts = seen
             .process
             .incarnation
             .zip(seen.state.incarnations.get(&seen.member));
         starts.is_some_and(|(now, known)| now.has_lost(*known))
-            && self.has_comparable_starts(seen, facts)
+            && (is_blank(&seen.process) || self.has_comparable_starts(seen, facts))
     }
 
     fn judge_confirmed(&mut self, seen: &Sighting, facts: &Facts) -> Ruled {
@@ -140,13 +147,13 @@ impl Vetting {
         }
         if self.is_forked(member, caller) {
             (Judgement::Forked, self.stop_if_left_behind(seen, facts))
+        } else if self.has_lost_data(seen, facts) {
+            (Judgement::LostData, None)
         } else if is_superseded {
             if facts.leader == Some(member) {
                 self.disputed_leader = Some((member, facts.now_ms + 2 * self.election_ms));
             }
             (Judgement::Superseded, self.admit(seen, facts))
-        } else if self.has_lost_data(seen, facts) {
-            (Judgement::LostData, None)
         } else {
             let is_disputed = seen
                 .process

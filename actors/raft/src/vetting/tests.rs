@@ -148,6 +148,18 @@ fn the_original_stops_counting_at_the_append_and_is_admitted_again_without_a_los
 }
 
 #[test]
+fn an_empty_directory_is_a_loss_also_after_an_admission() {
+    for (tip_term, expected) in [(None, LostData), (Some(1), LostData), (Some(2), Superseded)] {
+        let mut case = Case::new();
+        case.append(50, start(5, 7));
+        (case.seen.process.incarnation, case.seen.contact) =
+            (Some(start(1, 9)), Contact::Answered(None));
+        case.claims().tip = tip_term.map(|it| Span::new(it, 3, 3, 0));
+        assert_eq!(case.judge().0, expected, "{tip_term:?}");
+    }
+}
+
+#[test]
 fn only_a_committed_start_that_the_state_must_have_proves_a_fork() {
     for (name, member, process, joined, expected) in [
         ("known", 1, start(5, 7), Some(90), false),
