@@ -198,6 +198,10 @@ impl Core {
         if !vetting.hears(member, sender, self.now_ms) {
             return Err(Refusal::Stale);
         }
+        // A relayed proposal does not name its process. It may be the start of a copy that was superseded since.
+        if kind == MessageType::MsgPropose && from != member && vetting.was_admitted(from) {
+            return Err(Refusal::Stale);
+        }
         if needs_to_count(kind) && !vetting.counts(from, self.gate.committed()) {
             if matches!(
                 kind,

@@ -151,7 +151,7 @@ impl Vetting {
             .filter(|it| now_ms < it.1)
             .map(|it| it.0.0);
         decisions.claims = Some(claims);
-        decisions.was_admitted = self.lineage.admissions_of(self.member).next().is_some();
+        decisions.was_admitted = self.was_admitted(self.member);
         for (member, peer) in &self.peers {
             decisions
                 .forked
@@ -170,8 +170,8 @@ impl Vetting {
     /// The only process that is heard. Without an admission, the last messages of the one before it are harmless.
     fn exclusive(&self, member: MemberId) -> Option<Incarnation> {
         let accepted = self.accepted(member)?;
-        let was_admitted = accepted.claims.is_some_and(|it| it.held.is_some())
-            || self.lineage.admissions_of(member).next().is_some();
+        let was_admitted =
+            accepted.claims.is_some_and(|it| it.held.is_some()) || self.was_admitted(member);
         was_admitted.then(|| id(accepted))
     }
 
@@ -205,6 +205,11 @@ impl Vetting {
             it.claims
                 .is_none_or(|claims| counts(admissions, committed, id(it), &claims))
         })
+    }
+
+    /// Whether the log has an admission of any process of a member.
+    pub(crate) fn was_admitted(&self, member: MemberId) -> bool {
+        self.lineage.admissions_of(member).next().is_some()
     }
 
     /// Explains an election that fails because a member's vote does not count.
