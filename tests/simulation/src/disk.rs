@@ -7,11 +7,16 @@
 use crate::network::{id, row};
 use crate::random::Random;
 use raft::eraftpb::{Entry, EntryType};
+use rusd_messages::lineage::{Lineage, Span};
+use rusd_messages::{Index, Term};
 use rusd_proto::conf_change;
 use rusd_raft::LogError;
 use rusd_raft::log::{Append, Conf, LogTail, StableEntries, Truncated, Vote};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A batch, and the lineage if that has changed.
+pub type Record = (Append, Option<Lineage>);
 
 /// What a log holds.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +25,7 @@ struct Content {
     vote: Vote,
     conf: Conf,
     truncated: Truncated,
+    lineage: Lineage,
     /// Whether reads fail.
     is_unreadable: bool,
     hidden_before: u64,
@@ -129,7 +135,7 @@ impl StableEntries for Visible {
 /// See the module.
 pub struct LogDisk {
     durable: Content,
-    unsynced: VecDeque<Append>,
+    unsynced: VecDeque<Record>,
     visible: Visible,
 }
 
@@ -161,14 +167,22 @@ impl LogDisk {
 
     /// Writes a record, which a power loss may take away.
     pub fn write(&mut self, append: Append) {
-        self.visible.lock().append(&append);
-        self.unsynced.push_back(append);
+        self.write_record((append, None));
+    }
+
+    /// The same with a lineage.
+    pub fn write_record(&mut self, record: Record) {
+        self.visible.lock().append(&record.0);
+        self.unsynced.push_back(record);
     }
 
     /// Makes durable what was written.
     pub fn sync(&mut self) {
-        for append in self.unsynced.drain(..) {
+        for (append, lineage) in self.unsynced.drain(..) {
             self.durable.append(&append);
+            if let Some(lineage) = lineage {
+                self.durable.lineage = lineage;
+            }
         }
     }
 
@@ -180,6 +194,23 @@ impl LogDisk {
             self.durable.conf.clone(),
         ));
         self.sync();
+    }
+
+    /// As `Log::adopt_lineage`, before a state that ends with this entry replaces a damaged engine.
+    pub fn adopt_lineage(&mut self, source: &Lineage, (index, term): (Index, Term)) {
+        let (mut own, last) = (self.durable.lineage.clone(), self.durable.vote.commit);
+        if let Some(term) = self.term(last) {
+            own.extend(Span::new(term, last, last, 0));
+        }
+        let next = own.after_snapshot(source, index, term);
+        assert!(
+            next.is_some(),
+            "a false fork: the state at entry {index} is refused"
+        );
+        if self.term(index.0) != Some(term.0) {
+            self.write_record((Append::default(), next));
+            self.sync();
+        }
     }
 
     /// The last entry that no crash can take away.
@@ -233,7 +264,7 @@ impl LogDisk {
 
     /// Power is lost while `in_flight` is being written: some of what was not synced is there, torn records are not.
     /// Returns the entries that were lucky.
-    pub fn crash(&mut self, in_flight: Option<Append>, random: &mut Random) -> Vec<Entry> {
+    pub fn crash(&mut self, in_flight: Option<Record>, random: &mut Random) -> Vec<Entry> {
         let mut survivors = self.unsynced.len() + usize::from(in_flight.is_some());
         survivors = random.size(0..survivors + 1);
         self.unsynced.extend(in_flight);
@@ -241,7 +272,7 @@ impl LogDisk {
         let lucky = self
             .unsynced
             .iter()
-            .flat_map(|append| append.entries.clone())
+            .flat_map(|(append, _)| append.entries.clone())
             .collect();
         self.sync();
         self.visible = Visible(Arc::new(Mutex::new(self.durable.clone())));
@@ -249,7 +280,7 @@ impl LogDisk {
     }
 
     /// The log as a starting process opens it.
-    pub fn open(&self) -> LogTail {
+    pub fn open(&self) -> (LogTail, Lineage) {
         let stable = Box::new(self.visible.clone());
         let Content {
             vote,
@@ -257,6 +288,7 @@ impl LogDisk {
             truncated,
             ..
         } = self.durable;
-        LogTail::new(stable, vote, conf.clone(), truncated, self.durable.last())
+        let tail = LogTail::new(stable, vote, conf.clone(), truncated, self.durable.last());
+        (tail, self.durable.lineage.clone())
     }
 }

@@ -6,7 +6,7 @@ use crate::clients::registers::Registers;
 use crate::clock::{Clock, Micros};
 use crate::member::api::{Ask, Caller};
 use crate::member::message::{Input, Message};
-use crate::member::peers::Identity;
+use crate::member::peers::{Identity, Parcel};
 use crate::network::{Links, MEMBERS_MAX, MemberNumber, Party, id};
 use crate::planted::Planted;
 use crate::random::Random;
@@ -16,8 +16,8 @@ use crate::trace::{Trace, Tracing};
 use crate::weather::Weather;
 use crate::world::comparisons::Comparison;
 use crate::world::snapshots::{CatchUp, Fetch, Stage};
+use rusd_messages::health::Report;
 use rusd_messages::{Pending, Reply};
-use rusd_raft::PeerMessage;
 use std::fmt::Arguments;
 
 /// What happens.
@@ -29,7 +29,9 @@ pub enum Event {
         input: Input,
     },
     /// A message of one member comes to another.
-    Peer(Identity, Box<PeerMessage>),
+    Peer(Box<Parcel>),
+    /// The same for a health report.
+    Report(Identity, MemberNumber, Box<Report>),
     /// A leader asks whether a member has caught up.
     CatchUp(CatchUp),
     /// The transfer of a state goes on.

@@ -26,6 +26,7 @@ mod host;
 pub mod leadership;
 mod member;
 pub mod membership;
+mod monitor;
 mod network;
 mod planted;
 mod random;
@@ -33,6 +34,7 @@ mod seeds;
 mod settings;
 mod tally;
 mod trace;
+mod vetting;
 mod weather;
 mod world;
 

@@ -93,6 +93,10 @@ pub enum Planted {
     ReceiptTakenForAck,
     /// A bound proposal is appended in any term, or relayed.
     BindingIgnored,
+    /// A message with entries is attributed to another process than its sender.
+    SenderMisnamed,
+    /// The transport accepts a process that Raft has judged to have lost its data.
+    LostDataAccepted,
     /// No bug, but a broken assumption: some clocks run at less than a third of the rate of others.
     DriftBeyondBound,
 }

@@ -28,6 +28,8 @@ pub struct Weather {
     twice_percent: u64,
     unordered_percent: u64,
     pub ways: [[Way; MEMBERS_MAX]; MEMBERS_MAX],
+    /// Until when each member cannot be dialled. It can dial the others.
+    pub firewalls_us: [Micros; MEMBERS_MAX],
 }
 
 impl Weather {
@@ -39,6 +41,7 @@ impl Weather {
             twice_percent: 0,
             unordered_percent: 0,
             ways: Default::default(),
+            firewalls_us: Default::default(),
         }
     }
 
@@ -56,6 +59,11 @@ impl Weather {
     /// Whether the way is cut.
     pub fn is_cut(&self, from: MemberNumber, to: MemberNumber, now_us: Micros) -> bool {
         now_us < self.ways[from][to].cut_until_us
+    }
+
+    /// Whether new connections to a member are refused at once.
+    pub fn has_firewall(&self, member: MemberNumber, now_us: Micros) -> bool {
+        now_us < self.firewalls_us[member]
     }
 
     /// When a message that is sent now arrives, if it does.

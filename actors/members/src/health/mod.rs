@@ -90,7 +90,7 @@ pub struct Facts {
     /// The connected peers that support reports.
     pub reporting: BTreeSet<MemberId>,
     /// The other connected peers: etcd, and rusd up to 1.0.0.
-    pub(crate) legacy: BTreeSet<MemberId>,
+    pub legacy: BTreeSet<MemberId>,
     /// The newest report of each peer.
     pub reports: Reports,
     /// The number of the log's syncs since the start, and their total microseconds.
@@ -99,9 +99,10 @@ pub struct Facts {
     pub writing_since_ms: Option<u64>,
     /// How long Raft's thread has worked since the start.
     pub(crate) busy_ms: u64,
-    pub(crate) is_short: bool,
+    /// Whether its disk is short of space.
+    pub is_short: bool,
     /// Whether the log takes no entries, for lack of space.
-    pub(crate) is_paused: bool,
+    pub is_paused: bool,
     /// Whether its disk cannot keep up with the log.
     pub is_overrun: bool,
     /// Whether its write is stalled, while a quorum of the others syncs in time.

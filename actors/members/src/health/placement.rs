@@ -232,7 +232,7 @@ impl Health {
     }
 
     /// Who should take over if this leader leaves the cluster, the best last. Empty on a follower.
-    pub(crate) fn successors(&self) -> Vec<MemberId> {
+    pub fn successors(&self) -> Vec<MemberId> {
         match self.leads() {
             true => self.rank(Reason::Shutdown, None),
             false => Vec::new(),

@@ -5,6 +5,7 @@ use crate::disk::LogDisk;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::mvcc::CommittedEntry;
+use rusd_messages::vetting::Judgement;
 use rusd_messages::{MemberId, RequestId, Term};
 use rusd_proto::request::request_id;
 use rusd_raft::limits;
@@ -94,6 +95,24 @@ impl Consensus {
             );
         }
     }
+}
+
+/// There is only one history, so no process is on another fork.
+pub fn judged(member: MemberId, judgement: Judgement) {
+    assert!(
+        judgement != Judgement::Forked,
+        "a false fork: {member} is refused"
+    );
+}
+
+/// A message comes to a member that has kept its log. Raft itself ignores a wrong commit index once it has joined.
+pub fn received(message: &Message, log: &LogDisk) {
+    let (commit, last) = (message.commit, log.durable_last());
+    assert!(
+        message.get_msg_type() != MessageType::MsgHeartbeat || commit <= last,
+        "{:x} has acknowledged the committed entry {commit}, and its log ends at {last}",
+        message.to
+    );
 }
 
 /// A message leaves a member: it is within its bound, and no crash takes back what it promises.

@@ -2,8 +2,9 @@
 
 use super::transport::Links;
 use super::{Bug, Scenario, World};
-use crate::disk::LogDisk;
+use crate::disk::{LogDisk, Record};
 use crate::network::{id, row};
+use crate::vetting;
 use prost::Message as _;
 use rusd_members::participation::{self, Participation, ParticipationConfig};
 use rusd_messages::lineage::Lineage;
@@ -14,8 +15,6 @@ use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::membershippb::ClusterMemberAttrSetRequest;
 use rusd_proto::{EtcdError, Incarnation, admission, request};
 use rusd_raft::core::{Effect, LostData};
-use rusd_raft::log::Append;
-use rusd_raft::vetting::VettingConfig;
 use rusd_raft::{Core, CoreConfig};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -60,22 +59,36 @@ impl State {
 #[derive(Clone)]
 pub(super) struct Volume {
     pub(super) log: LogDisk,
-    lineage: Lineage,
     incarnation: Incarnation,
     pub(super) state: State,
+    /// The state before each entry that is applied and not yet synced. A start goes back to the first.
+    unstored: Vec<(Index, Term, Arc<Published>)>,
     /// Whether it records a loss or a fork, so that no process starts on it.
     pub(super) is_refused: bool,
 }
 
 impl Volume {
     pub(super) fn new(log: LogDisk) -> Self {
-        let (lineage, incarnation, state) = Default::default();
+        let (incarnation, state, unstored) = Default::default();
         Self {
             log,
-            lineage,
             incarnation,
             state,
+            unstored,
             is_refused: false,
+        }
+    }
+
+    fn stored(&self) -> Index {
+        self.unstored
+            .first()
+            .map_or(self.state.applied(), |it| it.0)
+    }
+
+    fn lose_unstored(&mut self) {
+        if let Some((applied, term, published)) = self.unstored.drain(..).next() {
+            self.state.history.truncate(applied.0 as usize);
+            (self.state.term, self.state.published) = (term, published);
         }
     }
 }
@@ -94,7 +107,7 @@ pub(super) struct Process {
     pub(super) status: Arc<RaftStatus>,
     pub(super) participation: Participation,
     pub(super) links: Links,
-    writing: Option<(Append, Option<Lineage>)>,
+    writing: Option<Record>,
     staged: Option<(State, Pending<bool>)>,
     read: Option<Read>,
     /// When the last read began that it has served.
@@ -104,10 +117,9 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn start(host: usize, volume: &mut Volume, world: &mut World) -> Self {
         let (member, status) = (id(host % world.size), Arc::<RaftStatus>::default());
-        let incarnation = Incarnation {
-            number: volume.incarnation.number + 1,
-            mark: Incarnation::ADMISSION_MARK | world.random.within(0..1 << 32),
-        };
+        let vetting = vetting::next_start(&mut volume.incarnation, &mut world.random);
+        let incarnation = vetting.incarnation;
+        volume.lose_unstored();
         world.checks.hosts.insert(incarnation.mark, host);
         world.trace(format_args!("{host} starts as {incarnation}"));
         let config = CoreConfig {
@@ -122,17 +134,14 @@ impl Process {
             catch_up_entries: 2,
             priority_requests: false,
         };
-        let mut vetting = VettingConfig::default();
-        vetting.previous = Some(std::mem::replace(&mut volume.incarnation, incarnation));
-        vetting.incarnation = incarnation;
+        let (tail, mut lineage) = volume.log.open();
         match world.bug {
-            Some(Bug::AdmissionsNotStored) => volume.lineage.admissions.clear(),
-            Some(Bug::TermsNotStored) => volume.lineage.spans.clear(),
+            Some(Bug::AdmissionsNotStored) => lineage.admissions.clear(),
+            Some(Bug::TermsNotStored) => lineage.spans.clear(),
             _ => {}
         }
-        let mut raft = Core::new(config, volume.log.open(), status.clone()).unwrap();
-        raft.await_admission();
-        raft.enable_vetting(vetting, volume.lineage.clone(), world.now_ms);
+        let (log, now_ms) = ((tail, lineage), world.now_ms);
+        let raft = Core::for_server(config, log, status.clone(), vetting, false, now_ms).unwrap();
         // The log is then not kept for lagging members.
         status.set_retained_bytes_max(Some(0));
         let config = ParticipationConfig {
@@ -161,7 +170,7 @@ impl Process {
         self.raft.tick(world.now_ms);
         self.receive(self.host, world);
         if world.truncates && world.random.percent(3) {
-            let (applied, checkpoint) = (volume.state.applied(), None);
+            let (applied, checkpoint) = (volume.stored(), None);
             self.raft.engine_persisted(EnginePersisted {
                 applied,
                 checkpoint,
@@ -178,13 +187,10 @@ impl Process {
     }
 
     fn sync(&mut self, volume: &mut Volume) {
-        if let Some((append, lineage)) = self.writing.take() {
-            let ready = append.ready;
-            volume.log.write(append);
+        if let Some(record) = self.writing.take() {
+            let ready = record.0.ready;
+            volume.log.write_record(record);
             volume.log.sync();
-            if let Some(lineage) = lineage {
-                volume.lineage = lineage;
-            }
             self.raft.persisted(ready);
         }
     }
@@ -227,10 +233,21 @@ impl Process {
                 Effect::RoleChanged(_) | Effect::Stopped(_) => {}
             }
         }
+        let synced = &self.status.synced;
+        volume
+            .unstored
+            .retain(|it| !synced.covers(Index(it.0.0 + 1)));
         volume.state.applied() > applied
     }
 
     fn apply(&mut self, entry: &CommittedEntry, volume: &mut Volume, world: &mut World) {
+        if !self.status.synced.covers(entry.index) {
+            world.tally.count("entries applied early");
+            let state = &volume.state;
+            volume
+                .unstored
+                .push((state.applied(), state.term, state.published.clone()));
+        }
         volume.state.apply(entry);
         if let Some((_, process)) = admission::decode(&entry.data) {
             let (host, admitted, index) =
@@ -288,6 +305,7 @@ impl Process {
             );
             world.tally.count("snapshots installed");
             volume.state = state;
+            volume.unstored.clear();
             self.sync(volume);
             self.raft.snapshot_installed(Reply::ignored());
             self.drive(volume, world);

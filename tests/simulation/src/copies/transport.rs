@@ -3,6 +3,7 @@
 use super::process::{Process, State};
 use super::{Bug, Cluster, Fault, Scenario, World};
 use crate::network::{id, number};
+use crate::vetting::{describe, excludes};
 use raft::eraftpb::MessageType::{MsgHeartbeat, MsgRequestVoteResponse, MsgSnapshot};
 use rusd_messages::MemberId;
 use rusd_messages::participation::{PeerVerdict, Verdict};
@@ -121,10 +122,7 @@ impl Cluster {
 
     fn must_close(&mut self, host: usize, member: usize) -> bool {
         let (peer, sender) = (id(member), self.process(member).incarnation);
-        let is_refused = self.process(host).status.vetted.read(|it| {
-            it.forked.get(&peer) == Some(&sender)
-                || it.exclusive.get(&peer).is_some_and(|it| *it != sender)
-        });
+        let is_refused = excludes(&self.process(host).status, peer, sender);
         is_refused || !self.reaches(host, member) && self.world.random.percent(10)
     }
 
@@ -171,11 +169,9 @@ impl Cluster {
     }
 
     fn describe(&self, host: usize) -> vetting::Process {
-        let (process, mut described) = (
-            self.processes[host].as_ref().unwrap(),
-            vetting::Process::default(),
-        );
-        let mut claims = process.status.vetted.read(|it| it.claims.unwrap());
+        let process = self.processes[host].as_ref().unwrap();
+        let mut described = describe(process.incarnation, &process.status);
+        let claims = described.claims.as_mut().unwrap();
         let is_hidden = self.world.scenario == Scenario::HiddenFork;
         claims
             .tip
@@ -186,9 +182,7 @@ impl Cluster {
         if self.world.has(Bug::ClaimsEveryAdmission) {
             claims.held.get_or_insert_default().term = u64::MAX;
         }
-        (described.incarnation, described.claims) = (Some(process.incarnation), Some(claims));
-        described.applied = Some(process.status.applied());
-        described.joined = process.status.joined().filter(|_| !is_hidden);
+        described.joined.take_if(|_| is_hidden);
         described
     }
 

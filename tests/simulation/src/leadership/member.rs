@@ -3,31 +3,34 @@
 use super::{Bug, ONSET_US, World};
 use crate::clock::{LocalClock, Micros, ms};
 use crate::disk::LogDisk;
+use crate::monitor::{self, Monitor};
 use crate::network::{id, number};
+use crate::vetting;
 use prost::Message as _;
 use rusd_lease::LeaseConfig;
 use rusd_lease::timer::LeaseTimer;
-use rusd_members::health::{Facts, Health};
+use rusd_members::health::Facts;
 use rusd_members::priority::{self, Priorities, PriorityConfig};
 use rusd_messages::cells::capabilities::Capabilities;
-use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::health::Report;
 use rusd_messages::leadership::Notice;
 use rusd_messages::lease::{LeaseChange, LeaseTimes};
 use rusd_messages::live_leases::InPlace;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
+use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Propose, ReadIndex, TransferLeader};
 use rusd_messages::{
     Index, LeaseId, LiveLeases, MemberId, Pending, RaftStatus, Reply, RequestId, Role, RoleChanged,
     Term,
 };
 use rusd_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
-use rusd_proto::{EtcdError, request};
+use rusd_proto::{EtcdError, Incarnation, request};
 use rusd_raft::core::Effect;
 use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig, PeerMessage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 const ELECTION_MS: u64 = 1_000;
 const TICK_MS: u64 = 50;
@@ -40,7 +43,7 @@ pub(super) enum Input {
     Tick,
     Client,
     Synced(Append, Micros),
-    Raft(Box<PeerMessage>),
+    Raft((MemberId, Incarnation), Box<PeerMessage>),
     Report(MemberId, Report),
     Notice(Notice),
     Times(LeaseTimes),
@@ -58,16 +61,15 @@ struct Renewal {
 
 pub(super) struct Member {
     at: usize,
+    incarnation: Incarnation,
     clock: LocalClock,
     status: Arc<RaftStatus>,
     raft: Core,
     log: LogDisk,
-    health: Health,
+    health: Monitor,
     health_due_ms: u64,
     priorities: Priorities,
     peers: BTreeSet<MemberId>,
-    reports: Reports,
-    syncs: (u64, u64),
     live: Arc<LiveLeases>,
     leases: LeaseTimer,
     leads: Option<Term>,
@@ -81,7 +83,7 @@ impl Member {
             LogDisk::founded(world.plan.size()),
             Arc::<RaftStatus>::default(),
         );
-        status.succession.monitored.set(true);
+        let vetting = vetting::next_start(&mut Incarnation::default(), &mut world.random);
         let config = CoreConfig {
             member: id(at),
             applied: Index(0),
@@ -90,7 +92,7 @@ impl Member {
             pre_vote: !world.plan.lacks_pre_vote,
             initial_election_tick_advance: true,
             members: Vec::new(),
-            incarnation: world.random.within(1..u64::MAX),
+            incarnation: vetting.incarnation.mark,
             catch_up_entries: 5_000,
             priority_requests: false,
         };
@@ -99,8 +101,9 @@ impl Member {
             request_timeout_ms: config.request_timeout_ms(),
             checkpoint_interval_ms: None,
         };
-        let mut raft = Core::new(config, log.open(), status.clone()).unwrap();
-        raft.enable_early_apply();
+        let mut raft =
+            Core::for_server(config, log.open(), status.clone(), vetting, false, 0).unwrap();
+        raft.ruled(Ruling::Admitted);
         let peers: BTreeSet<_> = (0..world.plan.size())
             .filter(|it| *it != at)
             .map(id)
@@ -120,15 +123,14 @@ impl Member {
         Self {
             at,
             clock: LocalClock::start(0, &mut world.random),
+            incarnation: vetting.incarnation,
+            health: Monitor::start(config, &status),
             status,
             raft,
             log,
-            health: Health::new(config),
             health_due_ms: 0,
             priorities: Priorities::new(config),
             peers,
-            reports: Reports::new(),
-            syncs: (0, 0),
             leases: LeaseTimer::new(leases, live.clone()),
             live,
             leads: None,
@@ -143,26 +145,25 @@ impl Member {
             Input::Tick => self.tick(now_ms, world),
             Input::Client => self.serve(world),
             Input::Synced(append, took_us) => {
-                self.syncs = (self.syncs.0 + 1, self.syncs.1 + took_us);
+                self.status
+                    .vitals
+                    .syncs
+                    .add(Duration::from_micros(took_us), 0);
                 let ready = append.ready;
                 self.log.write(append);
                 self.raft.persisted(ready);
             }
-            Input::Raft(message) => self.raft.step(*message),
+            Input::Raft(sender, message) => self.raft.step_from(*message, sender, None),
             Input::Report(from, report) => {
-                if self
-                    .reports
-                    .get(&from)
-                    .is_none_or(|it| it.1.condition != report.condition)
-                {
+                if self.health.hear(from, report, now_ms) {
                     self.health_due_ms = 0;
                 }
-                self.reports.insert(from, (now_ms, report));
             }
             Input::Notice(notice) => {
                 let facts = self.raft_facts(now_ms);
                 if let Some(it) = self
                     .health
+                    .core
                     .hear_notice(notice, &mut self.priorities, &facts)
                 {
                     self.give_up(it.target, it.cause(), world);
@@ -176,7 +177,6 @@ impl Member {
             }
             Input::Gone(peer) => {
                 self.peers.remove(&peer);
-                self.reports.remove(&peer);
                 self.raft.connection(peer, false);
                 self.raft.connection_refused(peer);
                 self.health_due_ms = 0;
@@ -214,35 +214,18 @@ impl Member {
     }
 
     fn raft_facts(&self, now_ms: u64) -> priority::Facts {
-        let status = &self.status;
-        priority::Facts {
-            term: status.term(),
-            leader: status.leader(),
-            committed: status.committed(),
-            applied: status.applied(),
-            is_healthy: status
-                .writing
-                .get()
-                .is_none_or(|it| now_ms < it + ELECTION_MS),
-            is_stopping: status.is_stopping(),
-            moved: None,
-        }
+        monitor::raft_facts(&self.status, now_ms, ELECTION_MS)
     }
 
     fn monitor(&mut self, now_ms: u64, is_leaving: bool, world: &mut World) {
         let mut facts = Facts::default();
         (facts.raft, facts.has_joined) = (self.raft_facts(now_ms), true);
         facts.voters = (0..world.plan.size()).map(id).collect();
-        (facts.reporting, facts.reports) = (self.peers.clone(), self.reports.clone());
-        (facts.syncs, facts.writing_since_ms) = (self.syncs, self.status.writing.get());
-        facts.is_overrun = self.status.vitals.overrun.get();
-        (facts.is_outpaced, facts.is_leaving) = (self.status.succession.outpaced.get(), is_leaving);
-        let effects = self.health.tick(now_ms, facts);
-        let round_ms = (now_ms + 1).next_multiple_of(1_000);
-        self.health_due_ms = self
-            .health
-            .next_tick_ms()
-            .map_or(round_ms, |it| it.min(round_ms));
+        (facts.reporting, facts.is_leaving) = (self.peers.clone(), is_leaving);
+        let (effects, due_ms) = self.health.tick(now_ms, facts, &self.status);
+        self.health_due_ms = due_ms;
+        let successors = self.health.core.successors();
+        self.status.succession.successors.set(successors);
         if let Some(mut report) = effects.report {
             self.inject(&mut report, world);
             for peer in &self.peers {
@@ -266,7 +249,7 @@ impl Member {
                 self.give_up(None, "stalled_disk", world)
             }
             Some(Bug::MovesToFastestDisk) if leads && own.condition.is_slow => {
-                let fastest = self.reports.iter().min_by_key(|it| it.1.1.sync_ms);
+                let fastest = self.health.reports.iter().min_by_key(|it| it.1.1.sync_ms);
                 self.give_up(fastest.map(|it| *it.0), "slow_disk", world);
             }
             _ => {}
@@ -372,7 +355,9 @@ impl Member {
                 }
                 Effect::Send(messages) => {
                     for it in messages {
-                        world.send(self.at, number(MemberId(it.to)), Input::Raft(Box::new(it)));
+                        let (sender, to) =
+                            ((id(self.at), self.incarnation), number(MemberId(it.to)));
+                        world.send(self.at, to, Input::Raft(sender, Box::new(it)));
                     }
                 }
                 Effect::Apply(apply) => {

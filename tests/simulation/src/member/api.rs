@@ -35,6 +35,8 @@ pub enum Read {
     TimeToLive(LeaseId),
     /// With this password.
     Login(&'static str),
+    /// The member's own read, which finds an index by which its start was committed.
+    Joined,
 }
 
 /// Who asks.
@@ -98,6 +100,7 @@ impl Process {
             Ask::Read(Read::Range(request)) if request.serializable => {
                 return self.range(&request, caller, host);
             }
+            Ask::Read(Read::Joined) => self.confirm(Read::Joined, host),
             _ if self.status.is_learner() => return,
             Ask::MoveLeader(target) => {
                 return host.send(Party::Api, Party::Raft, Message::MoveLeader(target));
@@ -126,6 +129,15 @@ impl Process {
             Ask::Read(read) => self.confirm(read, host),
         };
         self.api.calls.push((call, stage));
+    }
+
+    /// As `note_joined` in `src/node.rs`, but with one attempt.
+    pub(super) fn note_joined(&mut self, host: &mut Host) {
+        let caller = Caller {
+            known: host.checks.known(),
+            operation: None,
+        };
+        self.asked(Ask::Read(Read::Joined), caller, host);
     }
 
     fn confirm(&self, read: Read, host: &mut Host) -> Stage {
@@ -245,6 +257,9 @@ impl Process {
             self.status.leader() == Some(self.identity.member) && self.status.term() == call.term;
         match *read {
             Read::Range(ref request) => self.range(request, call.caller, host),
+            Read::Joined => self
+                .status
+                .set_joined(Index(self.mvcc.shown.applied_index())),
             Read::Login(password) => {
                 return Some(Stage::LoggingIn(password, auth::log_in(password, host)));
             }

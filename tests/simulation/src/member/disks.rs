@@ -1,13 +1,13 @@
 //! What survives the process of a member, and what goes wrong with it.
 
 use crate::clock::Micros;
-use crate::disk::LogDisk;
+use crate::disk::{LogDisk, Record};
 use crate::engine::{LeftOut, VirtualEngine};
 use crate::host::Host;
 use crate::planted::Planted;
 use rusd_messages::{MemberId, fatal};
 use rusd_proto::Incarnation;
-use rusd_raft::log::{Append, Truncated};
+use rusd_raft::log::Truncated;
 use rusd_snapshot::recovery::{self, Applied, CheckpointFit, LogRange, Recovery, Store};
 use rusd_state::StateMachine;
 use rusd_storage::{LogPosition, MvccStore};
@@ -39,6 +39,8 @@ pub struct Disks {
     pub is_damaged: bool,
     /// The marker of a process that made promises not to vote. No process stops cleanly here, so it stays.
     pub has_promised: bool,
+    /// The next process runs with `--assume-no-copy`.
+    pub has_no_copy: bool,
     fault: Option<Fault>,
 }
 
@@ -61,6 +63,7 @@ impl Disks {
             is_wiped: false,
             is_damaged: false,
             has_promised: false,
+            has_no_copy: false,
             fault: None,
         }
     }
@@ -116,7 +119,7 @@ impl Disks {
     }
 
     /// Power is lost while a batch is being written to the log.
-    pub fn crash(&mut self, in_flight: Option<Append>, host: &mut Host) {
+    pub fn crash(&mut self, in_flight: Option<Record>, host: &mut Host) {
         self.set_fault(None);
         let lucky = self.log.crash(in_flight, &mut host.random);
         host.checks.consensus.written(self.id, &lucky);

@@ -118,6 +118,7 @@ impl Compactor {
 pub struct Members {
     config: MembersConfig,
     reconciler: Reconciler,
+    pub has_joined: bool,
     term: Term,
     proposed: Vec<(rusd_members::Proposal, Pending<ApplyResult>)>,
 }
@@ -139,6 +140,7 @@ impl Members {
         };
         Self {
             reconciler: Reconciler::new(config.clone()),
+            has_joined: false,
             config,
             term: Term::default(),
             proposed: Vec::new(),
@@ -282,6 +284,7 @@ impl Process {
     pub(super) fn members_message(&mut self, message: Message, host: &mut Host) {
         let may_serve = self.supervise(&message, host);
         self.check_consistency(&message, host);
+        self.watch_vitals(host);
         if let Message::Tick(now_ms) = message
             && self.tick_quota(now_ms, host)
         {
@@ -309,6 +312,8 @@ impl Process {
             _ => {}
         }
         if members.settle(may_serve) {
+            self.members.has_joined = true;
+            self.note_joined(host);
             self.joined(host);
         }
         for proposal in self.members.reconciler.proposals() {

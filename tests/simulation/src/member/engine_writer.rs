@@ -96,7 +96,7 @@ impl Process {
     pub(super) fn resume_engine_writer(&mut self, host: &mut Host) {
         if self.writer.is_held && !self.awaits_log(self.writer.core.awaited_entry(), host) {
             self.writer.is_held = false;
-            extensions::may_crash("crashes in an early apply: synced", host);
+            extensions::may_crash_at_batch("crashes in an early apply: synced", host);
             self.wake_engine_writer(host);
         }
     }
@@ -108,7 +108,7 @@ impl Process {
         }
         self.writer.is_held = self.awaits_log(self.writer.core.awaited_entry(), host);
         if self.writer.is_held {
-            return extensions::may_crash("crashes in an early apply: batch held", host);
+            return extensions::may_crash_at_batch("crashes in an early apply: batch held", host);
         }
         let now_ms = self.now_ms(host);
         let writer = &mut self.writer;

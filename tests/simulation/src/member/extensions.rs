@@ -40,6 +40,13 @@ pub(super) fn may_crash(point: &'static str, host: &mut Host) {
     }
 }
 
+/// The same for the points around a held batch, which are passed less often.
+pub(super) fn may_crash_at_batch(point: &'static str, host: &mut Host) {
+    if host.random.percent(20) {
+        host.may_crash(point);
+    }
+}
+
 /// Whether the log on disk lacks this entry.
 pub(super) fn is_unsynced(entry: &CommittedEntry, disks: &Disks) -> bool {
     let is_unsynced = disks.log.term(entry.index.0) != Some(entry.term.0);

@@ -8,18 +8,21 @@ use rusd_consistency::Check;
 use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::consistency::Collected;
+use rusd_messages::health::Report;
 use rusd_messages::lease::{KeepAlive, LeasesChanged, TimeToLive};
+use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::participation::{PeerVerdict, Ruling};
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, OfferSnapshot, Propose, ProposeChange, ReadIndex,
 };
+use rusd_messages::vetting::{Judgement, Sighting};
 use rusd_messages::watch::{
     Committed, Compacted, FromStream, HistoryPage, Lagged, OpenStream, StreamId,
 };
-use rusd_messages::{MemberId, Published, Reply, RoleChanged};
+use rusd_messages::{MemberId, Published, Reply, RoleChanged, Term};
 use rusd_mvcc::Write;
-use rusd_proto::EtcdError;
+use rusd_proto::{EtcdError, Incarnation};
 use rusd_raft::PeerMessage;
 use rusd_raft::log::ReadyNumber;
 use rusd_state::StateMachine;
@@ -44,7 +47,8 @@ pub enum Message {
     Role(RoleChanged),
     Ask(Box<Ask>, Caller),
 
-    Step(Box<PeerMessage>),
+    Step((MemberId, Incarnation), Box<PeerMessage>),
+    Sighting(Box<Sighting>, Reply<Judgement>),
     Connection(MemberId, bool),
     Announced(MemberId, Capabilities),
     Refused(MemberId),
@@ -53,6 +57,8 @@ pub enum Message {
     Ruling(Ruling),
     Change(ProposeChange),
     MoveLeader(MemberId),
+    Resign(Term),
+    Successors(Vec<MemberId>),
     Propose(Propose),
     ReadIndex(ReadIndex),
     UrgentReadIndex(ReadIndex),
@@ -68,7 +74,7 @@ pub enum Message {
     Defragment(Reply<Result<(), EtcdError>>),
     Pin(Reply<Pin>),
     CompletePin(Box<Pinning>, Reply<Pin>),
-    OfferSnapshot(OfferSnapshot),
+    OfferSnapshot(OfferSnapshot, Box<Lineage>),
     Install(Install),
     Switched(Install),
     SnapshotInstalled(Reply<()>),
@@ -101,7 +107,12 @@ impl Message {
             Self::Tick(now_ms) => format!("tick {now_ms}"),
             Self::Role(role) => format!("{:?} in term {}", role.role, role.term.0),
             Self::Ask(ask, caller) => format!("knows {}, asks {ask:?}", caller.known),
-            Self::Step(message) => text_of(message),
+            Self::Step(_, message) => text_of(message),
+            Self::Sighting(seen, _) => {
+                format!("{:?} {}: {:?}", seen.contact, seen.member, seen.process)
+            }
+            Self::Resign(term) => format!("resign in term {term}"),
+            Self::Successors(members) => format!("successors {members:?}"),
             Self::Announced(member, capabilities) => format!("{member} announces [{capabilities}]"),
             Self::Refused(member) => format!("refused by {member}"),
             Self::Connection(member, stands) => format!("connected with {member}: {stands}"),
@@ -129,7 +140,7 @@ impl Message {
             Self::Write(write) => format!("write batch {}", write.batch.seq),
             Self::Defragment(_) => "defragment".to_owned(),
             Self::Pin(_) | Self::CompletePin(..) => "pin".to_owned(),
-            Self::OfferSnapshot(offer) => format!("offer a snapshot of entry {}", offer.index),
+            Self::OfferSnapshot(offer, _) => format!("offer a snapshot of entry {}", offer.index),
             Self::Install(_) => "install".to_owned(),
             Self::Switched(_) => "engine switched".to_owned(),
             Self::SnapshotInstalled(_) => "snapshot installed".to_owned(),
@@ -186,6 +197,10 @@ pub enum Input {
     },
     /// Time to tell everybody the time.
     Clock,
+    /// The health core is ticked, if that is due.
+    Monitor,
+    /// The thread of Raft reads a health report from a stream.
+    Report(MemberId, Box<Report>),
     /// The batch that is being written to the log is on its disk.
     LogWritten,
     /// Raft does what its inputs have made possible.
@@ -215,7 +230,8 @@ impl Input {
             Self::Message { to, .. } => *to,
             Self::Clock | Self::Resume(_) => Party::Clock,
             Self::LogWritten => Party::LogWriter,
-            Self::DriveRaft => Party::Raft,
+            Self::Monitor => Party::Members,
+            Self::DriveRaft | Self::Report(..) => Party::Raft,
             Self::EngineWriter { .. } | Self::Persisted { .. } => Party::EngineWriter,
             Self::Hash(_) => Party::History,
             Self::ContinueHub => Party::Hub,
@@ -231,6 +247,8 @@ impl fmt::Display for Input {
                 format!("{from:?} -> {to:?}: {}", message.text())
             }
             Self::Clock => "clock".to_owned(),
+            Self::Monitor => "monitor".to_owned(),
+            Self::Report(from, report) => format!("{from} reports {report:?}"),
             Self::LogWritten => "log written".to_owned(),
             Self::DriveRaft => "drive raft".to_owned(),
             Self::EngineWriter { .. } => "engine writer".to_owned(),

@@ -12,6 +12,7 @@ pub mod disks;
 mod duties;
 mod engine_writer;
 mod extensions;
+mod health;
 mod hub;
 pub mod message;
 mod mvcc;
@@ -29,6 +30,7 @@ use crate::clock::{LocalClock, ms};
 use crate::host::Host;
 use crate::network::{PARTIES, Party};
 use crate::planted::Planted;
+use crate::vetting;
 use api::Api;
 use disks::Disks;
 use duties::{Compactor, Lease, Members};
@@ -92,6 +94,7 @@ pub struct Process {
     compactor: Compactor,
     pub snapshots: Snapshots,
     members: Members,
+    monitoring: health::Monitoring,
     consistency: consistency::Consistency,
     quota: space::Quota,
     pub supervision: Supervision,
@@ -103,8 +106,8 @@ impl Process {
     fn start(disks: &mut Disks, host: &mut Host) -> Self {
         let machine = disks.open(host);
         host.checks.machine(&machine);
-        disks.incarnation.number += 1;
-        disks.incarnation.mark = host.random.within(1..u64::MAX);
+        let mut vetting = vetting::next_start(&mut disks.incarnation, &mut host.random);
+        vetting.has_no_copy = std::mem::take(&mut disks.has_no_copy);
         let identity = Identity {
             member: disks.id,
             incarnation: disks.incarnation,
@@ -126,7 +129,7 @@ impl Process {
             quota: space::Quota::default(),
             clock,
             ids: RequestIds::new(disks.id, host.boot() * 1_000_000),
-            raft: Raft::start(disks, &machine, &status, host),
+            raft: Raft::start(disks, &machine, &status, vetting, host),
             read_lease: read_lease::Bugs::default(),
             writer: EngineWriter::start(disks, &machine, host),
             mvcc: Mvcc::start(machine, &live_leases, &demand, Arc::clone(&tokens)),
@@ -136,6 +139,7 @@ impl Process {
             compactor: Compactor::start(host),
             snapshots: Snapshots::start(&status),
             members: Members::start(identity),
+            monitoring: health::Monitoring::start(disks.id, &status),
             peers: Peers::default(),
             api: Api::default(),
             status,
@@ -152,6 +156,7 @@ impl Process {
         process.wake_engine_writer(host);
         host.at(host.now_us(), Input::DriveRaft);
         host.at(host.now_us(), Input::Clock);
+        process.wake_monitor(host);
         process
     }
 
@@ -199,6 +204,8 @@ impl Process {
         match input {
             Input::Message { to, message, .. } => self.message(disks, to, message, host),
             Input::Clock => self.clock(host),
+            Input::Monitor => self.monitor(host),
+            Input::Report(from, report) => self.hear_report(from, *report, host),
             Input::LogWritten => self.log_written(disks, host),
             Input::DriveRaft => self.drive_raft(disks, host),
             Input::EngineWriter { wake } => self.engine_writer(disks, wake, host),

@@ -44,7 +44,12 @@ impl Process {
         let core = &mut self.supervision.core;
         match message {
             Message::Tick(now_ms) => core.tick(*now_ms),
-            Message::Members(published) => core.changed(published.clone()),
+            Message::Members(published) => {
+                if self.status.vetted.read(|it| it.was_admitted) {
+                    core.expect_foreign_starts();
+                }
+                core.changed(published.clone());
+            }
             Message::Verdict(verdict) => core.heard(*verdict),
             _ => {}
         }

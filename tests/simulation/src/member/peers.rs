@@ -6,9 +6,9 @@ use crate::clock::{Micros, ms};
 use crate::host::{Event, Host};
 use crate::network::{Party, number};
 use crate::planted::Planted;
+use crate::vetting;
 use raft::eraftpb::{Entry, MessageType};
 use rusd_messages::cells::capabilities::Capabilities;
-use rusd_messages::participation::Verdict;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Published, Term};
 use rusd_proto::Incarnation;
@@ -27,14 +27,37 @@ pub struct Identity {
     pub capabilities: Capabilities,
 }
 
+/// The headers of a request or a response.
+#[derive(Clone, Copy)]
+pub struct Headers {
+    pub identity: Identity,
+    pub process: rusd_messages::vetting::Process,
+}
+
+/// A message of Raft on its way. Its headers count if it arrives in a request, and not on a stream.
+#[derive(Clone)]
+pub struct Parcel {
+    pub headers: Headers,
+    pub message: Box<PeerMessage>,
+}
+
+/// A stream that this process has dialled, and reads.
+#[derive(Clone, Copy)]
+pub struct Stream {
+    pub peer: Identity,
+    /// By the clock of this process.
+    pub since_ms: u64,
+}
+
 /// The other members, as one knows them.
 #[derive(Default)]
 pub struct Peers {
     pub published: Arc<Published>,
     /// Since when each removal is known.
     removed_us: BTreeMap<MemberId, Micros>,
-    /// Since when each connection stands, by the clock of this process.
-    pub connected: BTreeMap<MemberId, u64>,
+    pub connected: BTreeMap<MemberId, Stream>,
+    /// The processes whose streams it has ever read.
+    pub streamed: Vec<Incarnation>,
     /// The name of the newest read round, for a planted bug.
     newest_round: Vec<Entry>,
 }
@@ -49,15 +72,9 @@ impl Peers {
     }
 
     /// Whether a member was removed, and has had its last words.
-    fn is_gone(&self, member: MemberId, now_us: Micros) -> bool {
+    pub fn is_gone(&self, member: MemberId, now_us: Micros) -> bool {
         let removed_us = self.removed_us.get(&member);
         removed_us.is_some_and(|removed_us| now_us > removed_us + ms(LAST_WORDS_MS))
-    }
-
-    /// Whether a process has less data than its member is known to have had.
-    fn has_lost_data(&self, other: Identity) -> bool {
-        let known = self.published.incarnations.get(&other.member);
-        known.is_some_and(|known| other.incarnation.has_lost(*known))
     }
 
     /// Whether the applied state has a member.
@@ -66,15 +83,9 @@ impl Peers {
         members.any(|listed| listed.id == member.0)
     }
 
-    /// What a process is told when it dials.
-    pub fn verdict_on(&self, other: Identity) -> Verdict {
-        if self.published.removed.contains(&other.member) {
-            Verdict::Removed
-        } else if self.has_lost_data(other) {
-            Verdict::LostData
-        } else {
-            Verdict::NoObjection
-        }
+    /// Whether the applied state has the removal of a member.
+    pub fn has_removed(&self, member: MemberId) -> bool {
+        self.published.removed.contains(&member)
     }
 
     /// Whether some start of a member is known.
@@ -82,46 +93,59 @@ impl Peers {
         self.published.incarnations.contains_key(&member)
     }
 
-    /// Whether a process is neither listened nor talked to.
-    pub fn refuses(&self, other: Identity, now_us: Micros) -> bool {
-        self.is_gone(other.member, now_us) || self.has_lost_data(other)
+    /// Whether a stream from a process is open.
+    pub fn reads(&self, sender: Identity) -> bool {
+        let stream = self.connected.get(&sender.member);
+        stream.is_some_and(|it| it.peer.incarnation == sender.incarnation)
     }
 }
 
 impl Process {
-    /// Tells Raft of a connection that has begun or ended.
-    pub fn connection(&mut self, member: MemberId, peer: Option<Identity>, host: &mut Host) {
-        let stands = peer.is_some();
-        if stands != self.peers.connected.contains_key(&member) {
-            let now_ms = self.now_ms(host);
-            match stands {
-                true => self.peers.connected.insert(member, now_ms),
-                false => self.peers.connected.remove(&member),
-            };
-            host.send(
-                Party::Peers,
-                Party::Raft,
-                Message::Connection(member, stands),
-            );
-            if let Some(peer) = peer {
-                host.send(
-                    Party::Peers,
-                    Party::Raft,
-                    Message::Announced(member, peer.capabilities),
-                );
-            } else if host.random.percent(50) {
-                // Also after a cut: a proxy may refuse for a member that runs.
-                host.tally.count("connections refused");
-                host.send(Party::Peers, Party::Raft, Message::Refused(member));
-            }
+    /// What it states about itself now.
+    pub fn headers(&self) -> Headers {
+        Headers {
+            identity: self.identity,
+            process: vetting::describe(self.identity.incarnation, &self.status),
         }
+    }
+
+    /// A stream from a process has opened.
+    pub fn connect(&mut self, peer: Identity, host: &mut Host) {
+        let (member, since_ms) = (peer.member, self.now_ms(host));
+        self.peers
+            .connected
+            .insert(member, Stream { peer, since_ms });
+        self.peers.streamed.push(peer.incarnation);
+        host.send(Party::Peers, Party::Raft, Message::Connection(member, true));
+        host.send(
+            Party::Peers,
+            Party::Raft,
+            Message::Announced(member, peer.capabilities),
+        );
+        self.wake_monitor(host);
+    }
+
+    /// The stream from a member has ended.
+    pub fn disconnect(&mut self, member: MemberId, host: &mut Host) {
+        self.peers.connected.remove(&member);
+        host.send(
+            Party::Peers,
+            Party::Raft,
+            Message::Connection(member, false),
+        );
+        if host.random.percent(50) {
+            // Also after a cut: a proxy may refuse for a member that runs.
+            host.tally.count("connections refused");
+            host.send(Party::Peers, Party::Raft, Message::Refused(member));
+        }
+        self.wake_monitor(host);
     }
 
     /// Puts a message of Raft on its way.
     pub(super) fn post(&mut self, message: PeerMessage, host: &mut Host) {
         self.tamper_with_sent(&message, host);
         self.observe_for_lease_bugs(&message, host);
-        let (from, to, kind) = (self.identity, MemberId(message.to), message.get_msg_type());
+        let (to, kind) = (MemberId(message.to), message.get_msg_type());
         if kind == MessageType::MsgSnapshot {
             let wanted = SendSnapshot {
                 member: to,
@@ -130,28 +154,28 @@ impl Process {
             };
             return self.send_snapshot(wanted, host);
         }
-        let message = Box::new(message);
+        let (headers, message) = (self.headers(), Box::new(message));
+        let parcel = Box::new(Parcel { headers, message });
         if kind == MessageType::MsgTimeoutNow && host.has_read_leases && host.fails(50) {
             // Often the leader has aborted the transfer by then.
             host.mark("transfers delayed");
             let after_us = host.random.within(ms(700)..ms(2_000));
-            return host.clock.after(after_us, Event::Peer(from, message));
+            return host.clock.after(after_us, Event::Peer(parcel));
         }
         if kind == MessageType::MsgPropose && host.fails(3) {
             // Long enough for several terms, restarts and snapshots.
             host.tally.count("proposals delayed");
             let after_us = host.random.within(0..ms(10_000));
-            return host.clock.after(after_us, Event::Peer(from, message));
+            return host.clock.after(after_us, Event::Peer(parcel));
         }
         // A forwarded proposal is delivered at most once.
         let may_repeat = kind != MessageType::MsgPropose || host.has(Planted::RepeatedProposal);
         if may_repeat && let Some(after_us) = host.weather.echo_us(&mut host.random) {
-            host.clock
-                .after(after_us, Event::Peer(from, message.clone()));
+            host.clock.after(after_us, Event::Peer(parcel.clone()));
         }
         let (way, now_us) = ((host.member, number(to)), host.now_us());
         match host.weather.arrival_us(way, kind, now_us, &mut host.random) {
-            Some(at_us) => host.clock.at(at_us, Event::Peer(from, message)),
+            Some(at_us) => host.clock.at(at_us, Event::Peer(parcel)),
             None if host.random.percent(30) => {
                 host.send(Party::Peers, Party::Raft, Message::Unreachable(to))
             }
@@ -173,7 +197,12 @@ impl Process {
                     index: message.index + message.entries.len() as u64,
                     ..PeerMessage::default()
                 };
-                host.send(Party::Peers, Party::Raft, Message::Step(Box::new(answer)));
+                let sender = (MemberId(message.to), Incarnation::default());
+                host.send(
+                    Party::Peers,
+                    Party::Raft,
+                    Message::Step(sender, Box::new(answer)),
+                );
             }
             _ => {}
         }

@@ -3,6 +3,8 @@
 use super::message::{Input, Message};
 use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process, extensions, is_early};
 use crate::checks::consensus;
+use crate::clock::Micros;
+use crate::disk::Record;
 use crate::host::Host;
 use crate::network::{Party, row};
 use crate::planted::Planted;
@@ -10,15 +12,17 @@ use rusd_messages::raft::TransferLeader;
 use rusd_messages::{RaftStatus, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::core::{Counts, Effect};
-use rusd_raft::log::Append;
+use rusd_raft::vetting::VettingConfig;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub struct Raft {
     pub core: Core,
     /// What is being written to the log.
-    pub writing: Option<Append>,
+    pub writing: Option<Record>,
+    write_began_us: Micros,
     /// It is to be driven soon.
     driving: bool,
     /// Its only input since the last drive is a tick that it did not ask for. These were its counts before.
@@ -32,7 +36,8 @@ impl Raft {
         disks: &Disks,
         machine: &StateMachine,
         status: &Arc<RaftStatus>,
-        host: &Host,
+        vetting: VettingConfig,
+        host: &mut Host,
     ) -> Self {
         let config = CoreConfig {
             member: disks.id,
@@ -46,12 +51,21 @@ impl Raft {
             catch_up_entries: host.settings.catch_up_entries,
             priority_requests: false,
         };
-        let mut core = Core::new(config, disks.log.open(), status.clone()).unwrap();
-        core.await_admission();
-        core.enable_early_apply();
+        let has_promised = disks.has_promised && !host.has(Planted::LeaseWithoutRestartWait);
+        host.tally.add("promises inherited", has_promised.into());
+        // The clock of a process starts at 0.
+        let core = Core::for_server(
+            config,
+            disks.log.open(),
+            status.clone(),
+            vetting,
+            has_promised,
+            0,
+        );
         Self {
-            core,
+            core: core.unwrap(),
             writing: None,
+            write_began_us: 0,
             driving: false,
             unasked: None,
             conf_index: 0,
@@ -74,7 +88,10 @@ fn members_at_start(machine: &StateMachine, host: &Host) -> Vec<Member> {
 
 impl Process {
     pub(super) fn raft_message(&mut self, disks: &Disks, mut message: Message, host: &mut Host) {
-        if let Message::Step(message) = &mut message {
+        if let Message::Step(sender, message) = &mut message {
+            if host.has(Planted::SenderMisnamed) && !message.entries.is_empty() {
+                sender.1 = self.identity.incarnation;
+            }
             extensions::receive(message, host);
             self.tamper_with_received(message, host);
             self.observe_for_lease_bugs(message, host);
@@ -84,7 +101,14 @@ impl Process {
         let is_unasked = !self.raft.driving && is_early(&message, core.next_tick_ms());
         self.raft.unasked = is_unasked.then(|| core.counts());
         match message {
-            Message::Step(message) => core.step_at(*message, arrived_ms),
+            Message::Step(sender, message) => core.step_from(*message, sender, Some(arrived_ms)),
+            Message::Sighting(seen, reply) => {
+                let judgement = core.judge(&seen);
+                consensus::judged(seen.member, judgement);
+                reply.send(judgement);
+            }
+            Message::Resign(term) => self.status.succession.resign(term),
+            Message::Successors(members) => self.status.succession.successors.set(members),
             Message::Connection(member, stands) => {
                 core.connection(member, stands);
                 core.peer_supports_read_lease(member, stands);
@@ -98,7 +122,7 @@ impl Process {
                 target,
                 reply: Reply::ignored(),
             }),
-            Message::OfferSnapshot(offer) => core.offer_snapshot(offer),
+            Message::OfferSnapshot(offer, source) => core.offer_snapshot_from(offer, &source),
             Message::SnapshotInstalled(reply) => core.snapshot_installed(reply),
             Message::SnapshotSent(member, arrived) => core.snapshot_sent(member, arrived),
             Message::Tick(now_ms) => core.tick(now_ms),
@@ -163,7 +187,9 @@ impl Process {
                         Message::LogPersisted(append.ready),
                     );
                 }
-                let before = self.raft.writing.replace(append);
+                let lineage = self.raft.core.take_lineage();
+                let before = self.raft.writing.replace((append, lineage));
+                self.raft.write_began_us = host.now_us();
                 assert!(
                     before.is_none() || host.planted.is_some(),
                     "one write at a time"
@@ -202,12 +228,14 @@ impl Process {
 
     pub(super) fn log_written(&mut self, disks: &mut Disks, host: &mut Host) {
         disks.need_room("writing the log");
-        let Some(append) = self.raft.writing.take() else {
+        let Some((append, lineage)) = self.raft.writing.take() else {
             return;
         };
         let (ready, must_sync) = (append.ready, append.must_sync);
         host.checks.consensus.written(disks.id, &append.entries);
-        disks.log.write(append);
+        let took = Duration::from_micros(host.now_us() - self.raft.write_began_us);
+        self.status.vitals.syncs.add(took, append.entry_bytes);
+        disks.log.write_record((append, lineage));
         if host.has(Planted::TruncatedWhatFollowersNeed) {
             disks.log.hide_before(disks.engine.durable_applied());
         }

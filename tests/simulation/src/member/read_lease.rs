@@ -33,11 +33,6 @@ pub(super) fn clock(host: &mut Host) -> LocalClock {
 impl Process {
     /// Some processes run without the flag, also after one that ran with it.
     pub(super) fn start_read_lease(&mut self, disks: &mut Disks, host: &mut Host) {
-        if disks.has_promised && !host.has(Planted::LeaseWithoutRestartWait) {
-            host.tally.count("promises inherited");
-            let now_ms = self.now_ms(host);
-            self.raft.core.inherit_promise(now_ms);
-        }
         if host.has_read_leases && host.random.percent(85) {
             disks.has_promised = true;
             self.raft.core.enable_read_lease();

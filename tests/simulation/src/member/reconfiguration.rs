@@ -16,7 +16,7 @@ impl Process {
         }
         let (own, members) = (self.identity.member, &self.peers.published.members);
         let is_blind = host.has(Planted::QuorumCountsDisconnected);
-        let since_ms = |id| self.peers.connected.get(&id).copied();
+        let since_ms = |id| self.peers.connected.get(&id).map(|it| it.since_ms);
         let view = View {
             own,
             members,

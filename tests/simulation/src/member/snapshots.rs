@@ -7,6 +7,7 @@ use crate::network::Party;
 use crate::planted::Planted;
 use crate::world::snapshots::CatchUp;
 use rusd_messages::RaftStatus;
+use rusd_messages::lineage::Lineage;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::raft::PeerReport;
 use rusd_snapshot::{Pins, Receiver, Sender, Timeouts};
@@ -40,6 +41,11 @@ impl Process {
     /// Whether the actor takes messages. It shares a thread with the members actor.
     pub fn snapshots_run(&self) -> bool {
         !self.stalls.holds(Party::Members)
+    }
+
+    /// For a member that fetches a snapshot from this one.
+    pub fn lineage(&self) -> Lineage {
+        self.raft.core.lineage()
     }
 
     pub(super) fn send_snapshot(&mut self, wanted: SendSnapshot, host: &mut Host) {

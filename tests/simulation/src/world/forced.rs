@@ -11,6 +11,18 @@ use rusd_storage::engine::Engine;
 impl World {
     /// Forces a member of a cluster that is at rest. If a log is ahead of the model, the members only restart.
     pub(super) fn force_a_member(&mut self) {
+        let unstarted = self
+            .host
+            .random
+            .percent(20)
+            .then(|| self.add_without_start());
+        self.force_any();
+        if let Some(member) = unstarted.flatten() {
+            self.start_late(member);
+        }
+    }
+
+    fn force_any(&mut self) {
         let Some(kept) = self.turn_to_any(|process| process.serves) else {
             return;
         };
@@ -37,7 +49,10 @@ impl World {
         offline::keep_only(&mut machine, disks.id, row(kept).peer_ur_ls).unwrap();
         disks.engine.persist().unwrap();
         let (last, vote) = (log.durable_last(), log.durable_vote());
-        log.write(force::finish(last, vote, disks.id));
+        log.write_record((
+            force::finish(last, vote, disks.id),
+            Some(Default::default()),
+        ));
         log.sync();
         disks.checkpoint = None;
         self.host

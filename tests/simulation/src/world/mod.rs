@@ -10,6 +10,7 @@ mod operator;
 mod read_leases;
 pub mod snapshots;
 mod trouble;
+mod verification;
 
 use crate::clients::Clients;
 use crate::clock::ms;
@@ -85,6 +86,7 @@ impl World {
         let Host { checks, tally, .. } = &mut self.host;
         tally.add("entries", checks.last());
         tally.add("revisions", checks.model().revision as u64);
+        tally.add("admissions", checks.admissions);
         tally.add("leaders", checks.consensus.elections());
         tally.add("additions refused", checks.roster().refused.len() as u64);
         if !corrupts {
@@ -115,7 +117,8 @@ impl World {
                         self.input(member, input);
                     }
                 }
-                Event::Peer(from, message) => self.deliver(from, message),
+                Event::Peer(parcel) => self.deliver(*parcel),
+                Event::Report(from, to, report) => self.deliver_report(from, to, report),
                 Event::CatchUp(call) => self.catch_up(call),
                 Event::Fetch(fetch) => self.fetch(*fetch),
                 Event::Compare(comparison) => self.compare(comparison),

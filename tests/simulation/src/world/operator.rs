@@ -49,6 +49,7 @@ impl World {
             self.host.tally.count("members joined");
             self.host.clock.after(0, Event::Start(member));
         }
+        self.vouch_if_needed();
         match self.operator.wiped {
             Some(wiped) if roster.has(id(wiped)) => self.ask_for(wiped, Change::Remove),
             Some(wiped) => {
@@ -61,6 +62,39 @@ impl World {
                 }
             }
         }
+    }
+
+    /// A process that exits before it holds its admission leaves the next one superseded. If the other voters are then
+    /// no quorum, the documented remedy is a restart with `--assume-no-copy`.
+    fn vouch_if_needed(&mut self) {
+        let voters = self.host.checks.roster().voters();
+        let voters = voters.iter().map(|it| number(MemberId(*it)));
+        let is_kept = |it: &MemberNumber| !self.members[*it].disks.is_wiped;
+        let (superseded, counted): (Vec<_>, Vec<_>) = voters
+            .clone()
+            .filter(is_kept)
+            .partition(|it| self.is_superseded(*it));
+        if let Some(&member) = superseded.first()
+            && counted.len() <= voters.len() / 2
+        {
+            self.host.member = member;
+            self.host.mark("restarts with --assume-no-copy");
+            self.members[member].disks.has_no_copy = true;
+            self.crash(member);
+        }
+    }
+
+    /// Whether the last admission of a member excludes its running process.
+    fn is_superseded(&self, member: MemberNumber) -> bool {
+        let admission = self.host.checks.admitted.get(&id(member));
+        admission
+            .zip(self.process(member))
+            .is_some_and(|((index, admitted), process)| {
+                let claims = process.headers().process.claims.unwrap();
+                *admitted != process.identity.incarnation
+                    && !claims.has_no_copy
+                    && claims.held.is_none_or(|it| it.index < *index)
+            })
     }
 
     fn change_something(&mut self) {
@@ -118,6 +152,26 @@ impl World {
             let mut member = row(address_of);
             (member.id, member.is_learner) = (id(new).0, self.host.random.percent(50));
             self.ask_for(new, Change::add(member));
+        }
+    }
+
+    /// Asks for a new member, and waits for the change to be applied. Only [`Self::start_late`] starts that member.
+    pub(super) fn add_without_start(&mut self) -> Option<MemberNumber> {
+        let new = self.members.len();
+        self.add(new);
+        let new = self.operator.joining.pop_if(|it| *it == new)?;
+        self.run_for(1_000);
+        Some(new)
+    }
+
+    /// Starts such a member, now or once it is added.
+    pub(super) fn start_late(&mut self, member: MemberNumber) {
+        if self.host.checks.roster().has_removed(id(member)) {
+            self.host
+                .mark("members forced out before their first start");
+            self.start(member);
+        } else {
+            self.operator.joining.push(member);
         }
     }
 

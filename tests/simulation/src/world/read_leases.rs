@@ -1,6 +1,7 @@
 //! The check of read leases, and the faults that aim at them. Chance alone would seldom hit a lease that still lasts.
 
 use super::World;
+use crate::clock::ms;
 use crate::member::peers::Identity;
 use crate::member::stalls::Stall;
 use crate::network::{MemberNumber, number};
@@ -46,6 +47,10 @@ impl World {
         self.host.member = leader;
         self.host.mark("followers restarted");
         self.stall(&[Stall::Raft]);
+        if self.host.random.percent(80) {
+            // Otherwise the followers wait for its response to their dials, and the lease ends meanwhile.
+            self.host.weather.firewalls_us[leader] = self.host.now_us() + ms(1_000);
+        }
         for follower in (0..self.members.len()).filter(|member| *member != leader) {
             self.crash_for(follower, 20);
         }

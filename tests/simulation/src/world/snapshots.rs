@@ -12,6 +12,7 @@ use crate::member::snapshots::TIMEOUTS;
 use crate::member::stalls::Stall;
 use crate::network::{MemberNumber, Party, id, number};
 use crate::planted::Planted;
+use rusd_messages::lineage::Lineage;
 use rusd_messages::raft::OfferSnapshot;
 use rusd_messages::snapshot::{
     self as messages, Attempt, Attempted, CatchUpStatus, Failure, FailureKind, FindPin, FoundPin,
@@ -61,6 +62,8 @@ pub struct Fetch {
     engine: Arc<VirtualEngine>,
     staging: Option<Staging>,
     page: Option<Page>,
+    /// That of the source, after the first page.
+    lineage: Lineage,
     machine: Option<Box<StateMachine>>,
 }
 
@@ -91,6 +94,7 @@ impl Fetch {
             staging: Some(Staging::new(engine.clone())),
             engine,
             page: None,
+            lineage: Lineage::default(),
             machine: None,
         }
     }
@@ -123,7 +127,7 @@ impl World {
         let (weather, now_us) = (&self.host.weather, self.host.now_us());
         self.process(server).is_some_and(Process::snapshots_run)
             && !weather.is_cut(client, server, now_us)
-            && !weather.is_cut(server, client, now_us)
+            && self.can_dial(client, server)
     }
 
     pub(super) fn catch_up(&mut self, mut task: CatchUp) {
@@ -140,6 +144,9 @@ impl World {
     fn attempt(&mut self, task: &mut CatchUp) -> bool {
         let (leader, member) = (number(task.leader.member), number(task.start.wanted.member));
         let passes = self.is_connected(leader, member) && self.reaches(task.leader, member);
+        let headers = self.process(leader).unwrap().headers();
+        let is_new = matches!(task.waits, Sending::Connection);
+        let passes = passes && (!is_new || self.accepts(member, headers));
         let attempt = match &mut task.waits {
             Sending::Actor(pending) => {
                 let again = pending.now().map(Result::unwrap);
@@ -320,6 +327,9 @@ impl World {
                 return Stage::Pin(source.identity, pin);
             }
         };
+        if is_first {
+            fetch.lineage = source.lineage();
+        }
         if is_first && !is_fresh {
             self.host.mark("pins shared");
         }
@@ -358,13 +368,19 @@ impl World {
             Step::Offer => {
                 host.may_crash("crashes in an install: staged");
                 let machine = fetch.machine.as_ref().unwrap();
+                let ((index, term), members) =
+                    (machine.applied(), machine.members().list().to_vec());
+                let source = Box::new(std::mem::take(&mut fetch.lineage));
                 let offer = |reply| {
-                    Message::OfferSnapshot(OfferSnapshot {
-                        index: machine.applied().0,
-                        term: machine.applied().1,
-                        members: machine.members().list().to_vec(),
-                        reply,
-                    })
+                    Message::OfferSnapshot(
+                        OfferSnapshot {
+                            index,
+                            term,
+                            members,
+                            reply,
+                        },
+                        source,
+                    )
                 };
                 return Some(Stage::Offer(host.call(Party::Peers, Party::Raft, offer)));
             }
@@ -406,6 +422,10 @@ impl World {
         staging.take(fetch.page.take().unwrap()).unwrap();
         let machine = staging.finish(self.host.settings.store.clone()).unwrap();
         self.host.checks.machine(&machine);
+        if let Owner::Rescue(_) = fetch.owner {
+            let log = &mut self.members[fetch.member].disks.log;
+            log.adopt_lineage(&fetch.lineage, machine.applied());
+        }
         if self.host.has(Planted::InstallWithoutMarker) {
             let mut batch = WriteBatch::new();
             batch.delete(Tree::Meta.key(b"installed"));

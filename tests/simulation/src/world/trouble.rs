@@ -10,6 +10,8 @@ use crate::network::{MEMBERS_MAX, MemberNumber, id, number};
 
 /// How long a cut or a fault of a disk lasts at most.
 const LASTS_MS_MAX: u64 = 6_000;
+/// The same for a firewall. An admission takes several election timeouts.
+const FIREWALL_MS_MAX: u64 = 12_000;
 
 impl World {
     pub(super) fn make_trouble(&mut self) {
@@ -39,7 +41,8 @@ impl World {
         }
         self.host.member = victim;
         match self.host.random.within(0..20) {
-            0..3 => self.crash(victim),
+            0 => self.restart_behind_firewall(victim),
+            1..3 => self.crash(victim),
             3 => {
                 for member in 0..self.members.len() {
                     if self.host.random.percent(60) {
@@ -80,6 +83,15 @@ impl World {
             }
             _ => self.cut(victim, any, until_us),
         }
+    }
+
+    /// The others cannot call the next process back, so their log has to admit it.
+    fn restart_behind_firewall(&mut self, victim: MemberNumber) {
+        let host = &mut self.host;
+        host.mark("restarts behind a firewall");
+        host.weather.firewalls_us[victim] =
+            host.now_us() + host.random.within(0..ms(FIREWALL_MS_MAX));
+        self.crash(victim);
     }
 
     /// Lets one of these stand still at the member whose turn it is.

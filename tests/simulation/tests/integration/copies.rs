@@ -27,6 +27,7 @@ fn a_copy_makes_no_second_quorum_and_its_original_returns() {
         "admissions of copies",
         "admissions of originals",
         "copies that lead",
+        "entries applied early",
         "restarts behind a firewall",
         "snapshots installed",
     ];

@@ -11,11 +11,29 @@ const SEEDS: u64 = 1_000;
 /// The seeds to try. Those that have found a rare bug come first; the others follow if the simulation has changed.
 fn seeds(bug: Planted) -> impl Iterator<Item = u64> {
     let first = match bug {
-        UnreportedSnapshotFailure => 24,
-        QuorumCountsDisconnected => 27,
+        ContradictedRemoval
+        | InstallWithoutMarker
+        | InstallWithoutOffer
+        | RecoveryWithoutTermCheck => 4,
+        SilenceFailsInitialCheck | StaleMessageWithNewTerm | StoredAheadOfLog => 4,
+        HashOfAnotherCompaction | ReadWithoutReadIndex => 5,
+        RefusedChangeComesBack => 6,
+        BindingIgnored | RevocationByDeposedLeader | TruncatedWhatFollowersNeed => 7,
+        LoginMissesPasswordChange | ReceiptTakenForAck => 8,
+        ForgottenReset | SkippedEvent => 10,
+        RenewalByDeposedLeader => 14,
+        LeaseIgnoresTransfer => 15,
+        LeaseWithoutRestartWait => 18,
+        CheckThatNeverEnds => 22,
+        DisarmNeverFinished => 23,
+        LeaseNeverExpires => 30,
         RepeatedReadContext => 43,
-        CopyWithoutBatches => 90,
-        DriftBeyondBound => 219,
+        LostDataAccepted => 48,
+        LeaseReturnsAfterTransfer => 54,
+        CopyWithoutBatches => 94,
+        UnreportedSnapshotFailure => 101,
+        QuorumCountsDisconnected => 131,
+        DriftBeyondBound => 393,
         _ => 1,
     };
     (first..=SEEDS).chain(1..first)
@@ -90,6 +108,19 @@ fn a_vote_before_it_is_written() {
 #[test]
 fn old_members_that_vouch_for_each_other_after_a_forced_recovery() {
     is_found(ContradictedRemoval, &["was forced out, and may vote"]);
+}
+
+#[test]
+fn a_message_that_is_attributed_to_another_process() {
+    is_found(SenderMisnamed, &["a false fork"]);
+}
+
+#[test]
+fn a_process_without_its_data_that_is_accepted() {
+    is_found(
+        LostDataAccepted,
+        &["has lost its data, and runs", "two members lead"],
+    );
 }
 
 #[test]

@@ -12,8 +12,10 @@ const HAPPENS: &[&str] = &[
     "CORRUPT alarms",
     "NOSPACE alarms cleared",
     "additions refused",
+    "admissions",
     "answers held back",
     "bound proposals",
+    "calls back",
     "changes passed by the quorum check",
     "changes refused by the quorum check",
     "compactions compared",
@@ -40,6 +42,9 @@ const HAPPENS: &[&str] = &[
     "engines rebuilt",
     "events watched",
     "followers restarted",
+    "handovers for a full disk",
+    "handovers for a stalled disk",
+    "handovers for speed or links",
     "initial checks passed",
     "installs",
     "installs finished by a start",
@@ -49,20 +54,26 @@ const HAPPENS: &[&str] = &[
     "logins",
     "logins refused",
     "members forced",
+    "members forced out before their first start",
     "members joined",
     "members left",
     "pages requested again",
     "logs paused for a full disk",
     "pauses of starved members",
     "pins shared",
+    "processes refused: lost data",
+    "processes refused: superseded",
+    "processes refused: unconfirmed",
     "promises inherited",
     "proposals delayed",
     "receipts",
     "renewals",
+    "restarts with --assume-no-copy",
     "snapshots given up",
     "stalls",
     "starts refused after an install",
     "starts refused by the initial check",
+    "step-downs without a successor",
     "tokens accepted",
     "tokens signed",
     "transfers delayed",
@@ -87,19 +98,13 @@ fn every_promise_is_kept_whatever_happens() {
 /// This is rare. The first seed has it, and the others follow if the simulation has changed.
 #[test]
 fn every_promise_is_kept_with_two_wiped_members() {
-    let mut likely = (1098..10_000).filter(|seed| has_many_changes(*seed));
+    let mut likely = (1222..10_000).filter(|seed| has_many_changes(*seed));
     let happens = likely.any(|seed| {
         println!("seed {seed}");
         let report = run(seed, None, Tracing::Off).unwrap();
         report.tally.of("members wiped beside a wiped founder") > 0
     });
     assert!(happens);
-}
-
-#[test]
-fn a_member_that_was_forced_out_before_its_first_start_breaks_no_promise() {
-    let report = run(295_597_309, None, Tracing::Off).unwrap();
-    assert_eq!(report.tally.of("members forced"), 1);
 }
 
 #[test]

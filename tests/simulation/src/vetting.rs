@@ -1,0 +1,35 @@
+//! The parts of `src/peer/vetting.rs` that are the same in each simulated transport.
+
+use crate::random::Random;
+use rusd_messages::vetting::Process;
+use rusd_messages::{MemberId, RaftStatus};
+use rusd_proto::Incarnation;
+use rusd_raft::vetting::VettingConfig;
+
+/// Counts a new start in the stored incarnation.
+pub fn next_start(stored: &mut Incarnation, random: &mut Random) -> VettingConfig {
+    let mut config = VettingConfig::default();
+    config.incarnation = Incarnation {
+        number: stored.number + 1,
+        mark: Incarnation::ADMISSION_MARK | random.within(0..1 << 32),
+    };
+    config.previous = Some(std::mem::replace(stored, config.incarnation));
+    config
+}
+
+/// What a process states about itself in each request and response.
+pub fn describe(incarnation: Incarnation, status: &RaftStatus) -> Process {
+    let mut process = Process::default();
+    process.incarnation = Some(incarnation);
+    process.claims = status.vetted.read(|it| it.claims);
+    (process.applied, process.joined) = (Some(status.applied()), status.joined());
+    process
+}
+
+/// Whether an open stream from a process must end.
+pub fn excludes(status: &RaftStatus, member: MemberId, process: Incarnation) -> bool {
+    status.vetted.read(|it| {
+        it.forked.get(&member) == Some(&process)
+            || it.exclusive.get(&member).is_some_and(|it| *it != process)
+    })
+}
