@@ -21,6 +21,8 @@ pub(super) struct Candidacy {
     is_overdue: bool,
     /// Whether this member's own disk has hung in it.
     has_hung: bool,
+    /// The last tick of it at which only the grown timeout kept this member waiting.
+    waited_ticks: Option<usize>,
 }
 
 impl Gate {
@@ -42,12 +44,23 @@ impl Gate {
         let mut reached = (voters.iter())
             .filter(|id| **id == raft.id || self.connected.contains(&MemberId(**id)));
         // A split vote also waits for a slow voter, which would otherwise grant all rivals' pre-votes at once.
-        let needs_time = reached.clone().count() > voters.len() / 2
-            && (own.has_hung || reached.any(|id| !raft.prs().votes().contains_key(id)));
+        let has_quorum = reached.clone().count() > voters.len() / 2;
+        let needs_time =
+            has_quorum && (own.has_hung || reached.any(|id| !raft.prs().votes().contains_key(id)));
         let elapsed = raft.election_elapsed + 1;
         own.is_overdue |= needs_time && elapsed >= normal_ticks;
         let waits =
             needs_time && own.failures > 0 && elapsed < normal_ticks * FACTORS[own.failures];
+        if waits && elapsed >= normal_ticks {
+            own.waited_ticks = Some(elapsed);
+        }
+        // Rivals learn of a split vote at the same moment. So each adds the random part of its timeout.
+        let random_ticks = normal_ticks - raft.election_timeout();
+        if has_quorum && !needs_time {
+            return own
+                .waited_ticks
+                .is_some_and(|it| elapsed <= it + random_ticks);
+        }
         // A candidate that cannot sync must not hold up the others.
         if waits
             && !self.elections.disk_hangs
