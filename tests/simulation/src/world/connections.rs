@@ -204,14 +204,19 @@ impl World {
     }
 
     /// Of two voters, the one that stays needs the other's vote until it knows for good of the removal. Nothing but
-    /// `--force-new-cluster` helps if that one is gone by then, so here it waits.
+    /// `--force-new-cluster` helps if that one is gone by then, so here it waits. The same holds for more voters, if
+    /// those that stay and have their data are no quorum of the former ones.
     fn may_leave(&self) -> bool {
         let roster = self.host.checks.roster();
-        match roster.voters()[..] {
-            [last] => self.members[number(MemberId(last))]
-                .disks
-                .knows_of(roster.index),
-            _ => true,
+        let voters = roster.voters();
+        let disks = voters
+            .iter()
+            .map(|it| &self.members[number(MemberId(*it))].disks);
+        if voters.len() == 1 {
+            return disks.clone().all(|it| it.knows_of(roster.index));
         }
+        let mut kept = disks.filter(|it| !it.is_wiped);
+        kept.clone().count() > roster.former_voters.len() / 2
+            || kept.all(|it| it.knows_of(roster.index))
     }
 }
