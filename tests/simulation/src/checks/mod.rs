@@ -19,7 +19,7 @@ use rusd_model::Model;
 use rusd_proto::conf_change::{ConfChange, RaftConfChange};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::request::request_id;
-use rusd_proto::{ApplyResult, EtcdError, Incarnation, admission};
+use rusd_proto::{ApplyResult, EtcdError, admission};
 use rusd_raft::log::Conf;
 use rusd_state::kv::range::range;
 use rusd_state::{Applied, Digest, StateMachine};
@@ -78,8 +78,6 @@ pub struct Checks {
     pub leases: Promises,
     /// How many processes the log has admitted.
     pub admissions: u64,
-    /// The entry and the process of each member's last admission.
-    pub admitted: BTreeMap<MemberId, (u64, Incarnation)>,
     founders: u64,
     model: Model,
     /// Entry `i` at `i - 1`.
@@ -162,10 +160,9 @@ impl Checks {
             state.roster = Rc::new(roster);
             let (change, _) = RaftConfChange::read(&entry.data).unwrap();
             (change.id.map(RequestId), Some(Expected::Success(stands)))
-        } else if let Some((member, process)) = admission::decode(&entry.data) {
+        } else if admission::decode(&entry.data).is_some() {
             // All admissions have the same request ID.
             self.admissions += 1;
-            self.admitted.insert(member, (index, process));
             (None, None)
         } else {
             (request_id(&entry.data), self.apply_to_model(entry, now_us))
@@ -208,7 +205,6 @@ impl Checks {
             digest: None,
         });
         self.forced = Some(kept);
-        self.admitted.clear();
     }
 
     /// A member may vote from now on. The forced member is always reachable, so no other one may.

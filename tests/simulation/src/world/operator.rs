@@ -84,16 +84,21 @@ impl World {
         }
     }
 
-    /// Whether the last admission of a member excludes its running process.
+    /// Whether the newest admission that another voter has for a member excludes its process. It may be uncommitted.
     fn is_superseded(&self, member: MemberNumber) -> bool {
-        let admission = self.host.checks.admitted.get(&id(member));
-        admission
+        let others = self
+            .other_voters(member)
+            .filter_map(|it| it.process.as_ref());
+        let admissions =
+            others.filter_map(|it| it.lineage().admissions_of(id(member)).next().copied());
+        let newest = admissions.max_by_key(|it| (it.term, it.index));
+        newest
             .zip(self.process(member))
-            .is_some_and(|((index, admitted), process)| {
+            .is_some_and(|(admission, process)| {
                 let claims = process.headers().process.claims.unwrap();
-                *admitted != process.identity.incarnation
+                admission.process != process.identity.incarnation
                     && !claims.has_no_copy
-                    && claims.held.is_none_or(|it| it.index < *index)
+                    && claims.held.is_none_or(|it| it.index < admission.index)
             })
     }
 
