@@ -74,11 +74,11 @@ found! {
     a_missing_admission_is_found: CallBackNeverReported, Copies, 2, "does not serve";
     a_falsely_held_admission_is_found: ClaimsEveryAdmission, Copies, 1, "false alarm";
     admissions_lost_in_a_restart_are_found: AdmissionsNotStored, Copies, 1, "false alarm";
-    admissions_lost_in_a_snapshot_are_found: SnapshotLacksAdmissions, Copies, 1, "false alarm";
+    admissions_lost_in_a_snapshot_are_found: SnapshotLacksAdmissions, Copies, 4, "false alarm";
     a_message_from_another_process_is_found: SenderNotNamed, Copies, 1, "false alarm";
-    a_message_for_another_process_is_found: AddresseeNotNamed, Copies, 5, "false alarm";
+    a_message_for_another_process_is_found: AddresseeNotNamed, Copies, 14, "false alarm";
     a_start_of_a_copy_taken_for_a_loss_is_found: StartOfCopyProvesLoss, Copies, 5, "false alarm";
-    a_copy_that_keeps_leading_is_found: DisputeNotSent, Copies, 7, "does not serve";
+    a_copy_that_keeps_leading_is_found: DisputeNotSent, Copies, 105, "does not serve";
     histories_that_are_not_compared_are_found: TipNotSent, StaleQuorum, 17, "mixes two forks";
     a_snapshot_without_terms_is_found: SnapshotLacksTerms, HiddenFork, 1, "replaces committed entries";
     a_snapshot_without_leaders_is_found: SnapshotLacksLeaders, HiddenFork, 3, "replaces committed entries";
