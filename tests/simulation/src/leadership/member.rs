@@ -13,7 +13,7 @@ use rusd_members::health::Facts;
 use rusd_members::priority::{self, Priorities, PriorityConfig};
 use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::health::Report;
-use rusd_messages::leadership::Notice;
+use rusd_messages::leadership::{LeaderCommand, Notice};
 use rusd_messages::lease::{LeaseChange, LeaseTimes};
 use rusd_messages::live_leases::InPlace;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
@@ -225,7 +225,7 @@ impl Member {
         let (effects, due_ms) = self.health.tick(now_ms, facts, &self.status);
         self.health_due_ms = due_ms;
         let successors = self.health.core.successors();
-        self.status.succession.successors.set(successors);
+        self.raft.command(LeaderCommand::Successors(successors));
         if let Some(mut report) = effects.report {
             self.inject(&mut report, world);
             for peer in &self.peers {
@@ -268,7 +268,7 @@ impl Member {
         }
         match target {
             Some(target) => self.transfer(target),
-            None => self.status.succession.resign(term),
+            None => self.raft.command(LeaderCommand::Resign(term)),
         }
     }
 

@@ -8,6 +8,7 @@ use crate::disk::Record;
 use crate::host::Host;
 use crate::network::{Party, row};
 use crate::planted::Planted;
+use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::{RaftStatus, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
@@ -107,8 +108,8 @@ impl Process {
                 consensus::judged(seen.member, judgement);
                 reply.send(judgement);
             }
-            Message::Resign(term) => self.status.succession.resign(term),
-            Message::Successors(members) => self.status.succession.successors.set(members),
+            Message::Resign(term) => core.command(LeaderCommand::Resign(term)),
+            Message::Successors(members) => core.command(LeaderCommand::Successors(members)),
             Message::Connection(member, stands) => {
                 core.connection(member, stands);
                 core.peer_supports_read_lease(member, stands);
