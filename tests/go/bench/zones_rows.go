@@ -66,9 +66,9 @@ var secureRows = slices.Concat(
 	rowsFor("TLS user: get", withKeys(1, 256, getStored), 16),
 	rowsFor("TLS user: list of 7.5 MB", withKeys(500, 15_000, listStored), 1),
 	rowsFor("TLS user: put until its event", putUntilEvent, 1),
-	rowsFor("TLS user: 100 renewals on a stream", withLeases(100, renewAll), 1),
+	rowsFor("TLS user: 100 renewals on a stream", onOpenStreams(withLeases(100, renewAll), 1), 1),
 	rowsFor("TLS user: put on a lease of 10,000 keys", withLargeLease(putLeased), 16),
-	rowsFor("TLS user: renewal of a lease of 10,000 keys", withLargeLease(renewAll), 16),
+	rowsFor("TLS user: renewal of a lease of 10,000 keys", onOpenStreams(withLargeLease(renewAll), 16), 16),
 )
 
 // zoneOperation is a zoneCall with no state but the client's.
@@ -211,6 +211,28 @@ func renewAll(ctx context.Context, c *zoneClient, _ int) error {
 	if err != nil {
 		return err
 	}
+	return renewOn(stream, c)
+}
+
+// onOpenStreams takes the leases of a load, and renews them on streams that stay open. etcd's client logs in for each
+// new stream, so a row that opened one would measure bcrypt.
+func onOpenStreams(load zoneLoad, callers int) zoneLoad {
+	return func(c *zoneClient) zoneCall {
+		load(c)
+		open, cancel := context.WithCancel(c.Ctx())
+		streams := make([]pb.Lease_LeaseKeepAliveClient, callers)
+		c.setUp(callers, func(_ context.Context, caller int) (err error) {
+			streams[caller], err = pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(open)
+			return err
+		})
+		return func(ctx context.Context, caller int) error {
+			defer context.AfterFunc(ctx, cancel)()
+			return renewOn(streams[caller], c)
+		}
+	}
+}
+
+func renewOn(stream pb.Lease_LeaseKeepAliveClient, c *zoneClient) error {
 	renewal := func(i int) *pb.LeaseKeepAliveRequest { return &pb.LeaseKeepAliveRequest{ID: int64(c.leases[i])} }
 	return pipeline(stream, len(c.leases), renewal, func(r *pb.LeaseKeepAliveResponse) bool { return r.TTL > 0 })
 }
