@@ -37,7 +37,7 @@ use crate::rpc::Grpc;
 use crate::tls::Connector;
 pub(crate) use adoption::adopt;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
-use disk_monitor::{DiskMonitor, LogFiles};
+use disk_monitor::{DiskMonitor, Files};
 use graph::{Graph, Unlinked};
 pub(crate) use membership::Membership;
 use parts::RequestParts;
@@ -171,12 +171,13 @@ impl Node {
         // No start has begun while the state is fetched, and nobody asks which it is.
         let introduce =
             |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
-        let log_files = LogFiles::new(data_dir, log.segment_bytes);
+        let segment_bytes = log.segment_bytes;
         let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
+        let files = Files::hold(data_dir, &engines, segment_bytes)?;
         let (start, has_grown) = ((identity, disk.incarnation, previous), disk.has_grown);
         let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);
@@ -186,7 +187,7 @@ impl Node {
         let backup = backup::prepare(backup, &disk, data_dir);
         let actors = Unlinked::start(actors, auth, disk, &threads, clock, &marker)?;
         let backup = backup.start(&actors, &threads, clock)?;
-        let monitor = DiskMonitor::start(log_files, &engines, identity.member, &actors)?;
+        let monitor = DiskMonitor::start(files, &engines, identity.member, &actors)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
         let handover = supervision::monitor(&actors);
         let (tickers, graph) = (actors.tickers(), actors.link()?);
@@ -272,8 +273,17 @@ impl Node {
         Grpc::new(self.api.clone())
     }
 
+    /// One of its open files that was deleted, moved or replaced.
+    pub(crate) async fn missing_file(&self) -> Option<std::path::PathBuf> {
+        let watch = self.monitor.watch.clone();
+        tokio::task::spawn_blocking(move || watch.poll())
+            .await
+            .ok()?
+    }
+
     /// Stops the actors in order.
     pub async fn stop(self) {
+        let _guards_the_stop = self.monitor.watch.clone();
         drop(self.monitor);
         let mut is_clean = true;
         for stop in &self.stops {
@@ -283,7 +293,7 @@ impl Node {
                 continue;
             }
             let stopped = tokio::time::timeout(STOP_TIMEOUT, stopped).await;
-            if stopped.is_err() {
+            if stopped.is_err() && !rusd_held::is_any_missing() {
                 warn!("timed out waiting for an actor to stop; acknowledged writes are on disk");
             }
             is_clean &= matches!(stopped, Ok(Ok(())));

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use prometheus::IntGauge;
 use prost::Message;
-use rusd_messages::RaftStatus;
 use rusd_messages::metrics::gauge;
+use rusd_messages::{MemberId, RaftStatus};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_storage::ReadAt;
@@ -27,6 +27,8 @@ use tokio::time::timeout;
 
 /// How often a relaying member checks whether it has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Each running peer sends a health report within this time, and has applied what was committed before.
+const REPORTS_WAIT: Duration = Duration::from_millis(1_500);
 /// The key that `etcdctl endpoint health` reads.
 const HEALTH_KEY: &[u8] = b"health";
 
@@ -40,7 +42,11 @@ static RELAYING: LazyLock<IntGauge> = LazyLock::new(|| {
 /// Why this member is relaying. None if it follows the log.
 pub(crate) fn cause(raft: &RaftStatus) -> Option<&'static str> {
     let vitals = &raft.vitals;
-    if vitals.appends_paused.get() {
+    if vitals.lacks_files.get() {
+        Some(
+            "missing_files: the data directory, the log or the storage was deleted, moved or replaced",
+        )
+    } else if vitals.appends_paused.get() {
         Some("full_disk: the Raft log accepts no entries until the disk has free space")
     } else if vitals.overrun.get() {
         Some("slow_disk: too many entries wait for the disk")
@@ -102,6 +108,7 @@ impl Api {
         let facts = Facts {
             takes_entries: raft.vitals.can_serve(),
             revision: self.revision(),
+            lacks_files: raft.vitals.lacks_files.get(),
             has_auth: context.auth_enabled(),
             others_may_commit: raft.leader().is_some_and(|it| match it == context.member {
                 true => !raft.vitals.appends_paused.get(),
@@ -155,6 +162,23 @@ impl Api {
         };
         !self.is_relaying()
             && timeout(self.context.limits.election_timeout, reached).await == Ok(true)
+    }
+
+    /// Whether this member sends a snapshot with a revision to a peer, although it does not follow the log.
+    pub(crate) fn saves_revision(&self, revision: i64) -> bool {
+        self.with_relaying(|_, facts| core::answers_alone(AnyRpc::SNAPSHOT, revision, facts))
+    }
+
+    /// The peer with the newest state, if that is newer than this member's. It waits for fresh health reports.
+    pub(crate) async fn newer_peer(&self) -> Option<MemberId> {
+        let connections = &self.context.connections;
+        if !connections.all().is_empty() {
+            tokio::time::sleep(REPORTS_WAIT).await;
+        }
+        let reports = connections.health().reports(|_| true).into_iter();
+        let connected = reports.filter(|(id, _)| connections.get(*id).is_some());
+        let applied = self.context.applied.borrow().0;
+        core::newer_peer(connected.map(|(id, (_, it))| (id, it.applied)), applied)
     }
 
     /// Rejects a call whose success would make this member look like a healthy voter.

@@ -70,6 +70,10 @@ struct Watched {
 
 impl Watched {
     fn stall(&self) -> Option<Stall> {
+        // A write that waits for missing files says nothing about the disk.
+        if self.raft.vitals.lacks_files.get() {
+            return None;
+        }
         let parts = [
             (Part::Log, &self.raft.writing),
             (Part::Raft, &self.raft.ticked),

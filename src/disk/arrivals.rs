@@ -4,16 +4,15 @@ use super::layout::{Layout, has_log};
 use super::plan::Part;
 use super::small_files::Place;
 use super::{DataDirError, own_files};
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use rusd_held::Held;
 use std::path::{Path, PathBuf};
 
 /// The log or the storage.
 struct Watched {
     part: Part,
     dir: PathBuf,
-    /// The directory as it was found. It is kept open, so that its inode number is neither reused nor changed.
-    found: Option<File>,
+    /// The directory as it was found.
+    found: Option<Held>,
     was_empty: bool,
     /// Its size at the last poll, if it has been filled since it was empty.
     last_bytes: Option<u64>,
@@ -32,19 +31,20 @@ pub(super) fn has_data(part: Part, dir: &Path) -> Result<bool, DataDirError> {
     }
 }
 
+/// Before an adoption, the path of the storage names etcd's file.
+fn held(dir: &Path) -> Option<Held> {
+    Held::at(dir).ok().filter(|_| dir.is_dir())
+}
+
 impl Watched {
     fn is_covered(&self) -> Option<bool> {
-        let (old, new) = (
-            self.found.as_ref()?.metadata().ok()?,
-            fs::metadata(&self.dir).ok()?,
-        );
-        Some(old.is_dir() && (old.dev(), old.ino()) != (new.dev(), new.ino()))
+        Some(!self.found.as_ref()?.is_in_place().ok()?)
     }
 
     fn has_arrived(&mut self, stage: Stage) -> Result<bool, DataDirError> {
         let last_bytes = self.last_bytes.take();
         if self.found.is_none() {
-            self.found = File::open(&self.dir).ok();
+            self.found = held(&self.dir);
         }
         let is_covered = self.is_covered() == Some(true);
         if stage == Stage::Running {
@@ -79,7 +79,7 @@ impl Arrivals {
             let was_empty = !has_data(part, &dir).unwrap_or(true);
             Watched {
                 part,
-                found: File::open(&dir).ok(),
+                found: held(&dir),
                 dir,
                 was_empty,
                 last_bytes: None,
@@ -107,6 +107,7 @@ impl Arrivals {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn add_segment(dir: &Path, number: u64) {
         fs::create_dir_all(dir).unwrap();

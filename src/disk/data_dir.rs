@@ -186,6 +186,30 @@ pub struct DataDir {
 }
 
 impl DataDir {
+    /// The directories in which a running member creates files.
+    pub(crate) fn directories(&self) -> Vec<PathBuf> {
+        let outer = self.member.iter().flat_map(|it| it.ancestors().take(2));
+        let all = outer.chain([&*self.log, &*self.store]);
+        all.filter(|it| !it.as_os_str().is_empty())
+            .map(Path::to_owned)
+            .collect()
+    }
+
+    /// Watches the segments of the open log. The log itself holds those that it creates later.
+    pub(crate) fn hold_segments(&self) -> std::io::Result<()> {
+        for entry in fs::read_dir(&self.log)? {
+            let entry = entry?;
+            if entry
+                .file_name()
+                .to_str()
+                .is_some_and(super::naming::is_segment)
+            {
+                rusd_held::hold(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a member has its data in `path`.
     pub fn has_data(path: &Path) -> bool {
         path.join("member").join(FORMAT_FILE).exists() || path.join(FORMAT_FILE).exists()
@@ -332,10 +356,8 @@ pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
         }
         return Ok(());
     }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(MODE)
-        .create(path)
+    rusd_held::check(path)
+        .and_then(|()| DirBuilder::new().recursive(true).mode(MODE).create(path))
         .map_err(|source| io_error("create the directory", path, source))
 }
 

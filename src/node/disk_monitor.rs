@@ -1,5 +1,8 @@
 //! The thread that measures the disk, and passes the plan of [`Space`] to those who act on it.
 //!
+//! It also pauses the log while files of the member are [missing](rusd_held). The member does not exit then, because
+//! its open files may be the last copy of the data.
+//!
 //! It is a thread of its own because a measurement may wait for a stalled disk.
 
 use super::graph::Unlinked;
@@ -9,6 +12,7 @@ use crate::disk::space::{self, Peers, Plan, Refusal, Space, Spending, Usage, Ver
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
+use rusd_held::Watch;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::RaiseAlarm;
@@ -16,16 +20,17 @@ use rusd_messages::metrics::{gauge, gauges};
 use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
+use rusd_raft::LogError;
 use rusd_storage::Views;
 use rusd_storage::engine::{EngineDir, EngineKind, Volume};
 use std::error::Error;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// The shortest pause, however many writes wait.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -69,30 +74,52 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     ),
 });
 
-/// Where the Raft log is, and the size of its segments.
-pub(super) struct LogFiles {
-    dir: PathBuf,
+/// The files that the monitor will measure and watch.
+pub(super) struct Files {
+    log: PathBuf,
     segment_bytes: u64,
+    watch: Arc<Watch>,
+    budget: (DiskBudget, flume::Receiver<()>),
 }
 
-impl LogFiles {
-    /// `segment_bytes` is `--raft-log-segment-bytes`.
-    pub(super) fn new(dir: &DataDir, segment_bytes: u64) -> Self {
-        Self {
-            dir: dir.log.clone(),
+impl Files {
+    /// Call it before any thread works on the log or the storage. `segment_bytes` is `--raft-log-segment-bytes`.
+    pub(super) fn hold(
+        dir: &DataDir,
+        engines: &EngineDir,
+        segment_bytes: u64,
+    ) -> Result<Self, LogError> {
+        let budget = DiskBudget::new();
+        let monitor = budget.0.waker();
+        let failed = |source| LogError::Io {
+            action: "examine the open files of",
+            path: dir.log.clone(),
+            source,
+        };
+        let watch =
+            Watch::start(dir.directories(), move || _ = monitor.try_send(())).map_err(failed)?;
+        dir.hold_segments()
+            .and_then(|()| engines.hold_live())
+            .map_err(failed)?;
+        Ok(Self {
+            log: dir.log.clone(),
             segment_bytes: crate::disk::segment_bytes(segment_bytes, &dir.log),
-        }
+            watch: Arc::new(watch),
+            budget,
+        })
     }
 }
 
 /// Dropping it ends the thread.
 pub(super) struct DiskMonitor {
     pub(super) budget: Arc<DiskBudget>,
+    pub(super) watch: Arc<Watch>,
     stop: Option<flume::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 struct Monitor {
+    watch: Arc<Watch>,
     engines: Arc<EngineDir>,
     log: PathBuf,
     member: MemberId,
@@ -113,27 +140,29 @@ struct Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.status.vitals.space.release(false);
+        self.watch.end_waits();
     }
 }
 
 impl DiskMonitor {
     /// Takes the first measurement, and starts the thread.
     pub(super) fn start(
-        log: LogFiles,
+        files: Files,
         engines: &Arc<EngineDir>,
         member: MemberId,
         actors: &Unlinked,
     ) -> io::Result<Self> {
-        let (budget, requests) = DiskBudget::new();
+        let (budget, requests) = files.budget;
         let budget = Arc::new(budget);
         let status = actors.status.clone();
         status.vitals.space.wake_on_block(budget.waker());
         engines.on_full(Arc::new(move |write| status.vitals.space.repeat(write)));
         let mut monitor = Monitor {
-            space: Space::new(log.segment_bytes),
+            watch: files.watch.clone(),
+            space: Space::new(files.segment_bytes),
             clock: actors.clock,
             engines: engines.clone(),
-            log: log.dir,
+            log: files.log,
             member,
             budget: budget.clone(),
             writer: actors.mvcc.disk_reports(),
@@ -166,6 +195,7 @@ impl DiskMonitor {
         })?;
         Ok(Self {
             budget,
+            watch: files.watch,
             stop: Some(stop),
             thread: Some(thread),
         })
@@ -240,8 +270,38 @@ impl Monitor {
         peers
     }
 
-    /// Measures and acts. Returns the pause until the next turn.
+    /// Returns the pause until the next turn.
     fn turn(&mut self) -> Duration {
+        if let Some(path) = self.watch.poll() {
+            self.pause_without(&path);
+            return space::PAUSE;
+        }
+        if self.status.vitals.lacks_files.get() {
+            info!("the files of this member are back in place");
+            self.drop_plan();
+            self.status.vitals.lacks_files.set(false);
+        }
+        self.plan()
+    }
+
+    fn pause_without(&self, path: &Path) {
+        let vitals = &self.status.vitals;
+        if vitals.lacks_files.set(true) {
+            error!(
+                path = %path.display(),
+                "files of this member were deleted, moved or replaced; it takes no more writes. If they were moved, \
+                 move them back. Unless the other members have a healthy quorum, run `etcdctl snapshot save` before \
+                 any restart: this process may have the last copy of the data"
+            );
+        }
+        vitals.appends_paused.set(true);
+        vitals.short_of_space.set(false);
+        vitals.space.release(true);
+        self.budget.grant(0, Some(Refusal::Paused), false);
+    }
+
+    /// Measures and acts. Returns the pause until the next turn.
+    fn plan(&mut self) -> Duration {
         let (left_before, in_flight_bytes) =
             (self.budget.left_bytes(), self.budget.in_flight_bytes());
         let applied_bytes = self.status.apply_load.bytes();
@@ -278,11 +338,15 @@ impl Monitor {
         let (pause, ends_plan) = self.space.failed();
         if ends_plan {
             warn!(%error, "cannot measure the disk; writes are admitted without a check of its free space");
-            self.budget.grant(i64::MAX, None, true);
-            self.limit_log(None);
-            self.last = None;
+            self.drop_plan();
         }
         pause
+    }
+
+    fn drop_plan(&mut self) {
+        self.budget.grant(i64::MAX, None, true);
+        self.limit_log(None);
+        self.last = None;
     }
 
     fn limit_log(&self, plan: Option<&Plan>) {

@@ -10,7 +10,7 @@ use super::server::PeerServer;
 use crate::api::relaying::core::{Carriage, rank_peers};
 use crate::config::Security;
 use crate::net::{Certificate, Peer, PeerAddress};
-use crate::rpc::relay::{Dial, Dialed};
+use crate::rpc::relay::{Dial, Dialed, Purpose};
 use crate::tls::Stream;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -58,6 +58,9 @@ struct Claim {
     common_name: Option<String>,
     /// The healthy member must have reached it.
     revision: i64,
+    /// rusd 1.2.0 neither sends nor reads it.
+    #[serde(default)]
+    is_for_snapshot: bool,
 }
 
 impl From<Claim> for Peer {
@@ -157,9 +160,9 @@ impl Tunnels {
         let dropped = claim
             .common_name
             .take_if(|_| !(has_tls && self.verifies_peers));
-        if !api.serves_revision(claim.revision).await
-            || !(self.serve)(claim.into(), upgraded(upgrade).boxed())
-        {
+        let is_fit = api.serves_revision(claim.revision).await
+            || claim.is_for_snapshot && api.saves_revision(claim.revision);
+        if !is_fit || !(self.serve)(claim.into(), upgraded(upgrade).boxed()) {
             return Err(UNFIT);
         }
         let mut response = empty(StatusCode::SWITCHING_PROTOCOLS);
@@ -170,7 +173,13 @@ impl Tunnels {
         Ok(response)
     }
 
-    async fn open(&self, peer: MemberId, client: &Peer, revision: i64) -> io::Result<Dialed> {
+    async fn open(
+        &self,
+        peer: MemberId,
+        client: &Peer,
+        revision: i64,
+        purpose: Purpose,
+    ) -> io::Result<Dialed> {
         let remote = self.server.peers.remote(peer);
         let found = remote.and_then(|it| Some((it.url()?, it.request_headers())));
         let (url, mut headers) =
@@ -183,6 +192,7 @@ impl Tunnels {
             is_secure: client.is_secure,
             common_name: certificate.map(|it| it.common_name),
             revision,
+            is_for_snapshot: purpose == Purpose::Snapshot,
         };
         let offer = Offer(self, rand::random());
         self.claims().insert(offer.1, claim);
@@ -227,8 +237,9 @@ impl Dial for Tunnels {
         peer: MemberId,
         client: &'a Peer,
         revision: i64,
+        purpose: Purpose,
     ) -> BoxFuture<'a, io::Result<Dialed>> {
-        self.open(peer, client, revision).boxed()
+        self.open(peer, client, revision, purpose).boxed()
     }
 }
 

@@ -18,7 +18,12 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What the log says last.
-const LAST_WORDS: &str = "exiting; a restart recovers from the data on disk";
+fn last_words() -> &'static str {
+    match rusd_held::is_any_missing() {
+        true => "exiting; files of this member are missing, so a restart may not find its data",
+        false => "exiting; a restart recovers from the data on disk",
+    }
+}
 
 static STORAGE_IS_OPEN: AtomicBool = AtomicBool::new(false);
 
@@ -52,7 +57,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
             tracing::warn!(error, "this member cannot continue with its data");
             super::restart_if_allowed();
         }
-        tracing::error!(fatal = true, doing, error, "{LAST_WORDS}");
+        tracing::error!(fatal = true, doing, error, "{}", last_words());
         crate::audit::flush();
         crate::logging::flush();
         std::process::exit(1);
@@ -65,7 +70,7 @@ fn end_unless_caught(info: &PanicHookInfo<'_>) {
     let location = info.location().map(ToString::to_string).unwrap_or_default();
     let reason = text(info.payload());
     let backtrace = Backtrace::force_capture();
-    tracing::error!(fatal = true, location, reason, %backtrace, "{LAST_WORDS}");
+    tracing::error!(fatal = true, location, reason, %backtrace, "{}", last_words());
     crate::audit::flush();
     crate::logging::flush();
     std::process::abort();

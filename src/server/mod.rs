@@ -234,5 +234,10 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         node.may_exit().await;
     }
     drop(server);
+    if let Some(path) = node.missing_file().await {
+        // The actors would work on files that may belong to someone else now.
+        let error = format!("{} was deleted, moved or replaced", path.display());
+        rusd_messages::fatal("stopping", &error);
+    }
     node.stop().await;
 }

@@ -20,7 +20,10 @@ const CELLS: &[(&str, &str, &str)] = &[
 
 /// File, `new field Type::name`, and why a message cannot carry it.
 #[rustfmt::skip]
-const NEW_FIELDS: &[(&str, &str, &str)] = &[];
+const NEW_FIELDS: &[(&str, &str, &str)] = &[
+    ("actors/messages/src/cells/vitals.rs", "new field Vitals::lacks_files",
+     "it is the cause of `appends_paused`, and is read while the log's writer waits for the files"),
+];
 
 fn check(source: &Source, cell: &str, known: &str) -> Vec<Violation> {
     let tokens = Vec::from_iter(source.product());

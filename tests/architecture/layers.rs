@@ -63,8 +63,14 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
+        name: "rusd-held",
+        ours: &[],
+        foreign: &[],
+        ours_for_tests: &[],
+    },
+    Room {
         name: "rusd-storage",
-        ours: &["rusd-proto", "store"],
+        ours: &["rusd-held", "rusd-proto", "store"],
         foreign: &[
             "arc-swap",
             "bytes",
@@ -215,7 +221,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-raft",
-        ours: &["rusd-messages", "rusd-proto"],
+        ours: &["rusd-held", "rusd-messages", "rusd-proto"],
         foreign: &[
             "actix",
             "bytes",
@@ -238,7 +244,13 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-mvcc",
-        ours: &["rusd-messages", "rusd-proto", "rusd-state", "rusd-storage"],
+        ours: &[
+            "rusd-held",
+            "rusd-messages",
+            "rusd-proto",
+            "rusd-state",
+            "rusd-storage",
+        ],
         foreign: &[
             "actix",
             "arc-swap",
@@ -376,6 +388,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd",
         ours: &[
+            "rusd-held",
             "rusd-archive",
             "rusd-auth",
             "rusd-backup",
@@ -582,6 +595,7 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd-model-check", "stateright"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),
+    ("rusd-held", "tempfile"),
     ("rusd-x509", "rcgen"),
 ];
 

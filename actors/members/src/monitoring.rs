@@ -163,6 +163,12 @@ fn facts(now_ms: u64, has_joined: bool, published: &Published, leading: &Priorit
     let reports = |id| connections.supports(id, Capability::Health);
     let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
     let voters = published.members.iter().filter(|it| !it.is_learner);
+    // The cause is set before the pause and cleared after it, so one of the two reads sees it.
+    let (lacked_files, is_paused) = (
+        raft.vitals.lacks_files.get(),
+        raft.vitals.appends_paused.get(),
+    );
+    let lacks_files = is_paused && (lacked_files || raft.vitals.lacks_files.get());
     Facts {
         raft: leading.facts(has_joined && leading.is_healthy(now_ms, published)),
         has_joined,
@@ -172,8 +178,9 @@ fn facts(now_ms: u64, has_joined: bool, published: &Published, leading: &Priorit
         reports: connections.health().reports(reports),
         syncs: raft.vitals.syncs.totals(),
         writing_since_ms: raft.writing.get(),
-        is_short: raft.vitals.short_of_space.get() || raft.vitals.appends_paused.get(),
-        is_paused: raft.vitals.appends_paused.get(),
+        is_short: raft.vitals.short_of_space.get() || is_paused && !lacks_files,
+        is_paused,
+        lacks_files,
         is_outpaced: raft.succession.outpaced.get(),
         is_leaving: false,
         busy_ms: raft.succession.busy_ms(),

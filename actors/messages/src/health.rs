@@ -75,7 +75,7 @@ pub struct Condition {
     /// Its `--leader-priority`.
     #[prost(uint32, tag = "9")]
     pub priority: u32,
-    /// Whether its log takes no entries, for lack of space. rusd 1.2.0 and older never say so.
+    /// Whether its log takes no entries, for lack of space or files. rusd 1.2.0 and older never say so.
     #[prost(bool, tag = "10")]
     pub is_paused: bool,
 }

@@ -246,6 +246,12 @@ impl Member {
         relaying_cause(self.status()?)
     }
 
+    /// Whether its open files were deleted, moved or replaced.
+    pub(crate) fn lacks_files(&self) -> bool {
+        self.relaying_cause()
+            .is_some_and(|it| it.starts_with("missing_files"))
+    }
+
     /// A member with a hung disk still serves reads.
     pub(crate) fn stall_seconds(&self) -> Option<f64> {
         self.metrics()?.value(STALL_METRIC).filter(|it| *it > 0.0)

@@ -14,7 +14,13 @@ impl Authorizer<'_> {
         name: &str,
         password: &str,
     ) -> Result<String, EtcdError> {
-        self.consensus().linearize().await?;
+        // A member that lacks files must still be saved. A signed token needs no log, and names its auth revision.
+        let is_signed = matches!(self.guard().credentials.tokens, Tokens::Signed(_));
+        match self.consensus().raft().vitals.lacks_files.get() {
+            true if is_signed => {}
+            true => return Err(crate::api::refusal()),
+            false => self.consensus().linearize().await?,
+        }
         // An unknown name can be as large as a request, so it is not queued. No user has the empty name.
         let is_user = self.guard().views.load().roles_of(name).is_ok();
         let timeout = self.consensus().limits().request_timeout;

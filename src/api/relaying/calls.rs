@@ -26,6 +26,8 @@ pub(crate) enum Subject {
 }
 
 impl AnyRpc {
+    pub(crate) const SNAPSHOT: Self = Self::Etcd(Rpc::Snapshot);
+
     /// The call at `/service/method`.
     pub(crate) fn at(path: &str) -> Option<Self> {
         Rpc::at(path)

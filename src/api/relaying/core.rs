@@ -24,6 +24,8 @@ pub(crate) struct Facts {
     pub(crate) takes_entries: bool,
     /// The newest revision that it has applied.
     pub(crate) revision: i64,
+    /// Its files were deleted, moved or replaced.
+    pub(crate) lacks_files: bool,
     /// Authentication is on in the state that it has applied.
     pub(crate) has_auth: bool,
     /// It hears a leader whose log is not paused.
@@ -105,9 +107,30 @@ pub(crate) fn answers_alone(rpc: AnyRpc, floor: i64, facts: &Facts) -> bool {
     let may_read = facts.takes_entries || !facts.has_auth && !facts.others_may_commit;
     match rpc.subject() {
         Subject::Probe | Subject::Member | Subject::MemberList => true,
+        // A restart would lose what may be the last copy, so that outweighs a missed revocation.
+        _ if facts.lacks_files
+            && matches!(rpc, AnyRpc::Etcd(Rpc::Snapshot | Rpc::Authenticate)) =>
+        {
+            !facts.others_may_commit && (has_floor || rpc != AnyRpc::SNAPSHOT)
+        }
         Subject::Read => has_floor && may_read,
         Subject::Cluster => has_floor && facts.takes_entries,
     }
+}
+
+/// Whether a call goes to the member with the newest state, even if that one is frozen too.
+pub(crate) fn needs_newest(rpc: AnyRpc, facts: &Facts) -> bool {
+    rpc == AnyRpc::SNAPSHOT && !facts.takes_entries && !facts.others_may_commit
+}
+
+/// The peer that has applied the most, if that is more than `applied`. Members pause at different entries. A write is
+/// applied before it is acknowledged, so that peer has all writes that any of them has acknowledged.
+pub(crate) fn newer_peer(
+    peers: impl Iterator<Item = (MemberId, u64)>,
+    applied: u64,
+) -> Option<MemberId> {
+    let newer = peers.filter(|it| it.1 > applied);
+    newer.max_by_key(|it| it.1).map(|it| it.0)
 }
 
 /// The peers to ask for a tunnel, in order. `members` has each capable peer, and whether it is a learner here.

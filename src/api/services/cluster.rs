@@ -228,6 +228,7 @@ impl Cluster<'_> {
 
     fn is_full(self, peer: MemberId) -> bool {
         self.consensus().raft().vitals.is_peer_short(peer) == Some(true)
+            || self.connections().health().is_paused(peer)
     }
 
     /// Whether the voters with disk space remain a quorum. A full voter can always be removed.

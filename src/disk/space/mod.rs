@@ -10,7 +10,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use plan::{Peers, Plan, Refusal, Spending};
+pub(crate) use plan::{PAUSE, Peers, Plan, Refusal, Spending};
 use rusd_storage::engine::Volume;
 
 /// A burst of large writes can use up the reserve of a smaller file system.

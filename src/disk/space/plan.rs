@@ -9,7 +9,7 @@
 use super::{Space, Usage, Verdict};
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while the data changes and less than [`BUDGET_BYTES_MAX`] may be written. A follower admits nothing
 /// itself, so only frequent measurements let it stop in time.
 const NEAR_PAUSE: Duration = Duration::from_millis(50);
@@ -55,7 +55,7 @@ pub(crate) enum Refusal {
     Alarm,
     /// No quorum has room. This ends by itself.
     NoQuorum,
-    /// This member is full, and the others continue without it.
+    /// This member is full or lacks files, and any others continue without it.
     Paused,
 }
 

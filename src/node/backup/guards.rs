@@ -11,6 +11,7 @@ use std::sync::Arc;
 /// Fails before the disk is so full that the checkpoint or the log would have to give way.
 pub(super) fn disk(dir: PathBuf) -> Guard {
     Arc::new(move || {
+        rusd_held::check(&dir).map_err(ArchiveError::local)?;
         let volume = Volume::of(&dir).map_err(ArchiveError::local)?;
         let (free, spare) = (volume.free_bytes, volume.temporary_margin_bytes());
         match free >= spare {

@@ -72,7 +72,9 @@ impl Connection {
             return self.respond(request, call).await;
         };
         let (api, floor) = (&self.grpc.api, revision(request.headers()));
-        if !api.serves_revision(floor).await {
+        if !(api.serves_revision(floor).await
+            || rpc == AnyRpc::SNAPSHOT && api.saves_revision(floor))
+        {
             return ended(status(refusal()), call);
         }
         if request.headers().contains_key(AUTHORIZE) {

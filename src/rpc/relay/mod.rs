@@ -12,7 +12,7 @@ mod responses;
 mod tunnel;
 
 pub(crate) use responses::Responses;
-pub(crate) use tunnel::{Dial, Dialed, Requests, Tunnel};
+pub(crate) use tunnel::{Dial, Dialed, Purpose, Requests, Tunnel};
 
 use crate::api::relaying::AnyRpc;
 use crate::api::relaying::core::{self, LOST, Route};
@@ -137,12 +137,32 @@ impl Link {
         match route() {
             Route::Here => Ok(None),
             Route::HereIfAllowed => self.authorize(rpc, caller).await.map(|()| None),
-            Route::Peer => match self.tunnel(rpc, &[]).await {
-                None if !api.with_relaying(|_, facts| core::answers_alone(rpc, floor, facts)) => {
-                    Err(refuse())
+            // The peer of an open tunnel may have paused since.
+            Route::Peer if api.with_relaying(|_, facts| core::needs_newest(rpc, facts)) => {
+                match api.newer_peer().await {
+                    Some(peer) => self
+                        .open(vec![peer], Purpose::Snapshot)
+                        .await
+                        .map(Some)
+                        .ok_or_else(refuse),
+                    None => self.route_to_peer(rpc, floor).await,
                 }
-                tunnel => Ok(tunnel),
-            },
+            }
+            Route::Peer => self.route_to_peer(rpc, floor).await,
+        }
+    }
+
+    async fn route_to_peer(
+        self: &Arc<Self>,
+        rpc: AnyRpc,
+        floor: i64,
+    ) -> Result<Option<Arc<Tunnel>>, EtcdError> {
+        let api = &self.relay.api;
+        match self.tunnel(rpc, &[]).await {
+            None if !api.with_relaying(|_, facts| core::answers_alone(rpc, floor, facts)) => {
+                Err(refuse())
+            }
+            tunnel => Ok(tunnel),
         }
     }
 
@@ -240,13 +260,13 @@ impl Link {
             .tunnel
             .take_if(|it| !it.takes_calls() || !peers.contains(&it.member));
         if state.tunnel.is_none() && state.failed_at.is_none_or(|it| it < began) {
-            state.tunnel = self.open(peers).await;
+            state.tunnel = self.open(peers, Purpose::AnyCall).await;
             state.failed_at = state.tunnel.is_none().then(Instant::now);
         }
         state.tunnel.clone().filter(|it| it.carriage.carries(rpc))
     }
 
-    async fn open(self: &Arc<Self>, peers: Vec<MemberId>) -> Option<Arc<Tunnel>> {
+    async fn open(self: &Arc<Self>, peers: Vec<MemberId>, purpose: Purpose) -> Option<Arc<Tunnel>> {
         for peer in peers {
             let (relay, link) = (self.relay.clone(), Arc::downgrade(self));
             // Open streams keep the tunnel after that.
@@ -256,7 +276,7 @@ impl Link {
                     link.state.lock().await.tunnel = None;
                 }
             };
-            match Tunnel::open(&self.relay, peer, &self.client, release).await {
+            match Tunnel::open(&self.relay, peer, &self.client, purpose, release).await {
                 Ok(tunnel) => return Some(Arc::new(tunnel)),
                 Err(error) => {
                     if let Some(times) = self.relay.logged.due("dial", 1) {

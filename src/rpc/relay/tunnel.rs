@@ -33,6 +33,14 @@ pub(super) const AUTHORIZE: &str = "rusd-authorize";
 /// `grpc-timeout` has at most eight digits.
 const TIMEOUT_MS_MAX: u128 = 99_999_999;
 
+/// What a tunnel is opened for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    AnyCall,
+    /// A frozen peer accepts it too.
+    Snapshot,
+}
+
 /// Connects to healthy members. The peer transport implements it.
 pub(crate) trait Dial: Send + Sync {
     /// The peers that may accept a tunnel, the best one first.
@@ -44,6 +52,7 @@ pub(crate) trait Dial: Send + Sync {
         peer: MemberId,
         client: &'a Peer,
         revision: i64,
+        purpose: Purpose,
     ) -> BoxFuture<'a, io::Result<Dialed>>;
 }
 
@@ -74,6 +83,7 @@ impl Tunnel {
         relay: &Arc<Relay>,
         member: MemberId,
         client: &Peer,
+        purpose: Purpose,
         meanwhile: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<Self> {
         let slot = relay.connections.clone().try_acquire_owned();
@@ -81,7 +91,10 @@ impl Tunnel {
             .map_err(|_| io::Error::other("this member is at its limit of client connections"))?;
         let context = relay.api.context();
         let leader = context.raft.leader();
-        let (io, carriage) = relay.dialer.dial(member, client, relay.floor()).await?;
+        let (io, carriage) = relay
+            .dialer
+            .dial(member, client, relay.floor(), purpose)
+            .await?;
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(2 * context.limits.election_timeout)

@@ -43,7 +43,10 @@ impl Health {
         let wait_ms = |id| measured(id, |it| it.delay_ms) / DELAY_SHARE;
         let mut acks_ms: Vec<u64> = self
             .followers(leader)
-            .filter(|id| self.report_of(*id).is_none_or(|it| !it.condition.is_short))
+            .filter(|id| {
+                self.report_of(*id)
+                    .is_none_or(|it| !it.condition.is_short && !it.condition.is_paused)
+            })
             .map(|id| self.round_trip_ms(leader, id) + wait_ms(id) + sync_ms(id))
             .chain([sync_ms(leader)])
             .collect();

@@ -49,6 +49,7 @@ const SAMPLE_MS: u64 = 250;
 /// Why a member is sick, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
+    MissingFiles,
     FullDisk,
     BrokenLink,
     Starved,
@@ -57,7 +58,8 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
+        Self::MissingFiles,
         Self::FullDisk,
         Self::BrokenLink,
         Self::Starved,
@@ -68,6 +70,7 @@ impl Cause {
     /// Its name in metrics and in the log.
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::MissingFiles => "missing_files",
             Self::FullDisk => "full_disk",
             Self::BrokenLink => "broken_link",
             Self::Starved => "starved",
@@ -101,8 +104,10 @@ pub struct Facts {
     pub(crate) busy_ms: u64,
     /// Whether its disk is short of space.
     pub is_short: bool,
-    /// Whether the log takes no entries, for lack of space.
+    /// Whether the log takes no entries, for lack of space or files.
     pub is_paused: bool,
+    /// Whether its files were deleted, moved or replaced.
+    pub(crate) lacks_files: bool,
     /// Whether its disk cannot keep up with the log.
     pub is_overrun: bool,
     /// Whether its write is stalled, while a quorum of the others syncs in time.
@@ -232,8 +237,9 @@ impl Health {
             .max(facts.is_overrun.then_some(ROUND_MS));
         // A starved process also waits to run during its syncs. Only a long one then says something about the disk.
         let is_starved = self.scheduling.is_worse_than(best(|it| it.delay_ms));
-        // A write that waits for space says nothing either.
-        let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !facts.is_short);
+        // A write that waits for space or files says nothing either.
+        let may_wait = facts.is_short || facts.lacks_files;
+        let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !may_wait);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
 
         self.trips
@@ -289,6 +295,7 @@ impl Health {
     /// Whether this member is sick for a cause.
     pub(crate) fn has(&self, cause: Cause) -> bool {
         match cause {
+            Cause::MissingFiles => self.facts.lacks_files,
             Cause::FullDisk => self.facts.is_short,
             Cause::BrokenLink => self.links.broken().next().is_some(),
             Cause::Starved => self.scheduling.holds(),
@@ -300,6 +307,7 @@ impl Health {
     /// The evidence for a cause that it has, and the remedy.
     pub(crate) fn explain(&self, cause: Cause) -> String {
         match cause {
+            Cause::MissingFiles => "its files were deleted, moved or replaced".into(),
             Cause::FullDisk => {
                 "its disk is short of space; free space, or enlarge the volume".into()
             }
@@ -329,10 +337,11 @@ impl Health {
         }
     }
 
-    /// Whether each peer with a current report is short of space.
+    /// Whether each peer with a current report is short of space. One that lacks files counts as silent.
     pub(crate) fn peers_short(&self) -> BTreeMap<MemberId, bool> {
         let reports = self.facts.reports.iter();
         reports
+            .filter(|(_, (_, it))| it.condition.is_short || !it.condition.is_paused)
             .map(|(id, it)| (*id, it.1.condition.is_short))
             .collect()
     }

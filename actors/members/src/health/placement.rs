@@ -174,7 +174,10 @@ impl Health {
                 return None;
             }
             // It appends nothing, so it cannot wait for a successor or for a second transfer.
-            let reason = Reason::Sick(Cause::FullDisk);
+            let reason = Reason::Sick(match facts.lacks_files {
+                true => Cause::MissingFiles,
+                false => Cause::FullDisk,
+            });
             let target = self.successor(reason, None).filter(|_| failed.is_none());
             return Some(self.move_to(target, reason));
         }
@@ -291,7 +294,7 @@ impl Health {
                 };
                 self.links.works(id) && syncs(id) && self.has_quorum(id, syncs)
             }
-            (Reason::StalledDisk, _) => can_take_over(),
+            (Reason::StalledDisk | Reason::Sick(Cause::MissingFiles), _) => can_take_over(),
             (_, None) => facts.is_paused && can_take_over(),
             (Reason::Sick(Cause::FullDisk), Some(report)) => {
                 !report.condition.is_short && can_take_over()
@@ -344,7 +347,10 @@ impl Health {
 
     /// A member that the quorum needs resumes its log, unless it has no space at all.
     fn may_be_paused(&self, id: MemberId) -> bool {
-        !self.is_timely(id) && self.report_of(id).is_some_and(|it| it.condition.is_short)
+        !self.is_timely(id)
+            && self
+                .report_of(id)
+                .is_some_and(|it| it.condition.is_short || it.condition.is_paused)
     }
 
     fn is_timely_peer(&self, id: MemberId) -> bool {

@@ -70,9 +70,11 @@ impl Syncs {
 pub struct Vitals {
     /// The disk has no room for more data. The disk monitor writes it.
     pub short_of_space: Flag,
-    /// The log takes no entries, to protect the disk's reserve. The disk monitor writes it.
+    /// The log takes no entries, because the disk is full or files are missing. The disk monitor writes it.
     /// It is no message, because handlers read it while Raft may wait for space, and it must not queue behind appends.
     pub appends_paused: Flag,
+    /// Open files were deleted, moved or replaced. The disk monitor sets it before that pause, and clears it after.
+    pub lacks_files: Flag,
     /// Where the writers of the log and the engine wait for space.
     pub space: SpaceWait,
     /// When the last snapshot was refused, if that was for lack of disk space. The transport writes it.

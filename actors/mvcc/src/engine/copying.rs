@@ -9,6 +9,7 @@ use crate::metrics::{CHECKPOINT_FAILURES, DEFRAG_INFLIGHT, DEFRAG_SECONDS};
 use crate::readers::priority::lower_priority;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
+use rusd_proto::EtcdError;
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{
     CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
@@ -85,6 +86,11 @@ pub(super) struct Proof {
 }
 
 impl Writer {
+    /// Fails while files of this member are missing.
+    pub(super) fn check_files(&self) -> std::io::Result<()> {
+        rusd_held::check(&self.engines.engine_dir())
+    }
+
     /// Fails if the disk has too little room for an automatic defragmentation.
     fn check_room(&self) -> Result<(), EngineError> {
         match self.core.room_bytes() {
@@ -223,7 +229,17 @@ impl Writer {
         let Some(Copying::Defragmentation(copy)) = self.copying.take() else {
             return;
         };
-        let retired = match self.engines.switch(copy.end().0) {
+        let rewrite = copy.end().0;
+        let persisted = rewrite.engine().persist();
+        // The switch would wait for missing files, and a snapshot would wait behind it.
+        if let Err(error) = self.check_files() {
+            self.abandon_copy(Purpose::Defragmentation, &error.to_string());
+            for reply in replies {
+                reply.send(Err(EtcdError::Defragment(error.to_string())));
+            }
+            return;
+        }
+        let retired = match persisted.and_then(|()| self.engines.switch(rewrite)) {
             Ok(retired) => retired,
             Err(error) => fatal("switching to the rewritten engine", &error),
         };
@@ -350,7 +366,9 @@ impl Writer {
         }
         match verify_files(&self.engines, persists) {
             Ok(()) => true,
-            Err(error) if error.is_damage() => fatal("verifying the storage", &error),
+            Err(error) if error.is_damage() && self.check_files().is_ok() => {
+                fatal("verifying the storage", &error)
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot verify the storage, so its checkpoint stays; check the disk");
                 false
@@ -360,7 +378,7 @@ impl Writer {
 
     /// A bounded disk wins over a second copy of the data, if the first copy is sound.
     pub(super) fn remove_checkpoint(&mut self, applied: Index, is_needless: bool) {
-        if !is_needless && !self.verify_engine() {
+        if self.check_files().is_err() || !is_needless && !self.verify_engine() {
             return self
                 .core
                 .checkpoint_kept(self.epoch.elapsed().as_millis() as u64);

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 /// A batch that is written in parts is persisted after so many bytes, so that no long sync delays the log's.
 const PARTS_PERSIST_BYTES: usize = 16 << 20;
 
-/// How long a batch waits for the log before the writer checks whether the member has stopped.
-const LOG_WAIT: Duration = Duration::from_secs(10);
+/// How long a batch waits for the log before the writer checks whether the member has stopped or lacks files.
+const LOG_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Writer {
     pub(super) core: Core,
@@ -54,6 +54,8 @@ impl Writer {
             self.take_news();
             if let Some(index) = self.core.awaited_entry()
                 && !self.raft.synced.covers(index)
+                // That log may never sync again, and a snapshot waits behind this batch.
+                && !self.raft.vitals.lacks_files.get()
             {
                 if !self.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
                     return;
@@ -114,6 +116,7 @@ impl Writer {
             Job::CheckMemory(check) => self.check_memory = check,
             Job::Follow(raft) => self.raft = raft,
             Job::Wake => {}
+            Job::LookAtCheckpoint | Job::CheckpointDamaged if self.check_files().is_err() => {}
             Job::LookAtCheckpoint => {
                 self.parts.discard_disturbed();
                 if self.engines.is_checkpoint_disturbed() {

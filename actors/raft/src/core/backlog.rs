@@ -25,10 +25,12 @@ impl Core {
         }
     }
 
-    /// Whether a full disk keeps this member from campaigning. Call it once per heartbeat. When the pause begins, it
+    /// Whether a paused log keeps this member from campaigning. Call it once per heartbeat. When the pause begins, it
     /// fails the requests in flight, because this member would not see their outcome.
     pub(super) fn disk_is_full(&mut self) -> bool {
-        let is_paused = self.status.vitals.appends_paused.get() && !self.is_sole_voter();
+        let vitals = &self.status.vitals;
+        let is_paused =
+            vitals.appends_paused.get() && (!self.is_sole_voter() || vitals.lacks_files.get());
         if !std::mem::replace(&mut self.was_paused, is_paused) && is_paused {
             self.proposals.fail_all(&EtcdError::Timeout);
             self.reads.fail_all(&EtcdError::Unhealthy);

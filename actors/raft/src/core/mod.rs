@@ -526,7 +526,9 @@ impl Core {
         if let Some(bytes) = self.status.retained_bytes_max() {
             index = index.max(self.kept_log.within(self.gate.last(), bytes).min(needed));
         }
-        if index <= self.gate.log().truncated().index || self.install.is_some() {
+        // While files are missing, the engine can be ahead of the log.
+        let is_synced = self.status.synced.covers(Index(index));
+        if index <= self.gate.log().truncated().index || self.install.is_some() || !is_synced {
             return;
         }
         match self.gate.log().term(index) {

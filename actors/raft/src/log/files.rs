@@ -9,6 +9,8 @@
 //! ends with the path, the error and a remedy before raft-engine can panic. Other failures are returned, with the error
 //! number that raft-engine leaves out.
 //!
+//! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are [missing](rusd_held).
+//!
 //! On macOS raft-engine calls `fsync`, which leaves the data in the drive's cache. There the log is synced through a
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
 
@@ -68,6 +70,8 @@ pub(crate) struct LogFile {
     is_read_only: bool,
     /// Where its last valid record ended when it was opened. None for a new file.
     valid_bytes: Option<usize>,
+    /// It was created, and has not been synced yet.
+    is_new: AtomicBool,
 }
 
 /// Reads a file of the log.
@@ -129,6 +133,7 @@ impl LogFile {
             full_sync: NEEDS_FULL_SYNC.then(|| File::open(path)).transpose()?,
             is_read_only: false,
             valid_bytes: None,
+            is_new: AtomicBool::new(false),
         })
     }
 
@@ -137,6 +142,11 @@ impl LogFile {
             _ if self.is_read_only => Ok(()),
             Some(file) => file.sync_data(),
             None => numbered(self.file.sync()),
+        }?;
+        // raft-engine syncs the directory of a new segment next, and panics if that is missing.
+        match self.is_new.swap(false, Ordering::Relaxed) {
+            true => rusd_held::wait(&self.path),
+            false => Ok(()),
         }
     }
 }
@@ -148,8 +158,14 @@ impl FileSystem for LogFiles {
 
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
         self.check_all_opened()?;
-        let file = self.member.with_space(|| DefaultFileSystem.create(&path));
-        LogFile::new(path.as_ref(), file)
+        let path = path.as_ref();
+        let file = self.member.with_space(|| {
+            rusd_held::wait(path)?;
+            DefaultFileSystem.create(path)
+        });
+        let file = LogFile::new(path, file)?;
+        file.is_new.store(true, Ordering::Relaxed);
+        rusd_held::hold(path).map(|()| file)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
@@ -173,13 +189,16 @@ impl FileSystem for LogFiles {
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> Result<()> {
-        match self.is_read_only {
-            false => DefaultFileSystem.delete(path),
-            true => Err(ErrorKind::ReadOnlyFilesystem.into()),
+        if self.is_read_only {
+            return Err(ErrorKind::ReadOnlyFilesystem.into());
         }
+        rusd_held::wait(path.as_ref())?;
+        rusd_held::release(path.as_ref());
+        DefaultFileSystem.delete(path)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> Result<()> {
+        rusd_held::wait(to.as_ref())?;
         DefaultFileSystem.rename(from, to)
     }
 

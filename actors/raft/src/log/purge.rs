@@ -104,7 +104,9 @@ impl Purger {
                             return;
                         }
                     }
-                    if let Err(error) = writer.purge() {
+                    if !status.vitals.lacks_files.get()
+                        && let Err(error) = writer.purge()
+                    {
                         failed(&error);
                     }
                 }

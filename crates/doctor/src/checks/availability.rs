@@ -87,6 +87,15 @@ pub fn endpoints(cluster: &Observed<'_>, found: &mut Findings) {
     }
 }
 
+const SAVE_FIRST: &str = "Move the missing files back, if they still exist. Otherwise run `etcdctl snapshot save` \
+    before any restart: the running members may have the last copy of the data. See docs/operating.md.";
+
+/// Whether acknowledged writes may exist only in files that a restart would lose.
+fn must_be_saved(cluster: &Observed<'_>) -> bool {
+    cluster.members.iter().any(Member::lacks_files)
+        && cluster.voters().filter(|it| it.is_healthy()).count() < cluster.quorum()
+}
+
 pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
     for member in &cluster.members {
         let name = member.name();
@@ -115,7 +124,15 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
         if let Some(cause) = member.relaying_cause() {
             let message =
                 format!("{name} is relaying, and does not count for the quorum ({cause}).");
-            let remedy = "Check the space and the speed of its disk. Restart no other member until it has caught up.";
+            let remedy = match member.lacks_files() {
+                true if must_be_saved(cluster) => SAVE_FIRST,
+                true => {
+                    "Move its files back, or replace the member: see docs/replacing.md. Its log names the path."
+                }
+                false => {
+                    "Check the space and the speed of its disk. Restart no other member until it has caught up."
+                }
+            };
             found.add(level, message, remedy);
         } else if let Some(seconds) = member.stall_seconds() {
             let remedy = "Check the member's disk and CPU. Its log names the step that hangs.";
@@ -190,6 +207,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A linearizable read has confirmed the quorum. It is unknown how many voters can fail. {counts}"),
             "Run again when every voter can be reached.",
         ),
+        None if must_be_saved(cluster) => found.add(Level::Blocker, counts, SAVE_FIRST),
         None => found.add(Level::Blocker, counts, format!("{} {}", repair(), super::NO_QUORUM)),
         Some(0) => {
             let remedy = if healthy + unknown < voters {

@@ -1,4 +1,6 @@
 //! Files and directories whose existence survives power loss.
+//!
+//! Each change first checks that the directory is still that of the running member.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use super::crash;
+use rusd_held::check;
 
 /// A large file is synced whenever so much has been written to it. A sync of the Raft log waits behind the disk's other
 /// work, and a sync of 60 MB delays it by 100 ms.
@@ -79,7 +82,20 @@ pub fn sync_tree(dir: &Path) -> io::Result<()> {
 /// Creates a file that is not there yet.
 pub fn create(path: &Path) -> io::Result<File> {
     crash::point()?;
+    check(path)?;
     File::create_new(path)
+}
+
+/// Creates a directory that is not there yet.
+pub(super) fn create_dir(path: &Path) -> io::Result<()> {
+    check(path)?;
+    fs::create_dir(path)
+}
+
+/// Creates a directory and its parents, unless they exist.
+pub(super) fn create_dir_all(path: &Path) -> io::Result<()> {
+    check(path)?;
+    fs::create_dir_all(path)
 }
 
 /// Syncs a file.
@@ -116,6 +132,7 @@ pub fn replace(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
 /// Creates or overwrites a file, and syncs its content.
 pub fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
     crash::point()?;
+    check(path)?;
     let mut file = File::create(path)?;
     crash::point()?;
     file.write_all(content)?;
@@ -160,6 +177,7 @@ impl Stamp {
 /// Moves a file or a directory. Lasting once the directory it is in is synced.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     crash::point()?;
+    check(to)?;
     fs::rename(from, to)
 }
 
@@ -167,6 +185,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// none is fine.
 pub fn remove_if_there(path: &Path) -> io::Result<()> {
     crash::point()?;
+    check(path)?;
     match fs::remove_file(path) {
         Ok(()) => path.parent().map_or(Ok(()), sync_dir),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -178,6 +197,7 @@ pub fn remove_if_there(path: &Path) -> io::Result<()> {
 /// fine.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     crash::point()?;
+    check(path)?;
     let removed = match path.is_file() {
         true => fs::remove_file(path),
         false => fs::remove_dir_all(path),

@@ -160,6 +160,16 @@ impl EngineKind {
         (self == Self::Store).then_some(store::FILE_FORMAT)
     }
 
+    /// The file that an open engine keeps open.
+    fn open_file(self, dir: &Path) -> Option<std::path::PathBuf> {
+        match self {
+            Self::Sled => Some(dir.join("db")),
+            Self::Redb => Some(dir.join(redb::FILE)),
+            Self::Store => Some(store::Store::file(dir)),
+            Self::Memory => None,
+        }
+    }
+
     /// The name used on the command line, in directory names and in messages.
     pub fn name(self) -> &'static str {
         match self {
@@ -347,7 +357,7 @@ pub fn open_with(
     index: IndexPolicy,
 ) -> Result<Arc<dyn Engine>, EngineError> {
     let name = options.kind.name();
-    std::fs::create_dir_all(dir).map_err(|error| EngineError::io(name, dir, "create", &error))?;
+    files::create_dir_all(dir).map_err(|error| EngineError::io(name, dir, "create", &error))?;
     let found = format::check(dir, options.kind)?;
     let engine = open_files(dir, options, found, index)?;
     match found {

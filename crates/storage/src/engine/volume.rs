@@ -91,7 +91,8 @@ impl Volume {
         spare: fn(Self) -> u64,
     ) -> Result<(), EngineError> {
         const PLACE: &str = "engine directory";
-        let volume = Self::of(path)
+        let volume = rusd_held::check(path)
+            .and_then(|()| Self::of(path))
             .map_err(|error| EngineError::io(PLACE, path, "measure the free space", &error))?;
         let (free, spare) = (volume.free_bytes, spare(volume));
         if free >= bytes.saturating_add(spare) {

@@ -13,6 +13,7 @@ fn facts(bits: u8) -> Facts {
     Facts {
         takes_entries: bits & 1 != 0,
         revision: FLOOR - i64::from(bits & 2 != 0),
+        lacks_files: bits & 32 != 0,
         has_auth: bits & 4 != 0,
         others_may_commit: bits & 8 != 0,
     }
@@ -55,6 +56,25 @@ fn no_call_gets_keys_from_a_state_that_may_be_stale() {
 #[test]
 fn a_cluster_whose_logs_have_all_paused_can_still_be_saved() {
     assert!(answers_alone(AnyRpc::Etcd(Rpc::Snapshot), FLOOR, &facts(0)));
+}
+
+#[test]
+fn missing_files_add_only_a_login_and_a_snapshot_and_only_without_a_working_leader() {
+    let added = |bits| {
+        let answers = |rpc, bits| answers_alone(rpc, FLOOR, &facts(bits));
+        Vec::from_iter(calls().filter(|it| answers(*it, bits | 32) != answers(*it, bits)))
+    };
+    let login = AnyRpc::Etcd(Rpc::Authenticate);
+    assert!(added(4).len() == 2 && added(4).contains(&AnyRpc::SNAPSHOT));
+    assert_eq!(added(4 | 2), [login]);
+    assert_eq!(added(4 | 8), []);
+}
+
+#[test]
+fn the_newest_frozen_member_sends_the_snapshot() {
+    let peers = [(MemberId(1), 8), (MemberId(2), 9), (MemberId(3), 6)];
+    assert_eq!(newer_peer(peers.into_iter(), 7), Some(MemberId(2)));
+    assert_eq!(newer_peer(peers.into_iter(), 9), None);
 }
 
 #[test]

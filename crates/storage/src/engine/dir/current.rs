@@ -15,11 +15,12 @@ const UNFINISHED: &str = "UNFINISHED";
 
 /// Creates the directory of an engine that is yet to be filled.
 pub(super) fn begin(dir: &Path) -> Result<(), EngineError> {
-    fs::create_dir(dir)
+    files::create_dir(dir)
         .and_then(|()| files::create(&dir.join(UNFINISHED)))
         .and_then(|_empty| files::sync_dir(dir))
         .map_err(|error| {
-            let _left = files::remove_if_there(&dir.join(UNFINISHED)).and(fs::remove_dir(dir));
+            let _left = files::remove_if_there(&dir.join(UNFINISHED))
+                .and(rusd_held::check(dir).and_then(|()| fs::remove_dir(dir)));
             io_error(dir, "create", &error)
         })
 }

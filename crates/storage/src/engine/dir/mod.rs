@@ -121,6 +121,12 @@ fn remove(dir: &Path, engine: &dyn Engine) -> Result<(), EngineError> {
     closed
 }
 
+fn hold(dir: &Path, kind: EngineKind) -> io::Result<()> {
+    rusd_held::hold(dir)?;
+    kind.open_file(dir)
+        .map_or(Ok(()), |it| rusd_held::hold(&it))
+}
+
 fn io_error(path: &Path, action: &str, error: &io::Error) -> EngineError {
     EngineError::io("engine directory", path, action, error)
 }
@@ -313,6 +319,11 @@ impl EngineDir {
         self.base.join(self.live.lock().name.to_string())
     }
 
+    /// Has the member's [watch](rusd_held::Watch) cover the live engine. It then follows each switch.
+    pub fn hold_live(&self) -> io::Result<()> {
+        hold(&self.engine_dir(), self.options.kind)
+    }
+
     /// Drops the live engine's files from the kernel's page cache, so that reads ask the disk.
     pub(crate) fn forget_cached(&self) -> Result<(), EngineError> {
         let dir = self.engine_dir();
@@ -380,12 +391,22 @@ impl EngineDir {
         let on_full = self.on_full.get();
         on_full.inspect(|repeat| rewrite.engine.on_full(repeat));
         rewrite.engine.persist()?;
+        rusd_held::wait(&self.base)
+            .and_then(|()| hold(&rewrite.dir, rewrite.name.kind))
+            .map_err(|error| io_error(&rewrite.dir, "examine", &error))?;
         // Readers of the live engine must not wait for space too, so each attempt takes the lock anew.
         let name = || {
             let live = self.live.lock();
             current::write(&self.base, &rewrite.name).map(|()| live)
         };
         let mut named = name();
+        // One copy of `CURRENT` may name the new engine already, so the old one must not continue.
+        if named.is_err()
+            && rusd_held::check(&self.base).is_err()
+            && rusd_held::wait(&self.base).is_ok()
+        {
+            named = name();
+        }
         if let (Err(EngineError::Full { .. }), Some(repeat)) = (&named, on_full) {
             let _also_in_named = repeat(&mut || {
                 named = name();
@@ -403,8 +424,10 @@ impl EngineDir {
                 engine: rewrite.engine,
             },
         );
+        let dir = self.base.join(old.name.to_string());
+        rusd_held::release(&dir);
         Ok(Retired {
-            dir: self.base.join(old.name.to_string()),
+            dir,
             engine: old.engine,
         })
     }

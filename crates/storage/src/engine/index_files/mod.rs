@@ -31,7 +31,6 @@ mod merge;
 mod tests;
 
 use std::fmt::Display;
-use std::fs;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -244,7 +243,7 @@ impl IndexFiles {
     /// Creates the index of an empty engine.
     fn create(&self) -> io::Result<Journal> {
         let (sum, next_journal) = (0, 1);
-        fs::create_dir(&self.dir)?;
+        files::create_dir(&self.dir)?;
         self.dir.parent().map_or(Ok(()), files::sync_dir)?;
         BaseWriter::create(&self.dir, Head { sum, next_journal })?.finish()?;
         Journal::create(&self.dir, next_journal, sum, self.policy.journal_bytes)

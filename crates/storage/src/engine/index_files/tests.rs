@@ -1,6 +1,7 @@
 //! A store opened from the index must equal one opened by a scan, whatever has happened to the files.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::fs;
 use std::sync::Arc;
 
 use bytes::Bytes;

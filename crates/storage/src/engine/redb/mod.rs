@@ -46,7 +46,7 @@ use super::{
 const NAME: &str = "redb";
 
 /// The file, in the engine's directory.
-const FILE: &str = "data.redb";
+pub(super) const FILE: &str = "data.redb";
 
 /// All logical trees are in this table.
 const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rusd");

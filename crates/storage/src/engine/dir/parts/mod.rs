@@ -221,7 +221,7 @@ impl Parts {
             return Ok(at - 1);
         }
         let start = before.map_or_else(|| Tree::KvRev.range().0, |before| before.end.clone());
-        fs::create_dir_all(&self.dir)?;
+        files::create_dir_all(&self.dir)?;
         self.last_number += 1;
         if self.dir.join(part::name(self.last_number)).try_exists()? {
             self.last_number = list::highest_number(&self.dir)?.max(self.last_number) + 1;
@@ -486,7 +486,7 @@ impl SealedParts {
             }
         }
         result?;
-        fs::create_dir_all(dir)
+        files::create_dir_all(dir)
             .and_then(|()| list::write(dir, &self.checkpoint, &self.parts))
             .map_err(|error| io_error(dir, "write the list of parts in", &error))
     }
