@@ -100,6 +100,9 @@ impl Writer {
     }
 
     pub(super) fn begin_copy(&mut self, purpose: Purpose) {
+        if let Err(error) = self.check_files() {
+            return self.core.copy_refused(error.to_string());
+        }
         if let Err(error) = self.check_room() {
             tracing::warn!(%error, "skipped an automatic defragmentation; free disk space, then run `etcdctl defrag`");
             return self.core.copy_refused(error.to_string());
