@@ -591,7 +591,7 @@ impl StableEntries for EngineEntries {
     }
 }
 
-/// raft-engine wants room for more than the segment being written.
+/// A purge may copy entries, so it waits for a third segment unless the disk is short of space.
 fn purge_threshold(config: &LogConfig) -> u64 {
     let two_segments = config.segment_bytes.saturating_mul(2);
     config.purge_threshold_bytes.max(two_segments)
@@ -619,7 +619,8 @@ fn open_engine(
         batch_compression_threshold: compression::threshold(compresses),
         compression_level: Some(compression::ACCELERATION),
         target_file_size: ReadableSize(config.segment_bytes),
-        purge_threshold: ReadableSize(purge_threshold(config)),
+        // The least that it accepts. `LogWriter::purge` applies the configured one.
+        purge_threshold: ReadableSize(config.segment_bytes),
         // Recycled files may leave holes in the numbering after a crash, which would hide a missing segment.
         enable_log_recycle: false,
         ..Config::default()

@@ -9,6 +9,7 @@ use super::verify::segments;
 use super::writer::failed;
 use super::{LogError, LogWriter, REGION, RaftEntry};
 use flume::RecvTimeoutError;
+use raft_engine::internals::LogQueue;
 use rusd_messages::RaftStatus;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -24,6 +25,15 @@ const SAMPLES_MAX: u64 = 128;
 impl LogWriter {
     /// Removes segments that truncation has emptied. May take a while; runs beside writes.
     pub fn purge(&self) -> Result<(), LogError> {
+        self.purge_for(false)
+    }
+
+    /// A short disk keeps no empty segment. Otherwise writes could wait for space that only further writes free.
+    fn purge_for(&self, is_short: bool) -> Result<(), LogError> {
+        let (first, last) = self.engine.file_span(LogQueue::Append);
+        if !is_short && last - first < self.kept_segments {
+            return Ok(());
+        }
         self.engine
             .purge_expired_files()
             .map(|_regions_with_much_left| ())
@@ -105,7 +115,7 @@ impl Purger {
                         }
                     }
                     if !status.vitals.lacks_files.get()
-                        && let Err(error) = writer.purge()
+                        && let Err(error) = writer.purge_for(status.retained_bytes_max().is_some())
                     {
                         failed(&error);
                     }
@@ -156,6 +166,27 @@ mod tests {
             writer.write(&append).unwrap();
             assert!(!writer.entries_fit(95_000));
             assert!(writer.entries_fit(105_000));
+        }
+    }
+
+    #[test]
+    fn only_a_short_disk_loses_its_last_empty_segment() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = LogConfig::new(dir.path());
+        (config.segment_bytes, config.purge_threshold_bytes) = (1 << 20, 0);
+        let mut writer = Log::open(config).unwrap().writer();
+        let mut append = Append::default();
+        append.entries.push(Entry {
+            index: 1,
+            data: vec![7; 1 << 20].into(),
+            ..Entry::default()
+        });
+        writer.write(&append).unwrap();
+        (append.entries, append.truncate) = (Vec::new(), Some(Truncated { index: 1, term: 0 }));
+        writer.write(&append).unwrap();
+        for (is_short, left) in [(false, 2), (true, 1)] {
+            writer.purge_for(is_short).unwrap();
+            assert_eq!(segments(dir.path(), ".raftlog").unwrap().len(), left);
         }
     }
 

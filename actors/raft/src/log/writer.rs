@@ -114,6 +114,8 @@ pub struct LogWriter {
     compresses: bool,
     /// Whether a purge may copy compressed entries without compression.
     pub(super) expands: bool,
+    /// No purge is due while the log has at most so many segments.
+    pub(super) kept_segments: u64,
     batch: LogBatch,
     member: Member,
 }
@@ -136,6 +138,7 @@ impl LogWriter {
             fsync: log.config.fsync,
             compresses: log.compresses,
             expands: log.may_be_compressed() && !log.compresses,
+            kept_segments: super::purge_threshold(&log.config) / log.config.segment_bytes.max(1),
             member: log.member.clone(),
             batch: LogBatch::default(),
         }
@@ -228,6 +231,7 @@ impl LogWriter {
             fsync: self.fsync,
             compresses: self.compresses,
             expands: self.expands,
+            kept_segments: self.kept_segments,
             member: self.member.clone(),
             batch: LogBatch::default(),
         }
