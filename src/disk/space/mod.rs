@@ -202,6 +202,8 @@ struct Capacity {
     now: u64,
     /// Once housekeeping has given way.
     eventually: u64,
+    /// There is enough to spare that a full member does not flap if it resumes.
+    has_room: bool,
 }
 
 /// What a file system holds besides live data.
@@ -221,17 +223,27 @@ struct Spare {
     own: u64,
 }
 
-fn capacity(volume: Volume, spare: Spare) -> Capacity {
+fn capacity(volume: Volume, spare: Spare, in_cluster: bool) -> Capacity {
+    let floor = volume.floor_bytes();
+    // Deletes must be able to end the refusals. They free only a part of the member's own data, and none for the log.
+    let (reserve, spare_for_data, spare_for_log) = match in_cluster {
+        true => (
+            volume.cluster_reserve_bytes(spare.own),
+            floor.min(spare.own / 8),
+            1,
+        ),
+        false => (volume.write_reserve_bytes(spare.own), floor, floor),
+    };
     // The log cannot use the engine's unused pages.
-    let for_log = |free: u64| free.saturating_sub(volume.floor_bytes());
+    let for_log = |free: u64| free.saturating_sub(floor);
     let for_data = |free: u64| {
-        (free + spare.copies + spare.reusable)
-            .saturating_sub(volume.write_reserve_bytes(spare.own) + spare.for_rewrite)
+        (free + spare.copies + spare.reusable).saturating_sub(reserve + spare.for_rewrite)
     };
     let (free, freed) = (volume.free_bytes, volume.free_bytes + spare.housekeeping);
     Capacity {
         now: for_data(free).min(for_log(free)),
         eventually: for_data(freed).min(for_log(freed + spare.copies + spare.cycling)),
+        has_room: for_data(free) >= spare_for_data && for_log(free) >= spare_for_log,
     }
 }
 
@@ -268,8 +280,8 @@ impl Space {
         fallen.max(unused.unwrap_or(disk.saturating_sub(2 * logical)))
     }
 
-    /// Judges this member's own disks.
-    fn measured(&mut self, now_ms: u64, usage: &Usage) -> Verdict {
+    /// Judges this member's own disks. Deletes grow sled's file, so it keeps the reserve of a single member.
+    fn measured(&mut self, now_ms: u64, usage: &Usage, in_cluster: bool) -> Verdict {
         self.has_failed = false;
         let reusable = self.reusable_bytes(usage);
         let incoming = incoming_bytes(usage, reusable);
@@ -301,8 +313,10 @@ impl Space {
             own: usage.engine_bytes + usage.copies_bytes + usage.checkpoint_bytes + shared.own,
             ..shared
         };
-        let of_storage = capacity(storage, in_storage);
-        let of_log = usage.log.map_or(of_storage, |log| capacity(log, in_log));
+        let of_storage = capacity(storage, in_storage, in_cluster && usage.reuses_space);
+        let of_log = usage
+            .log
+            .map_or(of_storage, |log| capacity(log, in_log, in_cluster));
         let (for_storage, for_log) = usage.wanted_bytes(self.is_short);
         self.is_short = storage.free_bytes < for_storage || log.free_bytes < for_log;
         // Files change while they are measured, so one measurement proves nothing.
@@ -317,7 +331,7 @@ impl Space {
         Verdict {
             is_short: self.is_short,
             is_full: is_tight && was_tight || is_stuck,
-            has_room: of_storage.now >= storage.floor_bytes() && of_log.now >= log.floor_bytes(),
+            has_room: of_storage.has_room && of_log.has_room,
             // Each byte goes to the log and to the engine, and a purge of the log may copy it.
             budget_bytes: admitted.min(usage.certain_bytes()).div_ceil(3),
             kept_bytes_max: log.reserve_bytes(),

@@ -109,7 +109,6 @@ impl Space {
         spending: Spending,
         peers: Peers,
     ) -> Plan {
-        let verdict = self.measured(now_ms, usage);
         let before = self.previous.unwrap_or(Previous {
             lacked_room: false,
             granted_bytes: spending.left,
@@ -117,6 +116,7 @@ impl Space {
         });
         // Nobody could replace a sole voter, so it never pauses.
         let may_pause = peers.all_report && (peers.voters > 0 || !peers.is_voter);
+        let verdict = self.measured(now_ms, usage, may_pause);
         let is_exhausted = may_pause && (usage.is_exhausted() || spending.is_blocked);
         let refused_ms = peers.snapshot_refused_ms.filter(|_| may_pause);
         let lacks_room = verdict.is_full

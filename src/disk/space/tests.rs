@@ -26,8 +26,8 @@ fn usage(free: u64, engine: u64, checkpoint: u64, log: u64) -> Usage {
 
 /// Short, full, and whether writes are admitted, once the measurement has been confirmed.
 fn settle(space: &mut Space, usage: Usage) -> (bool, bool, bool) {
-    space.measured(0, &usage);
-    let verdict = space.measured(0, &usage);
+    space.measured(0, &usage, false);
+    let verdict = space.measured(0, &usage, false);
     (verdict.is_short, verdict.is_full, verdict.budget_bytes > 0)
 }
 
@@ -40,7 +40,10 @@ fn the_wanted_space_ends_a_shortage() {
         let (wanted, _) = usage.wanted_bytes(true);
         for free_bytes in [10 * MB, wanted - 1, wanted] {
             usage.storage.free_bytes = free_bytes;
-            assert_eq!(space.measured(0, &usage).is_short, free_bytes < wanted);
+            assert_eq!(
+                space.measured(0, &usage, false).is_short,
+                free_bytes < wanted
+            );
         }
     }
 }
@@ -48,7 +51,7 @@ fn the_wanted_space_ends_a_shortage() {
 #[test]
 fn p11_the_retained_log_can_be_copied() {
     let retained = |free| {
-        let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100));
+        let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100), false);
         verdict.retained_bytes_max
     };
     assert_eq!([100, 12, 0].map(retained), [100 * MB / 8, 3 * MB / 2, 0]);
@@ -68,7 +71,11 @@ fn p11_housekeeping_gives_way_and_never_raises_the_alarm() {
     // Writes wait until it has given way.
     assert_eq!(settle(space, usage(5, 300, 300, 195)), (true, false, false));
     assert_eq!(settle(space, usage(90, 300, 0, 410)), (true, false, false));
-    assert!(space.measured(GIVE_WAY_MS, &usage(90, 300, 0, 410)).is_full);
+    assert!(
+        space
+            .measured(GIVE_WAY_MS, &usage(90, 300, 0, 410), false)
+            .is_full
+    );
     assert_eq!(settle(space, usage(250, 520, 0, 30)), (true, false, true));
     assert_eq!(settle(space, usage(470, 300, 0, 30)), (false, false, true));
 }
@@ -81,7 +88,7 @@ fn data_that_does_not_fit_is_refused_until_it_is_compacted() {
             unused_bytes,
             ..usage(95, 675, 0, 30)
         };
-        assert!(!space.measured(0, &full).is_full);
+        assert!(!space.measured(0, &full, false).is_full);
         assert_eq!(settle(space, full), (true, true, false));
         // The engine's file does not shrink.
         let logical_bytes = 500 * MB;
@@ -90,7 +97,7 @@ fn data_that_does_not_fit_is_refused_until_it_is_compacted() {
             ..full
         };
         assert_eq!(settle(space, compacted), (true, false, true));
-        assert!(space.measured(0, &compacted).has_room);
+        assert!(space.measured(0, &compacted, false).has_room);
         // Unused pages do not help the log.
         let storage = usage(2, 0, 0, 0).storage;
         let no_log = Usage {
@@ -151,7 +158,7 @@ fn the_engine_is_asked_to_persist_before_any_write_waits_for_it() {
             unpersisted_bytes,
             ..usage(500, 200, 0, 100)
         };
-        let verdict = Space::new(10 * MB).measured(0, &usage);
+        let verdict = Space::new(10 * MB).measured(0, &usage, false);
         let waits = verdict.budget_bytes == 0 || unpersisted_bytes > verdict.unpersisted_bytes_max;
         assert!(!verdict.is_short && (verdict.wants_persist || !waits));
         assert_eq!(verdict.wants_persist, unpersisted_bytes > 60 * MB);
@@ -179,8 +186,12 @@ fn an_engine_that_is_removed_and_still_open_raises_no_alarm() {
     assert_eq!(settle(space, rewritten), (true, false, true));
     assert_eq!(settle(space, usage(35, 100, 0, 30)), (true, false, false));
     // If the space does not come back, something else has taken it.
-    space.measured(RELEASE_MS, &usage(35, 100, 0, 30));
-    assert!(space.measured(RELEASE_MS, &usage(35, 100, 0, 30)).is_full);
+    space.measured(RELEASE_MS, &usage(35, 100, 0, 30), false);
+    assert!(
+        space
+            .measured(RELEASE_MS, &usage(35, 100, 0, 30), false)
+            .is_full
+    );
 }
 
 #[test]
@@ -228,5 +239,21 @@ fn little_data_needs_little_reserve_on_a_shared_disk() {
     ] {
         let settled = settle(&mut Space::new(32 * MB), shared(free, engine));
         assert_eq!(settled, (true, !fits, fits));
+    }
+}
+
+#[test]
+fn a_member_of_a_cluster_writes_with_50_mb_free_and_resumes_after_a_compaction() {
+    let space = &mut Space::new(32 * MB);
+    for (free, engine, logical, fits) in [(50, 1, 1, true), (34, 17, 17, false), (34, 17, 1, true)]
+    {
+        let mut usage = usage(free, engine, 0, 2);
+        (usage.storage.total_bytes, usage.logical_bytes) = (100_000 * MB, logical * MB);
+        space.measured(0, &usage, true);
+        let verdict = space.measured(0, &usage, true);
+        assert_eq!(
+            [!verdict.is_full, verdict.has_room, verdict.budget_bytes > 0],
+            [fits; 3]
+        );
     }
 }

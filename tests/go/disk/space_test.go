@@ -4,6 +4,7 @@ import (
 	"crypto/sha3"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -166,4 +167,62 @@ func TestFollowerWithoutSpace(t *testing.T) {
 		put(t, follower, "after", h.Patience)
 		put(t, leader, "after", h.Patience)
 	})
+}
+
+// TestClusterFillsItsOwnDisks writes without a quota until no quorum has room. Deletes and a compaction restore service.
+func TestClusterFillsItsOwnDisks(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		type disk struct{ size, free int }
+		for _, engine := range h.Size([]string{"store"}, engines) {
+			for _, it := range h.Size([]disk{{256, 40}}, []disk{{256, 40}, {256, 255}, {2048, 120}}) {
+				t.Run(fmt.Sprintf("%s-%d-of-%d-MiB", engine, it.free, it.size), func(t *testing.T) {
+					clusterFillsItsOwnDisks(t, engine, it.size*mib, it.free*mib)
+				})
+			}
+		}
+	})
+}
+
+func clusterFillsItsOwnDisks(t *testing.T, engine string, diskBytes, freeBytes int) {
+	var kinds []h.Options
+	for range 3 {
+		v := namespace.Mount(t, filepath.Join(t.TempDir(), "data"), uint64(diskBytes))
+		h.Check(t, exec.Command("fallocate", "-l", fmt.Sprint(diskBytes-freeBytes), filepath.Join(v.Dir, "other")).Run())
+		kinds = append(kinds, h.Options{Bin: h.SubjectBin(), Flags: []string{"--data-dir=" + v.Dir}})
+	}
+	c := h.Need(h.StartCluster(kinds, "--storage-engine="+engine, "--quota-backend-bytes=-1"))(t)
+	t.Cleanup(c.Close)
+	first, written := c.Members[0], 0
+	client := kv(t, first.Server)
+	// A call can fail while members pause and hand over. Each of these can be repeated.
+	h.Check(t, h.UntilDone(h.Patience, func() (int64, error) {
+		for {
+			if _, err := putLarge(t, client, written, written); err == nil {
+				written++
+			} else if strings.Contains(err.Error(), "database space exceeded") {
+				return 0, nil
+			} else {
+				return int64(written), err
+			}
+		}
+	}))
+	t.Logf("%d MB fit", written*largeBytes/1e6)
+	h.Check(t, h.Until(h.Patience, func() error {
+		deleted, err := client.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+		if err == nil {
+			_, err = client.Compact(t.Context(), &pb.CompactionRequest{Revision: deleted.Header.Revision, Physical: true})
+		}
+		if err != nil && strings.Contains(err.Error(), "has been compacted") {
+			return nil
+		}
+		return err
+	}))
+	for _, m := range c.Members {
+		if engine == "sled" {
+			h.Need(maintenance(t, m.Server).Defragment(t.Context(), &pb.DefragmentRequest{}))(t)
+		}
+	}
+	for n := range written / 2 {
+		put(t, c.Members[n%3], fmt.Sprint("after", n), h.Patience)
+	}
 }

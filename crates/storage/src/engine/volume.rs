@@ -63,6 +63,11 @@ impl Volume {
         (2 * self.floor_bytes() + own_bytes / 8).min(self.reserve_bytes())
     }
 
+    /// The same in a cluster. A member there pauses its log before its disk fills, so it needs one floor less.
+    pub fn cluster_reserve_bytes(self, own_bytes: u64) -> u64 {
+        (self.floor_bytes() + own_bytes / 8).min(self.reserve_bytes())
+    }
+
     /// The space that the backup's temporary files leave free.
     pub fn temporary_margin_bytes(self) -> u64 {
         self.margin_bytes() + self.floor_bytes()
