@@ -7,6 +7,8 @@
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
 #   scripts/bench-cluster.sh -only gaps -kills 20 -keys 1000    how long nobody can write when the leader goes
 #   scripts/bench-cluster.sh faults -only 'starved|killed'      a sick member or a lost leader; -h lists the cases
+#   scripts/bench-cluster.sh faults -only leader-lost -members 5 -distance zones -flags --election-timeout=500
+#                                                               the leader's host is lost; needs root and nftables
 #   scripts/bench-cluster.sh compare                            faults under which clients fare worse than with etcd
 #   scripts/bench-cluster.sh membership -keys 1000000           rusd only: the aims of --auto-membership
 #   scripts/bench-cluster.sh -only 'sizes|joins|away' -keys 1000000
@@ -21,6 +23,10 @@ export RUSD_BIN ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
 [[ -x "$ETCD_BIN" ]] || scripts/go-tools.sh
 cd tests/go
 [[ ${1:-} != compare ]] || exec go run ./bench compare-faults "${@:2}"
+# The case leader-lost and -distance need a network of their own, and root. The build may need the host's network.
+if [[ ${1:-} == faults && $EUID == 0 ]] && unshare --mount --net nft list tables && command -v ip >/dev/null; then
+    exec go run -exec 'unshare --mount --net' ./bench "$@"
+fi
 # The case follower-full mounts a tmpfs. Where namespaces are forbidden, the other cases still run.
 if [[ ${1:-} == faults ]] && unshare --map-root-user --mount true; then
     exec unshare --map-root-user --mount go run ./bench "$@"

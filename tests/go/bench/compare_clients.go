@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -26,17 +27,22 @@ const (
 	requestEvery = 200 * time.Millisecond
 	// keptTTL is that of the leases that are kept alive. The leases of locks outlast the run.
 	keptTTL, lockTTL = 10, 600
-	dataPrefix       = "/data/"
+	// Each client also keeps bulkLeases on one stream. They are due together at second 16, when the faults have begun.
+	// A server that renews them slowly loses the short lease behind them. A shorter TTL costs more CPU.
+	bulkLeases, bulkTTL = 200, 48
+	dataPrefix          = "/data/"
 )
 
 // application uses etcd's Go client, and adds no retries. It starts with a watch, a kept lease and a waiting Lock call
 // at each of its endpoints. A single stream would meet the faulty member only by chance.
 type application struct {
 	*clientv3.Client
-	name       string
-	locks      lockpb.LockClient
-	lockLease  int64
-	waiters    []*lockWaiter
+	name      string
+	locks     lockpb.LockClient
+	lockLease int64
+	waiters   []*lockWaiter
+	// renewers has a keep-alive stream for the ID of each member.
+	renewers   map[uint64]clientv3.Lease
 	lostLeases atomic.Int64
 
 	mu sync.Mutex
@@ -70,6 +76,7 @@ func startApplication(ctx context.Context, name string, members []*harness.Membe
 		return nil, err
 	}
 	a := &application{Client: client, name: name, locks: lockpb.NewLockClient(client.ActiveConnection()), calls: map[string]localCall{}, errors: map[string]int{}}
+	a.renewers = map[uint64]clientv3.Lease{}
 	reached := map[uint64]bool{}
 	err = harness.Until(localDeadline, func() error {
 		response, err := a.Get(ctx, name)
@@ -126,20 +133,47 @@ func (a *application) startWatch(ctx context.Context, _ *grpc.ClientConn) error 
 }
 
 func (a *application) keepLease(ctx context.Context, direct *grpc.ClientConn) error {
-	id, err := grantLease(ctx, direct, keptTTL)
-	if err != nil {
-		return err
+	renewer := clientv3.NewLease(a.Client)
+	member, err := a.grantAndRenew(ctx, direct, renewer, keptTTL)
+	a.renewers[member] = renewer
+	return err
+}
+
+// keepBulkLeases uses the stream at a given member, so that both sides meet the same faults.
+func (a *application) keepBulkLeases(ctx context.Context, m *harness.Member) error {
+	renewer := a.renewers[m.ID]
+	if renewer == nil {
+		return fmt.Errorf("no keep-alive stream has reached %s", m.Name)
 	}
-	renewals, err := clientv3.NewLease(a.Client).KeepAlive(ctx, clientv3.LeaseID(id))
-	if err != nil || <-renewals == nil {
-		return fmt.Errorf("the lease was not renewed: %v", err)
+	var granting sync.WaitGroup
+	errs := make([]error, bulkLeases)
+	for i := range errs {
+		granting.Go(func() { _, errs[i] = a.grantAndRenew(ctx, m.Conn, renewer, bulkTTL) })
+	}
+	granting.Wait()
+	return cmp.Or(errs...)
+}
+
+// grantAndRenew grants a lease, and returns the ID of the member that has renewed it first.
+func (a *application) grantAndRenew(ctx context.Context, direct *grpc.ClientConn, renewer clientv3.Lease, ttl int64) (uint64, error) {
+	id, err := grantLease(ctx, direct, ttl)
+	if err != nil {
+		return 0, err
+	}
+	renewals, err := renewer.KeepAlive(ctx, clientv3.LeaseID(id))
+	if err != nil {
+		return 0, err
+	}
+	renewal := <-renewals
+	if renewal == nil {
+		return 0, errors.New("the lease was not renewed")
 	}
 	go func() {
 		for range renewals {
 		}
 		a.lostLeases.Add(1)
 	}()
-	return nil
+	return renewal.GetMemberId(), nil
 }
 
 func (a *application) startWaiter(ctx context.Context, direct *grpc.ClientConn) error {

@@ -26,7 +26,10 @@ type faultComparison struct {
 	seed      uint64
 	flags     []string
 	dir       string
+	distance  string
 	p99Margin time.Duration
+	// slots has an element for each running trial.
+	slots chan struct{}
 	// starting lets one trial at a time start its clusters, which takes more CPU than running them.
 	starting sync.Mutex
 }
@@ -37,14 +40,18 @@ func compareFaults(args []string) error {
 	only := fs.String("only", "", "regular expression of the schedules to run")
 	seed := fs.Uint64("seed", 1, "chooses the further pairs, the times of faults and the order of requests")
 	further := fs.Int("pairs", 8, "further pairs that the seed chooses")
-	parallel := fs.Int("parallel", min(2*runtime.NumCPU(), 8), "schedules at once; each needs about 1 GB of memory")
+	parallel := fs.Int("parallel", min(2*runtime.NumCPU(), 8), "runs at once; each needs about 1 GB of memory")
 	flags := fs.String("flags", "", "flags for both servers, separated by spaces")
+	apart := fs.String("distance", "2ms/0s/4ms", distanceSyntax)
 	dir := fs.String("dir", "", "directory for the scores and logs of each run (default: a new temporary one)")
 	p99Margin := fs.Duration("p99-margin", defaultP99Margin, "a smaller difference in the p99 does not count; raise it for a debug build")
 	onlyLists := fs.Bool("list", false, "print the schedules, and run nothing")
 	fs.Parse(args)
 	if fs.NArg() > 0 || *parallel < 1 || *further < 0 {
 		return fmt.Errorf("invalid arguments %q: give only flags, with -parallel at least 1 and -pairs at least 0", args)
+	}
+	if _, err := parseDistance(*apart); err != nil {
+		return err
 	}
 	names := defaultSchedules(*seed, *further)
 	if *chosen != "" {
@@ -64,12 +71,12 @@ func compareFaults(args []string) error {
 		fmt.Println(strings.Join(names, "\n"))
 		return nil
 	}
-	c := &faultComparison{seed: *seed, flags: strings.Fields(*flags), dir: *dir, p99Margin: *p99Margin}
+	c := &faultComparison{seed: *seed, flags: strings.Fields(*flags), dir: *dir, distance: *apart, p99Margin: *p99Margin, slots: make(chan struct{}, *parallel)}
 	if err := c.prepare(); err != nil {
 		return err
 	}
-	fmt.Printf("%s against %s\n%s. Seed %d, %d schedules, %d at once, flags %q, p99 margin %v. Scores and logs: %s\n\n",
-		harness.SubjectBin(), harness.EtcdBin(), machine(), c.seed, len(names), *parallel, *flags, c.p99Margin, c.dir)
+	fmt.Printf("%s against %s\n%s. Seed %d, %d schedules, %d runs at once, distance %s, flags %q, p99 margin %v. Scores and logs: %s\n\n",
+		harness.SubjectBin(), harness.EtcdBin(), machine(), c.seed, len(names), *parallel, c.distance, *flags, c.p99Margin, c.dir)
 	return c.runAll(names, *parallel)
 }
 
@@ -77,9 +84,9 @@ func (c *faultComparison) prepare() (err error) {
 	if os.Getuid() != 0 {
 		return errors.New("the comparison creates namespaces: run it as root")
 	}
-	for _, program := range []string{"nft", "ip", "tc", "setpriv", harness.SubjectBin(), harness.EtcdBin()} {
+	for _, program := range []string{"nft", "ip", "tc", "setpriv", "mkfs.ext4", harness.SubjectBin(), harness.EtcdBin()} {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%w: install nftables, iproute2 and util-linux, and check RUSD_BIN and ETCD_BIN", err)
+			return fmt.Errorf("%w: install nftables, iproute2, e2fsprogs and util-linux, and check RUSD_BIN and ETCD_BIN", err)
 		}
 	}
 	if c.dir == "" {
@@ -121,25 +128,40 @@ func (c *faultComparison) runAll(names []string, parallel int) error {
 func (c *faultComparison) decide(name string) (v verdict, details []string) {
 	rules := criteria{c.p99Margin, excuseOf(harness.Must(parseSchedule(name, c.seed)))}
 	var trials []trial
-	var notes []string
-	for v == undecided {
-		path := filepath.Join(c.dir, fmt.Sprint(name, "-", len(trials)+1))
-		t := c.runTrial(name, path)
-		if err := os.WriteFile(path+".json", harness.Must(json.MarshalIndent(t, "", " ")), 0o644); err != nil {
-			notes = append(notes, err.Error())
-		}
-		trials = append(trials, t)
+	for more := firstRuns; more > 0; v, details, more = rules.judge(trials) {
+		trials = append(trials, c.runTrials(name, len(trials)+1, more)...)
+	}
+	for i, t := range trials {
 		if t.isInvalid() {
-			notes = append(notes, fmt.Sprintf("run %d is invalid: rusd %q, etcd %q", len(trials), t.Rusd.Invalid, t.Etcd.Invalid))
+			details = append(details, fmt.Sprintf("run %d is invalid: rusd %q, etcd %q", i+1, t.Rusd.Invalid, t.Etcd.Invalid))
 		}
 		if t.Etcd.Lost != nil {
-			notes = append(notes, fmt.Sprintf("run %d on etcd: %q", len(trials), t.Etcd.Lost))
-		}
-		if v, details = rules.judge(trials); v == worse {
-			notes = append(notes, "last run on rusd: "+t.Rusd.summary(), "last run on etcd: "+t.Etcd.summary())
+			details = append(details, fmt.Sprintf("run %d on etcd: %q", i+1, t.Etcd.Lost))
 		}
 	}
-	return v, append(details, notes...)
+	if last := trials[len(trials)-1]; v == worse {
+		details = append(details, "last run on rusd: "+last.Rusd.summary(), "last run on etcd: "+last.Etcd.summary())
+	}
+	return v, details
+}
+
+// runTrials uses all free slots, so that the last schedules do not leave the machine idle. It saves each trial's scores.
+func (c *faultComparison) runTrials(name string, firstNumber, count int) []trial {
+	var running sync.WaitGroup
+	trials := make([]trial, count)
+	for i := range trials {
+		c.slots <- struct{}{}
+		running.Go(func() {
+			path := filepath.Join(c.dir, fmt.Sprint(name, "-", firstNumber+i))
+			trials[i] = c.runTrial(name, path)
+			<-c.slots
+			if err := os.WriteFile(path+".json", harness.Must(json.MarshalIndent(trials[i], "", " ")), 0o644); err != nil {
+				fmt.Fprintln(os.Stderr, "bench:", err)
+			}
+		})
+	}
+	running.Wait()
+	return trials
 }
 
 // runTrial runs both sides at the same time, so that they share the machine's noise.
@@ -148,7 +170,7 @@ func (c *faultComparison) runTrial(name, path string) (t trial) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	run := func(server, bin string) observation {
-		o, err := side{name, c.seed, bin, c.flags, path + "-" + server, max(100*time.Millisecond, c.p99Margin/4)}.run(ctx, func() {
+		o, err := side{name, c.seed, bin, c.flags, c.distance, path + "-" + server, max(100*time.Millisecond, c.p99Margin/4)}.run(ctx, func() {
 			started.Done()
 			started.Wait()
 		})

@@ -32,6 +32,7 @@ var faultKinds = []faultKind{
 	{"slow-disk", "disk", delaySyncs(200 * time.Millisecond)},
 	{"very-slow-disk", "disk", delaySyncs(2 * time.Second)},
 	{"stalled-disk", "disk", delaySyncs(untilHealed)},
+	{"low-disk", "disk", fillDisk(50e6)},
 	{"nearly-full-disk", "disk", leaveFree(2 << 20)},
 	{"distant", "network", addRoundTrip(200 * time.Millisecond)},
 	{"narrow", "network", limitRate("400kbit")},
@@ -43,7 +44,7 @@ var faultKinds = []faultKind{
 	{"frozen", "process", freeze},
 	{"full-disk", "disk", leaveFree(0)},
 	{"restarted", "process", takeDown(stopGrace, 0)},
-	// etcd waits 7 s for its streams, and still votes meanwhile. rusd exits after 0.5 s. Both return at the same time,
+	// etcd waits 7 s for its streams, and still votes meanwhile. rusd ends them after 0.5 s. Both return at the same time,
 	// so a later SIGKILL would give etcd a shorter fault.
 	{"stopped", "process", takeDown(700*time.Millisecond, untilHealed)},
 	{"killed", "process", takeDown(0, untilHealed)},

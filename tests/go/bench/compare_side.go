@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -33,6 +34,7 @@ type side struct {
 	Seed     uint64
 	Bin      string
 	Flags    []string
+	Distance string
 	// Logs is the start of the paths of the members' logs.
 	Logs string
 	// HealthyMedianMax invalidates a run whose cluster is slow without a fault.
@@ -52,7 +54,8 @@ func (s side) run(ctx context.Context, ready func()) (o observation, err error) 
 	defer cancel()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", sideCommand)
-	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), "TMPDIR="+dir), &stderr, &sandbox
+	// Idle processors of the Go runtime spin. One is enough for this load, also in etcd.
+	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), "TMPDIR="+dir, "GOMAXPROCS=1"), &stderr, &sandbox
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
@@ -69,6 +72,7 @@ func (s side) run(ctx context.Context, ready func()) (o observation, err error) 
 }
 
 func runSide() error {
+	debug.SetGCPercent(400)
 	var s side
 	if err := enterSandbox(); err != nil {
 		return err
@@ -80,8 +84,14 @@ func runSide() error {
 	if err != nil {
 		return err
 	}
-	isRelayed := slices.ContainsFunc(faults, func(f scheduledFault) bool { return f.name == "distant" })
-	f, err := startFaulty(harness.Options{Bin: s.Bin, Flags: s.Flags}, faultyOptions{isRelayed: isRelayed, isIsolated: true})
+	latency, err := parseDistance(s.Distance)
+	if err != nil {
+		return err
+	}
+	f, err := startFaulty(harness.Options{Bin: s.Bin, Flags: s.Flags}, faultyOptions{
+		hasOwnNetwork: true, latency: *latency, isIsolated: true,
+		isRelayed: findFault(faults, "distant") >= 0, hasLargeDisks: findFault(faults, "low-disk") >= 0,
+	})
 	if err != nil {
 		return err
 	}
@@ -114,7 +124,14 @@ func (f *faulty) assignRoles() (applications []*application, err error) {
 		}
 		applications = append(applications, a)
 	}
-	return applications, nil
+	// Granted together, these leases have about the same age at a fault on both sides.
+	var granting sync.WaitGroup
+	errs := make([]error, len(applications))
+	for i, a := range applications {
+		granting.Go(func() { errs[i] = a.keepBulkLeases(f.ctx, f.Members[max(0, i-1)]) })
+	}
+	granting.Wait()
+	return applications, errors.Join(errs...)
 }
 
 // play runs the load and the faults. An error makes the scores invalid.

@@ -53,50 +53,76 @@ func TestInvalidSchedulesAreRejected(t *testing.T) {
 	}
 }
 
-func TestVerdicts(t *testing.T) {
-	run := func(metric string, rusd, etcd float64) trial {
-		scored := func(value float64) observation {
-			return observation{Scores: map[string]map[string]float64{"all": {metric: value}}}
-		}
-		return trial{scored(rusd), scored(etcd)}
+func scoredTrial(metric string, rusd, etcd float64) trial {
+	scored := func(value float64) observation {
+		return observation{Scores: map[string]map[string]float64{"all": {metric: value}}}
 	}
-	always := func(one trial) []trial { return slices.Repeat([]trial{one}, confirmingRuns) }
-	bad, invalid := run(stopSeconds, 9, 1), trial{Etcd: observation{Invalid: "no start"}}
+	return trial{scored(rusd), scored(etcd)}
+}
+
+func TestVerdicts(t *testing.T) {
+	run := scoredTrial
+	times := func(count int, one trial, then ...trial) []trial {
+		return append(slices.Repeat([]trial{one}, count), then...)
+	}
+	good, bad, bothBad := run(stopSeconds, 1, 1), run(stopSeconds, 9, 1), run(stopSeconds, 9, 9)
+	lease, invalid := run(lostLeases, 1, 0), trial{Etcd: observation{Invalid: "no start"}}
 	for name, c := range map[string]struct {
 		trials []trial
 		excuse excuse
 		want   verdict
 	}{
-		"better":                 {[]trial{run(stopSeconds, 1, 9)}, excusesNothing, noWorse},
-		"a slightly longer stop": {[]trial{run(stopSeconds, 3, 1)}, excusesNothing, noWorse},
-		"a longer stop":          {always(run(stopSeconds, 3.1, 1)), excusesNothing, worse},
-		"few more failures":      {[]trial{run(failedPercent, 44, 40)}, excusesNothing, noWorse},
-		"more failures":          {always(run(failedPercent, 1.5, 0)), excusesNothing, worse},
-		"only twice the p99":     {[]trial{run(p99Millis, 40, 4)}, excusesNothing, noWorse},
-		"only 50 ms more":        {[]trial{run(p99Millis, 390, 200)}, excusesNothing, noWorse},
-		"a higher p99":           {always(run(p99Millis, 410, 200)), excusesNothing, worse},
-		"an orphaned lock":       {always(run(orphanedLocks, 1, 0)), excusesNothing, worse},
-		"neither recovers":       {always(run(notRecovered, 1, 1)), excusesNothing, worse},
-		"one good run of rusd":   {[]trial{bad, bad, run(stopSeconds, 1, 1)}, excusesNothing, unconfirmed},
-		"overlapping ranges":     {[]trial{bad, run(stopSeconds, 20, 9)}, excusesNothing, unconfirmed},
-		"different metrics":      {[]trial{bad, run(lostLeases, 1, 0)}, excusesNothing, unconfirmed},
-		"never valid":            {[]trial{invalid, invalid, invalid}, excusesFailures, unknown},
-		"no valid confirmation":  {[]trial{bad, invalid, invalid, invalid}, excusesNothing, unknown},
-		"one invalid run":        {append([]trial{invalid}, always(bad)...), excusesNothing, worse},
-		"an exception":           {always(bad), excusesFailures, excepted},
-		"an excused delay":       {always(bad), excusesDelays, excepted},
-		"more than a delay":      {always(run(failedPercent, 5, 0)), excusesDelays, worse},
-		"a lasting exception":    {always(run(notRecovered, 1, 0)), excusesFailures, worse},
+		"better":                 {times(2, run(stopSeconds, 1, 9)), excusesNothing, noWorse},
+		"a slightly longer stop": {times(2, run(stopSeconds, 3, 1)), excusesNothing, noWorse},
+		"a longer stop":          {times(7, run(stopSeconds, 3.1, 1)), excusesNothing, worse},
+		"few more failures":      {times(2, run(failedPercent, 44, 40)), excusesNothing, noWorse},
+		"more failures":          {times(7, run(failedPercent, 1.5, 0)), excusesNothing, worse},
+		"only twice the p99":     {times(2, run(p99Millis, 40, 4)), excusesNothing, noWorse},
+		"only 50 ms more":        {times(2, run(p99Millis, 390, 200)), excusesNothing, noWorse},
+		"a higher p99":           {times(7, run(p99Millis, 410, 200)), excusesNothing, worse},
+		"an orphaned lock":       {times(7, run(orphanedLocks, 1, 0)), excusesNothing, worse},
+		"neither recovers":       {times(7, run(notRecovered, 1, 1)), excusesNothing, worse},
+		"one of six":             {times(1, bad, times(5, good)...), excusesNothing, unconfirmed},
+		"two of seven":           {times(2, bad, times(5, good)...), excusesNothing, unconfirmed},
+		"three of seven":         {[]trial{good, lease, good, good, good, lease, lease}, excusesNothing, worse},
+		"as bad in etcd":         {times(3, bad, bothBad, good), excusesNothing, unconfirmed},
+		"one outlier of etcd":    {times(6, bad, bothBad), excusesNothing, worse},
+		"different metrics":      {[]trial{bad, lease, bad, lease, good, good, good}, excusesNothing, unconfirmed},
+		"never valid":            {times(3, invalid), excusesFailures, unknown},
+		"no valid confirmation":  {times(2, bad, times(3, invalid)...), excusesNothing, unknown},
+		"one invalid run":        {times(1, invalid, times(7, bad)...), excusesNothing, worse},
+		"an exception":           {times(5, bad), excusesFailures, excepted},
+		"an excused delay":       {times(5, bad), excusesDelays, excepted},
+		"more than a delay":      {times(7, run(failedPercent, 5, 0)), excusesDelays, worse},
+		"a lasting exception":    {times(7, run(notRecovered, 1, 0)), excusesFailures, worse},
 		"a loss in any run":      {[]trial{{Rusd: observation{Invalid: "late", Lost: []string{"k"}}}}, excusesFailures, lostWrites},
 	} {
 		rules := criteria{defaultP99Margin, c.excuse}
 		for n := range c.trials {
-			if got, _ := rules.judge(c.trials[:n]); got != undecided {
+			if got, _, more := rules.judge(c.trials[:n]); got != undecided || more < 1 {
 				t.Errorf("%s: %q after only %d runs", name, got, n)
 			}
 		}
-		if got, details := rules.judge(c.trials); got != c.want {
+		if got, details, more := rules.judge(c.trials); got != c.want || more != 0 {
 			t.Errorf("%s: %q %q, want %q", name, got, details, c.want)
+		}
+	}
+}
+
+func TestOmittedRunsCannotChangeAVerdict(t *testing.T) {
+	rules := criteria{p99Margin: defaultP99Margin}
+	// Each bit says whether one side of one run loses a lease.
+	for bits := range 1 << (2 * runsMax) {
+		var trials []trial
+		for n := range runsMax {
+			trials = append(trials, scoredTrial(lostLeases, float64(bits>>n&1), float64(bits>>(runsMax+n)&1)))
+		}
+		got, runs := undecided, 0
+		for more := firstRuns; more > 0; got, _, more = rules.judge(trials[:runs]) {
+			runs += more
+		}
+		if want, _, _ := rules.judge(trials); runs > runsMax || runs > firstRuns && got != want {
+			t.Fatalf("%014b: %q after %d runs, and %q after all", bits, got, runs, want)
 		}
 	}
 }
@@ -152,6 +178,10 @@ func TestMissingWritesAreFound(t *testing.T) {
 func TestOnlyTheListedFaultsAreExceptions(t *testing.T) {
 	for name, want := range map[string]excuse{
 		"slow-disk@leader+nearly-full-disk@follower":           excusesDelays,
+		"stopped@other+low-disk@follower":                      excusesNothing,
+		"low-disk@leader+restarted@leader":                     excusesNothing,
+		"slow-disk@leader+low-disk@follower":                   excusesNothing,
+		"low-disk@leader+full-disk@other":                      excusesNothing,
 		"distant@leader+nearly-full-disk@leader":               excusesNothing,
 		"stopped@other+undialable@follower+restarted@follower": excusesFailures,
 		"stopped@other+restarted@follower+undialable@follower": excusesNothing,

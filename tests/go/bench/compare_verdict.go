@@ -2,15 +2,18 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 )
 
 const (
-	// confirmingRuns must all show a difference before it is reported.
+	// A schedule has firstRuns, and up to runsMax if one of those differs.
+	firstRuns, runsMax = 2, 7
+	// confirmingRuns must be worse than etcd's worst before a difference is reported.
 	confirmingRuns = 3
+	// consistentRuns confirm it too if each is worse than the run beside it. So one outlier of etcd hides nothing.
+	consistentRuns = runsMax - 1
 	// invalidRunsMax ends the attempts to measure a schedule.
 	invalidRunsMax   = 3
 	defaultP99Margin = 50 * time.Millisecond
@@ -123,25 +126,51 @@ func longestStop(successes []localCall, current time.Time) (stop time.Duration) 
 	return stop
 }
 
-// differences has a line for each client whose best score with rusd is worse than its worst with etcd.
-func (c criteria) differences(trials []trial, ignored ...string) (lines []string) {
-	scores := trials[0].Rusd.Scores
-	for _, client := range slices.Sorted(maps.Keys(scores)) {
-		var found []string
-		for _, metric := range slices.Sorted(maps.Keys(scores[client])) {
-			var rusd, etcd []float64
-			for _, t := range trials {
-				rusd, etcd = append(rusd, t.Rusd.Scores[client][metric]), append(etcd, t.Etcd.Scores[client][metric])
+// difference is a metric of a client that was worse with rusd in some trial.
+type difference struct {
+	client, metric string
+	rusd, etcd     []float64
+	// paired counts rusd's runs that are worse than etcd's of the same trial, and clear those worse than all of etcd's.
+	paired, clear int
+}
+
+// shortfall is how many more runs must show the difference to confirm it.
+func (d difference) shortfall() int {
+	return max(0, min(confirmingRuns-d.clear, consistentRuns-d.paired))
+}
+
+func (d difference) String() string {
+	return strings.ReplaceAll(fmt.Sprintf("%s: %s %.1f, etcd %.1f", d.client, d.metric, d.rusd, d.etcd), ".0", "")
+}
+
+func (c criteria) differences(trials []trial) (found []difference) {
+	// A score of zero may be absent from a run.
+	names := map[[2]string]bool{}
+	for _, t := range trials {
+		for client, scores := range t.Rusd.Scores {
+			for metric := range scores {
+				names[[2]string{client, metric}] = true
 			}
-			if !slices.Contains(ignored, metric) && c.isWorse(metric, slices.Min(rusd), slices.Max(etcd)) {
-				found = append(found, strings.ReplaceAll(fmt.Sprintf("%s %.1f, etcd %.1f", metric, rusd, etcd), ".0", ""))
-			}
-		}
-		if found != nil {
-			lines = append(lines, client+": "+strings.Join(found, "; "))
 		}
 	}
-	return lines
+	for name := range names {
+		d := difference{client: name[0], metric: name[1]}
+		for _, t := range trials {
+			d.rusd, d.etcd = append(d.rusd, t.Rusd.Scores[d.client][d.metric]), append(d.etcd, t.Etcd.Scores[d.client][d.metric])
+		}
+		for i, score := range d.rusd {
+			if c.isWorse(d.metric, score, d.etcd[i]) {
+				d.paired++
+			}
+			if c.isWorse(d.metric, score, slices.Max(d.etcd)) {
+				d.clear++
+			}
+		}
+		if d.paired > 0 {
+			found = append(found, d)
+		}
+	}
+	return found
 }
 
 type verdict string
@@ -156,36 +185,52 @@ const (
 	unknown     verdict = "UNKNOWN"
 )
 
-// judge returns undecided while a schedule needs another run. An exception excuses neither a loss nor a failure to recover.
-func (c criteria) judge(trials []trial) (verdict, []string) {
+// judge returns a verdict, or else how many more runs the schedule needs at least.
+// It omits the last runs if they could confirm no difference. An exception excuses neither a loss nor a failure to recover.
+func (c criteria) judge(trials []trial) (v verdict, details []string, more int) {
 	for _, t := range trials {
 		if len(t.Rusd.Lost) > 0 {
-			return lostWrites, t.Rusd.Lost
+			return lostWrites, t.Rusd.Lost, 0
 		}
 	}
 	valid := slices.DeleteFunc(slices.Clone(trials), trial.isInvalid)
 	if len(trials)-len(valid) >= invalidRunsMax {
-		return unknown, nil
+		return unknown, nil, 0
 	}
-	if len(valid) == 0 {
-		return undecided, nil
+	if len(valid) < firstRuns {
+		return undecided, nil, firstRuns - len(valid)
 	}
 	found := c.differences(valid)
-	switch {
-	case found == nil && len(valid) == 1:
-		return noWorse, nil
-	case found == nil:
-		return unconfirmed, c.differences(valid[:len(valid)-1])
-	case len(valid) < confirmingRuns:
-		return undecided, nil
-	case c.excuses(valid) && !slices.ContainsFunc(valid, func(t trial) bool { return !t.Rusd.hasRecovered() }):
-		return excepted, found
+	if found == nil {
+		return noWorse, nil, 0
 	}
-	return worse, found
+	hasRecovered := !slices.ContainsFunc(valid, func(t trial) bool { return !t.Rusd.hasRecovered() })
+	// A difference that has not shown yet needs confirmingRuns.
+	shortfall, lines := confirmingRuns, map[verdict][]string{}
+	for _, d := range found {
+		kind := unconfirmed
+		if !hasRecovered || !c.excuses(d.metric) {
+			if shortfall = min(shortfall, d.shortfall()); d.shortfall() == 0 {
+				kind = worse
+			}
+		} else if d.paired >= confirmingRuns {
+			kind = excepted
+		}
+		lines[kind] = append(lines[kind], d.String())
+	}
+	if left := runsMax - len(valid); left > 0 && shortfall <= left {
+		return undecided, nil, max(1, left-confirmingRuns+1)
+	}
+	for _, v = range []verdict{worse, excepted, unconfirmed} {
+		if lines[v] != nil {
+			break
+		}
+	}
+	return v, slices.Sorted(slices.Values(lines[v])), 0
 }
 
-func (c criteria) excuses(trials []trial) bool {
-	return c.excuse == excusesFailures || c.excuse == excusesDelays && c.differences(trials, stopSeconds, p99Millis) == nil
+func (c criteria) excuses(metric string) bool {
+	return c.excuse == excusesFailures || c.excuse == excusesDelays && (metric == stopSeconds || metric == p99Millis)
 }
 
 func (o observation) hasRecovered() bool {

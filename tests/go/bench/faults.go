@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,14 +14,27 @@ import (
 	"rusd/tests/harness"
 )
 
-// faultCase has either sicken or a signal for the leader.
+// faultCase has either sicken or lose.
 type faultCase struct {
 	name string
 	// sicken starts a lasting fault, and returns the sick members.
 	sicken    func(f *faulty, leader, follower *harness.Member) []*harness.Member
 	isRelayed bool
 	hasTmpfs  bool
-	signal    syscall.Signal
+	// lose takes the leader away, for as long as the cluster runs.
+	lose            injector
+	needsOwnNetwork bool
+}
+
+// faultRun has the options of all cases.
+type faultRun struct {
+	faultyOptions
+	flags           []string
+	adapt, duration time.Duration
+}
+
+func sendSignal(signal syscall.Signal) injector {
+	return func(_ context.Context, _ *faulty, h *host) error { return h.signal(signal) }
 }
 
 func slowDisk(whose string, each time.Duration) faultCase {
@@ -57,9 +71,10 @@ var (
 		slowDisk("every", 200*time.Millisecond),
 		starvedLeader,
 		cutLink,
-		{name: "leader-stopped", signal: syscall.SIGTERM},
-		{name: "leader-killed", signal: syscall.SIGKILL},
-		{name: "leader-frozen", signal: syscall.SIGSTOP},
+		{name: "leader-stopped", lose: sendSignal(syscall.SIGTERM)},
+		{name: "leader-killed", lose: sendSignal(syscall.SIGKILL)},
+		{name: "leader-frozen", lose: sendSignal(syscall.SIGSTOP)},
+		{name: "leader-lost", lose: loseHost, needsOwnNetwork: true},
 	}
 )
 
@@ -72,18 +87,30 @@ func faults(args []string) error {
 	fs := flag.NewFlagSet("faults", flag.ExitOnError)
 	only := fs.String("only", "", "regular expression of the cases: "+strings.Join(names, ", "))
 	servers := fs.String("servers", "etcd,rusd", "the programs to measure")
-	adapt := fs.Duration("adapt", 10*time.Second, "from the start of a lasting fault to its measurement")
-	duration := fs.Duration("duration", 5*time.Second, "of each measurement")
+	var run faultRun
+	flags := fs.String("flags", "", "flags for all measured servers, separated by spaces")
+	apart := fs.String("distance", "0s/0s/0s", distanceSyntax)
+	fs.IntVar(&run.size, "members", 3, "the size of the cluster, from 3 to 9")
+	fs.DurationVar(&run.adapt, "adapt", 10*time.Second, "from the start of a lasting fault to its measurement")
+	fs.DurationVar(&run.duration, "duration", 5*time.Second, "of each measurement")
 	rounds := fs.Int("rounds", 1, "alternate rounds; medians are reported")
 	fs.Parse(args)
 	wanted, err := regexp.Compile(*only)
 	if err != nil || !slices.ContainsFunc(names, wanted.MatchString) {
 		return fmt.Errorf("-only %q matches none of %s", *only, strings.Join(names, ", "))
 	}
+	if err := run.prepare(*flags, *apart); err != nil {
+		return err
+	}
 	rep := newReport()
+	var skipped error
 	for round := 1; round <= *rounds; round++ {
 		for _, c := range faultCases {
 			if !wanted.MatchString(c.name) {
+				continue
+			}
+			if c.needsOwnNetwork && !run.hasOwnNetwork {
+				skipped = fmt.Errorf("%s was not measured: %w", c.name, errSharedNetwork)
 				continue
 			}
 			for name := range strings.SplitSeq(*servers, ",") {
@@ -92,18 +119,35 @@ func faults(args []string) error {
 					return fmt.Errorf("-servers has %q: use etcd or rusd", name)
 				}
 				r := &recorder{subject: name, round: round}
-				if err := c.run(r, bin(), *adapt, *duration); err != nil {
+				if err := c.run(r, bin(), run); err != nil {
 					return fmt.Errorf("%s, %s: %w", c.name, name, err)
 				}
 				rep.add(name, r.measures)
 			}
 		}
 	}
-	conditions := fmt.Sprintf("%s. Clusters of three on this machine, medians of %d rounds. Each member's client watches, and sends %d puts "+
+	conditions := fmt.Sprintf("%s. Clusters of %d on this machine, distance %v, flags %q, medians of %d rounds. Each member's client watches, and sends %d puts "+
 		"and as many linearizable gets a second. A lasting fault is measured for %v, from %v after its start. In a p99, a failure counts as %v. A dash is zero.",
-		machine(), *rounds, localRate, *duration, *adapt, localDeadline)
+		machine(), run.size, run.latency, *flags, *rounds, localRate, run.duration, run.adapt, localDeadline)
 	fmt.Println("\n" + rep.markdown(conditions, ""))
-	return nil
+	return skipped
+}
+
+// prepare checks the options, and uses the network namespace if it is new.
+func (run *faultRun) prepare(flags, apart string) error {
+	if run.size < 3 || run.size > 9 {
+		return fmt.Errorf("-members is %d: use 3 to 9", run.size)
+	}
+	latency, err := parseDistance(apart)
+	if err != nil {
+		return err
+	}
+	err = enterNetwork()
+	run.flags, run.latency, run.hasOwnNetwork = strings.Fields(flags), *latency, err == nil
+	if errors.Is(err, errSharedNetwork) && run.latency == (distance{}) {
+		return nil
+	}
+	return err
 }
 
 func (f *faulty) without(members ...*harness.Member) []*harness.Member {
@@ -111,8 +155,9 @@ func (f *faulty) without(members ...*harness.Member) []*harness.Member {
 }
 
 // run measures the case on a new cluster.
-func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) error {
-	f, err := startFaulty(harness.Options{Bin: bin}, faultyOptions{isRelayed: c.isRelayed, hasTmpfs: c.hasTmpfs})
+func (c faultCase) run(r *recorder, bin string, run faultRun) error {
+	run.isRelayed, run.hasTmpfs = c.isRelayed, c.hasTmpfs
+	f, err := startFaulty(harness.Options{Bin: bin, Flags: run.flags}, run.faultyOptions)
 	if err != nil {
 		return err
 	}
@@ -131,17 +176,23 @@ func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) e
 	}
 	followers, begins := f.without(leader), time.Now().Add(settleFor)
 	if c.sicken == nil {
+		var lost <-chan error
 		clients := withLocalClients(followers, func() {
 			time.Sleep(time.Until(begins))
-			err = syscall.Kill(leader.Pid(), c.signal)
-			time.Sleep(duration)
+			lost = async(func() error { return c.lose(f.ctx, f, f.hosts[leader]) })
+			time.Sleep(run.duration)
 		})
-		gap, slowest, failed := clients.outage(begins, begins.Add(duration))
+		gap, slowest, failed := clients.outage(begins, begins.Add(run.duration))
 		add("no write succeeds for", "ms", ms(gap))
 		add("slowest request", "ms", ms(slowest))
 		add("failed", "requests", float64(failed))
-		add("cancelled", "watches", float64(clients.cancelled[followers[0]]+clients.cancelled[followers[1]]))
-		return err
+		cancelled := 0
+		for _, count := range clients.cancelled {
+			cancelled += count
+		}
+		add("cancelled", "watches", float64(cancelled))
+		f.cancel()
+		return <-lost
 	}
 	before, err := followers[1].Status()
 	if err != nil {
@@ -151,13 +202,13 @@ func (c faultCase) run(r *recorder, bin string, adapt, duration time.Duration) e
 	clients := withLocalClients(f.Members, func() {
 		time.Sleep(time.Until(begins))
 		sick = c.sicken(f, leader, followers[0])
-		time.Sleep(adapt + duration)
+		time.Sleep(run.adapt + run.duration)
 	})
 	for i, members := range [][]*harness.Member{sick, f.without(sick...)} {
 		for _, kind := range []string{"put", "get", "event"} {
 			if len(members) > 0 {
 				name := fmt.Sprintf("%s p99 at a %s member", kind, []string{"sick", "healthy"}[i])
-				add(name, "ms", ms(clients.p99(members, kind, begins.Add(adapt))))
+				add(name, "ms", ms(clients.p99(members, kind, begins.Add(run.adapt))))
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -27,7 +28,7 @@ func interceptSyncs() {
 	intercept.Main(unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
 }
 
-// faulty is a cluster of three whose disks, processes and links can fail.
+// faulty is a cluster whose disks, processes and links can fail.
 type faulty struct {
 	harness.Cluster
 	faultyOptions
@@ -46,10 +47,18 @@ type faulty struct {
 }
 
 type faultyOptions struct {
+	// size is the number of members, or 0 for three.
+	size int
+	// hasOwnNetwork lets faults select a member's packets, by its group ID. It needs enterNetwork.
+	hasOwnNetwork bool
+	// latency is that of the healthy cluster. It needs hasOwnNetwork.
+	latency distance
 	// isRelayed passes the links through a relay, which can cut or delay them. It adds latency.
 	isRelayed bool
-	// isIsolated gives each member a file system and a group ID of its own. It needs enterSandbox.
+	// isIsolated gives each member a file system of its own. It needs enterSandbox.
 	isIsolated bool
+	// hasLargeDisks makes those file systems ext4, which fillDisk needs.
+	hasLargeDisks bool
 	// hasTmpfs gives the first member a file system of its own. The others stay on the disk.
 	hasTmpfs bool
 	// distance delays all relayed links from the start. Single links then cannot fail.
@@ -103,11 +112,11 @@ func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
 	}
 	var err error
 	f.dir, err = os.MkdirTemp("", "rusd-faulty-")
-	for len(f.Members) < 3 && err == nil {
+	for len(f.Members) < cmp.Or(f.size, 3) && err == nil {
 		err = f.reserve(kind)
 	}
-	if err == nil && f.isIsolated {
-		err = f.markLinks()
+	if err == nil && f.hasOwnNetwork {
+		err = cmp.Or(f.addLatency(), f.markLinks())
 	}
 	if err == nil {
 		var founders []string
@@ -141,8 +150,8 @@ func (f *faulty) reserve(kind harness.Options) error {
 	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
 	socket := filepath.Join(f.dir, strconv.Itoa(len(f.Members)))
 	kind.Under = intercept.Command(socket)
-	h := &host{number: len(f.Members) + 1, peerPort: ports[1]}
-	if f.isIsolated {
+	h := &host{number: len(f.Members) + 1, clientPort: ports[0], peerPort: ports[1]}
+	if f.hasOwnNetwork {
 		kind.Under = append([]string{"setpriv", fmt.Sprint("--regid=", h.group()), "--keep-groups", "--pdeathsig=keep"}, kind.Under...)
 	}
 	if f.isRelayed {
@@ -157,10 +166,13 @@ func (f *faulty) reserve(kind harness.Options) error {
 		return err
 	}
 	h.Member, f.hosts[m] = m, h
-	if f.isIsolated || f.hasTmpfs && h.number == 1 {
-		if err := mountTmpfs(m.DataDir(), 0, diskBytes); err != nil {
-			return err
-		}
+	if f.hasLargeDisks {
+		err = mountExt4(m.DataDir())
+	} else if f.isIsolated || f.hasTmpfs && h.number == 1 {
+		err = mountTmpfs(m.DataDir(), 0, diskBytes)
+	}
+	if err != nil {
+		return err
 	}
 	if h.syncs, err = net.ListenUnix("unix", &net.UnixAddr{Name: socket}); err != nil {
 		return err

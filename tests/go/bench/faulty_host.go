@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -16,7 +17,8 @@ import (
 )
 
 const (
-	diskBytes = 4 << 30
+	diskBytes      = 4 << 30
+	largeDiskBytes = 2 << 30
 	// restartDelay is the supervisor's wait after a member has exited by itself.
 	restartDelay = 2 * time.Second
 	// stopGrace is the time from SIGTERM to SIGKILL.
@@ -29,9 +31,9 @@ type injector func(ctx context.Context, f *faulty, h *host) error
 // host is the process and the disk of a member.
 type host struct {
 	*harness.Member
-	number, peerPort int
-	syncs            *net.UnixListener
-	syncDelay        atomic.Pointer[delay]
+	number, clientPort, peerPort int
+	syncs                        *net.UnixListener
+	syncDelay                    atomic.Pointer[delay]
 	// process is held to signal or start the member, and for as long as it must stay down.
 	process sync.Mutex
 	exits   atomic.Int64
@@ -130,9 +132,9 @@ func delaySyncs(each time.Duration) injector {
 	return func(ctx context.Context, _ *faulty, h *host) error {
 		d := &delay{each: each}
 		d.end, _ = ctx.Deadline()
-		h.syncDelay.Store(d)
+		healthy := h.syncDelay.Swap(d)
 		<-ctx.Done()
-		h.syncDelay.Store(nil)
+		h.syncDelay.Store(healthy)
 		return affected(d.hits.Load(), "sync")
 	}
 }
@@ -148,9 +150,49 @@ func mountTmpfs(dir string, flags uintptr, size uint64) error {
 	return nil
 }
 
-// leaveFree shrinks a member's file system. It also takes the space that the member frees later.
-func leaveFree(free uint64) injector {
+// mountExt4 mounts a sparse image. Unlike a tmpfs, it can be filled without using memory.
+func mountExt4(dir string) error {
+	if _, err := configure("mkfs.ext4", fmt.Sprintf("-q -m 0 -O ^has_journal %s.img %dk", dir, largeDiskBytes>>10)); err != nil {
+		return err
+	}
+	if _, err := configure("mount", fmt.Sprintf("-o loop,noinit_itable,X-mount.mkdir %s.img %[1]s", dir)); err != nil {
+		return err
+	}
+	return errors.Join(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o700))
+}
+
+// fillDisk grows a file, as another program would. Shrinking the file system would also shrink rusd's reserve.
+func fillDisk(free int64) injector {
 	return func(ctx context.Context, _ *faulty, h *host) error {
+		filler, err := os.CreateTemp(h.DataDir(), "")
+		if err != nil {
+			return err
+		}
+		defer filler.Close()
+		// Without a name, it does not count as the member's data.
+		err = os.Remove(filler.Name())
+		grow := func() error {
+			var s syscall.Statfs_t
+			info, err := filler.Stat()
+			if err = errors.Join(err, syscall.Statfs(h.DataDir(), &s)); err != nil || int64(s.Bavail)*s.Bsize <= free {
+				return err
+			}
+			return syscall.Fallocate(int(filler.Fd()), 0, info.Size(), int64(s.Bavail)*s.Bsize-free)
+		}
+		for ; err == nil && ctx.Err() == nil; waitFor(ctx, time.Second) {
+			// The member may have used some of the space meanwhile.
+			err = harness.Until(time.Second, grow)
+		}
+		return err
+	}
+}
+
+// leaveFree shrinks a member's tmpfs, or fills its large disk. It also takes the space that the member frees later.
+func leaveFree(free uint64) injector {
+	return func(ctx context.Context, f *faulty, h *host) error {
+		if f.hasLargeDisks {
+			return fillDisk(int64(free))(ctx, f, h)
+		}
 		shrink := func() error {
 			var s syscall.Statfs_t
 			if err := syscall.Statfs(h.DataDir(), &s); err != nil || s.Bfree*uint64(s.Bsize) <= free {

@@ -108,13 +108,28 @@ func accept(socket *net.UnixListener) (listener int, err error) {
 	return h.Must(unix.ParseUnixRights(&h.Must(unix.ParseSocketControlMessage(control))[0]))[0], nil
 }
 
+// parker owns the listener. If a blocking poll would hold the runtime's only processor, park waits in its poller first.
+func parker(listener int) (park func(), release func() error) {
+	if runtime.GOMAXPROCS(0) > 1 || unix.SetNonblock(listener, true) != nil {
+		return func() {}, func() error { return unix.Close(listener) }
+	}
+	file := os.NewFile(uintptr(listener), "seccomp")
+	raw := h.Must(file.SyscallConn())
+	isReady := func(fd uintptr) bool {
+		count, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+		return count != 0
+	}
+	return func() { raw.Read(isReady) }, file.Close
+}
+
 // Serve decides the calls of the program that connects to the socket, one at a time, until it exits.
 func Serve(socket *net.UnixListener, decide func(*Call) Outcome) error {
 	listener, err := accept(socket)
 	if err != nil {
 		return fmt.Errorf("receiving the seccomp listener: %w", err)
 	}
-	defer unix.Close(listener)
+	park, release := parker(listener)
+	defer release()
 	var delayed sync.WaitGroup
 	defer delayed.Wait()
 	// ENOENT means that a signal has interrupted the call.
@@ -126,6 +141,7 @@ func Serve(socket *net.UnixListener, decide func(*Call) Outcome) error {
 		}
 	}
 	for {
+		park()
 		ready := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
 		if _, err := unix.Poll(ready, -1); err != nil && err != unix.EINTR {
 			return err
