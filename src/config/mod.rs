@@ -46,6 +46,7 @@ pub mod render;
 mod rusd_toml;
 mod settings;
 mod summary;
+mod syntax;
 mod tls;
 pub mod url;
 mod usage;

@@ -4,19 +4,18 @@ use super::error::ConfigError;
 use super::flags::{self, Flag, Section};
 use super::given::Target;
 use super::settings::{Place, Settings};
+use super::syntax;
 use super::value::{Kind, Value, has_unit};
-use config::{File, FileFormat, Source, ValueKind};
+use config::ValueKind;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Puts the file over the defaults. A value that equals its default counts as not given.
 pub(super) fn apply(settings: &mut Settings, path: &Path, text: &str) -> Result<(), ConfigError> {
-    let tables = File::from_str(text, FileFormat::Toml)
-        .collect()
-        .map_err(|error| ConfigError::File {
-            path: path.to_owned(),
-            reason: error.to_string().trim_end().to_owned(),
-        })?;
+    let tables = syntax::read_toml(text).map_err(|reason| ConfigError::File {
+        path: path.to_owned(),
+        reason: syntax::explain_toml(text, reason),
+    })?;
     let place = |key: &str| format!("{key} in {}", path.display());
     let unknown = |key: &str, hint: String| ConfigError::UnknownKey {
         place: place(key),

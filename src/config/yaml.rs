@@ -57,7 +57,7 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
 }
 
 /// A space that YAML takes for a letter. It comes with text that is copied from a web page.
-fn is_odd_space(c: char) -> bool {
+pub(super) fn is_odd_space(c: char) -> bool {
     c.is_whitespace() && !c.is_ascii()
 }
 
@@ -67,12 +67,18 @@ fn odd_space(text: &str, last_line: usize) -> Option<String> {
         .zip(text.lines())
         .filter_map(|(number, line)| {
             let mut content = line.chars().take_while(|c| *c != '#');
-            Some((number, u32::from(content.find(|c| is_odd_space(*c))?)))
+            Some((number, content.find(|c| is_odd_space(*c))?))
         });
     let (line, space) = spaces.last()?;
-    Some(format!(
-        "; line {line} has a no-break or other special space (U+{space:04X}): replace it with a plain space"
-    ))
+    Some(odd_space_hint(line, space))
+}
+
+/// The end of a syntax error that such a space has caused.
+pub(super) fn odd_space_hint(line: usize, space: char) -> String {
+    let code = u32::from(space);
+    format!(
+        "; line {line} has a no-break or other special space (U+{code:04X}): replace it with a plain space"
+    )
 }
 
 struct Reader<'a> {
