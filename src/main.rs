@@ -25,8 +25,11 @@ fn main() -> ExitCode {
     if let Some(code) = server::proxy::run(&std::env::args_os().collect::<Vec<_>>()) {
         return code;
     }
-    match config::load(std::env::args_os().skip(1), config::process_env()) {
+    let mut args = std::env::args_os().skip(1).peekable();
+    let only_checks = args.next_if(|word| word == "check-config").is_some();
+    match config::load(args, config::process_env()) {
         Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => print(&text),
+        Ok(Action::Serve(config, warnings)) if only_checks => check(&config, &warnings),
         Ok(Action::Serve(mut config, warnings)) => {
             // Listening everywhere under default names, a member is known by its address (F-10).
             if let Some(host) = config::default_route_host() {
@@ -34,7 +37,23 @@ fn main() -> ExitCode {
             }
             serve(*config, &warnings)
         }
-        Err(error) => refuse(&error),
+        Err(error) => refuse(&error, only_checks),
+    }
+}
+
+/// The rest of `rusd check-config`, once the settings are known to be valid.
+fn check(config: &Config, warnings: &[Warning]) -> ExitCode {
+    match server::check_files(config) {
+        Ok(of_files) => {
+            for warning in warnings.iter().map(ToString::to_string).chain(of_files) {
+                eprintln!("warning: {warning}");
+            }
+            print("the configuration is valid")
+        }
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
     }
 }
 
@@ -50,12 +69,12 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-/// Says why the server does not start. A slip on the command line is for the eyes of who typed it; anything
-/// else goes where logs go.
-fn refuse(error: &ConfigError) -> ExitCode {
+/// Says why the server does not start. A usage error and the result of a check are plain text. Anything else is a
+/// log line.
+fn refuse(error: &ConfigError, only_checks: bool) -> ExitCode {
     const USAGE: i32 = 2;
     let code = error.exit_code();
-    if code == USAGE {
+    if code == USAGE || only_checks {
         eprintln!("{error}");
     } else {
         logging::early(

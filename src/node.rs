@@ -36,6 +36,7 @@ use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
 pub(crate) use adoption::adopt;
+pub(crate) use auth::signing_keys;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use disk_monitor::{DiskMonitor, Files};
 use graph::{Graph, Unlinked};

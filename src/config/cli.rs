@@ -228,7 +228,7 @@ pub(super) fn documented_command() -> Command {
         .next_line_help(true)
         .args_override_self(true)
         .override_usage(
-            "rusd [flags]\n       rusd gateway|grpc-proxy start [flags]\n       \
+            "rusd [flags]\n       rusd check-config [flags]\n       rusd gateway|grpc-proxy start [flags]\n       \
              rusd completion bash|zsh|fish\n       rusd man",
         )
         .next_help_heading("General")

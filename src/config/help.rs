@@ -6,7 +6,7 @@ use super::cli::documented_command;
 pub(super) const SHORT: &str = "\
 rusd is a drop-in replacement for the etcd v3 server.
 
-Usage: rusd [flags]
+Usage: rusd [check-config] [flags]
 
   --config FILE                       TOML configuration file
   --name NAME                         Name of this member

@@ -9,7 +9,10 @@ use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
 
 /// What a manual page has beyond the flags, in roff.
-const SECTIONS: &str = r".SH ENVIRONMENT
+const SECTIONS: &str = r".SH COMMANDS
+\fBrusd check\-config\fR checks the flags, variables, configuration file, certificates and keys, and starts nothing.
+It does not check ports, directories, or the settings that only a bootstrap uses.
+.SH ENVIRONMENT
 Each flag can be set by an environment variable, such as \fBRUSD_DATA_DIR\fR for \fB\-\-data\-dir\fR.
 Flags that etcd has too can also be set by etcd's variable, such as \fBETCD_DATA_DIR\fR.
 .SH SIGNALS

@@ -120,7 +120,7 @@ impl Credentials {
     }
 }
 
-fn signing_keys(options: JwtOptions) -> Result<SigningKeys, String> {
+pub(crate) fn signing_keys(options: JwtOptions) -> Result<SigningKeys, String> {
     let JwtOptions {
         method,
         private_key,

@@ -2,6 +2,7 @@
 
 mod accept;
 mod bind;
+mod check;
 mod directory;
 mod disk_waits;
 mod dispatch;
@@ -13,6 +14,7 @@ pub mod proxy;
 mod restore;
 mod runtimes;
 
+pub use check::check_files;
 pub use error::ServeError;
 
 use crate::api;

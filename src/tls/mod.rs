@@ -35,6 +35,7 @@ pub(crate) use attempt::Attempt;
 pub(crate) use rusd_x509::Reason;
 
 use crate::config::{Listen, Security, Tls, Urls};
+use credentials::Credentials;
 use std::sync::Arc;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -72,24 +73,15 @@ pub struct Endpoints {
 impl Endpoints {
     /// Reads all files, and makes those that are to be made.
     pub fn load(Tls { client, peer }: &Tls, listen: &Listen) -> Result<Self, TlsError> {
-        let acceptor = |of, security: &Security, urls: &[&Urls], alpn| {
-            let is_needed = urls
-                .iter()
-                .copied()
-                .flatten()
-                .any(|url| url.scheme().is_tls());
+        let acceptor = |of, security: &Security, is_needed: bool, alpn| {
             let acceptor = is_needed.then(|| Acceptor::load(of, security, alpn).map(Arc::new));
             acceptor.transpose().map_err(TlsError::of(of))
         };
-        let client_urls = [
-            &listen.client_urls,
-            &listen.client_http_urls,
-            &listen.metrics_urls,
-        ];
+        let (for_clients, for_peers) = listens_with_tls(listen);
         let endpoints = Self {
-            client: acceptor("client", client, &client_urls, &["h2", "http/1.1"])?,
+            client: acceptor("client", client, for_clients, &["h2", "http/1.1"])?,
             // Members speak HTTP/1.1, and negotiate nothing (PP-02).
-            peer: acceptor("peer", peer, &[&listen.peer_urls], &[])?,
+            peer: acceptor("peer", peer, for_peers, &[])?,
             connector: Connector::load("peer", peer, &[])?,
         };
         for acceptor in endpoints.client.iter().chain(&endpoints.peer) {
@@ -98,4 +90,50 @@ impl Endpoints {
         metrics::watch("peer", endpoints.connector.credentials());
         Ok(endpoints)
     }
+
+    /// Reads all given files, and generates none. It fails where [`load`](Self::load) would, and returns the errors of
+    /// the other files.
+    pub(crate) fn check(
+        Tls { client, peer }: &Tls,
+        listen: &Listen,
+    ) -> Result<Vec<TlsError>, TlsError> {
+        let (for_clients, for_peers) = listens_with_tls(listen);
+        let mut unused = Vec::new();
+        for (of, security, accepts, dials) in [
+            ("client", client, for_clients, false),
+            ("peer", peer, for_peers, true),
+        ] {
+            let mut given = security.clone();
+            if given.self_signed.take().is_some() {
+                given.key_pair = None;
+            }
+            let accepting = match given.key_pair {
+                Some(_) => Acceptor::load(of, &given, &[]).err(),
+                None => Credentials::load(&given, None, &[]).err(),
+            };
+            let dialing = Connector::load(of, &given, &[]).err();
+            for (error, is_needed) in [(accepting.map(TlsError::of(of)), accepts), (dialing, dials)]
+            {
+                match error {
+                    Some(error) if is_needed => return Err(error),
+                    error => unused.extend(error),
+                }
+            }
+        }
+        Ok(unused)
+    }
+}
+
+/// Whether a listener for clients has TLS, and whether one for peers has.
+fn listens_with_tls(listen: &Listen) -> (bool, bool) {
+    let has_tls = |urls: &Urls| urls.into_iter().any(|url| url.scheme().is_tls());
+    let client_urls = [
+        &listen.client_urls,
+        &listen.client_http_urls,
+        &listen.metrics_urls,
+    ];
+    (
+        client_urls.into_iter().any(has_tls),
+        has_tls(&listen.peer_urls),
+    )
 }

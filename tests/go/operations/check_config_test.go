@@ -1,0 +1,47 @@
+package operations
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	h "rusd/tests/harness"
+)
+
+func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
+	t.Parallel()
+	const valid = "the configuration is valid"
+	const https = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1 "
+	own, other, junk := h.SelfSigned(t, "own"), h.SelfSigned(t, "other"), h.File(t, []byte("junk = 1"))
+	pair := "--cert-file=" + own.CertFile + " --key-file="
+	for _, c := range []struct {
+		flags, variable string
+		status          int
+		output          string
+	}{
+		{flags: "--log-outputs=log --audit-log=audit --wal-dir=wal", output: valid},
+		{flags: "--name=a --initial-cluster=b=http://127.0.0.1:1", output: valid},
+		{flags: https + "--auto-tls --peer-auto-tls", output: valid},
+		{flags: https + pair + own.KeyFile, output: valid},
+		{flags: pair + other.KeyFile, output: "No listener uses that file"},
+		{variable: "ETCD_NAMF=a", output: "warning: unrecognized environment variable ETCD_NAMF"},
+		{flags: https + pair + other.KeyFile, status: 1, output: "is not the key of"},
+		{flags: https + pair + own.KeyFile + " --client-crl-file=missing", status: 1, output: "missing"},
+		{flags: "--peer-trusted-ca-file=missing", status: 1, output: "missing"},
+		{flags: "--auth-token=jwt,sign-method=RS256,priv-key=" + junk, status: 1, output: junk},
+		{flags: "--config=" + junk, status: 1, output: "is not a known setting"},
+		{variable: "ETCD_MAX_TXN_OPS=many", status: 1, output: "ETCD_MAX_TXN_OPS"},
+		{flags: "--namf=a", status: 2, output: "unknown flag"},
+	} {
+		cmd := exec.CommandContext(t.Context(), h.SubjectBin(), strings.Fields("check-config "+c.flags)...)
+		cmd.Dir, cmd.Env = t.TempDir(), strings.Fields(c.variable)
+		output, err := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != c.status || !strings.Contains(string(output), c.output) {
+			t.Errorf("%+v: %v\n%s", c, err, output)
+		}
+		if files := h.Need(os.ReadDir(cmd.Dir))(t); len(files) > 0 {
+			t.Errorf("%+v has created %v", c, files)
+		}
+	}
+}
