@@ -2,8 +2,8 @@
 
 use super::ServeError;
 use super::directory::Directory;
-use crate::config::{AutoMembership, Config};
-use crate::disk::adoption::Locked;
+use crate::config::{AutoMembership, Config, InitialClusterState};
+use crate::disk::adoption::{Locked, nearby, purge_risk};
 use crate::disk::membership::MembershipFiles;
 use crate::disk::{DataDir, DataDirError, DiskError};
 use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts};
@@ -32,12 +32,21 @@ pub(super) fn membership_error(text: String) -> ServeError {
 
 impl Held {
     pub(super) fn lock(config: Config, parts: &mut Parts) -> Result<Self, ServeError> {
+        let (data_dir, wal_dir) = (&parts.data_dir, parts.wal_dir.as_deref());
+        if let Some((risk, remedy)) = purge_risk(data_dir, wal_dir) {
+            tracing::warn!(remedy, "{risk}");
+        }
         if let Some(settings) = parts.auto_membership.take() {
-            let files = MembershipFiles::lock(&parts.data_dir, parts.wal_dir.as_deref())?;
+            let files = MembershipFiles::lock(data_dir, wal_dir)?;
             files
                 .check_force(config.cluster.force_new)
                 .map_err(|error| membership_error(error.to_string()))?;
             return Ok(Self::Automatic(config.into(), settings, files));
+        }
+        let is_new = config.cluster.initial_state == InitialClusterState::New;
+        if parts.adopts_etcd_data && is_new && nearby::is_unused(data_dir, wal_dir) {
+            nearby::refuse_etcd_data(data_dir)?;
+            nearby::warn_of_nothing_adopted(data_dir);
         }
         Ok(Self::Manual(Directory::lock(parts)?.into()))
     }

@@ -28,6 +28,8 @@ pub struct Details {
     pub quotas: Option<Vec<QuotaUse>>,
     /// The recorded peer URLs at which it cannot reach itself, each with the error.
     pub dead_peer_urls: Option<Vec<(String, String)>>,
+    /// What a purge of etcd's package would delete, and the remedy. None also if it would delete nothing.
+    pub purge_risk: Option<(String, String)>,
     /// The [traces](crate::tools::traces) around its data directory.
     pub tool_traces: Option<Vec<String>>,
     /// How data that is set aside leaves it short of space, and the remedy. None also if it does not.

@@ -242,8 +242,9 @@ pub(super) const TABLE: &[Flag] = sections! {
     }
     Rusd {
         "adopt-etcd-data", Bool, "false", Works,
-            "If the data directory is that of a stopped etcd member, convert it and continue as the same member. No \
-             effect on any other directory. One that etcd's snapshot restore has just made is converted without it.";
+            "If the data directory is that of a stopped etcd member, convert it and continue as the same member. If \
+             its parent, a child or a sibling is, refuse to bootstrap a cluster. A directory that etcd's snapshot \
+             restore has just made is converted without this flag.";
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
             "Storage engine. store has bounded memory use and compresses data. redb is also bounded. sled keeps the \
              working set in memory. auto: the engine that created the data directory, or store for a new one.";

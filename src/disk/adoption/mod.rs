@@ -7,6 +7,8 @@
 //!   DataDir    they have taken the place of etcd's files                               (plan, switch)
 //! ```
 
+pub(crate) mod nearby;
+mod package;
 mod plan;
 mod ready;
 mod restored;
@@ -15,6 +17,7 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use package::purge_risk;
 pub(super) use switch::{is_committed, resume};
 
 use super::data_dir::{DataDir, DataDirError, io_error, lock, make_private};

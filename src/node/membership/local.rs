@@ -3,6 +3,7 @@
 use super::Membership;
 use super::cluster::record_of;
 use crate::config::Urls;
+use crate::disk::adoption::nearby;
 use crate::disk::membership::Result;
 use crate::node::backup::restore;
 use crate::node::{Parts, threads};
@@ -42,6 +43,23 @@ impl Membership {
             &start,
             survey.inheritance(self.config.extensions().log_compression),
         )
+    }
+
+    /// A bootstrap needs every member's record. So a refusal here also keeps the others from creating data.
+    pub(super) fn record(&self, notes: &Notes) -> Result<()> {
+        let pending = notes.proposal.as_ref().filter(|_| notes.ticket != 0);
+        if self.config.adopts_etcd_data() && pending.is_some_and(|it| it.source == Source::Nothing)
+        {
+            let data_dir = &self.config.member.data_dir;
+            nearby::refuse_etcd_data(data_dir).inspect_err(|error| {
+                self.stage
+                    .send_modify(|it| it.end = Some(Err(error.to_string())));
+            })?;
+            if notes.is_decided {
+                nearby::warn_of_nothing_adopted(data_dir);
+            }
+        }
+        self.files.record(notes)
     }
 
     pub(super) fn bootstrap(&self, owner: Owner, proposal: &Proposal) -> Result<()> {

@@ -220,7 +220,7 @@ impl Membership {
     async fn run(self: Arc<Self>, task: Task) -> Result<(), String> {
         let cluster = self.cluster.get().ok_or("Raft does not run");
         let outcome = match task {
-            Task::Record(notes) => return self.on_disk(move |it| it.files.record(&notes)).await,
+            Task::Record(notes) => return self.on_disk(move |it| it.record(&notes)).await,
             Task::Mark(owner) => return self.on_disk(move |it| it.files.mark(owner, false)).await,
             Task::Bootstrap(owner, proposal) => {
                 return self.on_disk(move |it| it.bootstrap(owner, &proposal)).await;

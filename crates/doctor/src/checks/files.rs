@@ -18,10 +18,13 @@ pub(crate) fn directories(cluster: &Observed<'_>, found: &mut Findings) {
                 tools::REMEDY,
             );
         }
-        if let Some((shortage, remedy)) = details.and_then(|it| it.set_aside.as_ref()) {
+        let problems = details
+            .into_iter()
+            .flat_map(|it| [&it.purge_risk, &it.set_aside]);
+        for (problem, remedy) in problems.flatten() {
             found.add(
                 Level::Warning,
-                format!("On {name}, {shortage}."),
+                format!("On {name}, {problem}."),
                 format!("{remedy}."),
             );
         }

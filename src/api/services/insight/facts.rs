@@ -5,7 +5,7 @@ use crate::api::Api;
 use crate::api::services::maintenance::Maintenance;
 use crate::config::EtcdUrl;
 use crate::disk::Replaced;
-use crate::disk::adoption::tool_traces;
+use crate::disk::adoption::{purge_risk, tool_traces};
 use futures_util::future::{OptionFuture, join_all, join4};
 use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
@@ -48,6 +48,7 @@ impl Setup {
             let replaced = Replaced::of(&data_dir, wal_dir.as_deref());
             let shortage = replaced.crowds_the_member().ok().flatten();
             let mut details = Details::default();
+            details.purge_risk = purge_risk(&data_dir, wal_dir.as_deref());
             details.tool_traces = Some(tool_traces(&data_dir));
             details.set_aside = shortage.map(|it| (it, replaced.remedy()));
             details
