@@ -7,6 +7,20 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/internal/targets.sh
 
+require cargo "Rust, with rustup"
+require cc "the Debian package build-essential"
+if [[ ${1:-} != --tool ]]; then
+    require go "Go, which the list of licenses and the optimized build need"
+    require python3 "the Debian package python3"
+    require gzip "the Debian package gzip"
+    [[ -n ${2:-} ]] || require rustup "it from https://rustup.rs"
+    if [[ ${1:-$host_arch} != "$host_arch" ]]; then
+        machine=$(machine_of "$1")
+        require "qemu-$machine" "the Debian package qemu-user"
+        [[ -n ${2:-} ]] || require "$machine-linux-gnu-gcc" "the Debian packages gcc-${machine/_/-}-linux-gnu and libc6-dev-$1-cross"
+    fi
+fi
+
 PATH="$PATH:$PWD/target/cargo-deb/bin"
 if ! command -v cargo-deb >/dev/null; then
     # Unoptimised: it runs for seconds.
