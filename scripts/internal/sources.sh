@@ -35,7 +35,7 @@ programs_digest() { cat "$1"/{rusd,rusdutl,rusdctl} | short_hash; } # directory
 sources_of() {
     local go=(tests/go/{go.mod,go.sum,harness,intercept,namespace,tools} scripts/{go-tools,internal/older-etcd}.sh)
     local rust=(tests/{history,kit,support})
-    local upgrade=(tests/cluster/{backup,upgrade}.rs tests/go/{membership,operations} docs/{replacing,runbooks}.md scripts/last-release.sh)
+    local upgrade=(tests/cluster/{backup,upgrade}.rs tests/go/{membership,operations} docs/{replacing,runbooks}.md packaging/debian scripts/last-release.sh)
     case $1 in
         # These slow steps run again only when a dependency, a protocol, a format or their own test changes.
         older-upgrades)
@@ -63,7 +63,7 @@ sources_of() {
             ;;
         upgrade) $2 "${go[@]}" "${rust[@]}" "${upgrade[@]}" tests/cluster ;;
         go | floods)
-            $2 "${go[@]}" "${rust[@]}" tests/{compatibility/releases,configurations,go} config packaging/helm/files \
+            $2 "${go[@]}" "${rust[@]}" tests/{compatibility/releases,configurations,go} config packaging/{debian,helm/files} \
                 docs/{migrate,replacing,runbooks,tls}.md scripts/{azurite,clients,seaweedfs}.sh ':!tests/go/'{apiserver,helm,sweep}
             ;;
         helm) $2 "${go[@]}" tests/go/helm config packaging docs/helm.md scripts/{helm,last-release}.sh ;;

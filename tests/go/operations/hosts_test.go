@@ -19,28 +19,10 @@ import (
 // stepTime is the limit for one step. The page's function retry repeats a command for two minutes.
 const stepTime = 5 * time.Minute
 
-// standIns replace the commands that need a real host. The server holds a lock on the file `pid` while it runs.
-// A systemctl command that is not listed fails, such as a start that would block until there is a quorum.
+// standIns replace the commands that need a real host. The one for systemctl is in testdata.
 const standIns = `
-start_server() {
-	exec 9>>"$ROOT/pid"
-	flock --nonblock 9
-	(set -a; . "$ROOT/etc/default/rusd"; unset "${!ETCDCTL_@}"
-		exec "$ROOT/rusd" --config "$ROOT/etc/rusd/rusd.toml") >>"$ROOT/log" 2>&1 &
-	echo $! >"$ROOT/pid"
-	exec 9>&-
-}
-stop_server() { flock --nonblock "$ROOT/pid" true || { kill "$1" "$(cat "$ROOT/pid")"; flock "$ROOT/pid" true; }; }
-systemctl() {
-	case "$*" in
-	"start --no-block rusd" | "enable --now --no-block rusd") start_server ;;
-	"stop rusd" | "disable --now rusd") stop_server -TERM ;;
-	"reload rusd") kill -HUP "$(cat "$ROOT/pid")" ;;
-	daemon-reload) ;;
-	*) echo "no stand-in for systemctl $*" >&2; return 1 ;;
-	esac
-}
-dpkg() { ln -sf "${@: -1}" "$ROOT/rusd"; }
+dpkg() { ln -sf "${@: -1}" "$ROOT/usr/bin/rusd"; }
+apt() { [ "$*" = "purge etcd-server" ] && systemctl stop etcd && rm -rf "${ROOT:?}"/{var/lib,etc/default,usr/bin}/etcd; }
 chown() { test -e "${@: -1}"; }
 `
 
@@ -64,7 +46,10 @@ func newHosts(t *testing.T) *hosts {
 	for _, chapter := range runbookChapters() {
 		maps.Copy(s.steps, chapter)
 	}
-	for name, program := range map[string]string{"etcdctl": h.EtcdctlBin(), "rusdutl": h.RusdutlBin(), "rusdctl": h.RusdctlBin()} {
+	for name, program := range map[string]string{
+		"etcdctl": h.EtcdctlBin(), "rusdutl": h.RusdutlBin(), "rusdctl": h.RusdctlBin(),
+		"systemctl": filepath.Join(h.Root(), "tests/go/operations/testdata/systemctl.sh"),
+	} {
 		h.Check(t, os.Symlink(program, filepath.Join(s.home, name)))
 	}
 	t.Cleanup(func() {
@@ -82,11 +67,32 @@ func (s *hosts) root(n int) string { return filepath.Join(s.home, fmt.Sprint("ho
 
 // install creates a host with a package of that server on it.
 func (s *hosts) install(n int, server string) {
-	for _, dir := range []string{"etc/rusd", "etc/default", "var/lib/rusd"} {
+	for _, dir := range []string{"etc/rusd", "etc/default", "var/lib/rusd", "usr/bin", "lib/systemd/system"} {
 		h.Check(s.t, os.MkdirAll(filepath.Join(s.root(n), dir), 0o700))
 	}
-	h.Check(s.t, os.Symlink(server, filepath.Join(s.root(n), "rusd")))
 	s.netns[n] = s.network.AddHost(n)
+	packaged := filepath.Join(h.Root(), "packaging/debian")
+	s.write(n, "etc/rusd/rusd.toml", read(packaged+"/rusd.toml"))
+	s.installService(n, "rusd", server, read(packaged+"/rusd.service"))
+}
+
+func (s *hosts) installService(n int, name, program, unit string) {
+	h.Check(s.t, os.Symlink(program, filepath.Join(s.root(n), "usr/bin", name)))
+	s.write(n, "lib/systemd/system/"+name+".service", unit)
+	s.run(n, "systemctl daemon-reload")
+}
+
+func (s *hosts) write(n int, path, text string) {
+	h.Check(s.t, os.WriteFile(filepath.Join(s.root(n), path), []byte(s.localize(n, text)), 0o600))
+}
+
+// localize redirects the paths in a text to the files of a host.
+func (s *hosts) localize(n int, text string) string {
+	pairs := []string{"/mnt/", s.home + "/mnt/"}
+	for _, dir := range []string{"/etc/", "/var/lib/", "/usr/bin/"} {
+		pairs = append(pairs, dir, s.root(n)+dir)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
 }
 
 func (s *hosts) set(name, value string) { s.variables = append(s.variables, name+"="+value) }
@@ -95,7 +101,7 @@ func (s *hosts) set(name, value string) { s.variables = append(s.variables, name
 func (s *hosts) follow(heading string, on ...int) (output string) {
 	s.t.Helper()
 	if len(s.steps[heading]) == 0 {
-		s.t.Fatalf("%s has no commands under %q", runbooks, heading)
+		s.t.Fatalf("the manual has no commands under %q", heading)
 	}
 	s.followed = append(s.followed, heading)
 	began := time.Now()
@@ -116,8 +122,7 @@ func (s *hosts) run(n int, commands string) string {
 
 // try runs commands on a host, and returns their standard output.
 func (s *hosts) try(n int, commands string) (string, error) {
-	paths := strings.NewReplacer("/etc/", s.root(n)+"/etc/", "/var/lib/", s.root(n)+"/var/lib/", "/mnt/", s.home+"/mnt/")
-	script := strings.Join(s.steps[shellSetup], "\n") + standIns + paths.Replace(commands)
+	script := strings.Join(s.steps[shellSetup], "\n") + standIns + s.localize(n, commands)
 	ctx, cancel := context.WithTimeout(context.Background(), stepTime)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "--net="+s.netns[n], "bash", "-c", script)
@@ -142,6 +147,6 @@ func (s *hosts) etcdctl(n int, args string) string {
 func (s *hosts) kill(on ...int) {
 	s.t.Helper()
 	for _, n := range on {
-		s.run(n, "stop_server -KILL")
+		s.run(n, "systemctl kill --signal=KILL rusd")
 	}
 }

@@ -165,6 +165,8 @@ func (s *hosts) loseQuorum() {
 const smallQuota = 1 << 20
 
 func (s *hosts) fillQuota() {
+	_, err := s.try(1, "sed -i '/^quota-backend-bytes/s/=.*/= true/' /etc/rusd/rusd.toml; systemctl reload rusd")
+	contains(s.t, err, "invalid value true for member.quota-backend-bytes")
 	for n := 1; n <= 3; n++ {
 		s.run(n, fmt.Sprintf("sed -i '/^quota-backend-bytes/s/=.*/= %d/' /etc/rusd/rusd.toml; systemctl reload rusd", smallQuota))
 	}
@@ -228,6 +230,8 @@ func (s *hosts) restoreAll(heading string, n int) {
 func (s *hosts) restorePointInTime() {
 	s.follow("Turn on the continuous backup", 1, 2, 3)
 	s.follow("Verify the archive", 1)
+	// A member starts while its host lacks the mount.
+	s.run(3, "unshare --mount sh -c 'mount -t tmpfs -o ro none /mnt/backup && systemctl restart rusd'; systemctl restart rusd")
 	s.set("TIME", s.putAndArchive("/marker", "the-point"))
 	s.etcdctl(1, "del /app/a")
 	s.putAndArchive("/app/b", "after-the-point")
