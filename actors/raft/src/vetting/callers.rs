@@ -71,6 +71,13 @@ impl Vetting {
                     .get(&member)
                     .is_some_and(|it| it.at_url == Some(caller));
         }
+        // A request can outlast its process. A later start proves a fork only if the caller still runs.
+        if matches!(seen.contact, Contact::Called { .. })
+            && process.joined.is_some()
+            && self.has_lost_data(seen, facts)
+        {
+            return false;
+        }
         let newest = self
             .lineage
             .admissions_of(member)

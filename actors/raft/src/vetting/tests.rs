@@ -192,6 +192,26 @@ fn only_a_committed_start_that_the_state_must_have_proves_a_fork() {
 }
 
 #[test]
+fn a_request_from_before_a_restart_proves_a_fork_only_if_its_process_still_runs() {
+    for (contact, expected) in [
+        (called(None), CallBack),
+        (called(Some(Found::Twin)), Copy),
+        (called(Some(Found::Nobody)), LostData),
+        (called(Some(Found::Caller)), Forked),
+        (Contact::Probed, Forked),
+    ] {
+        let (mut case, earlier) = (Case::new(), start(5, 7));
+        case.seen.process.incarnation = Some(earlier);
+        case.seen.process.joined = Some(Index(10));
+        assert_eq!(case.judge(), (Accepted, None));
+        case.publish(3, start(6, 8));
+        case.seen.contact = contact;
+        assert_eq!(case.judge(), (expected, None), "{contact:?}");
+        assert_eq!(case.core.is_forked(PEER, earlier), expected == Forked);
+    }
+}
+
+#[test]
 fn terms_are_recorded_from_their_first_entry_and_only_the_current_one_gets_a_leader() {
     let mut core = Case::new().core;
     let term_at = |index| Some(2 + index / 10);
