@@ -135,7 +135,7 @@ impl Core {
             return;
         }
         let Some(leader) = self.gate.standing().leader else {
-            return;
+            return self.reads.forget_leader();
         };
         self.reads.follow(leader);
         if self.gate.leads() && !self.gate.confirms_reads() {

@@ -32,6 +32,8 @@ pub(super) struct Reads {
     waiting: VecDeque<Waiting>,
     /// Whether an urgent read has arrived since the last attempt.
     is_urgent: bool,
+    /// Whether this member has been without a leader since the last attempt.
+    was_leaderless: bool,
     /// When the last attempt was sent, and to whom.
     sent_ms: u64,
     leader: MemberId,
@@ -47,6 +49,7 @@ impl Reads {
             attempts: 0,
             waiting: VecDeque::new(),
             is_urgent: false,
+            was_leaderless: false,
             sent_ms: 0,
             leader: member,
             slow_rounds: 0,
@@ -86,18 +89,19 @@ impl Reads {
     }
 
     /// The name of an attempt to send to the leader now, if one is due: no round is under way and somebody waits, an
-    /// urgent read waits, or the last attempt got no answer for a while.
+    /// urgent read waits, or the last attempt may have lost its response.
     pub(super) fn due(&mut self, leader: MemberId, now_ms: u64) -> Option<Vec<u8>> {
         let in_flight = self.attempts + 1 - self.waiting.front()?.attempt;
         let may_overlap =
             self.is_urgent && leader == self.member && in_flight < limits::URGENT_ROUNDS_MAX;
         if in_flight > 0 && !may_overlap {
-            if now_ms < self.sent_ms + limits::READ_INDEX_RETRY_MS {
+            if !self.was_leaderless && now_ms < self.sent_ms + limits::READ_INDEX_RETRY_MS {
                 return None;
             }
             self.slow_rounds += 1;
         }
         self.attempts += 1;
+        self.was_leaderless = false;
         (self.is_urgent, self.sent_ms, self.leader) = (false, now_ms, leader);
         Some(self.name(self.attempts))
     }
@@ -150,6 +154,11 @@ impl Reads {
             waiting.reply.send(answer.clone());
         }
         count
+    }
+
+    /// A pre-candidate drops responses. So the next attempt is due at once, also if the same leader returns.
+    pub(super) fn forget_leader(&mut self) {
+        self.was_leaderless = true;
     }
 
     /// A former leader will not answer, so its rounds start again.
