@@ -114,6 +114,26 @@ impl Gate {
             && (!self.membership.is_sole_voter() || log.persisted == log.last_index())
     }
 
+    /// Without pre-vote and a leader, this member raises its term at each timeout. It sends that term only to the
+    /// voters that it knows. A newer voter may need its vote, and would never reach the term by its own timeouts.
+    pub(super) fn is_from_lagging_candidate(&self, message: &Message) -> bool {
+        let raft = self.raft();
+        !raft.pre_vote
+            && message.get_msg_type() == MessageType::MsgRequestVote
+            && message.term < raft.term
+            && raft.leader_id == INVALID_ID
+    }
+
+    /// Like each vote, the response is sent once its term is durable.
+    pub(super) fn reject_vote(&mut self, request: &Message) {
+        let raft = &mut self.node.raft;
+        let mut response = Message::default();
+        response.set_msg_type(MessageType::MsgRequestVoteResponse);
+        (response.from, response.to) = (raft.id, request.from);
+        (response.term, response.reject) = (raft.term, true);
+        raft.msgs.push(response);
+    }
+
     /// Takes the commit index from an admitted `MsgTimeoutNow`. That message may overtake the append which commits the
     /// leader's removal. The successor would then need a quorum of the old voters, and its new term would reject the
     /// append.

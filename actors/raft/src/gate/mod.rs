@@ -21,6 +21,7 @@
 //! * It frees that window only for synced entries. `receipts` frees it for received ones.
 //! * It replaces a dead leader after one to two election timeouts. `failover` is faster.
 //! * It abandons an election before a slow disk has synced its vote. `candidacy` waits longer each time.
+//! * It ignores a vote request of an earlier term. Without pre-vote, `elections` rejects it.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
 
 mod acks;
@@ -144,6 +145,10 @@ impl Gate {
             }
             Ok(()) if message.get_msg_type() == MessageType::MsgPropose => self.submit(message),
             Ok(()) if self.outranks(&message) => Ok(()),
+            Ok(()) if self.is_from_lagging_candidate(&message) => {
+                self.reject_vote(&message);
+                Ok(())
+            }
             Ok(()) if receipts::is_receipt(&message) => {
                 self.take_receipt(&message);
                 Ok(())
