@@ -22,6 +22,9 @@ const DISTANT: u32 = 5;
 const DISTANCE_MS: u64 = 40;
 /// A leader is stuck if a write takes so many election timeouts, and nothing is committed.
 const STUCK: u64 = 7;
+/// A successor syncs its running write, the remaining entries and its vote in turn. If that takes an election timeout,
+/// the leader appends again, and the successor loses the election that it has started.
+const TRANSFER_SYNCS: u64 = 3;
 
 /// Why leadership moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +63,8 @@ impl Move {
 pub(super) struct Placement {
     /// The commit index at the ends of the last rounds, the newest first.
     committed: [Index; 3],
+    /// The duration of this member's syncs at the same times.
+    syncs_ms: [Option<u64>; 3],
     /// See [`DISTANT`].
     distant: u32,
     last: Option<Attempt>,
@@ -103,9 +108,13 @@ impl Health {
     pub(super) fn weigh_distance(&mut self) {
         let is_distant = self.leads() && self.successor(Reason::Distance, None).is_some();
         let Placement {
-            committed, distant, ..
+            committed,
+            syncs_ms,
+            distant,
+            ..
         } = &mut self.placement;
         *committed = [self.facts.raft.committed, committed[0], committed[1]];
+        *syncs_ms = [self.sent.sync_ms, syncs_ms[0], syncs_ms[1]];
         *distant = match is_distant {
             true => DISTANT.min(*distant + 1),
             false => distant.saturating_sub(2),
@@ -197,7 +206,9 @@ impl Health {
         }
         // The backoff after a failed transfer does not prolong a stall.
         let is_due = failed.is_none_or(|it| self.now_ms >= it.retry_ms);
-        let is_distant = self.placement.distant == DISTANT;
+        // What has slowed this disk may have slowed others too. Their reports show that up to two rounds later.
+        let has_slowed = self.disk.is_worse_than(self.placement.syncs_ms[2]);
+        let is_distant = self.placement.distant == DISTANT && !has_slowed;
         let sickness = Cause::ALL.into_iter().filter(|it| self.has(*it));
         let (target, reason) = (is_stalled.then_some(Reason::StalledDisk).into_iter())
             .chain(sickness.map(Reason::Sick))
@@ -284,7 +295,10 @@ impl Health {
             (Reason::Shutdown, _) => self.is_connected(id),
             // This leader has no fault, so its own vote counts. Two voters could not follow priorities otherwise.
             (Reason::Priority, _) => {
-                self.is_fit(id) && self.has_quorum(id, |it| self.is_timely(it))
+                let sync_ms = report.and_then(|it| it.sync_ms);
+                sync_ms.is_none_or(|it| it <= self.config.interval_ms / TRANSFER_SYNCS)
+                    && self.is_fit(id)
+                    && self.has_quorum(id, |it| self.is_timely(it))
             }
             // A slow quorum is better than a leader that commits nothing.
             (Reason::StalledDisk, _) if self.is_stuck() => {

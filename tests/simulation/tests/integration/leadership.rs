@@ -21,6 +21,14 @@ fn a_slow_voter_does_not_keep_two_candidates_in_step() {
     assert!(run(1, plan).leader > 1);
 }
 
+#[test]
+fn a_move_for_distance_waits_for_the_reports_of_disks_that_slow_down_together() {
+    let mut plan = Plan::healthy(3);
+    (plan.syncs_ms, plan.places_ms) = (vec![25, 0, 200], vec![100, 10, 0]);
+    plan.priorities[1] = 2;
+    assert_causes(&run(296, plan), &["priority"]);
+}
+
 fn of_three(bug: Option<Bug>, faults: impl FnOnce(&mut Plan)) -> Outcome {
     let mut plan = Plan {
         bug,
@@ -79,6 +87,12 @@ cases! {
         BlindToRoundTrips => "other moves";
     distance_does_not_outrank_a_priority:
         |it| (it.places_ms[0], it.priorities[0]) = (300, 1),
+        |it| assert_causes(it, &[]);
+    a_priority_counts_on_slow_disks:
+        |it| (it.syncs_ms, it.priorities[0], it.handovers) = (vec![250; 3], 1, 1),
+        |it| assert_eq!((it.moves.len(), it.leader), (1, 0));
+    a_priority_starts_no_transfer_that_would_time_out:
+        |it| (it.syncs_ms, it.priorities[0], it.handovers) = (vec![600, 200, 200], 1, 1),
         |it| assert_causes(it, &[]);
     lost_packets_outrank_a_priority:
         |it| (it.lossy, it.priorities[0]) = (Some(0), 1),
