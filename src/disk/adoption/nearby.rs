@@ -33,8 +33,8 @@ pub(crate) fn refuse_etcd_data(data_dir: &Path) -> Result<(), DataDirError> {
         return Ok(());
     };
     let reason = format!(
-        "--data-dir is {}, which has nothing to adopt. If etcd's data is this member's, start with --data-dir {}. To \
-         bootstrap a new, empty cluster, remove --adopt-etcd-data",
+        "--data-dir is {}, which has nothing to adopt. If etcd's data is this member's, start with --data-dir {}. \
+         To bootstrap a new, empty cluster, remove --adopt-etcd-data",
         path.display(),
         rusd_proto::shell::path(&etcd)
     );
@@ -45,7 +45,7 @@ pub(crate) fn refuse_etcd_data(data_dir: &Path) -> Result<(), DataDirError> {
 pub(crate) fn warn_of_nothing_adopted(data_dir: &Path) {
     warn!(
         path = %data_dir.display(),
-        "nothing was adopted, because the data directory has no data of etcd; check --data-dir unless this cluster is new"
+        "nothing was adopted, because the directory has no data of etcd; check --data-dir unless this cluster is new"
     );
 }
 
