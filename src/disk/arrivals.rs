@@ -48,7 +48,9 @@ impl Watched {
         }
         let is_covered = self.is_covered() == Some(true);
         if stage == Stage::Running {
-            return Ok(is_covered && has_data(self.part, &self.dir)?);
+            // The open files of a deleted directory may be the last copy, which a restart would lose.
+            let is_deleted = self.found.as_ref().is_some_and(Held::is_deleted);
+            return Ok(is_covered && !is_deleted && has_data(self.part, &self.dir)?);
         }
         if !has_data(self.part, &self.dir)? {
             (self.found, self.was_empty) = (None, true);
@@ -141,5 +143,7 @@ mod tests {
         assert_eq!(arrivals.poll(Stage::Running), None);
         add_segment(&wal, 1);
         assert_eq!(arrivals.poll(Stage::Running), Some(wal));
+        fs::remove_dir_all(base.path().join("covered")).unwrap();
+        assert_eq!(arrivals.poll(Stage::Running), None);
     }
 }

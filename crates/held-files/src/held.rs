@@ -30,6 +30,12 @@ impl Held {
         held.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 
+    /// Whether it is a directory that has no name any more. One that was moved, or is beneath a mount, has one.
+    pub fn is_deleted(&self) -> bool {
+        let found = self.dir.as_ref().and_then(|it| it.metadata().ok());
+        found.is_some_and(|it| it.nlink() == 0)
+    }
+
     /// Whether the path still names it. An error is no evidence of either.
     pub fn is_in_place(&self) -> io::Result<bool> {
         let found = match fs::metadata(&self.path) {

@@ -150,6 +150,15 @@ pub fn wait(path: &Path) -> io::Result<()> {
     })
 }
 
+/// Runs idempotent work after a [`wait`]. It runs once more if the files have gone missing in the middle of it.
+pub fn when_present<T>(path: &Path, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    wait(path)?;
+    match work() {
+        Err(_) if check(path).is_err() => wait(path).and_then(|()| work()),
+        result => result,
+    }
+}
+
 /// Whether a file of any member in this process is known to be missing.
 pub fn is_any_missing() -> bool {
     (locked(&WATCHES).iter()).any(|it| locked(&it.state).missing().is_some())

@@ -4,7 +4,8 @@
 //!   following --the log stops--> frozen --it takes entries again--> catching up --a linearizable read--> following
 //! ```
 //!
-//! The *floor* is the highest revision that this member has applied or relayed. No answer comes from an older state.
+//! The *floor* is the highest revision that this member has applied or relayed. No answer comes from an older state,
+//! except the snapshot of a last copy.
 
 #[cfg(test)]
 mod tests;
@@ -107,11 +108,11 @@ pub(crate) fn answers_alone(rpc: AnyRpc, floor: i64, facts: &Facts) -> bool {
     let may_read = facts.takes_entries || !facts.has_auth && !facts.others_may_commit;
     match rpc.subject() {
         Subject::Probe | Subject::Member | Subject::MemberList => true,
-        // A restart would lose what may be the last copy, so that outweighs a missed revocation.
+        // A restart would lose what may be the last copy, so that outweighs the floor and a missed revocation.
         _ if facts.lacks_files
             && matches!(rpc, AnyRpc::Etcd(Rpc::Snapshot | Rpc::Authenticate)) =>
         {
-            !facts.others_may_commit && (has_floor || rpc != AnyRpc::SNAPSHOT)
+            !facts.others_may_commit
         }
         Subject::Read => has_floor && may_read,
         Subject::Cluster => has_floor && facts.takes_entries,

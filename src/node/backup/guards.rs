@@ -26,6 +26,10 @@ pub(super) fn disk(dir: PathBuf) -> Guard {
 
 /// Fails if `bytes` more of an archive do not fit beside the member's `dir`.
 pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
+    // The last writes must reach the archive, and this member takes no more.
+    if rusd_held::check(dir).is_err() {
+        return Ok(());
+    }
     let volume = Volume::of(dir).map_err(ArchiveError::local)?;
     let (free, spare) = (volume.free_bytes, volume.archive_margin_bytes());
     match free >= spare + bytes {

@@ -145,7 +145,15 @@ impl Link {
                         .await
                         .map(Some)
                         .ok_or_else(refuse),
-                    None => self.route_to_peer(rpc, floor).await,
+                    None => {
+                        let revision = api.revision();
+                        tracing::warn!(
+                            revision,
+                            floor,
+                            "this member is frozen: its snapshot lacks what only unreachable members have"
+                        );
+                        self.route_to_peer(rpc, floor).await
+                    }
                 }
             }
             Route::Peer => self.route_to_peer(rpc, floor).await,

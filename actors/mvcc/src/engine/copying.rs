@@ -232,18 +232,17 @@ impl Writer {
         let Some(Copying::Defragmentation(copy)) = self.copying.take() else {
             return;
         };
-        let rewrite = copy.end().0;
-        let persisted = rewrite.engine().persist();
-        // The switch would wait for missing files, and a snapshot would wait behind it.
-        if let Err(error) = self.check_files() {
-            self.abandon_copy(Purpose::Defragmentation, &error.to_string());
-            for reply in replies {
-                reply.send(Err(EtcdError::Defragment(error.to_string())));
-            }
-            return;
-        }
-        let retired = match persisted.and_then(|()| self.engines.switch(rewrite)) {
+        let retired = match self.engines.try_switch(copy.end().0) {
             Ok(retired) => retired,
+            // This thread must not wait for the files, because a snapshot needs it.
+            Err(error) if self.check_files().is_err() => {
+                self.is_misnamed = true;
+                self.abandon_copy(Purpose::Defragmentation, &error.to_string());
+                for reply in replies {
+                    reply.send(Err(EtcdError::Defragment(error.to_string())));
+                }
+                return;
+            }
             Err(error) => fatal("switching to the rewritten engine", &error),
         };
         DEFRAG_SECONDS.observe(Duration::from_millis(took_ms).as_secs_f64());
@@ -255,6 +254,15 @@ impl Writer {
         let _stopped = self.replaced.deliver(EngineReplaced { engine, retired });
         for reply in replies {
             reply.send(Ok(()));
+        }
+    }
+
+    /// Undoes a switch that missing files have interrupted, once they have returned.
+    pub(super) fn repair_name(&mut self) {
+        match self.engines.name_live() {
+            Ok(()) => self.is_misnamed = false,
+            Err(_) if self.check_files().is_err() => {}
+            Err(error) => fatal("undoing a defragmentation", &error),
         }
     }
 

@@ -44,6 +44,7 @@ use rusd_storage::{LogPosition, Sizes};
 use scrub::Scrubber;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use thread::Writer;
 
@@ -177,6 +178,7 @@ impl DiskReports {
 pub struct EngineWriter {
     work: flume::Sender<Job>,
     reports: DiskReports,
+    pins: Arc<AtomicUsize>,
 }
 
 impl EngineWriter {
@@ -240,6 +242,8 @@ impl EngineWriter {
             ],
             engines,
             work: work.downgrade(),
+            pins: Arc::default(),
+            is_misnamed: false,
             copying: None,
             proof: None,
             persister: Persister::spawn(persisted.clone())?,
@@ -247,10 +251,15 @@ impl EngineWriter {
             replaced,
             persisted,
         };
+        let pins = writer.pins.clone();
         std::thread::Builder::new()
             .name("engine-writer".to_owned())
             .spawn(move || writer.run(&queue))?;
-        Ok(Self { work, reports })
+        Ok(Self {
+            work,
+            reports,
+            pins,
+        })
     }
 
     /// Keeps the engine behind the synced log of this Raft.
@@ -265,6 +274,9 @@ impl EngineWriter {
 
     /// Hands work over, waiting for the writer if it must.
     pub fn send(&self, work: Work) {
+        if matches!(work, Work::Pin { .. }) {
+            self.pins.fetch_add(1, Ordering::Relaxed);
+        }
         // The writer thread ends only after Close, which is the last thing sent.
         let _closed = self.work.send(Job::Work(work));
     }

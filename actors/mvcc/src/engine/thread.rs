@@ -13,6 +13,7 @@ use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Port, RaftStatus, fatal};
 use rusd_storage::engine::{Engine, EngineDir, EngineError, Parts, WriteBatch};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// A batch that is written in parts is persisted after so many bytes, so that no long sync delays the log's.
@@ -32,6 +33,10 @@ pub(super) struct Writer {
     /// For the thread that reads a checkpoint back.
     pub(super) work: flume::WeakSender<Job>,
     pub(super) space_reports: flume::Receiver<DiskSpace>,
+    /// The pins in the queue.
+    pub(super) pins: Arc<AtomicUsize>,
+    /// `CURRENT` may name an abandoned copy, which needs the log from its switch on.
+    pub(super) is_misnamed: bool,
     pub(super) copying: Option<Copying>,
     /// The records of a large checkpoint, and when all of them were last read back.
     pub(super) parts: Parts,
@@ -54,8 +59,8 @@ impl Writer {
             self.take_news();
             if let Some(index) = self.core.awaited_entry()
                 && !self.raft.synced.covers(index)
-                // That log may never sync again, and a snapshot waits behind this batch.
-                && !self.raft.vitals.lacks_files.get()
+                // A log that lacks files may never sync again. A snapshot must not wait for it.
+                && !(self.raft.vitals.lacks_files.get() && self.pins.load(Ordering::Relaxed) > 0)
             {
                 if !self.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
                     return;
@@ -138,6 +143,7 @@ impl Writer {
             Work::Write(write) => self.core.write(write),
             Work::Defragment { reply } => self.core.defragment(reply),
             Work::Pin { pinning, reply } => {
+                self.pins.fetch_sub(1, Ordering::Relaxed);
                 let pin = pinning.complete(&self.engine);
                 match pin.and_then(|pin| pin.with_file(&*self.engine)) {
                     Ok(pin) => reply.send(pin),
@@ -152,8 +158,12 @@ impl Writer {
     }
 
     fn perform(&mut self, action: Action) {
+        if self.is_misnamed {
+            self.repair_name();
+        }
         match action {
             Action::Wait { .. } | Action::Close(_) => {}
+            Action::Persist(_) if self.is_misnamed => {}
             Action::Write(write) => self.write(&write),
             Action::Persist(covers) => {
                 if !self.persister.start(self.engine.clone(), covers) {

@@ -18,6 +18,7 @@ use super::LogError;
 use super::segment::{self, SEGMENT_HEADER_BYTES};
 use super::verify::Segment;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
+use rusd_held::when_present;
 use rusd_messages::{RaftStatus, fatal};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -159,13 +160,12 @@ impl FileSystem for LogFiles {
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
         self.check_all_opened()?;
         let path = path.as_ref();
-        let file = self.member.with_space(|| {
-            rusd_held::wait(path)?;
-            DefaultFileSystem.create(path)
-        });
+        let file = self
+            .member
+            .with_space(|| when_present(path, || numbered(DefaultFileSystem.create(path))));
         let file = LogFile::new(path, file)?;
         file.is_new.store(true, Ordering::Relaxed);
-        rusd_held::hold(path).map(|()| file)
+        when_present(path, || rusd_held::hold(path)).map(|()| file)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
@@ -192,9 +192,10 @@ impl FileSystem for LogFiles {
         if self.is_read_only {
             return Err(ErrorKind::ReadOnlyFilesystem.into());
         }
-        rusd_held::wait(path.as_ref())?;
-        rusd_held::release(path.as_ref());
-        DefaultFileSystem.delete(path)
+        when_present(path.as_ref(), || {
+            rusd_held::release(path.as_ref());
+            DefaultFileSystem.delete(&path)
+        })
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> Result<()> {

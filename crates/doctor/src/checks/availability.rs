@@ -17,6 +17,9 @@ const REMEDIES: &[(&str, &str)] = &[
     ("permission denied", "Set --user to a user with the root role."),
     ("invalid auth token", "Set the same --auth-token on all members."),
     ("learner", "Add the client URL of a voter to --endpoints."),
+    ("no connection available",
+     "The member does not follow the log, and its /readyz says why. With missing_files, restart no member until you \
+      have saved a snapshot: see docs/operating.md. The root user's client certificate needs no login."),
     ("login failed", "A login needs a quorum. Start the stopped members, or use the root user's client certificate."),
     ("it has expired", "Renew the member's certificate, or the CA that the error names."),
     ("malformed certificate", "Reissue the member's certificate."),
@@ -88,7 +91,8 @@ pub fn endpoints(cluster: &Observed<'_>, found: &mut Findings) {
 }
 
 const SAVE_FIRST: &str = "Move the missing files back, if they still exist. Otherwise run `etcdctl snapshot save` \
-    before any restart: the running members may have the last copy of the data. See docs/operating.md.";
+    before any restart: the running members may have the last copy of the data. First start the stopped members \
+    that have their files, and save from one of those if there is any. See docs/operating.md.";
 
 /// Whether acknowledged writes may exist only in files that a restart would lose.
 fn must_be_saved(cluster: &Observed<'_>) -> bool {
@@ -202,12 +206,12 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
         healthy
     };
     match possible.checked_sub(quorum) {
+        _ if must_be_saved(cluster) => found.add(Level::Blocker, counts, SAVE_FIRST),
         margin if is_proven && healthy <= quorum && margin != Some(0) => found.add(
             Level::Unchecked,
             format!("A linearizable read has confirmed the quorum. It is unknown how many voters can fail. {counts}"),
             "Run again when every voter can be reached.",
         ),
-        None if must_be_saved(cluster) => found.add(Level::Blocker, counts, SAVE_FIRST),
         None => found.add(Level::Blocker, counts, format!("{} {}", repair(), super::NO_QUORUM)),
         Some(0) => {
             let remedy = if healthy + unknown < voters {

@@ -66,7 +66,7 @@ fn missing_files_add_only_a_login_and_a_snapshot_and_only_without_a_working_lead
     };
     let login = AnyRpc::Etcd(Rpc::Authenticate);
     assert!(added(4).len() == 2 && added(4).contains(&AnyRpc::SNAPSHOT));
-    assert_eq!(added(4 | 2), [login]);
+    assert!(added(4).contains(&login) && added(2) == added(4));
     assert_eq!(added(4 | 8), []);
 }
 

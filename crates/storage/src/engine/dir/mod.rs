@@ -388,10 +388,31 @@ impl EngineDir {
     /// Makes a rewritten engine the live one: persists it, then replaces
     /// `CURRENT`. After power loss one of the two is live, whole.
     pub fn switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
+        self.switch_after(rusd_held::wait, rewrite)
+    }
+
+    /// As [`switch`](Self::switch), but it fails while files are missing. `CURRENT` may then name either engine, so
+    /// keep the Raft log until [`name_live`](Self::name_live) succeeds.
+    pub fn try_switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
+        let dir = rewrite.dir.clone();
+        let switched = self.switch_after(rusd_held::check, rewrite);
+        switched.inspect_err(|_| rusd_held::release(&dir))
+    }
+
+    /// Writes the name of the live engine to `CURRENT` again.
+    pub fn name_live(&self) -> Result<(), EngineError> {
+        current::write(&self.base, &self.live.lock().name)
+    }
+
+    fn switch_after(
+        &self,
+        find_files: fn(&Path) -> io::Result<()>,
+        rewrite: Rewrite,
+    ) -> Result<Retired, EngineError> {
         let on_full = self.on_full.get();
         on_full.inspect(|repeat| rewrite.engine.on_full(repeat));
         rewrite.engine.persist()?;
-        rusd_held::wait(&self.base)
+        find_files(&self.base)
             .and_then(|()| hold(&rewrite.dir, rewrite.name.kind))
             .map_err(|error| io_error(&rewrite.dir, "examine", &error))?;
         // Readers of the live engine must not wait for space too, so each attempt takes the lock anew.
@@ -400,10 +421,7 @@ impl EngineDir {
             current::write(&self.base, &rewrite.name).map(|()| live)
         };
         let mut named = name();
-        // One copy of `CURRENT` may name the new engine already, so the old one must not continue.
-        if named.is_err()
-            && rusd_held::check(&self.base).is_err()
-            && rusd_held::wait(&self.base).is_ok()
+        if named.is_err() && rusd_held::check(&self.base).is_err() && find_files(&self.base).is_ok()
         {
             named = name();
         }
