@@ -70,20 +70,41 @@ fn others_needed(pods: &[Pod]) -> usize {
     quorum(pods).min(pods.len().saturating_sub(1))
 }
 
-/// The members to repair before Kubernetes may replace the outdated pods. It begins with the highest ordinal, and waits
-/// only for the pods that it has passed.
-pub(super) fn obstacles(pods: &[Pod]) -> Vec<usize> {
+fn may_vote(pod: &Pod) -> bool {
+    matches!(pod.state, State::Ready | State::Unready)
+}
+
+/// The pods to repair before any version of Kubernetes may replace the outdated ones. The pods beyond `installed` have
+/// yet to join.
+pub(super) fn obstacles(pods: &[Pod], installed: usize) -> Vec<usize> {
     let ends_maintenance = |it: &Pod| it.must_idle || it.state == State::Idle || it.is_forced;
     if !pods.iter().any(is_ready) || pods.iter().any(ends_maintenance) {
         return Vec::new();
     }
+    match obstacles_in_order(pods) {
+        down if down.is_empty() => obstacles_at_once(pods.get(..installed).unwrap_or(pods)),
+        down => down,
+    }
+}
+
+/// From 1.37, Kubernetes first deletes all outdated pods that are not ready, even if their members serve.
+fn obstacles_at_once(pods: &[Pod]) -> Vec<usize> {
+    let is_stopped = |it: &Pod| it.is_outdated && !it.is_pod_ready && may_vote(it);
+    let down = ordinals(pods, |it| is_stopped(it) || !is_ready(it));
+    match pods.iter().any(is_stopped) && pods.len() - down.len() < others_needed(pods) {
+        true => down,
+        false => Vec::new(),
+    }
+}
+
+/// Before 1.37, Kubernetes begins with the highest ordinal, and waits only for the pods that it has passed.
+fn obstacles_in_order(pods: &[Pod]) -> Vec<usize> {
     let mut down = ordinals(pods, |it| !is_ready(it));
     for (ordinal, pod) in pods.iter().enumerate().rev() {
         if pod.is_outdated || !pod.is_pod_ready {
             down.retain(|it| *it != ordinal);
         }
-        let may_vote = matches!(pod.state, State::Ready | State::Unready);
-        if pod.is_outdated && may_vote && pods.len() - 1 - down.len() < others_needed(pods) {
+        if pod.is_outdated && may_vote(pod) && pods.len() - 1 - down.len() < others_needed(pods) {
             return down;
         }
     }
@@ -257,12 +278,38 @@ mod tests {
             ("So So Ro Ro Ro", &[0, 1]),
             ("Uo Ro", &[0]),
         ] {
-            assert_eq!(obstacles(&pods(text)), down, "{text}");
+            assert_eq!(obstacles(&pods(text), usize::MAX), down, "{text}");
         }
-        let harmless = "Ros Ros Ros,S R R,Ro Ro So,Ro Ro S,Ro So R,So Ro Ro Ro Ro,So Ro Ro Ro So,So Uo Uo,Ro Go Go";
+        let harmless =
+            "S R R,Ro Ro So,Ro Ro S,Ro So R,So Ro Ro Ro Ro,So Ro Ro Ro So,So Uo Uo,Ro Go Go";
         let exempt = "Ro,Ro Ro,Ro Iom Ro,So So Rof";
         for text in harmless.split(',').chain(exempt.split(',')) {
-            assert!(obstacles(&pods(text)).is_empty(), "{text}");
+            assert!(obstacles(&pods(text), usize::MAX).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_quorum_must_survive_the_loss_of_all_outdated_unready_pods() {
+        for (text, installed, down) in [
+            ("Ros Ros Ros", 3, &[0, 1, 2][..]),
+            ("Ros Ro Ros", 3, &[0, 2]),
+            ("Ros Ro So", 3, &[0, 2]),
+            ("Ros Ros", 2, &[0, 1]),
+            ("Ros Ro Ro", 3, &[]),
+            ("Rs Rs Ros", 3, &[]),
+            ("Ros Ros Ro Ro Ro", 5, &[]),
+            // A cluster shrinks before the update, and grows during it.
+            ("Ros Ros Ro", 5, &[0, 1]),
+            ("Ros Ros Ro Go Go", 3, &[0, 1]),
+            ("Ros Ro Ro Go Go", 3, &[]),
+            // The exemptions.
+            ("Ros", 1, &[]),
+            ("Ros Ro", 2, &[]),
+            ("Uo Uo Uo", 3, &[]),
+            ("Ros Iom Ros", 3, &[]),
+            ("So So Rofs", 3, &[]),
+        ] {
+            assert_eq!(obstacles(&pods(text), installed), down, "{text}");
         }
     }
 

@@ -90,7 +90,12 @@ async fn check_quorum(
                 || annotation(&member.pod, TEMPLATE) != hash
                 || annotation(&member.pod, RESTARTED) != annotation(installed, RESTARTED);
         }
-        let down = plan::obstacles(&pods);
+        // In a takeover, the pods run without a StatefulSet.
+        let size = match set.is_null() {
+            true => pods.len(),
+            false => number(&set["spec"]["replicas"]),
+        };
+        let down = plan::obstacles(&pods, size);
         if down.is_empty() || args.get_flag("guarded") {
             let up = pods.iter().filter(|it| it.state == State::Ready).count();
             return Ok((set, ready.max(up)));
@@ -99,7 +104,8 @@ async fn check_quorum(
         if began.elapsed() >= *required::<Duration>(args, "timeout")? {
             return Err(format!(
                 "a rolling update of {name} would cost its quorum: first repair {awaited}. If the repair needs the \
-                 new values, upgrade with guardedRollout=true, which replaces the members that are down first"
+                 new values, upgrade with guardedRollout=true, which replaces the members that are down first, and \
+                 the others one at a time"
             ));
         }
         if down != shown {

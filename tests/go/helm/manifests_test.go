@@ -42,6 +42,25 @@ func TestManifestsAreValid(t *testing.T) {
 	r.equal("appVersion", r.run("sed -n 's/^appVersion: /rusdctl version: /p' packaging/helm/Chart.yaml"), r.run(h.RusdctlBin()+" version"))
 }
 
+func TestPeersOfThePolicyHaveOnlyKnownFields(t *testing.T) {
+	r := newRelease(t, "peers")
+	const valid = `[{"podSelector":{}},{"namespaceSelector":{"matchLabels":null},"podSelector":null,"ipBlock":null},
+		{"namespaceSelector":{"matchLabels":{"a":"b"}},"podSelector":{"matchExpressions":[
+			{"key":"a","operator":"Exists"},{"key":"b","operator":"In","values":["c"]}]}},
+		{"ipBlock":{"cidr":"10.0.0.0/8","except":["10.1.0.0/16"]}}]`
+	const invalid = `[{"inPeer":{}},{"podSelector":{"inPods":"a"}},{"namespaceSelector":{"inNamespaces":"a"}},
+		{"podSelector":{"matchExpressions":[{"key":"a","operator":"Exists","inExpression":[]}]}},
+		{"ipBlock":{"cidr":"10.0.0.0/8","inBlock":[]}}]`
+	for _, list := range []string{"clients", "scrapers"} {
+		render := "helm template rusd packaging/helm --show-only templates/networkpolicy.yaml --set-json networkPolicy." + list
+		r.run(render + "='" + valid + "' | kubectl create --dry-run=server --validate=strict -f -")
+		_, err := r.try(render + "='" + invalid + "'")
+		for _, field := range []string{"inPeer", "inPods", "inNamespaces", "inExpression", "inBlock"} {
+			r.failsWith(err, field)
+		}
+	}
+}
+
 func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	r := newRelease(t, "names")
 	rendered := r.run("helm template rusd packaging/helm" + allValues)

@@ -54,16 +54,24 @@ func TestFailingSidecar(t *testing.T) {
 	r := newRelease(t, "sidecar")
 	const sidecar = `{"name":"a","image":"failing","securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]}}}`
 	r.run(r.deploy("--set-json 'sidecars=[" + sidecar + "]'"))
-	others := r.addresses(0, 1)
-	r.refuses(r.deploy(badFlag+",hooks.timeoutSeconds=10"), "rusd-rollout")
-	r.equal("the other pods", r.addresses(0, 1), others)
-	r.query(0, "put", "other", "value")
+	others, last := r.addresses(0, 1), r.addresses(2)
+	// Kubernetes 1.37 would stop all three pods, and the hook cannot tell a bad value from the repair.
+	const repair = "--set-json sidecars=[]"
+	for _, change := range []string{badFlag, repair} {
+		r.refuses(r.deploy(change+" --set hooks.timeoutSeconds=5"), "rusd-prepare")
+	}
+	r.hasLogged("rusd-prepare-*", "the pod is not ready). If the repair needs the new values, upgrade with guardedRollout=true")
+	r.equal("the pods", r.addresses(0, 1, 2), others+last)
 
 	// The budget counts no pod as healthy.
+	r.refuses(r.deploy(badFlag+",guardedRollout=true,hooks.timeoutSeconds=10"), "rusd-rollout")
+	r.equal("the other pods", r.addresses(0, 1), others)
+	r.query(0, "put", "other", "value")
 	r.run(r.deploy("--set guardedRollout=true,autoCompaction.retention=1h"))
 	r.awaitPods(3, 0)
 	incidents.Delete(r.namespace)
-	r.run(r.deploy("--wait --set guardedRollout=false --set-json sidecars=[]"))
+	r.run(r.deploy("--wait --set guardedRollout=true " + repair))
+	r.run(r.deploy("--wait --set guardedRollout=false"))
 	r.check(3)
 }
 
