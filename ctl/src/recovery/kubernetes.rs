@@ -4,6 +4,18 @@ use crate::text;
 use rusd_console::decode::{Decoded, decode};
 use serde_json::Value;
 
+/// The start of a compressed value, as KEP 6264 proposes it.
+const COMPRESSED: &[u8] = b"\0k8s";
+/// The resources that can make an API server reject its own writes.
+const ADMISSION_RESOURCES: [&str; 6] = [
+    "mutatingadmissionpolicies",
+    "mutatingadmissionpolicybindings",
+    "mutatingwebhookconfigurations",
+    "validatingadmissionpolicies",
+    "validatingadmissionpolicybindings",
+    "validatingwebhookconfigurations",
+];
+
 /// Why a pod should not be overwritten. kube-scheduler exits if an update moves a pod to another node.
 #[derive(Debug, PartialEq)]
 pub enum PodRisk {
@@ -20,6 +32,24 @@ fn namespace_in<'a>(key: &'a [u8], resource: &str) -> Option<&'a [u8]> {
         .filter(|_| parts.next() == Some(resource.as_bytes()))
 }
 
+/// `ROOT/` in a key of the form `ROOT/RESOURCE/NAME`.
+fn root_in<'a>(key: &'a [u8], resource: &str) -> Option<&'a [u8]> {
+    let path = directory(key).strip_suffix(b"/")?;
+    path.strip_suffix(resource.as_bytes())
+        .filter(|it| it.ends_with(b"/"))
+}
+
+/// The API server's prefix, if this is the key of a webhook configuration, an admission policy or its binding.
+pub(crate) fn admission_root(key: &[u8]) -> Option<&[u8]> {
+    ADMISSION_RESOURCES.iter().find_map(|it| root_in(key, it))
+}
+
+/// The name, if the object is a Node. `kind` is from [`kind_and_namespace`], so it may be a directory.
+pub(crate) fn node_name(key: &[u8], kind: &str) -> Option<String> {
+    root_in(key, "minions")?;
+    (kind == "Node" || kind.ends_with('/')).then(|| text::key_text(&key[directory(key).len()..]))
+}
+
 fn uid_and_node(pod: &Decoded) -> Option<[String; 2]> {
     let pod: Value = serde_json::from_str(pod.text.as_ref()?).ok()?;
     let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
@@ -29,6 +59,9 @@ fn uid_and_node(pod: &Decoded) -> Option<[String; 2]> {
 /// The risk of replacing one value of a key with the other.
 pub fn pod_risk(key: &[u8], values: [&[u8]; 2]) -> Option<PodRisk> {
     namespace_in(key, "pods")?;
+    if values.iter().any(|it| it.starts_with(COMPRESSED)) {
+        return Some(PodRisk::Undecodable);
+    }
     let decoded = values.map(|value| decode(key, value));
     // Other programs, and custom resources, can have keys of the same form.
     let may_be_pod = |it: &Decoded| match &it.kubernetes {
@@ -52,18 +85,17 @@ pub fn directory(key: &[u8]) -> &[u8] {
         .map_or(0, |at| at + 1)]
 }
 
-/// An encrypted value hides its kind. Unless it is a Secret, its directory is returned instead.
+/// An encrypted or compressed value hides its kind. Unless it is a Secret, its directory is returned instead.
 pub fn kind_and_namespace(key: &[u8], value: &[u8]) -> Option<(String, String)> {
     let decoded = decode(key, value);
     if let Some(object) = decoded.kubernetes {
         return Some((object.kind, object.namespace));
     }
-    decoded
-        .encryption
-        .map(|_| match namespace_in(key, "secrets") {
-            Some(namespace) => ("Secret".into(), text::key_text(namespace)),
-            None => (text::key_text(directory(key)), String::new()),
-        })
+    let is_opaque = decoded.encryption.is_some() || value.starts_with(COMPRESSED);
+    is_opaque.then(|| match namespace_in(key, "secrets") {
+        Some(namespace) => ("Secret".into(), text::key_text(namespace)),
+        None => (text::key_text(directory(key)), String::new()),
+    })
 }
 
 /// `PROVIDER:VERSION:NAME` of the key that decrypts the value.

@@ -1,13 +1,14 @@
-//! Refuses a rollback while a Kubernetes API server uses the prefix. Each one renews its leases every 10 s.
+//! Refuses or stops a rollback while a Kubernetes API server uses the prefix. Each one renews its leases every 10 s.
 //!
 //! A *root* is the `--etcd-prefix` of an API server, with a trailing slash.
 
+use super::file::Entry;
 use super::scan::Scan;
 use crate::recovery::{Cluster, kubernetes};
 use crate::{Result, text};
 use bytes::Bytes;
 use rusd_proto::mvccpb::KeyValue;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 pub const OVERRIDE: &str = "allow-running-api-servers";
@@ -21,20 +22,43 @@ const QUIET_PERIOD: Duration = Duration::from_secs(15);
 /// It checks those once a minute.
 const QUIET_PERIOD_AFTER_DELETION: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two checks while keys are written.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RUNNING: &str = "a Kubernetes API server is running";
 
-/// The lease of a root that was written last.
-fn newest_lease(cluster: &mut Cluster, root: &[u8]) -> Result<Option<KeyValue>> {
-    let mut newest = None;
+pub(super) fn is_running(error: &str) -> bool {
+    error.starts_with(RUNNING)
+}
+
+/// The root, if this is the key of a lease.
+fn lease_root(key: &[u8]) -> Option<&[u8]> {
+    let directory = kubernetes::directory(key);
+    LEASES.iter().find_map(|&(suffix, name)| {
+        directory
+            .strip_suffix(suffix)
+            .filter(|_| key[directory.len()..].starts_with(name))
+    })
+}
+
+/// The first lease of a root that passes the test.
+fn find_lease(
+    cluster: &mut Cluster,
+    root: &[u8],
+    test: impl Fn(&KeyValue) -> bool,
+) -> Result<Option<KeyValue>> {
     for (directory, name) in LEASES {
         let mut leases = Scan::new(&[root, directory, name].concat().into(), 0);
         while let Some(lease) = leases.next(cluster)? {
-            newest = newest
-                .into_iter()
-                .chain([lease])
-                .max_by_key(|it| it.mod_revision);
+            if test(&lease) {
+                return Ok(Some(lease));
+            }
         }
     }
-    Ok(newest)
+    Ok(None)
+}
+
+fn has_lease(cluster: &mut Cluster, root: &[u8]) -> Result<bool> {
+    Ok(find_lease(cluster, root, |_| true)?.is_some())
 }
 
 fn unknown(error: String) -> String {
@@ -46,7 +70,12 @@ pub struct Guard {
     /// The cluster's revision when the quiet period started.
     revision: i64,
     started: Instant,
+    checked: Instant,
     roots: BTreeSet<Vec<u8>>,
+    /// The leases that this rollback has written, with their values.
+    restored: BTreeMap<Bytes, Bytes>,
+    /// Whether the plan changes a webhook configuration or an admission policy.
+    pub(super) changes_admission: bool,
 }
 
 impl Guard {
@@ -56,20 +85,28 @@ impl Guard {
             prefix: prefix.clone(),
             revision: current_revision,
             started: Instant::now(),
+            checked: Instant::now(),
             roots: BTreeSet::new(),
+            restored: BTreeMap::new(),
+            changes_admission: false,
         }
     }
 
-    /// Takes each key of the plan. That finds the roots inside the prefix, even if their leases were deleted.
-    pub fn observe(&mut self, key: &[u8]) {
-        let directory = kubernetes::directory(key);
-        for (suffix, name) in LEASES {
-            if let Some(root) = directory.strip_suffix(suffix)
-                && key[directory.len()..].starts_with(name)
-            {
-                self.roots.insert(root.to_vec());
-            }
+    /// Takes each entry of the plan. That finds the roots inside the prefix, even if their leases were deleted.
+    pub fn observe(&mut self, entry: &Entry) {
+        self.roots.extend(lease_root(&entry.key).map(Vec::from));
+        self.changes_admission |=
+            entry.changes() && kubernetes::admission_root(&entry.key).is_some();
+    }
+
+    /// Takes each change before it is written.
+    pub(super) fn note_write(&mut self, entry: &Entry) {
+        if let (Some(_), Some(value)) = (lease_root(&entry.key), &entry.after) {
+            self.restored.insert(entry.key.clone(), value.clone());
         }
+        // A server that has been blocked since its start has no lease that shows its root.
+        let root = kubernetes::admission_root(&entry.key).filter(|it| it.starts_with(&self.prefix));
+        self.roots.extend(root.map(Vec::from));
     }
 
     /// Adds the nearest root that contains the prefix. One further out belongs to another tenant.
@@ -78,8 +115,8 @@ impl Guard {
         let parents = (1..=self.prefix.len()).rev().map(|end| &self.prefix[..end]);
         let parents = parents.filter(|it| it.ends_with(b"/"));
         for root in parents.clone() {
-            match newest_lease(cluster, root) {
-                Ok(None) if !self.roots.contains(root) => {}
+            match has_lease(cluster, root) {
+                Ok(false) if !self.roots.contains(root) => {}
                 Ok(_) => {
                     self.roots.insert(root.to_vec());
                     return Ok(());
@@ -90,7 +127,9 @@ impl Guard {
         }
         if needs_root {
             eprintln!(
-                "Warning: no API server has a lease here. One that keeps no lease is not detected."
+                "Warning: no API server has a lease here. One that keeps no lease is not detected. \
+                 With --etcd-servers-overrides, its lease may be in another cluster: roll each cluster back to the \
+                 same time before you start the control plane. One with only Events needs no rollback."
             );
             self.roots.extend(parents.map(Vec::from));
         }
@@ -101,37 +140,59 @@ impl Guard {
     pub fn wait(&mut self, cluster: &mut Cluster, has_objects: bool) -> Result<()> {
         let mut period = QUIET_PERIOD;
         for root in &self.roots {
-            if newest_lease(cluster, root).map_err(unknown)?.is_none() {
+            if !has_lease(cluster, root).map_err(unknown)? {
                 period = QUIET_PERIOD_AFTER_DELETION;
             }
         }
         self.find_outer_root(cluster, has_objects)?;
-        if !self.roots.is_empty() {
-            eprintln!(
-                "Checking for {} s that no API server runs",
-                period.as_secs()
-            );
-            while self.started.elapsed() < period {
-                self.check(cluster)?;
-                std::thread::sleep(POLL_INTERVAL);
-            }
+        if self.roots.is_empty() {
+            return Ok(());
+        }
+        eprintln!(
+            "Checking for {} s that no API server runs",
+            period.as_secs()
+        );
+        self.watch(cluster, self.started + period)
+    }
+
+    /// Gives a server that a webhook or a policy has blocked the time to renew its lease.
+    pub(super) fn wait_after_admission(&mut self, cluster: &mut Cluster) -> Result<()> {
+        eprintln!(
+            "Webhooks or admission policies have changed. Checking for {} s more that no API server runs",
+            QUIET_PERIOD.as_secs()
+        );
+        self.watch(cluster, Instant::now() + QUIET_PERIOD)
+    }
+
+    fn watch(&mut self, cluster: &mut Cluster, end: Instant) -> Result<()> {
+        while Instant::now() < end {
+            self.check(cluster)?;
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.check(cluster)
     }
 
-    /// Fails if a lease has been written since the start.
-    pub fn check(&self, cluster: &mut Cluster) -> Result<()> {
+    pub(super) fn check_if_due(&mut self, cluster: &mut Cluster) -> Result<()> {
+        match self.checked.elapsed() >= CHECK_INTERVAL {
+            true => self.check(cluster),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if another client has written a lease since the start.
+    pub fn check(&mut self, cluster: &mut Cluster) -> Result<()> {
+        let is_own = |it: &KeyValue| it.lease == 0 && self.restored.get(&it.key) == Some(&it.value);
+        let is_renewed = |it: &KeyValue| it.mod_revision > self.revision && !is_own(it);
         for root in &self.roots {
-            let newest = newest_lease(cluster, root).map_err(unknown)?;
-            if let Some(lease) = newest.filter(|it| it.mod_revision > self.revision) {
+            if let Some(lease) = find_lease(cluster, root, is_renewed).map_err(unknown)? {
                 return Err(format!(
-                    "a Kubernetes API server is running: it has just renewed {}. Controllers would act on each \
-                     intermediate state, and can delete volumes. Stop this tenant's control plane, \
-                     or give --{OVERRIDE}",
+                    "{RUNNING}: it has just renewed {}. Controllers would act on each intermediate state, \
+                     and can delete volumes. Stop this tenant's control plane, or give --{OVERRIDE}",
                     text::key_text(&lease.key)
                 ));
             }
         }
+        self.checked = Instant::now();
         Ok(())
     }
 }

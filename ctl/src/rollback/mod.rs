@@ -80,6 +80,24 @@ fn new_draft(args: &ArgMatches) -> Result<Draft> {
     Draft::new(&std::path::absolute(path).map_err(|error| format!("--save: {error}"))?)
 }
 
+fn empty_prefix_error(header: &Header, report: &Report) -> String {
+    let (prefix, revision) = (&header.prefix, header.after_revision);
+    let empty = format!(
+        "the prefix {} was empty at revision {revision}",
+        shell::word(prefix)
+    );
+    if report.has_keys() || prefix.is_empty() || prefix.starts_with(b"/") {
+        return format!(
+            "{empty}. Check both, or give --allow-empty to delete its {} keys",
+            report.changes()
+        );
+    }
+    format!(
+        "{empty}, and is empty now. Kubernetes adds a leading slash to its --etcd-prefix: try {}",
+        shell::word([b"/", &prefix[..]].concat())
+    )
+}
+
 fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, Entries)> {
     let prefix = recovery::prefix(args)?;
     let name = shell::word(&prefix);
@@ -118,7 +136,7 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
     let mut report = Report::new(&header);
     draft.iter_mut().try_for_each(|it| it.append(&header))?;
     let old_keys = plan::make(cluster, &header, archived, |entry| {
-        guard.observe(&entry.key);
+        guard.observe(&entry);
         report.add(&entry);
         draft.iter_mut().try_for_each(|it| it.append(&entry))
     });
@@ -127,11 +145,7 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
         false => error,
     })?;
     if old_keys == 0 && !args.get_flag("allow-empty") {
-        return Err(format!(
-            "the prefix {name} was empty at revision {revision}. \
-             Check both, or give --allow-empty to delete its {} keys",
-            report.changes()
-        ));
+        return Err(empty_prefix_error(&header, &report));
     }
     Ok((
         report,
@@ -156,7 +170,7 @@ fn saved_plan(
     let mut guard = Guard::new(&file.header.prefix, now.revision);
     let mut report = Report::new(&file.header);
     file.read(|entry| {
-        guard.observe(&entry.key);
+        guard.observe(&entry);
         report.add(&entry);
         Ok(())
     })?;
@@ -198,9 +212,8 @@ fn is_approved(
     cluster: &mut Cluster,
     args: &ArgMatches,
     report: &Report,
-    guard: Guard,
+    mut guard: Option<&mut Guard>,
 ) -> Result<bool> {
-    let mut guard = (!args.get_flag(api_servers::OVERRIDE)).then_some(guard);
     if let Some(guard) = &mut guard {
         guard.wait(cluster, report.has_kubernetes_objects())?;
     }
@@ -219,6 +232,7 @@ fn apply(
     mut file: PlanFile,
     flags: &str,
     report: &mut Report,
+    mut guard: Option<Guard>,
 ) -> Result<bool> {
     let (path, mode) = (
         shell::path(&file.path),
@@ -227,12 +241,19 @@ fn apply(
     eprintln!("To finish the rollback: rusdctl rollback --finish {path} {flags}");
     eprintln!("To undo the rollback:   rusdctl rollback --undo {path} {flags}");
     report.file = Some(file.path.display().to_string());
-    let comparison = write::all(cluster, &mut file).and_then(|()| compare::all(cluster, &mut file));
-    let comparison = comparison.map_err(|error| {
-        format!(
+    let explain = |error: String| match api_servers::is_running(&error) {
+        true => format!(
+            "{error}. Keys were written: continue with the --finish or the --undo command above"
+        ),
+        false => format!(
             "{error}. The prefix may be partly written: continue with the --{mode} command above"
-        )
-    })?;
+        ),
+    };
+    write::all(cluster, &mut file, guard.as_mut()).map_err(explain)?;
+    let comparison = compare::all(cluster, &mut file).map_err(explain)?;
+    if let Some(guard) = &mut guard {
+        guard.check(cluster).map_err(explain)?;
+    }
     Ok(report.comparison.insert(comparison).differing.is_empty())
 }
 
@@ -253,12 +274,13 @@ pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
     let writes = report.changes() > 0 && !args.get_flag("dry-run");
     recovery::show_plan(settings, &report.plan(), writes && !args.get_flag("yes"))?;
     let flags = repeated_flags(settings, args);
+    let mut guard = (!args.get_flag(api_servers::OVERRIDE)).then_some(guard);
     let succeeded = match entries {
         Entries::Discarded => true,
         _ if !writes => true,
-        _ if !is_approved(cluster, args, &report, guard)? => false,
-        Entries::Draft(draft) => apply(cluster, draft.save()?, &flags, &mut report)?,
-        Entries::Saved(file) => apply(cluster, file, &flags, &mut report)?,
+        _ if !is_approved(cluster, args, &report, guard.as_mut())? => false,
+        Entries::Draft(draft) => apply(cluster, draft.save()?, &flags, &mut report, guard)?,
+        Entries::Saved(file) => apply(cluster, file, &flags, &mut report, guard)?,
     };
     let output = match settings.json {
         true => text::json(&report)?,

@@ -45,6 +45,8 @@ pub struct Report {
     /// By kind, and then by namespace.
     kubernetes: BTreeMap<String, BTreeMap<String, Counts>>,
     encryption_keys: BTreeSet<String>,
+    /// A kubelet registers its Node only when it starts.
+    deleted_nodes: Vec<String>,
     keys: Vec<Step>,
     pub file: Option<String>,
     pub comparison: Option<Comparison>,
@@ -82,6 +84,10 @@ impl Report {
             self.group = kubernetes::kind_and_namespace(&entry.key, value);
         }
         if let Some((kind, namespace)) = self.group.clone() {
+            if entry.after.is_none() {
+                self.deleted_nodes
+                    .extend(kubernetes::node_name(&entry.key, &kind));
+            }
             let namespaces = self.kubernetes.entry(kind).or_default();
             namespaces.entry(namespace).or_default().add(entry);
         }
@@ -89,6 +95,11 @@ impl Report {
 
     pub fn changes(&self) -> usize {
         self.keys.len()
+    }
+
+    /// Whether either state has a key.
+    pub(super) fn has_keys(&self) -> bool {
+        self.changes() + self.equal + self.leased > 0
     }
 
     pub fn has_kubernetes_objects(&self) -> bool {
@@ -115,6 +126,9 @@ impl Report {
                 "The API servers will need the encryption key {}\n",
                 text::printable(key)
             );
+        }
+        for node in &self.deleted_nodes {
+            plan += &format!("The Node {node} will be deleted: restart its kubelet afterwards\n");
         }
         let Self {
             prefix,

@@ -3,10 +3,11 @@
 //! Each key gets its own revision. Kubernetes resumes a watch after the last revision that it has seen, and would
 //! miss the other keys of that revision.
 
+use super::api_servers::Guard;
 use super::file::{Entry, PlanFile};
 use super::scan::current;
 use crate::client::{Client, Connection, is_too_large};
-use crate::recovery::Cluster;
+use crate::recovery::{Cluster, kubernetes};
 use crate::{Result, text};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -73,28 +74,82 @@ fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
     })
 }
 
-/// The keys that shrink go first, so that the prefix stays within a quota that both states fit into.
-pub fn all(cluster: &mut Cluster, file: &mut PlanFile) -> Result<()> {
-    let (size, mut done) = (|value: &Option<Bytes>| value.as_ref().map(Bytes::len), 0);
-    let prefix = file.header.prefix.clone();
-    cluster.start_phase();
-    for shrinks in [true, false] {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        file.read(|entry| {
-            if entry.changes() && (size(&entry.after) < size(&entry.before)) == shrinks {
-                (bytes, done) = (bytes + entry.encoded_len(), done + 1);
+struct Writer<'a, 'b> {
+    cluster: &'a mut Cluster<'b>,
+    file: &'a mut PlanFile,
+    guard: Option<&'a mut Guard>,
+    done: usize,
+}
+
+impl Writer<'_, '_> {
+    /// Reads the whole file, and writes the changes that pass the test.
+    fn write(&mut self, test: impl Fn(&Entry) -> bool) -> Result<()> {
+        let (prefix, mut batch, mut bytes) = (self.file.header.prefix.clone(), Vec::new(), 0);
+        let mut flush = |cluster: &mut Cluster, batch: &mut Vec<Entry>| {
+            let Some(guard) = self.guard.as_mut().filter(|_| !batch.is_empty()) else {
+                return write_batch(cluster, batch);
+            };
+            batch.iter().for_each(|it| guard.note_write(it));
+            write_batch(cluster, batch)?;
+            guard.check_if_due(cluster)
+        };
+        self.file.read(|entry| {
+            if entry.changes() && test(&entry) {
+                (bytes, self.done) = (bytes + entry.encoded_len(), self.done + 1);
                 batch.push(entry);
             }
             if batch.len() == BATCH_KEYS || bytes >= BATCH_BYTES {
-                write_batch(cluster, &mut batch)?;
+                flush(self.cluster, &mut batch)?;
                 // After a failure, only an endpoint that has this revision may continue.
-                current(cluster, &prefix)?;
-                cluster.show_progress("processed", done);
+                current(self.cluster, &prefix)?;
+                self.cluster.show_progress("processed", self.done);
                 bytes = 0;
             }
             Ok(())
         })?;
-        write_batch(cluster, &mut batch)?;
+        flush(self.cluster, &mut batch)
     }
-    Ok(())
+
+    fn watch(&mut self) -> Result<()> {
+        // A copy of the cluster that lacks the last writes would show no renewal either.
+        current(self.cluster, &self.file.header.prefix)?;
+        if let Some(guard) = &mut self.guard {
+            guard.wait_after_admission(self.cluster)?;
+        }
+        self.cluster.start_phase();
+        Ok(())
+    }
+}
+
+fn shrinks(entry: &Entry) -> bool {
+    entry.after.as_ref().map(Bytes::len) < entry.before.as_ref().map(Bytes::len)
+}
+
+/// Webhooks and admission policies go first, because they can hide an API server from the guard.
+/// The keys that shrink go next, so that the prefix stays within a quota that both states fit into.
+pub fn all(cluster: &mut Cluster, file: &mut PlanFile, guard: Option<&mut Guard>) -> Result<()> {
+    let has_early = guard.as_ref().is_some_and(|it| it.changes_admission);
+    let is_early = |it: &Entry| has_early && kubernetes::admission_root(&it.key).is_some();
+    cluster.start_phase();
+    let mut writer = Writer {
+        cluster,
+        file,
+        guard,
+        done: 0,
+    };
+    let mut needs_space = false;
+    if has_early {
+        writer.write(|it| is_early(it) && shrinks(it))?;
+        match writer.write(|it| is_early(it) && !shrinks(it)) {
+            Err(error) if error.contains("quota exceeded") => needs_space = true,
+            written => written?,
+        }
+        writer.watch()?;
+    }
+    writer.write(|it| !is_early(it) && shrinks(it))?;
+    if needs_space {
+        writer.write(|it| is_early(it) && !shrinks(it))?;
+        writer.watch()?;
+    }
+    writer.write(|it| !is_early(it) && !shrinks(it))
 }

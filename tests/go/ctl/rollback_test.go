@@ -367,6 +367,7 @@ func TestUndeleteSkipsReplacedPodsAndRollbackDoesNot(t *testing.T) {
 		"/t/pods/shop/moved":        {pod, storedPod("1", "n2", "old"), true},
 		"/t/pods/shop/recreated":    {pod, storedPod("2", "n1", "old"), true},
 		"/t/pods/shop/sealed":       {"k8s:enc:aescbc:v1:k:1", "k8s:enc:aescbc:v1:k:2", true},
+		"/t/pods/shop/compressed":   {"\x00k8s1", "\x00k8s2", true},
 		"/t/pods/shop/torn":         {pod[:9], pod, true},
 		"/t/example.com/pods/ns/cr": {fmt.Sprintf(custom, 1), fmt.Sprintf(custom, 2), false},
 		"/garden/pods/peas/green":   {"1", "2", false},
@@ -381,12 +382,13 @@ func TestUndeleteSkipsReplacedPodsAndRollbackDoesNot(t *testing.T) {
 	c.run("backup now", 0)
 	c.set(live...)
 	c.compact()
-	c.run("undelete --overwrite"+source, 0, "other UID or node /t/pods/shop/moved", "decode the pod /t/pods/shop/sealed", "--overwrite-pods")
+	c.run("undelete --overwrite"+source, 0, "other UID or node /t/pods/shop/moved", "decode the pod /t/pods/shop/sealed",
+		"decode the pod /t/pods/shop/compressed", "--overwrite-pods")
 	c.has(undeleted...)
-	c.run("undelete --overwrite --overwrite-pods"+source, 0, "Wrote 4 of 7")
+	c.run("undelete --overwrite --overwrite-pods"+source, 0, "Wrote 5 of 8")
 	c.has(old...)
 	c.set(append(live, "/new=")...)
-	c.run("rollback --allow-running-api-servers"+source, 0, "8 of 8")
+	c.run("rollback --allow-running-api-servers"+source, 0, "9 of 9")
 	c.has(old...)
 }
 
