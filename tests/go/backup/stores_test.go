@@ -167,6 +167,9 @@ func TestAStoreThatLacksAFeatureIsRefusedByItsName(t *testing.T) {
 		"consistent listings": func(w http.ResponseWriter, r *http.Request) bool {
 			return r.URL.Query().Has("list-type") && h.Must(io.WriteString(w, "<ListBucketResult></ListBucketResult>")) > 0
 		},
+		"listings that start after a name": func(w http.ResponseWriter, r *http.Request) bool {
+			return r.URL.Query().Has("start-after") && h.Must(io.WriteString(w, "<ListBucketResult></ListBucketResult>")) > 0
+		},
 	} {
 		b := &bucket{condition: "If-None-Match", intercept: intercept}
 		m := rusd.start(t, t.TempDir(), quickBackup, "--backup-url="+b.serve(t, "s3"))
@@ -175,6 +178,20 @@ func TestAStoreThatLacksAFeatureIsRefusedByItsName(t *testing.T) {
 		equal(t, "objects of a timeline", b.count("/00000001/"), 0)
 		m.Kill()
 	}
+}
+
+func TestAStoreMayIgnoreTheStartOfAListing(t *testing.T) {
+	t.Parallel()
+	b := &bucket{condition: "If-None-Match", intercept: func(_ http.ResponseWriter, r *http.Request) bool {
+		r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "start-after=", "ignored=", 1)
+		return false
+	}}
+	url := b.serve(t, "s3")
+	// The objects of earlier probes fill the first page.
+	for _, id := range "0123456789ab" {
+		b.objects["some/prefix/.rusd/probe/000000000000000"+string(id)+".json"] = []byte("1")
+	}
+	rusd.start(t, t.TempDir(), quickBackup, "--backup-url="+url).awaitArchived(t, url)
 }
 
 func TestALockDelaysDeletionAndAMissingPermissionIsAFailure(t *testing.T) {

@@ -1,9 +1,13 @@
 //! Tests a store before the first write. Two writers of one name must not both succeed, and a write must be visible
-//! to the next read and the next listing.
+//! to the next read and the next listing, also to one that starts after a name.
 
 use super::ballots::Registers;
 use super::{PRIVATE, Store, mentions};
+use crate::objects::OBJECTS_MAX;
 use crate::{ArchiveError, Kind, Objects, Result};
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::path::Path;
+use std::future::ready;
 use std::sync::PoisonError;
 
 /// What the store does with a conditional write to a name that exists.
@@ -83,11 +87,35 @@ impl Store {
             true => check("2").map(|()| Condition::Ignored)?,
         };
         let listed = self.names_in(&format!("{PRIVATE}/probe"))?;
-        match listed.iter().any(|it| name.ends_with(it)) {
-            true => Ok(condition),
-            false => Err(lacks(
+        if !listed.iter().any(|it| name.ends_with(it)) {
+            return Err(lacks(
                 "consistent listings",
                 &format!("{name} was written, and is not listed"),
+            ));
+        }
+        if !self.is_directory() {
+            self.probe_listing_start(name)?;
+        }
+        Ok(condition)
+    }
+
+    /// As in the archive's listings, the start is in a deeper folder and names no object. A store may ignore it.
+    fn probe_listing_start(&self, name: &str) -> Result<()> {
+        let start = name.trim_end_matches(".json");
+        let is_listed = self.run("list", PRIVATE, async {
+            let objects = self
+                .inner
+                .list_with_offset(Some(&Path::from(PRIVATE)), &Path::from(start));
+            objects
+                .take(OBJECTS_MAX)
+                .try_any(|it| ready(it.location.as_ref() == name))
+                .await
+        })?;
+        match is_listed {
+            true => Ok(()),
+            false => Err(lacks(
+                "listings that start after a name",
+                &format!("{name} is not listed after {start}"),
             )),
         }
     }
