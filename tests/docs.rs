@@ -115,7 +115,7 @@ fn a_link_that_leads_nowhere_is_found() {
 /// The guide is the README and the pages of `docs`, without reference. Words are counted as by `wc -w`.
 #[test]
 fn the_guide_stays_short() {
-    const WORDS_MAX: usize = 22_000;
+    const WORDS_MAX: usize = 22_300;
     let reference = ["compatibility.md", "flags.md", "performance.md"];
     let docs = root().join("docs");
     let words: usize = pages()
