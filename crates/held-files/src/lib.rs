@@ -65,7 +65,8 @@ impl Shared {
     /// Compares the chosen files with their paths. A stalled disk blocks only the caller, because no lock is held.
     fn compare(&self, is_chosen: impl Fn(&Path) -> bool) -> Option<PathBuf> {
         let chosen: Vec<_> = (locked(&self.state).held.iter())
-            .filter_map(|(path, (held, _))| is_chosen(path).then(|| held.clone()))
+            .filter(|(path, _)| is_chosen(path))
+            .map(|(_, (held, _))| held.clone())
             .collect();
         for held in chosen {
             // A file that was released meanwhile may have been deleted by its owner.
