@@ -245,7 +245,7 @@ fn little_data_needs_little_reserve_on_a_shared_disk() {
 #[test]
 fn a_member_of_a_cluster_writes_with_50_mb_free_and_resumes_after_a_compaction() {
     let space = &mut Space::new(32 * MB);
-    for (free, engine, logical, fits) in [(50, 1, 1, true), (34, 17, 17, false), (34, 17, 1, true)]
+    for (free, engine, logical, fits) in [(50, 1, 1, true), (38, 17, 17, false), (38, 17, 1, true)]
     {
         let mut usage = usage(free, engine, 0, 2);
         (usage.storage.total_bytes, usage.logical_bytes) = (100_000 * MB, logical * MB);

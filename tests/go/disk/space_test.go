@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -192,6 +193,13 @@ func clusterFillsItsOwnDisks(t *testing.T, engine string, diskBytes, freeBytes i
 	}
 	c := h.Need(h.StartCluster(kinds, "--storage-engine="+engine, "--quota-backend-bytes=-1"))(t)
 	t.Cleanup(c.Close)
+	t.Cleanup(func() {
+		for _, m := range c.Members {
+			if t.Failed() {
+				t.Log(m.Name, regexp.MustCompile(`(?m)^rusd_disk_.*`).FindAllString(m.Metrics(), -1))
+			}
+		}
+	})
 	first, written := c.Members[0], 0
 	client := kv(t, first.Server)
 	// A call can fail while members pause and hand over. Each of these can be repeated.

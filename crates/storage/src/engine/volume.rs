@@ -63,9 +63,11 @@ impl Volume {
         (2 * self.floor_bytes() + own_bytes / 8).min(self.reserve_bytes())
     }
 
-    /// The same in a cluster. A member there pauses its log before its disk fills, so it needs one floor less.
+    /// The same in a cluster. A member there pauses its log before its disk fills, so it keeps no second floor.
+    /// It keeps what the log preallocates at once instead, which is a whole floor on the smallest disks.
     pub fn cluster_reserve_bytes(self, own_bytes: u64) -> u64 {
-        (self.floor_bytes() + own_bytes / 8).min(self.reserve_bytes())
+        let floor = self.floor_bytes();
+        (floor + floor.min(RESERVE_BYTES_MIN) + own_bytes / 8).min(self.reserve_bytes())
     }
 
     /// The space that the backup's temporary files leave free.
