@@ -1,13 +1,14 @@
 //! What another member writes on a stream (PP-14, PP-15).
 //!
 //! However the bytes are cut, the same messages come out, up to the same mistake. The first part says which stream it
-//! is, and how many bytes arrive at a time.
+//! is, whether it is compressed, and how many bytes arrive at a time.
 
 use super::{Case, Outcome, Target};
 use prost::Message as _;
 use rusd::peer::{Frame, Incoming, Kind};
 use rusd_messages::MemberId;
 use rusd_proto::raftpb::{Entry, Message, MessageType};
+use std::io::Write;
 
 /// See the module.
 pub const TARGET: Target = Target {
@@ -20,6 +21,28 @@ pub const TARGET: Target = Target {
 fn whole(message: &Message) -> Vec<u8> {
     let encoded = message.encode_to_vec();
     [&(encoded.len() as u64).to_be_bytes()[..], &encoded].concat()
+}
+
+/// The parts of a compressed stream whose frames each hold `append`.
+fn compressed(append: &Message, kind: &[u8]) -> Vec<Vec<u8>> {
+    use prost::encoding::{bytes, fixed32, uint32};
+    let mut emptied = append.clone();
+    let data = std::mem::take(&mut emptied.entries[0].data).repeat(20);
+    let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
+    let mut parts = Vec::new();
+    for _ in 0..2 {
+        encoder.write_all(&data).unwrap();
+        encoder.flush().unwrap();
+        let mut packed = Vec::new();
+        uint32::encode(1, &0, &mut packed);
+        uint32::encode(2, &(data.len() as u32), &mut packed);
+        fixed32::encode(3, &crc32c::crc32c(&data), &mut packed);
+        bytes::encode(4, &std::mem::take(encoder.get_mut()), &mut packed);
+        let head = [&[1][..], &(packed.len() as u64).to_be_bytes()].concat();
+        parts.extend([head, packed, [kind, &whole(&emptied)].concat()]);
+    }
+    parts.push([&[0], kind, &whole(append)].concat());
+    parts
 }
 
 fn corpus() -> Vec<Case> {
@@ -60,12 +83,18 @@ fn corpus() -> Vec<Case> {
             short.concat(),
             vec![0],
         ],
+        [vec![vec![2, 5]], compressed(&append, &[])].concat(),
+        [vec![vec![3, 0]], compressed(&append, &[2])].concat(),
     ]
 }
 
 /// The frames in a stream that arrives so many bytes at a time, and whether all of it could be read.
-fn frames(kind: Kind, stream: &[u8], at_once: usize) -> (Vec<Frame>, bool) {
-    let mut incoming = Incoming::new(kind, MemberId(1), MemberId(2));
+fn frames(form: u8, stream: &[u8], at_once: usize) -> (Vec<Frame>, bool) {
+    let kind = Kind::ALL[usize::from(form) % 2];
+    let mut incoming = match form & 2 {
+        0 => Incoming::new(kind, MemberId(1), MemberId(2)),
+        _ => Incoming::compressed(kind, MemberId(1), MemberId(2)),
+    };
     let mut frames = Vec::new();
     for part in stream.chunks(at_once) {
         incoming.push(part);
@@ -84,11 +113,11 @@ fn run(case: &[Vec<u8>]) -> Outcome {
     let Some((head, parts)) = case.split_first() else {
         return Outcome::Refused;
     };
-    let kind = Kind::ALL[usize::from(head.first().copied().unwrap_or_default()) % 2];
+    let form = head.first().copied().unwrap_or_default();
     let at_once = usize::from(head.get(1).copied().unwrap_or_default()) + 1;
     let stream = parts.concat();
-    let whole = frames(kind, &stream, stream.len().max(1));
-    assert_eq!(frames(kind, &stream, at_once), whole);
+    let whole = frames(form, &stream, stream.len().max(1));
+    assert_eq!(frames(form, &stream, at_once), whole);
     match whole.1 {
         true => Outcome::Accepted,
         false => Outcome::Refused,

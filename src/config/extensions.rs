@@ -31,6 +31,8 @@ pub struct Extensions {
     pub auto_membership: Option<AutoMembership>,
     /// Whether `--raft-log-compression` asks for compression. None with `auto`.
     pub(crate) log_compression: Option<bool>,
+    /// `--peer-compress-prefixes`. An empty prefix covers all keys.
+    pub(crate) compressed_prefixes: Vec<String>,
     /// The default of `--reader-threads`, unless it is given. A program gives it by changing the field of `Limits`.
     pub(crate) default_reader_threads: Option<u32>,
 }
@@ -39,7 +41,12 @@ impl Extensions {
     pub(super) fn of(settings: &Settings) -> Result<Self, ConfigError> {
         let compression: String = settings.get("raft-log-compression")?;
         let readers = settings.get("reader-threads")?;
+        let prefixes: Vec<String> = settings.get("peer-compress-prefixes")?;
+        // A stray comma must not select all keys.
+        let prefixes = prefixes.into_iter().filter(|it| !it.is_empty());
+        let prefixes = prefixes.map(|it| if it == "*" { String::new() } else { it });
         Ok(Self {
+            compressed_prefixes: prefixes.collect(),
             default_reader_threads: (!settings.is_given("reader-threads")).then_some(readers),
             log_compression: (compression != "auto").then(|| compression == "lz4"),
             is_version_given: !settings.get::<String>("report-version")?.is_empty(),

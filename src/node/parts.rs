@@ -78,6 +78,8 @@ pub(super) struct PeerParts {
     pub(super) history: u64,
     /// `--initial-cluster-token`.
     pub(super) token: String,
+    /// `--peer-compress-prefixes`.
+    pub(super) compressed_prefixes: Vec<String>,
 }
 
 /// What each actor is told.
@@ -146,6 +148,7 @@ impl Parts {
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
             has_console, readyz_peer_links, auto_membership, log_compression, default_reader_threads, assumes_no_copy,
+            compressed_prefixes,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
@@ -169,7 +172,7 @@ impl Parts {
             members: members_parts(&name, &cluster, reported_version, leader_priority),
         };
         let requests = request_parts(version, limits, usage, &cluster, &gates);
-        let peers = peer_parts(&name, &cluster, &tls, &gates);
+        let peers = peer_parts(&name, &cluster, &tls, &gates, compressed_prefixes);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
             log,
@@ -284,6 +287,7 @@ fn peer_parts(
     cluster: &config::Cluster,
     tls: &config::Tls,
     gates: &FeatureGates,
+    compressed_prefixes: Vec<String>,
 ) -> PeerParts {
     PeerParts {
         urls: cluster.own_peer_urls(name).to_strings(),
@@ -295,6 +299,7 @@ fn peer_parts(
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
         history: 0,
         token: cluster.token.clone(),
+        compressed_prefixes,
     }
 }
 

@@ -91,6 +91,7 @@ impl Peering {
             compares_at_start,
             history,
             token,
+            compressed_prefixes,
         } = parts;
         graph.connections.set_history(history);
         let shared = Shared {
@@ -111,7 +112,7 @@ impl Peering {
             &token,
             previous,
         );
-        let peers = supervised_peers(shared, vetting, listed, graph, ends);
+        let peers = supervised_peers(shared, vetting, listed, compressed_prefixes, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -161,6 +162,7 @@ fn supervised_peers(
     shared: Shared,
     vetting: Vetting,
     listed: Vec<MemberJson>,
+    compressed_prefixes: Vec<String>,
     graph: &Graph,
     ends: PeerEnds,
 ) -> Arc<Peers> {
@@ -178,6 +180,7 @@ fn supervised_peers(
     tokio::spawn(polling);
     let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
+        .compressing(compressed_prefixes)
         .listing(listed)
         .vetted_by(vetting)
         .reporting_to(verdicts)

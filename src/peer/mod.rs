@@ -14,6 +14,7 @@
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
 //! | `vetting`, `position` | the reports from which Raft tells copies and forks |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
+//! | `compression` | the entries that a stream carries compressed |
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |
 //! | `snapshot` | the whole state, for a member that is too far behind |
@@ -35,6 +36,7 @@ mod appends;
 mod archives;
 mod batch;
 mod comparison;
+mod compression;
 mod diagnosis;
 mod dial;
 mod events;
@@ -72,6 +74,7 @@ mod visit;
 
 pub(crate) use archives::Archives;
 pub use comparison::{Differs, check as check_data};
+pub(crate) use compression::has_compressed_streams;
 pub use frame::Frame;
 pub(crate) use greeting::{Greeted, Greeter, not_started};
 pub use handshake::Identity;

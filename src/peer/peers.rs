@@ -1,9 +1,10 @@
 //! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
 //! yet.
 
+use super::compression::Prefixes;
 use super::lease_times::LeaseTimesLink;
 use super::modes::ModeGate;
-use super::remote::Remote;
+use super::remote::{Reading, Remote};
 use super::shared::Shared;
 use super::stream::Kind;
 use super::trust::Verdicts;
@@ -42,6 +43,7 @@ pub struct Peers {
     notices: Option<Port<Notice>>,
     pub(super) lease_times: Option<LeaseTimesLink>,
     pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
+    pub(super) compressed: Prefixes,
     reading: Option<Handle>,
     /// The member list that this member got when it joined.
     listed: Vec<MemberJson>,
@@ -70,6 +72,7 @@ impl Peers {
             notices: None,
             lease_times: None,
             archives: OnceLock::new(),
+            compressed: Prefixes::default(),
             reading: None,
             listed: Vec::new(),
             outbox,
@@ -80,6 +83,12 @@ impl Peers {
     /// Reads established streams on `runtime`. On Raft's, a message wakes one thread and not two.
     pub(crate) fn reading_on(mut self, runtime: Handle) -> Self {
         self.reading = Some(runtime);
+        self
+    }
+
+    /// Compresses the entries under these key prefixes, for each peer that offers to decompress them.
+    pub(crate) fn compressing(mut self, prefixes: Vec<String>) -> Self {
+        self.compressed = Prefixes(prefixes.into());
         self
     }
 
@@ -281,7 +290,10 @@ impl Peers {
             self.verdicts.clone(),
             self.vetting.add(id, self.shared.clone(), queue.clone()),
             self.modes.clone(),
-            self.reading.clone().unwrap_or_else(Handle::current),
+            Reading {
+                runtime: self.reading.clone().unwrap_or_else(Handle::current),
+                compressed: self.compressed.clone(),
+            },
         ));
         Peer {
             tasks: remote.connect(&queue),

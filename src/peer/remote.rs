@@ -3,36 +3,33 @@
 
 mod posts;
 mod probe;
+mod reading;
+
+pub(super) use reading::Reading;
 
 use super::dial::{self, DialError, Driver};
-use super::frame::{Frame, FrameError};
+use super::frame::FrameError;
 use super::handshake::{self, LOST_DATA, Refusal};
 use super::modes::ModeGate;
 use super::policy_gate::PolicyGate;
 use super::shared::Shared;
-use super::stream::{Incoming, Kind};
+use super::stream::Kind;
 use super::trust::Verdicts;
 use super::vetting::Vetted;
-use super::{events, metrics, redial};
+use super::{compression, events, metrics, redial};
 use crate::config::EtcdUrl;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
-use http_body_util::BodyExt;
-use prost::Message as _;
 use rusd_doctor::facts::PeerFault;
+use rusd_messages::MemberId;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, PeerQueue};
 use rusd_messages::participation::Verdict;
-use rusd_messages::raft::{PeerEvent, Step};
-use rusd_messages::{MemberId, Refused};
-use rusd_proto::Incarnation;
-use rusd_proto::raftpb::{Message, MessageType};
+use rusd_messages::raft::PeerEvent;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
-use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -40,10 +37,6 @@ use tracing::warn;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Connections kept for questions.
 const IDLE_MAX: usize = 32;
-/// What of a stream may wait for Raft: its reader waits then, and so does the sender behind it.
-fn waiting_bytes_max() -> usize {
-    rusd_messages::MemoryBudget::of_process().raft.peer_stream
-}
 
 /// One other member.
 #[derive(Debug)]
@@ -55,8 +48,7 @@ pub struct Remote {
     /// Why the last dial failed, if a stopped peer does not explain it.
     failure: Mutex<Option<String>>,
     modes: Arc<ModeGate>,
-    /// Where established streams are read.
-    reading: Handle,
+    reading: Reading,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
     url: AtomicUsize,
@@ -196,7 +188,7 @@ impl Remote {
         verdicts: Verdicts,
         vetted: Arc<Vetted>,
         modes: Arc<ModeGate>,
-        reading: Handle,
+        reading: Reading,
     ) -> Self {
         Self {
             id,
@@ -423,6 +415,7 @@ impl Remote {
             return Err(StreamEnd::Unwelcome { version, reason });
         }
         vetted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
+        let window = compression::agreed(response.headers())?;
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
@@ -433,9 +426,13 @@ impl Remote {
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
-            self.clone()
-                .read(kind, (process, support), response.into_body(), driver),
-            &self.reading,
+            self.clone().read(
+                (kind, window),
+                (process, support),
+                response.into_body(),
+                driver,
+            ),
+            &self.reading.runtime,
         );
         let Some(Ok(Err(end))) = reader.join_next().await else {
             return Err(StreamEnd::Stopping);
@@ -458,89 +455,15 @@ impl Remote {
         let (own, timeout) = (&self.shared.identity, self.shared.dial_timeout);
         let url = self.url().ok_or(DialError::NoAddress)?;
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
-        let request = dial::compose(
-            self.vetted.request_headers(),
-            &url,
-            Method::GET,
-            &path,
-            Bytes::new(),
-        )?;
+        let mut headers = self.vetted.request_headers();
+        compression::offer(&mut headers);
+        let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new())?;
         let (mut connection, mut driver) =
-            dial::connect_stream(&own.connector, &url, timeout, &self.reading).await?;
+            dial::connect_stream(&own.connector, &url, timeout, &self.reading.runtime).await?;
         let response = driver
             .until(self.response(&mut connection, request))
             .await?;
         Ok((response, driver))
-    }
-
-    /// Reads an established stream until it ends. It may share Raft's thread, so it must never block.
-    async fn read(
-        self: Arc<Self>,
-        kind: Kind,
-        (process, support): (Incarnation, rusd_state::policy::Support),
-        mut body: hyper::body::Incoming,
-        mut driver: Driver,
-    ) -> Result<std::convert::Infallible, StreamEnd> {
-        let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
-        let waiting = Arc::new(Semaphore::new(waiting_bytes_max()));
-        let mut incoming = Incoming::new(kind, self.id, self.shared.identity.member);
-        loop {
-            let frame = tokio::time::timeout(SILENCE_MAX, driver.until(body.frame()))
-                .await
-                .map_err(|_| StreamEnd::Silent)?
-                .ok_or(StreamEnd::Ended)??;
-            let admitted = self
-                .modes
-                .policies
-                .admits(support)
-                .and(self.vetted.check(process));
-            admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
-            let data: &[u8] = frame.data_ref().map_or(&[], |data| data);
-            received.inc_by(data.len() as u64);
-            incoming.push(data);
-            while let Some(frame) = incoming.next_frame()? {
-                match frame {
-                    // Delivering a message spends the task's budget too, so no flood of frames keeps the thread.
-                    Frame::Heartbeat => tokio::task::coop::consume_budget().await,
-                    Frame::Message(message) if self.may_say(&message) => {
-                        self.deliver(*message, process, &waiting).await?
-                    }
-                    Frame::Message(_) => return Err(StreamEnd::Impostor),
-                }
-            }
-        }
-    }
-
-    /// A member speaks for itself. Only proposals and read rounds are passed on for others.
-    fn may_say(&self, message: &Message) -> bool {
-        let is_passed_on = [MessageType::MsgProp, MessageType::MsgReadIndex]
-            .iter()
-            .any(|kind| message.r#type == *kind as i32);
-        message.from == self.id.0 || is_passed_on
-    }
-
-    /// Hands a message to Raft once there is room for it.
-    async fn deliver(
-        &self,
-        message: Message,
-        process: Incarnation,
-        waiting: &Arc<Semaphore>,
-    ) -> Result<(), StreamEnd> {
-        let health = self.shared.connections.health();
-        if health.receive(&message, self.shared.clock) {
-            tokio::task::coop::consume_budget().await;
-            return Ok(());
-        }
-        let decoded_bytes = size_of::<Message>() + size_of_val(&message.entries[..]);
-        let bytes = (message.encoded_len() + decoded_bytes).min(waiting_bytes_max());
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        // The semaphore is never closed.
-        let room = waiting.clone().acquire_many_owned(bytes).await.ok();
-        match self.vetted.step(Step { message, room }, process) {
-            // Raft tolerates loss.
-            Ok(()) | Err(Refused::Full(_)) => Ok(()),
-            Err(Refused::Closed(_)) => Err(StreamEnd::Stopping),
-        }
     }
 
     /// Asks it something over a connection that is kept for the next question. One that has been idle for long may be

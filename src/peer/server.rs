@@ -7,7 +7,7 @@ use super::lease_batches;
 use super::lease_times;
 use super::peers::Peers;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
-use super::stream::{Kind, Outgoing};
+use super::stream::{Encoder, Kind, Outgoing};
 use super::{answers, comparison, diagnosis, events, leadership, metrics, mixed, snapshot};
 use crate::api::Api;
 use bytes::Bytes;
@@ -221,8 +221,11 @@ impl PeerServer {
         // It takes the place of the one before.
         let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
         events::writer_established(&self.identity, from, kind);
-        let body = Outgoing::new(kind, from, reader);
+        let mut agreed = HeaderMap::new();
+        let compressor = self.peers.compressed.accept(headers, &mut agreed);
+        let body = Outgoing::new(Encoder::new(kind, compressor), from, reader);
         let mut response = Response::new(body.boxed_unsync());
+        *response.headers_mut() = agreed;
         // With the stream the connection ends: nobody asks anything else on it.
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("close"));

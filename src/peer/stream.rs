@@ -1,6 +1,7 @@
 //! The streams between members. The one who receives dials, and the other writes frames into its answer for as long as
 //! the connection holds (PP-12).
 
+use super::compression::{Compressor, Decompressor, Progress, Window};
 use super::frame::{Frame, FrameError};
 use super::{appends, messages, metrics};
 use crate::listen::eager::{self, Poller};
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior, interval};
+use tracing::warn;
 
 /// How often a link shows that it lives, whatever else it carries. Members of etcd give up after 5 s of silence.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5000 / 3);
@@ -60,25 +62,49 @@ impl Kind {
     }
 }
 
+/// Writes the frames of one connection. Each method returns the bytes of its frame before compression.
 #[derive(Debug)]
-enum Encoder {
-    Messages,
-    Appends(appends::Encoder),
+pub(super) struct Encoder {
+    /// None on the stream of [`Kind::Messages`].
+    appends: Option<appends::Encoder>,
+    compressor: Option<Compressor>,
 }
 
 impl Encoder {
-    fn message(&mut self, message: &Message, out: &mut BytesMut) {
-        match self {
-            Self::Messages => messages::encode(message, out),
-            Self::Appends(encoder) => encoder.message(message, out),
+    pub(super) fn new(kind: Kind, compressor: Option<Compressor>) -> Self {
+        Self {
+            appends: (kind == Kind::Appends).then(appends::Encoder::default),
+            compressor,
         }
     }
 
-    fn heartbeat(&mut self, out: &mut BytesMut) {
-        match self {
-            Self::Messages => messages::encode_heartbeat(out),
-            Self::Appends(encoder) => encoder.heartbeat(out),
+    pub(super) fn message(
+        &mut self,
+        mut message: Message,
+        out: &mut BytesMut,
+    ) -> std::io::Result<usize> {
+        let packed = match &mut self.compressor {
+            Some(compressor) => compressor.pack(&mut message, out)?,
+            None => 0,
+        };
+        let start = out.len();
+        match &mut self.appends {
+            None => messages::encode(&message, out),
+            Some(encoder) => encoder.message(&message, out),
         }
+        Ok(packed + out.len() - start)
+    }
+
+    pub(super) fn heartbeat(&mut self, out: &mut BytesMut) -> usize {
+        if let Some(compressor) = &self.compressor {
+            compressor.skip(out);
+        }
+        let start = out.len();
+        match &mut self.appends {
+            None => messages::encode_heartbeat(out),
+            Some(encoder) => encoder.heartbeat(out),
+        }
+        out.len() - start
     }
 }
 
@@ -96,7 +122,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// A stream that drains the queue of the member that asked for it.
-    pub fn new(kind: Kind, to: MemberId, reader: LinkReader) -> Self {
+    pub(super) fn new(encoder: Encoder, to: MemberId, reader: LinkReader) -> Self {
         let poller = eager::poller();
         if let Some(poller) = &poller {
             reader.flush_with(poller.clone().into());
@@ -106,10 +132,7 @@ impl Outgoing {
         Self {
             reader,
             poller,
-            encoder: match kind {
-                Kind::Messages => Encoder::Messages,
-                Kind::Appends => Encoder::Appends(appends::Encoder::default()),
-            },
+            encoder,
             heartbeat,
             sent_bytes: metrics::SENT_BYTES.with_label_values(&[&to.to_string()]),
             to: Some(to),
@@ -137,13 +160,19 @@ impl Body for Outgoing {
         if let Some(poller) = &this.poller {
             poller.register(context.waker());
         }
-        let mut out = BytesMut::new();
+        let (mut out, mut plain_bytes) = (BytesMut::new(), 0);
         while this.heartbeat.poll_tick(context).is_ready() {
-            this.encoder.heartbeat(&mut out);
+            plain_bytes += this.encoder.heartbeat(&mut out);
         }
-        while out.len() < CHUNK_BYTES {
+        while plain_bytes < CHUNK_BYTES {
             match this.reader.poll_next(context) {
-                Poll::Ready(Some(message)) => this.encoder.message(&message, &mut out),
+                Poll::Ready(Some(message)) => match this.encoder.message(message, &mut out) {
+                    Ok(bytes) => plain_bytes += bytes,
+                    Err(error) => {
+                        warn!(%error, "cannot compress entries; the peer will dial the stream again");
+                        return Poll::Ready(None);
+                    }
+                },
                 Poll::Ready(None) if out.is_empty() => {
                     this.to = None;
                     return Poll::Ready(None);
@@ -154,7 +183,7 @@ impl Body for Outgoing {
         if out.is_empty() {
             return Poll::Pending;
         }
-        this.sent_bytes.inc_by(out.len() as u64);
+        this.sent_bytes.inc_by(plain_bytes as u64);
         Poll::Ready(Some(Ok(BodyFrame::data(out.freeze()))))
     }
 }
@@ -164,6 +193,19 @@ impl Body for Outgoing {
 pub struct Incoming {
     buffer: BytesMut,
     decoder: Decoder,
+    decompressor: Option<Decompressor>,
+    /// The bytes that were decoded and are not yet counted, as they were before compression.
+    pub(super) plain_bytes: usize,
+}
+
+/// What the reader of a stream does next.
+#[derive(Debug)]
+pub(super) enum Next {
+    Frame(Frame),
+    /// It lets other tasks run, and asks again.
+    Yield,
+    /// It waits for more bytes.
+    Wait,
 }
 
 #[derive(Debug)]
@@ -175,6 +217,20 @@ enum Decoder {
 impl Incoming {
     /// A new stream between two members.
     pub fn new(kind: Kind, from: MemberId, to: MemberId) -> Self {
+        Self::with_window(kind, from, to, None)
+    }
+
+    /// A new stream whose sender compresses entries, with any window that a member offers.
+    pub fn compressed(kind: Kind, from: MemberId, to: MemberId) -> Self {
+        Self::with_window(kind, from, to, Some(Window::MAX))
+    }
+
+    pub(super) fn with_window(
+        kind: Kind,
+        from: MemberId,
+        to: MemberId,
+        window: Option<Window>,
+    ) -> Self {
         let decoder = match kind {
             Kind::Messages => Decoder::Messages,
             Kind::Appends => Decoder::Appends(appends::Decoder::new(from, to, MESSAGE_BYTES_MAX)),
@@ -182,6 +238,8 @@ impl Incoming {
         Self {
             buffer: BytesMut::new(),
             decoder,
+            decompressor: window.map(Decompressor::new),
+            plain_bytes: 0,
         }
     }
 
@@ -192,9 +250,36 @@ impl Incoming {
 
     /// The next frame that has arrived whole.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        match &mut self.decoder {
-            Decoder::Messages => messages::decode(&mut self.buffer, MESSAGE_BYTES_MAX),
-            Decoder::Appends(decoder) => decoder.decode(&mut self.buffer),
+        loop {
+            match self.advance()? {
+                Next::Frame(frame) => return Ok(Some(frame)),
+                Next::Yield => {}
+                Next::Wait => return Ok(None),
+            }
         }
+    }
+
+    /// As [`next_frame`](Self::next_frame), but it decompresses only a bounded amount.
+    pub(super) fn advance(&mut self) -> Result<Next, FrameError> {
+        if let Some(decompressor) = &mut self.decompressor {
+            match decompressor.advance(&mut self.buffer)? {
+                Progress::Incomplete => return Ok(Next::Wait),
+                Progress::Pause => return Ok(Next::Yield),
+                Progress::Done => {}
+            }
+        }
+        let buffered = self.buffer.len();
+        let frame = match &mut self.decoder {
+            Decoder::Messages => messages::decode(&mut self.buffer, MESSAGE_BYTES_MAX)?,
+            Decoder::Appends(decoder) => decoder.decode(&mut self.buffer)?,
+        };
+        self.plain_bytes += buffered - self.buffer.len();
+        let Some(mut frame) = frame else {
+            return Ok(Next::Wait);
+        };
+        if let Some(decompressor) = &mut self.decompressor {
+            self.plain_bytes += decompressor.restore(&mut frame)?;
+        }
+        Ok(Next::Frame(frame))
     }
 }

@@ -73,8 +73,12 @@ impl Collector for Following {
     }
 }
 
-/// What the network namespace of this process has received or sent, as the kernel counts it.
+/// What the network namespace of this process has received or sent, as the kernel counts it. It is withheld once it
+/// includes compressed entries, because their lengths can reveal their content.
 fn octets(name: &str) -> Option<u64> {
+    if crate::peer::has_compressed_streams() {
+        return None;
+    }
     let netstat = std::fs::read_to_string("/proc/self/net/netstat").ok()?;
     ip_extension(&netstat, name)
 }

@@ -21,7 +21,13 @@ const REQUESTS: usize = 40;
 /// Starts a stopped member on `binary`. Then all members must serve, and have the same history.
 async fn resume(cluster: &mut Cluster, member: usize, binary: &Path, load: &Load) {
     cluster.binary = binary.to_owned();
-    cluster.restart(member);
+    // The last release has no such flag, so its links must stay uncompressed.
+    let flags: &[&str] = match binary == Path::new(support::binary()) {
+        true => &["--peer-compress-prefixes=*"],
+        false => &[],
+    };
+    cluster.launch_with(member, flags);
+    cluster.server(member).wait_for_log(support::READY);
     assert!(load.goes_on(REQUESTS, PATIENCE).await, "no progress");
     assert_equal_hashes(cluster).await;
 }

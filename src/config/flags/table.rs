@@ -314,6 +314,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "readyz-peer-links", Bool, "false", Works,
             "After a start, fail /readyz for up to 60s until the other voters are linked. Always on with \
              --auto-membership.";
+        "peer-compress-prefixes", List, "", Works,
+            "Key prefixes whose puts and transactions this member compresses when it sends them to peers. *: all keys. \
+             Leave out secrets: compressed lengths can reveal content.";
         "assume-no-copy", Bool, "false", Works,
             "State that no copy of this member's data runs. Peers then accept it without a call back or a quorum, as \
              etcd does. If a copy runs, writes can be lost.";

@@ -24,7 +24,7 @@ import (
 type trainingCluster struct {
 	members int
 	engine  string
-	// secure means mutual TLS, auth and a continuous backup.
+	// secure means mutual TLS, auth, a continuous backup, and compression between members.
 	secure bool
 	// proxied sends the requests through the gRPC proxy.
 	proxied bool
@@ -64,7 +64,7 @@ func (t trainingCluster) run(rounds int) error {
 	flags := []string{"--storage-engine=" + t.engine, "--election-timeout=5000", "--bcrypt-cost=4", "--engine-cache-bytes=8MiB"}
 	if t.secure {
 		opts.TLS = harness.NewAuthority(dir, "ca").Issue(dir, "root")
-		flags = append(flags, "--backup-url=file://"+dir.TempDir())
+		flags = append(flags, "--backup-url=file://"+dir.TempDir(), "--peer-compress-prefixes=/registry/pods/,/registry/events/")
 	}
 	cluster, err := harness.StartCluster(slices.Repeat([]harness.Options{opts}, t.members), flags...)
 	if err != nil {
