@@ -104,7 +104,7 @@ fn show_gates(gates: &FeatureGates) {
     }
 }
 
-/// Shows the quota in force.
+/// Shows the quota in force, or -1 without one, as etcd does.
 pub(crate) fn show_quota(quota_bytes: Option<u64>) {
     static QUOTA: OnceLock<IntGauge> = OnceLock::new();
     let quota = QUOTA.get_or_init(|| {
@@ -113,7 +113,7 @@ pub(crate) fn show_quota(quota_bytes: Option<u64>) {
             "The quota of the database.",
         )
     });
-    quota.set(i64::try_from(quota_bytes.unwrap_or(0)).unwrap_or(i64::MAX));
+    quota.set(quota_bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)));
 }
 
 /// A gauge of 1 that says something by its labels.

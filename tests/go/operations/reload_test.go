@@ -32,6 +32,9 @@ func TestSighupChangesLimitsAndTheLogLevel(t *testing.T) {
 	contains(t, twoOps(), "too many operations")
 	contains(t, m.reload(""), `"setting":"max-txn-ops","from":"1","to":"128"`)
 	h.Check(t, twoOps())
+
+	contains(t, m.reload("member.quota-backend-bytes = -1"), `"setting":"quota-backend-bytes"`)
+	await(t, "etcd_server_quota_backend_bytes -1\n", m.metrics)
 }
 
 func TestSighupSwitchesCompactionOn_O05(t *testing.T) {

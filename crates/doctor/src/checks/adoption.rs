@@ -56,16 +56,53 @@ fn range(version: &str) -> Option<String> {
     mode(version)?.releases(version.parse::<Release>().ok()?.minor)
 }
 
-/// Warns if the data of a rusd member would not fit its quota in etcd's format. Otherwise there is no finding.
+/// The likely and the largest size of a rusd member's data in etcd's format.
+fn sizes_in_etcd(member: &Member) -> Option<(u64, u64)> {
+    let metrics = member.metrics().filter(|_| member.kind() == Some("rusd"))?;
+    // Release 2ff4538 exports only the number of live keys.
+    let records = metrics.value(RECORDS_METRIC);
+    let records = records.or_else(|| metrics.value("etcd_debugging_mvcc_keys_total"))? as u64;
+    let size = u64::try_from(member.status()?.db_size).ok()?;
+    Some((
+        etcd_size::estimate(size, records),
+        etcd_size::upper_bound(size, records),
+    ))
+}
+
+/// Compares the data of the rusd members, in etcd's format, with the quotas.
 pub fn quota(cluster: &Observed<'_>, found: &mut Findings) {
+    own_quota(cluster, found);
+    needed_quota(cluster, found);
+}
+
+/// If a rusd member has no quota, names the one that etcd would need. Warns of an etcd member with a smaller one.
+fn needed_quota(cluster: &Observed<'_>, found: &mut Findings) {
+    let members = cluster.members.iter();
+    let unbounded = members.filter(|it| it.quota().is_some_and(i64::is_negative));
+    let Some(most) = unbounded.filter_map(sizes_in_etcd).map(|it| it.1).max() else {
+        return;
+    };
+    let needed = etcd_size::quota_for(most);
+    let need = format!("For this data, etcd would need --quota-backend-bytes={needed}.");
+    let smaller = Groups::by(cluster, |it| {
+        let quota = it.quota().filter(|_| it.kind() == Some("etcd"))?;
+        (u64::try_from(quota).ok()? < needed).then(|| bytes(quota))
+    });
+    if smaller.0.is_empty() {
+        return found.ok(need);
+    }
+    let message = format!(
+        "{need} The quota of etcd is {}. An etcd member that reaches its quota raises NOSPACE for the whole cluster.",
+        smaller.text()
+    );
+    let remedy = "Raise the quota of those members, or delete keys, compact and defragment.";
+    found.add(Level::Warning, message, remedy);
+}
+
+/// Warns if the data of a rusd member would not fit its quota in etcd's format. Otherwise there is no finding.
+fn own_quota(cluster: &Observed<'_>, found: &mut Findings) {
     let excess = |member: &Member| {
-        let metrics = member.metrics().filter(|_| member.kind() == Some("rusd"))?;
-        // Release 2ff4538 exports only the number of live keys.
-        let records = metrics.value(RECORDS_METRIC);
-        let records = records.or_else(|| metrics.value("etcd_debugging_mvcc_keys_total"))?;
-        let size = u64::try_from(member.status()?.db_size).ok()?;
-        let most = etcd_size::upper_bound(size, records as u64);
-        let size = etcd_size::estimate(size, records as u64);
+        let (size, most) = sizes_in_etcd(member)?;
         let quota = member.quota()?;
         let limit = u64::try_from(quota).ok()?;
         let is_likely = !etcd_size::fits(size, limit);

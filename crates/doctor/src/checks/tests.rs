@@ -494,6 +494,26 @@ fn of_kinds(kinds: &[&str]) -> Cluster {
 }
 
 #[test]
+fn without_a_quota_only_a_smaller_one_of_etcd_warns() {
+    for (other, quota, level) in [
+        ("rusd", 1 << 20, Level::Ok),
+        ("3.7.1", -1, Level::Ok),
+        ("3.7.1", 2 << 30, Level::Ok),
+        ("3.7.1", 8 << 20, Warning),
+    ] {
+        let mut cluster = of_kinds(&[other, "rusd"]);
+        fill(&mut cluster, 6 << 20, 105_000);
+        probe(&mut cluster, 1).status.db_size_quota = quota;
+        probe(&mut cluster, 2).status.db_size_quota = -1;
+        let findings = diagnose(&cluster).findings;
+        let found = findings.iter().find(|it| it.check == "etcd-quota").unwrap();
+        assert_eq!(found.level, level, "{other} with {quota}");
+        assert!(found.message.contains("need --quota-backend-bytes="));
+        assert_eq!(found.message.contains("on m1"), level == Warning);
+    }
+}
+
+#[test]
 fn rusds_own_version_is_shown_where_it_is_known() {
     let mut cluster = healthy(3);
     add_metric(
