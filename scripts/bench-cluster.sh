@@ -2,6 +2,7 @@
 # Three members of rusd and three of etcd on this machine, in turn; prints a table of medians.
 #
 #   scripts/bench-cluster.sh zones                              each kind of call, with members 2 ms and 30 ms apart
+#   scripts/bench-cluster.sh mix                                what the load of three API servers costs, in three zones
 #   scripts/bench-cluster.sh -only 'idle|rates' -keys 1000      CPU without requests, and at fixed rates over all members
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
@@ -31,5 +32,5 @@ fi
 if [[ ${1:-} == faults ]] && unshare --map-root-user --mount true; then
     exec unshare --map-root-user --mount go run ./bench "$@"
 fi
-[[ ${1:-} != membership && ${1:-} != faults && ${1:-} != zones ]] || exec go run ./bench "$@"
+[[ ! ${1:-} =~ ^(membership|faults|zones|mix)$ ]] || exec go run ./bench "$@"
 exec go run ./bench cluster "$@"

@@ -49,6 +49,7 @@ func clusters(args []string) error {
 	readMode := fs.String("read-mode", "index", "--read-mode of rusd: index or lease")
 	rows := fs.String("rows", "", "regular expression of the rows to measure in the parts rates and loads")
 	before := fs.String("before", "", "another build of rusd, measured beside this one with the same engines")
+	own := fs.String("flags", "", "more flags for rusd, separated by spaces")
 	fs.Parse(args)
 
 	quota := "--quota-backend-bytes=8589934592"
@@ -63,7 +64,7 @@ func clusters(args []string) error {
 		if *readMode != "index" {
 			name, flags = name+", "+*readMode, append(flags, "--read-mode="+*readMode)
 		}
-		subjects = append(subjects, subject{name, harness.SubjectBin(), flags})
+		subjects = append(subjects, subject{strings.TrimSpace(name + " " + *own), harness.SubjectBin(), append(flags, strings.Fields(*own)...)})
 	}
 	s := &settings{keys: *keys, valueSize: *valueSize, duration: *duration, only: *only, rows: *rows}
 	rep := newReport()

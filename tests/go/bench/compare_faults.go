@@ -25,6 +25,7 @@ import (
 type faultComparison struct {
 	seed      uint64
 	flags     []string
+	rusdFlags []string
 	dir       string
 	distance  string
 	p99Margin time.Duration
@@ -42,6 +43,7 @@ func compareFaults(args []string) error {
 	further := fs.Int("pairs", 8, "further pairs that the seed chooses")
 	parallel := fs.Int("parallel", min(2*runtime.NumCPU(), 8), "runs at once; each needs about 1 GB of memory")
 	flags := fs.String("flags", "", "flags for both servers, separated by spaces")
+	rusdFlags := fs.String("rusd-flags", "", "further flags for rusd alone")
 	apart := fs.String("distance", "2ms/0s/4ms", distanceSyntax)
 	dir := fs.String("dir", "", "directory for the scores and logs of each run (default: a new temporary one)")
 	p99Margin := fs.Duration("p99-margin", defaultP99Margin, "a smaller difference in the p99 does not count; raise it for a debug build")
@@ -71,12 +73,12 @@ func compareFaults(args []string) error {
 		fmt.Println(strings.Join(names, "\n"))
 		return nil
 	}
-	c := &faultComparison{seed: *seed, flags: strings.Fields(*flags), dir: *dir, distance: *apart, p99Margin: *p99Margin, slots: make(chan struct{}, *parallel)}
+	c := &faultComparison{seed: *seed, flags: strings.Fields(*flags), rusdFlags: strings.Fields(*rusdFlags), dir: *dir, distance: *apart, p99Margin: *p99Margin, slots: make(chan struct{}, *parallel)}
 	if err := c.prepare(); err != nil {
 		return err
 	}
-	fmt.Printf("%s against %s\n%s. Seed %d, %d schedules, %d runs at once, distance %s, flags %q, p99 margin %v. Scores and logs: %s\n\n",
-		harness.SubjectBin(), harness.EtcdBin(), machine(), c.seed, len(names), *parallel, c.distance, *flags, c.p99Margin, c.dir)
+	fmt.Printf("%s against %s\n%s. Seed %d, %d schedules, %d runs at once, distance %s, flags %q, for rusd also %q, p99 margin %v. Scores and logs: %s\n\n",
+		harness.SubjectBin(), harness.EtcdBin(), machine(), c.seed, len(names), *parallel, c.distance, *flags, *rusdFlags, c.p99Margin, c.dir)
 	return c.runAll(names, *parallel)
 }
 
@@ -169,8 +171,8 @@ func (c *faultComparison) runTrial(name, path string) (t trial) {
 	var started, finished sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	run := func(server, bin string) observation {
-		o, err := side{name, c.seed, bin, c.flags, c.distance, path + "-" + server, max(100*time.Millisecond, c.p99Margin/4)}.run(ctx, func() {
+	run := func(server, bin string, own ...string) observation {
+		o, err := side{name, c.seed, bin, slices.Concat(c.flags, own), c.distance, path + "-" + server, max(100*time.Millisecond, c.p99Margin/4)}.run(ctx, func() {
 			started.Done()
 			started.Wait()
 		})
@@ -185,7 +187,7 @@ func (c *faultComparison) runTrial(name, path string) (t trial) {
 	}
 	c.starting.Lock()
 	started.Add(2)
-	finished.Go(func() { t.Rusd = run("rusd", harness.SubjectBin()) })
+	finished.Go(func() { t.Rusd = run("rusd", harness.SubjectBin(), c.rusdFlags...) })
 	finished.Go(func() { t.Etcd = run("etcd", harness.EtcdBin()) })
 	started.Wait()
 	c.starting.Unlock()

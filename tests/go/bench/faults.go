@@ -24,6 +24,10 @@ type faultCase struct {
 	// lose takes the leader away, for as long as the cluster runs.
 	lose            injector
 	needsOwnNetwork bool
+	// isBalanced measures clients that have every endpoint, instead of one for each member.
+	isBalanced   bool
+	checksLeases bool
+	flags        []string
 }
 
 // faultRun has the options of all cases.
@@ -50,7 +54,7 @@ func slowDisk(whose string, each time.Duration) faultCase {
 
 var (
 	starvedLeader = faultCase{name: "leader-starved", sicken: func(f *faulty, leader, _ *harness.Member) []*harness.Member {
-		f.background.Go(func() { throttle(f.ctx, f, f.hosts[leader]) })
+		f.inject(leader, throttle)
 		return []*harness.Member{leader}
 	}}
 	cutLink = faultCase{name: "link-cut", isRelayed: true, sicken: func(f *faulty, leader, follower *harness.Member) []*harness.Member {
@@ -58,7 +62,7 @@ var (
 		return []*harness.Member{follower}
 	}}
 	fullFollower = faultCase{name: "follower-full", hasTmpfs: true, sicken: func(f *faulty, _, follower *harness.Member) []*harness.Member {
-		f.background.Go(func() { f.fillErr = leaveFree(0)(f.ctx, f, f.hosts[follower]) })
+		f.inject(follower, leaveFree(0))
 		return []*harness.Member{follower}
 	}}
 	faultCases = []faultCase{
@@ -81,7 +85,8 @@ var (
 // faults measures what clients see while one member is sick, and when the leader is lost.
 func faults(args []string) error {
 	var names []string
-	for _, c := range faultCases {
+	cases := slices.Concat(faultCases, timeoutCases)
+	for _, c := range cases {
 		names = append(names, c.name)
 	}
 	fs := flag.NewFlagSet("faults", flag.ExitOnError)
@@ -102,10 +107,14 @@ func faults(args []string) error {
 	if err := run.prepare(*flags, *apart); err != nil {
 		return err
 	}
+	// The others need minutes to show anything.
+	if *only == "" {
+		cases = faultCases
+	}
 	rep := newReport()
 	var skipped error
 	for round := 1; round <= *rounds; round++ {
-		for _, c := range faultCases {
+		for _, c := range cases {
 			if !wanted.MatchString(c.name) {
 				continue
 			}
@@ -157,7 +166,7 @@ func (f *faulty) without(members ...*harness.Member) []*harness.Member {
 // run measures the case on a new cluster.
 func (c faultCase) run(r *recorder, bin string, run faultRun) error {
 	run.isRelayed, run.hasTmpfs = c.isRelayed, c.hasTmpfs
-	f, err := startFaulty(harness.Options{Bin: bin, Flags: run.flags}, run.faultyOptions)
+	f, err := startFaulty(harness.Options{Bin: bin, Flags: slices.Concat(c.flags, run.flags)}, run.faultyOptions)
 	if err != nil {
 		return err
 	}
@@ -174,25 +183,25 @@ func (c faultCase) run(r *recorder, bin string, run faultRun) error {
 	add := func(name, unit string, value float64) {
 		r.add(measure{Name: c.name + ": " + name, Unit: unit, Better: "less", Value: value})
 	}
+	lose := func() error { return c.lose(f.ctx, f, f.hosts[leader]) }
+	if c.isBalanced {
+		return measureBalanced(f, bin, lose, add)
+	}
 	followers, begins := f.without(leader), time.Now().Add(settleFor)
 	if c.sicken == nil {
 		var lost <-chan error
 		clients := withLocalClients(followers, func() {
 			time.Sleep(time.Until(begins))
-			lost = async(func() error { return c.lose(f.ctx, f, f.hosts[leader]) })
+			lost = async(lose)
 			time.Sleep(run.duration)
 		})
-		gap, slowest, failed := clients.outage(begins, begins.Add(run.duration))
-		add("no write succeeds for", "ms", ms(gap))
-		add("slowest request", "ms", ms(slowest))
-		add("failed", "requests", float64(failed))
-		cancelled := 0
-		for _, count := range clients.cancelled {
-			cancelled += count
-		}
-		add("cancelled", "watches", float64(cancelled))
+		clients.reportOutage(begins, begins.Add(run.duration), add)
 		f.cancel()
 		return <-lost
+	}
+	var earlyLeases func() int64
+	if c.checksLeases {
+		earlyLeases = checkLeases(f.ctx, f.Members)
 	}
 	before, err := followers[1].Status()
 	if err != nil {
@@ -218,5 +227,9 @@ func (c faultCase) run(r *recorder, bin string, run faultRun) error {
 	}
 	f.cancel()
 	f.background.Wait()
-	return errors.Join(err, f.fillErr)
+	if c.checksLeases {
+		clients.reportOutage(begins, begins.Add(run.adapt+run.duration), add)
+		add("ended early", "leases", float64(earlyLeases()))
+	}
+	return errors.Join(err, f.faultErr)
 }

@@ -156,3 +156,15 @@ func (c *localClients) outage(from, to time.Time) (gap, slowest time.Duration, f
 	}
 	return gap, slowest, failed
 }
+
+func (c *localClients) reportOutage(from, to time.Time, add func(name, unit string, value float64)) {
+	gap, slowest, failed := c.outage(from, to)
+	add("no write succeeds for", "ms", ms(gap))
+	add("slowest request", "ms", ms(slowest))
+	add("failed", "requests", float64(failed))
+	cancelled := 0
+	for _, count := range c.cancelled {
+		cancelled += count
+	}
+	add("cancelled", "watches", float64(cancelled))
+}

@@ -42,8 +42,8 @@ type faulty struct {
 	distances sync.Map
 	// background has the goroutines that signal or start members.
 	background sync.WaitGroup
-	// fillErr is why a disk was not kept full.
-	fillErr error
+	// faultErr is why the fault of inject has failed.
+	faultErr error
 }
 
 type faultyOptions struct {
@@ -71,6 +71,8 @@ type delay struct {
 	// end is when the fault heals, unless it is zero. Nothing waits beyond it.
 	end  time.Time
 	hits atomic.Int64
+	// bytes counts what the relays have passed with this delay.
+	bytes atomic.Int64
 	// isExact blocks a thread for the wait, because a timer can be a millisecond late.
 	isExact bool
 }
@@ -130,6 +132,11 @@ func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// inject starts the one fault of a cluster. It lasts until the cluster's context ends.
+func (f *faulty) inject(m *harness.Member, fault injector) {
+	f.background.Go(func() { f.faultErr = fault(f.ctx, f, f.hosts[m]) })
 }
 
 func (f *faulty) close() {
@@ -244,6 +251,9 @@ func (f *faulty) pass(l link, out net.Conn, in io.Reader) {
 			}
 			found, _ := f.distances.Load(l)
 			distance, _ := found.(*delay)
+			if distance != nil {
+				distance.bytes.Add(int64(n))
+			}
 			inFlight <- chunk{bytes.Clone(buffer[:n]), time.Now().Add(distance.next()), distance}
 			if err != nil {
 				return

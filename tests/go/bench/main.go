@@ -7,6 +7,7 @@
 //	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench zones     runs each kind of call on members that are a distance apart
+//	bench mix       measures what the load of three API servers costs, in three zones
 //	bench faults    watches the clients of a cluster with a sick member or a lost leader
 //	bench compare-faults reports the faults under which clients fare worse than with etcd
 //	bench membership replaces, resizes and restarts members that have --auto-membership
@@ -38,7 +39,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|mix|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -55,6 +56,8 @@ func main() {
 		err = clusters(os.Args[2:])
 	case "zones":
 		err = zones(os.Args[2:])
+	case "mix":
+		err = mix(os.Args[2:])
 	case "faults":
 		err = faults(os.Args[2:])
 	case "compare-faults":

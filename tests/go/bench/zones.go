@@ -53,14 +53,11 @@ func zones(args []string) error {
 	if !slices.ContainsFunc(slices.Concat(plainRows, secureRows), run.wantsRow) {
 		return fmt.Errorf("-only is %q, which matches no row: tests/go/bench/zones_rows.go lists them", run.only)
 	}
-	// The harness puts members into the temporary directory.
-	dir, err := os.MkdirTemp(run.dir, "rusd-zones-")
+	dir, err := useTempDirIn(run.dir)
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	removeOnSignal(dir)
-	os.Setenv("TMPDIR", dir)
 
 	quota := []string{"--quota-backend-bytes=8589934592"}
 	own := slices.Concat(quota, strings.Fields(*flags))
@@ -73,6 +70,16 @@ func zones(args []string) error {
 		err = errors.Join(err, run.compareAt(d))
 	}
 	return err
+}
+
+// useTempDirIn makes a new temporary directory, in which the harness then puts its members.
+func useTempDirIn(parent string) (string, error) {
+	dir, err := os.MkdirTemp(parent, "rusd-zones-")
+	if err != nil {
+		return "", err
+	}
+	removeOnSignal(dir)
+	return dir, os.Setenv("TMPDIR", dir)
 }
 
 func (r *zoneRun) wantsRow(row zoneRow) bool {

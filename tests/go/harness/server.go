@@ -259,6 +259,9 @@ func (s *Server) Alive() bool {
 // Configure replaces the options for the next start. The addresses stay.
 func (s *Server) Configure(opts Options) { s.opts = opts }
 
+// AddFlags appends flags for the next start. The last value of a flag counts.
+func (s *Server) AddFlags(flags ...string) { s.opts.Flags = slices.Concat(s.opts.Flags, flags) }
+
 // Relaunch starts the ended server again on the same data and the same ports,
 // without waiting for it.
 func (s *Server) Relaunch() error { return s.spawn() }
