@@ -74,7 +74,6 @@ mod visit;
 
 pub(crate) use archives::Archives;
 pub use comparison::{Differs, check as check_data};
-pub(crate) use compression::has_compressed_streams;
 pub use frame::Frame;
 pub(crate) use greeting::{Greeted, Greeter, not_started};
 pub use handshake::Identity;

@@ -3,7 +3,15 @@
 use prometheus::IntCounter;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+
+static HIDES_TRAFFIC: AtomicBool = AtomicBool::new(false);
+
+/// Omits the traffic of the network namespace from now on. The lengths of compressed entries can reveal their content.
+pub(crate) fn hide_traffic() {
+    HIDES_TRAFFIC.store(true, Ordering::Relaxed);
+}
 
 /// Counters, each with the total that it follows.
 pub(super) struct Following {
@@ -73,10 +81,9 @@ impl Collector for Following {
     }
 }
 
-/// What the network namespace of this process has received or sent, as the kernel counts it. It is withheld once it
-/// includes compressed entries, because their lengths can reveal their content.
+/// What the network namespace of this process has received or sent, as the kernel counts it.
 fn octets(name: &str) -> Option<u64> {
-    if crate::peer::has_compressed_streams() {
+    if HIDES_TRAFFIC.load(Ordering::Relaxed) {
         return None;
     }
     let netstat = std::fs::read_to_string("/proc/self/net/netstat").ok()?;

@@ -6,6 +6,8 @@ mod memory;
 mod refusals;
 mod usage;
 
+pub(crate) use following::hide_traffic;
+
 use crate::config::version::{RUSD_VERSION, git_sha};
 use crate::config::{FeatureGates, ReportedVersion};
 use crate::process;

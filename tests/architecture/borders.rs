@@ -131,6 +131,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("crates/storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
     ("crates/storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
     ("crates/storage/src/engine/mod.rs", "store::FILE_FORMAT", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "store::Store::file", "the adapter, not the crate"),
+    ("crates/storage/src/engine/mod.rs", "redb::FILE", "the adapter, not the crate"),
 ];
 
 /// `actor.rs` and `start.rs` of a room are where its actor is made; a port is made of its address.

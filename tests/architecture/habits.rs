@@ -41,7 +41,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/api/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/draining.rs", 1, "a shutdown waits for the calls in flight"),
     ("src/api/leader.rs", 5, "one request waits for a leader until its deadline, or one stream checks for one"),
-    ("src/api/relaying.rs", 1, "repeats a linearizable read until this member has caught up"),
+    ("src/api/relaying.rs", 2, "repeats a read until this member has caught up; one snapshot waits for health reports"),
     ("src/api/stalls.rs", 1, "reports a stalled write path"),
     ("src/audit/writer.rs", 1, "retries a write of the audit log"),
     ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),

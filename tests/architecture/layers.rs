@@ -466,6 +466,7 @@ const ROOMS: &[Room] = &[
             "tower-service",
             "tracing",
             "tracing-subscriber",
+            "zstd",
         ],
         ours_for_tests: &[
             "rusd-bbolt",
@@ -591,7 +592,6 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "protoc-bin-vendored-linux-x86_64"),
     ("rusd", "protoc-bin-vendored-macos-x86_64"),
     ("rusd", "raft"),
-    ("rusd", "zstd"),
     ("rusd-model-check", "stateright"),
     ("rusd-raft", "actix-rt"),
     ("rusd-uploader", "age"),

@@ -7,6 +7,8 @@
 //! The only evidence is that the path of something held is absent, or names another file. An I/O error changes no
 //! verdict.
 
+#![forbid(unsafe_code)]
+
 mod held;
 #[cfg(test)]
 mod tests;

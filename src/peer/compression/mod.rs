@@ -19,11 +19,11 @@ pub(super) use decoder::{Decompressor, Progress};
 pub(super) use encoder::Compressor;
 
 use super::frame::FrameError;
+use crate::process_metrics::hide_traffic;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use rusd_messages::MemoryBudget;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The binary logarithm of a window's bytes.
 const WINDOW: HeaderName = HeaderName::from_static("x-rusd-zstd-window");
@@ -37,13 +37,6 @@ const ENTRY_BYTES_MAX: usize = 256 << 10;
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// What a stream may have waiting for Raft, however much its contexts take.
 const WAITING_BYTES_MIN: usize = 64 << 10;
-
-static HAS_COMPRESSED: AtomicBool = AtomicBool::new(false);
-
-/// Whether this process has had a compressed stream, in either direction.
-pub(crate) fn has_compressed_streams() -> bool {
-    HAS_COMPRESSED.load(Ordering::Relaxed)
-}
 
 /// The data of some entries of a message.
 #[derive(prost::Message)]
@@ -109,7 +102,7 @@ pub(super) fn agreed(response: &HeaderMap) -> Result<Option<Window>, FrameError>
     let Some(value) = response.get(WINDOW) else {
         return Ok(None);
     };
-    HAS_COMPRESSED.store(true, Ordering::Relaxed);
+    hide_traffic();
     match Window::of(response).filter(|window| *window <= Window::own()) {
         Some(window) => Ok(Some(window)),
         None => Err(damaged(format!("the window {value:?} was not offered"))),
@@ -137,7 +130,7 @@ impl Prefixes {
         let offered = Window::of(request).filter(|_| !self.0.is_empty())?;
         let window = offered.min(Window::own());
         response.insert(WINDOW, window.0.into());
-        HAS_COMPRESSED.store(true, Ordering::Relaxed);
+        hide_traffic();
         Some(Compressor::new(self.clone(), window))
     }
 
