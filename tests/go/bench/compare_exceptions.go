@@ -59,6 +59,10 @@ var exceptions = []exception{
 		prevents: "The old cluster could acknowledge writes that the new one never gets.",
 	},
 	{
+		fault:    "A running member's files are deleted, moved or replaced. This includes a sole voter, and a member beside etcd.",
+		prevents: "A restart would lose each further write.",
+	},
+	{
 		fault:    "A member finds a wrong checksum in its storage.",
 		prevents: "Damaged values could reach clients, snapshots and backups.",
 	},
