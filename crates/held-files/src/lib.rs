@@ -38,6 +38,17 @@ struct State {
     /// The flag is set while the file is missing.
     held: BTreeMap<PathBuf, (Arc<Held>, bool)>,
     is_stopping: bool,
+    /// How often a comparison has found a file missing.
+    absences: u64,
+}
+
+/// Why an [`attempt`] has failed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Failure<E> {
+    /// Files were missing during the work. They may have returned since.
+    Missing(E),
+    /// No file was found missing.
+    Other(E),
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -78,7 +89,8 @@ impl Shared {
                 *is_missing = !is_in_place;
             }
         }
-        locked(&self.state).missing()
+        let mut state = locked(&self.state);
+        state.missing().inspect(|_| state.absences += 1)
     }
 }
 
@@ -156,10 +168,21 @@ pub fn wait(path: &Path) -> io::Result<()> {
 /// Runs idempotent work after a [`wait`]. It runs once more if the files have gone missing in the middle of it.
 pub fn when_present<T>(path: &Path, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     wait(path)?;
-    match work() {
-        Err(_) if check(path).is_err() => wait(path).and_then(|()| work()),
-        result => result,
-    }
+    attempt(path, &mut work).or_else(|failure| match failure {
+        Failure::Missing(_) => wait(path).and_then(|()| work()),
+        Failure::Other(error) => Err(error),
+    })
+}
+
+/// Runs work on `path`, and tells whether missing files explain its failure. A [`check`] afterwards could not tell,
+/// because they may have returned by then.
+pub fn attempt<T, E>(path: &Path, work: impl FnOnce() -> Result<T, E>) -> Result<T, Failure<E>> {
+    let absences = || watch_of(path).map(|it| locked(&it.state).absences);
+    let before = absences();
+    work().map_err(|error| match check(path).is_err() || absences() != before {
+        true => Failure::Missing(error),
+        false => Failure::Other(error),
+    })
 }
 
 /// Whether a file of any member in this process is known to be missing.

@@ -83,3 +83,18 @@ fn a_wait_ends_when_the_directory_returns_or_the_member_stops() {
         assert_eq!(waiter.join().unwrap().is_ok(), returns);
     }
 }
+
+#[test]
+fn files_that_have_returned_still_explain_a_failure() {
+    let member = member();
+    let failure = attempt(&member.dir, || {
+        fs::rename(&member.dir, &member.aside).unwrap();
+        let checked = check(&member.dir);
+        fs::rename(&member.aside, &member.dir).unwrap();
+        assert_eq!(member.watch.poll(), None);
+        checked.map_err(drop)
+    });
+    assert_eq!(failure, Err(Failure::Missing(())));
+    let unrelated = attempt(&member.dir, || Err::<(), _>(()));
+    assert_eq!(unrelated, Err(Failure::Other(())));
+}

@@ -7,6 +7,7 @@ use super::thread::Writer;
 use super::{EngineReplaced, Job, Work};
 use crate::metrics::{CHECKPOINT_FAILURES, DEFRAG_INFLIGHT, DEFRAG_SECONDS};
 use crate::readers::priority::lower_priority;
+use rusd_held::Failure;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
 use rusd_proto::EtcdError;
@@ -232,10 +233,11 @@ impl Writer {
         let Some(Copying::Defragmentation(copy)) = self.copying.take() else {
             return;
         };
-        let retired = match self.engines.try_switch(copy.end().0) {
+        let switch = || self.engines.try_switch(copy.end().0);
+        let retired = match rusd_held::attempt(&self.engines.engine_dir(), switch) {
             Ok(retired) => retired,
             // This thread must not wait for the files, because a snapshot needs it.
-            Err(error) if self.check_files().is_err() => {
+            Err(Failure::Missing(error)) => {
                 self.is_misnamed = true;
                 self.abandon_copy(Purpose::Defragmentation, &error.to_string());
                 for reply in replies {
@@ -243,7 +245,7 @@ impl Writer {
                 }
                 return;
             }
-            Err(error) => fatal("switching to the rewritten engine", &error),
+            Err(Failure::Other(error)) => fatal("switching to the rewritten engine", &error),
         };
         DEFRAG_SECONDS.observe(Duration::from_millis(took_ms).as_secs_f64());
         DEFRAG_INFLIGHT.set(0);
@@ -259,10 +261,10 @@ impl Writer {
 
     /// Undoes a switch that missing files have interrupted, once they have returned.
     pub(super) fn repair_name(&mut self) {
-        match self.engines.name_live() {
+        match rusd_held::attempt(&self.engines.engine_dir(), || self.engines.name_live()) {
             Ok(()) => self.is_misnamed = false,
-            Err(_) if self.check_files().is_err() => {}
-            Err(error) => fatal("undoing a defragmentation", &error),
+            Err(Failure::Missing(_)) => {}
+            Err(Failure::Other(error)) => fatal("undoing a defragmentation", &error),
         }
     }
 
