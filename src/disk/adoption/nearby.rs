@@ -24,10 +24,13 @@ pub(crate) fn is_unused(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
 /// Fails if the parent, a child or a sibling of the directory holds the data of a stopped etcd.
 pub(crate) fn refuse_etcd_data(data_dir: &Path) -> Result<(), DataDirError> {
     let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let parent = path.parent().into_iter();
-    let found = (parent.clone().map(Path::to_owned))
+    // A symbolic link has a second parent.
+    let target = fs::canonicalize(&path).ok().filter(|it| *it != path);
+    let parents = [Some(&path), target.as_ref()].map(|it| it.and_then(|it| it.parent()));
+    let parents = parents.into_iter().flatten();
+    let found = (parents.clone().map(Path::to_owned))
         .chain(entries(&path))
-        .chain(parent.flat_map(entries))
+        .chain(parents.flat_map(entries))
         .find(|dir| has_stopped_etcd(dir));
     let Some(etcd) = found else {
         return Ok(());

@@ -32,7 +32,10 @@ func TestAWrongDataDirDoesNotBootstrap(t *testing.T) {
 	contains(t, refusal(t, rusd, t.TempDir(), at("/failed", "--initial-cluster-state=existing")...), "cannot fetch cluster info")
 	h.Check(t, os.Mkdir(dir+"/automatic", 0o700))
 	automatic := at("/automatic", "--auto-membership", "--auto-membership-token=0123456789abcdef")
+	link := t.TempDir() + "/link"
+	h.Check(t, os.Symlink(dir+"/automatic", link))
 	for _, flags := range [][]string{
+		{adopt, "--data-dir=" + link},
 		at(""), at("/data/default"), at("/data/member"), at("/default"), at("/failed"),
 		at("/default", "--wal-dir="+dir+"/data/member/wal"), automatic,
 	} {
