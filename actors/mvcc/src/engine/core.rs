@@ -356,7 +356,10 @@ impl Core {
         }
         self.checkpoints.applied(write.log_bytes);
         self.unpersisted_bytes += write.batch.bytes;
-        let is_much = self.unpersisted_bytes >= self.policy.bytes;
+        // Until the next persist, an engine may take new pages instead of those that a compaction has freed. Its file
+        // never gives them back, and the log needs that space.
+        let parts = if self.checkpoints.is_short() { 8 } else { 1 };
+        let is_much = self.unpersisted_bytes >= self.policy.bytes / parts;
         self.persist_by(if is_much {
             self.now_ms
         } else {

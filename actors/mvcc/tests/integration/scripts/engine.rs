@@ -8,13 +8,13 @@
 //! * `world [pages=N] [page=MS] [busy] [no-copy] [no-page] [no-end] [reads]`: a copy has so many pages of so many
 //!   milliseconds; the last persist still runs; a copy cannot be begun, a page copied, a checkpoint completed; it takes
 //!   until `was-read` to read one back.
-//! * `on-request` turns automatic defragmentation off.
+//! * `on-request` turns automatic defragmentation off. `short` reports a disk that is short of space.
 //! * `at MS [work]`: asks until there is nothing more to do, `work` if some waits to be taken in.
 
 use super::named;
 use goldenscript::{Command, Context};
 use rusd_messages::{Index, Pending, Reply};
-use rusd_mvcc::engine::{Action, CheckpointPolicy, Core, Schedule};
+use rusd_mvcc::engine::{Action, CheckpointPolicy, Core, DiskSpace, Schedule};
 use rusd_mvcc::{PersistPolicy, Progress, Write as EngineWrite};
 use rusd_proto::EtcdError;
 use rusd_storage::engine::WriteBatch;
@@ -228,6 +228,11 @@ impl goldenscript::Runner for Runner {
             }
             "on-request" => self.core.defragment_only_on_request(),
             "was-read" => self.core.checkpoint_completed(true),
+            "short" => self.core.set_space(DiskSpace {
+                is_short: true,
+                wants_persist: false,
+                kept_bytes_max: 0,
+            }),
             "close" => self.core.close(Reply::ignored()),
             "world" => {
                 self.world = World {
