@@ -107,7 +107,11 @@ func (w *worker) run(ctx context.Context) {
 		}
 		var err error
 		w.box.Mounts, err = w.mounts()
-		return w.succeeded(err) && w.succeeded(api("POST", w.path()+"/binding", binding, nil))
+		if err == nil {
+			err = api("POST", w.path()+"/binding", binding, nil)
+		}
+		// An attempt that timed out may have been applied.
+		return err != nil && strings.Contains(err.Error(), "is already assigned to node") || w.succeeded(err)
 	})
 	repeat(ctx, func() bool { return w.runContainer(ctx, c) })
 	w.box.close()
