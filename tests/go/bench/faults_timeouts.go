@@ -96,7 +96,7 @@ func fillLeadersLink(f *faulty, leader, follower *harness.Member) []*harness.Mem
 	f.inject(leader, func(ctx context.Context, f *faulty, h *host) error {
 		f.hosts[follower].Kill()
 		var written atomic.Int64
-		fill := load{addr: leader.Addr, clients: 2, duration: time.Hour, count: 4000, make: func(int) operation { return newNoise(100_000, &written) }}
+		fill := load{addr: leader.Addr, clients: 32, duration: time.Hour, count: 33_000, make: func(int) operation { return newNoise(12_000, &written) }}
 		if _, err := withoutFailures(fill.run()); err != nil {
 			return err
 		}
