@@ -42,7 +42,8 @@ func TestRepairWithWait(t *testing.T) {
 
 		r.run(r.deploy("--no-hooks " + badFlag))
 		r.awaitCrashLoop("pod/rusd-2")
-		r.run("kubectl delete pod rusd-{0,1}")
+		// kubectl can wait for ever if a pod is replaced under the same name.
+		r.run("kubectl delete pod rusd-{0,1} --wait=false")
 		r.awaitCrashLoop("pod/rusd-{0,1,2}")
 		r.repairWithWait()
 		r.equal("the members", r.check(3), members)
