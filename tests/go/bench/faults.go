@@ -225,11 +225,11 @@ func (c faultCase) run(r *recorder, bin string, run faultRun) error {
 	if err == nil {
 		add("elections", "terms", float64(after.RaftTerm-before.RaftTerm))
 	}
+	err = errors.Join(err, f.heal())
 	f.cancel()
-	f.background.Wait()
 	if c.checksLeases {
 		clients.reportOutage(begins, begins.Add(run.adapt+run.duration), add)
 		add("ended early", "leases", float64(earlyLeases()))
 	}
-	return errors.Join(err, f.faultErr)
+	return err
 }

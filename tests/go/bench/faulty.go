@@ -42,8 +42,8 @@ type faulty struct {
 	distances sync.Map
 	// background has the goroutines that signal or start members.
 	background sync.WaitGroup
-	// faultErr is why the fault of inject has failed.
-	faultErr error
+	// heal ends the fault of inject, and returns its error.
+	heal func() error
 }
 
 type faultyOptions struct {
@@ -107,7 +107,7 @@ type link struct {
 
 // startFaulty starts the members.
 func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
-	f := &faulty{faultyOptions: options, hosts: map[*harness.Member]*host{}}
+	f := &faulty{faultyOptions: options, hosts: map[*harness.Member]*host{}, heal: func() error { return nil }}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	if f.distance != nil {
 		f.distance.delayLinks(f)
@@ -134,9 +134,15 @@ func startFaulty(kind harness.Options, options faultyOptions) (*faulty, error) {
 	return f, nil
 }
 
-// inject starts the one fault of a cluster. It lasts until the cluster's context ends.
+// inject starts the one fault of a cluster. It lasts until heal, which must precede the removal of the network.
 func (f *faulty) inject(m *harness.Member, fault injector) {
-	f.background.Go(func() { f.faultErr = fault(f.ctx, f, f.hosts[m]) })
+	ctx, cancel := context.WithCancel(f.ctx)
+	ended := make(chan error, 1)
+	f.background.Go(func() { ended <- fault(ctx, f, f.hosts[m]) })
+	f.heal = func() error {
+		cancel()
+		return <-ended
+	}
 }
 
 func (f *faulty) close() {
