@@ -43,12 +43,13 @@ struct State {
 }
 
 /// Why an [`attempt`] has failed.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Failure<E> {
-    /// Files were missing during the work. They may have returned since.
-    Missing(E),
-    /// No file was found missing.
-    Other(E),
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Failure<E> {
+    /// What the work has returned.
+    pub error: E,
+    /// Whether files were missing during the work. They may have returned since.
+    pub lacked_files: bool,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -168,9 +169,9 @@ pub fn wait(path: &Path) -> io::Result<()> {
 /// Runs idempotent work after a [`wait`]. It runs once more if the files have gone missing in the middle of it.
 pub fn when_present<T>(path: &Path, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     wait(path)?;
-    attempt(path, &mut work).or_else(|failure| match failure {
-        Failure::Missing(_) => wait(path).and_then(|()| work()),
-        Failure::Other(error) => Err(error),
+    attempt(path, &mut work).or_else(|failure| match failure.lacked_files {
+        true => wait(path).and_then(|()| work()),
+        false => Err(failure.error),
     })
 }
 
@@ -179,9 +180,9 @@ pub fn when_present<T>(path: &Path, mut work: impl FnMut() -> io::Result<T>) -> 
 pub fn attempt<T, E>(path: &Path, work: impl FnOnce() -> Result<T, E>) -> Result<T, Failure<E>> {
     let absences = || watch_of(path).map(|it| locked(&it.state).absences);
     let before = absences();
-    work().map_err(|error| match check(path).is_err() || absences() != before {
-        true => Failure::Missing(error),
-        false => Failure::Other(error),
+    work().map_err(|error| Failure {
+        error,
+        lacked_files: check(path).is_err() || absences() != before,
     })
 }
 

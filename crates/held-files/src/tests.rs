@@ -94,7 +94,7 @@ fn files_that_have_returned_still_explain_a_failure() {
         assert_eq!(member.watch.poll(), None);
         checked.map_err(drop)
     });
-    assert_eq!(failure, Err(Failure::Missing(())));
+    assert!(failure.unwrap_err().lacked_files);
     let unrelated = attempt(&member.dir, || Err::<(), _>(()));
-    assert_eq!(unrelated, Err(Failure::Other(())));
+    assert!(!unrelated.unwrap_err().lacked_files);
 }

@@ -237,7 +237,11 @@ impl Writer {
         let retired = match rusd_held::attempt(&self.engines.engine_dir(), switch) {
             Ok(retired) => retired,
             // This thread must not wait for the files, because a snapshot needs it.
-            Err(Failure::Missing(error)) => {
+            Err(Failure {
+                error,
+                lacked_files: true,
+                ..
+            }) => {
                 self.is_misnamed = true;
                 self.abandon_copy(Purpose::Defragmentation, &error.to_string());
                 for reply in replies {
@@ -245,7 +249,7 @@ impl Writer {
                 }
                 return;
             }
-            Err(Failure::Other(error)) => fatal("switching to the rewritten engine", &error),
+            Err(failure) => fatal("switching to the rewritten engine", &failure.error),
         };
         DEFRAG_SECONDS.observe(Duration::from_millis(took_ms).as_secs_f64());
         DEFRAG_INFLIGHT.set(0);
@@ -263,8 +267,8 @@ impl Writer {
     pub(super) fn repair_name(&mut self) {
         match rusd_held::attempt(&self.engines.engine_dir(), || self.engines.name_live()) {
             Ok(()) => self.is_misnamed = false,
-            Err(Failure::Missing(_)) => {}
-            Err(Failure::Other(error)) => fatal("undoing a defragmentation", &error),
+            Err(failure) if failure.lacked_files => {}
+            Err(failure) => fatal("undoing a defragmentation", &failure.error),
         }
     }
 

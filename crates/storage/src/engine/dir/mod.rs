@@ -37,7 +37,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rusd_held::Failure;
 
 use self::current::CURRENT;
 use self::name::{Listed, Name, Role, list, number_after};
@@ -421,9 +420,11 @@ impl EngineDir {
             let live = self.live.lock();
             current::write(&self.base, &rewrite.name).map(|()| live)
         };
-        let mut named = rusd_held::attempt(&self.base, name).or_else(|failure| match failure {
-            Failure::Missing(_) if find_files(&self.base).is_ok() => name(),
-            Failure::Missing(error) | Failure::Other(error) => Err(error),
+        let mut named = rusd_held::attempt(&self.base, name).or_else(|failure| {
+            match failure.lacked_files && find_files(&self.base).is_ok() {
+                true => name(),
+                false => Err(failure.error),
+            }
         });
         if let (Err(EngineError::Full { .. }), Some(repeat)) = (&named, on_full) {
             let _also_in_named = repeat(&mut || {
