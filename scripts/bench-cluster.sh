@@ -7,7 +7,7 @@
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
 #   scripts/bench-cluster.sh -only gaps -kills 20 -keys 1000    how long nobody can write when the leader goes
-#   scripts/bench-cluster.sh faults -only 'starved|killed'      a sick member or a lost leader; -h lists the cases
+#   scripts/bench-cluster.sh faults -only 'disk|killed'         a sick member or a lost leader; -h lists the cases
 #   scripts/bench-cluster.sh faults -only leader-lost -members 5 -distance zones -flags --election-timeout=500
 #                                                               the leader's host is lost; needs root and nftables
 #   scripts/bench-cluster.sh compare                            faults under which clients fare worse than with etcd

@@ -224,6 +224,8 @@ func (c faultCase) run(r *recorder, bin string, run faultRun) error {
 	after, err := followers[1].Status()
 	if err == nil {
 		add("elections", "terms", float64(after.RaftTerm-before.RaftTerm))
+		// A handover also begins a term.
+		add("handovers of a sick leader", "transfers", sumOf(f.Members, "rusd_server_sick_leader_transfers_total"))
 	}
 	err = errors.Join(err, f.heal())
 	f.cancel()

@@ -2,12 +2,17 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"rusd/tests/harness"
 )
@@ -88,8 +93,11 @@ func dropOneWay(isOutgoing bool) injector {
 	}
 }
 
-// shortLog makes a member that has missed a few hundred entries need a snapshot.
-var shortLog = []string{"--snapshot-catchup-entries=100", "--snapshot-count=200"}
+// shortLog makes a member of etcd that has missed a few hundred entries need a snapshot.
+var shortLog = []string{"--snapshot-catchup-entries=100", "--snapshot-count=200", "--quota-backend-bytes=8589934592"}
+
+// retainedLogMiB is what a leader of rusd keeps for a member that is down.
+const retainedLogMiB = 1024
 
 // fillLeadersLink limits the leader to a rate at which its queue holds 50 ms. A follower then needs a snapshot of over 5 minutes.
 func fillLeadersLink(f *faulty, leader, follower *harness.Member) []*harness.Member {
@@ -100,10 +108,22 @@ func fillLeadersLink(f *faulty, leader, follower *harness.Member) []*harness.Mem
 		if _, err := withoutFailures(fill.run()); err != nil {
 			return err
 		}
+		filler := &pb.PutRequest{Key: []byte("filler"), Value: make([]byte, 1<<20)}
+		for range retainedLogMiB {
+			if _, err := pb.NewKVClient(leader.Conn).Put(ctx, filler); err != nil {
+				return err
+			}
+		}
 		limited := async(func() error { return limitRate("10mbit")(ctx, f, h) })
 		// The others need some time to truncate their logs.
 		waitFor(ctx, 10*time.Second)
-		return first(f.hosts[follower].relaunch(), <-limited)
+		if err := first(f.hosts[follower].relaunch(), <-limited); err != nil {
+			return err
+		}
+		if sumOf(f.Members, "etcd_network_snapshot_send_inflights_total") == 0 {
+			return errors.New("no snapshot is being sent at the end; try -duration 6m")
+		}
+		return nil
 	})
 	return []*harness.Member{follower}
 }
@@ -132,4 +152,15 @@ func checkLeases(ctx context.Context, members []*harness.Member) (wait func() in
 		holders.Wait()
 		return early.Load()
 	}
+}
+
+// sumOf adds up all samples of a metric that has whole numbers.
+func sumOf(members []*harness.Member, metric string) (sum float64) {
+	samples := regexp.MustCompile(`(?m)^` + metric + `(?:\{.*\})? (\d+)$`)
+	for _, m := range members {
+		for _, match := range samples.FindAllStringSubmatch(m.Metrics(), -1) {
+			sum += harness.Must(strconv.ParseFloat(match[1], 64))
+		}
+	}
+	return sum
 }
