@@ -44,6 +44,7 @@ func mix(args []string) (err error) {
 	parent := fs.String("dir", "/dev/shm", "where the members keep their data; a disk adds its own time to each sync")
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
+	compresses := fs.Bool("compressed", true, "also measure rusd with --peer-compress-prefixes")
 	fs.Parse(args)
 	wanted, err := regexp.Compile(*only)
 	cases := slices.DeleteFunc(slices.Clone(mixCases), func(c mixCase) bool { return err != nil || !wanted.MatchString(c.name) })
@@ -64,7 +65,7 @@ func mix(args []string) (err error) {
 	rep := newReport()
 	for round := 1; round <= *rounds; round++ {
 		for _, c := range cases {
-			for _, sub := range mixSubjects(*withEtcd, *before) {
+			for _, sub := range mixSubjects(*withEtcd, *before, *compresses) {
 				r := &recorder{subject: sub.name, round: round}
 				if err := run.measure(r, c, sub); err != nil {
 					return fmt.Errorf("%s, %s: %w", c.name, sub.name, err)
@@ -79,7 +80,7 @@ func mix(args []string) (err error) {
 	return nil
 }
 
-func mixSubjects(withEtcd bool, before string) (subjects []subject) {
+func mixSubjects(withEtcd bool, before string, compresses bool) (subjects []subject) {
 	quota := "--quota-backend-bytes=8589934592"
 	if withEtcd {
 		subjects = append(subjects, subject{"etcd", harness.EtcdBin(), []string{quota}})
@@ -87,8 +88,11 @@ func mixSubjects(withEtcd bool, before string) (subjects []subject) {
 	if before != "" {
 		subjects = append(subjects, subject{"before", before, []string{quota}})
 	}
-	compressing := []string{quota, "--peer-compress-prefixes=" + kubernetesPrefixes}
-	return append(subjects, subject{"rusd", harness.SubjectBin(), []string{quota}}, subject{"compressed", harness.SubjectBin(), compressing})
+	subjects = append(subjects, subject{"rusd", harness.SubjectBin(), []string{quota}})
+	if compresses {
+		subjects = append(subjects, subject{"compressed", harness.SubjectBin(), []string{quota, "--peer-compress-prefixes=" + kubernetesPrefixes}})
+	}
+	return subjects
 }
 
 // mixUsage is what all members have used so far.
