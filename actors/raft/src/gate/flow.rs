@@ -6,11 +6,14 @@
 //!
 //! Here a paused follower gets one empty append per heartbeat interval. That append queues behind the entries, so its
 //! response shows whether they have arrived. Entries that the follower keeps dropping are resent with back-off.
+//!
+//! The same holds for a follower whose entries are all in flight. raft-rs would send it an empty append for each
+//! heartbeat response, and the follower would acknowledge each.
 
 use super::{Gate, receipts};
 use crate::limits;
-use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
+use raft::{Progress, ProgressState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The resends to one follower since its last progress.
@@ -39,8 +42,19 @@ impl Flow {
     }
 }
 
+/// Whether a follower lacks entries through `last`, but none can be sent to it now.
+fn gets_no_entries(progress: &Progress, last: u64) -> bool {
+    match progress.state {
+        ProgressState::Probe => progress.is_paused(),
+        ProgressState::Replicate => {
+            progress.is_paused() || progress.matched < last && last < progress.next_idx
+        }
+        ProgressState::Snapshot => false,
+    }
+}
+
 impl Gate {
-    /// Gives a message to raft-rs, which then sends nothing to a paused follower for a heartbeat response.
+    /// Gives a message to raft-rs, which then sends nothing to such a follower for a heartbeat response.
     pub(super) fn step_paced(&mut self, message: Message) -> raft::Result<()> {
         let from = message.from;
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeatResponse
@@ -50,10 +64,9 @@ impl Gate {
             self.resend_if_lost(&message);
             return self.node.step(message);
         }
+        let last = self.last().0;
         let progress = self.node.raft.mut_prs().get_mut(from);
-        let Some(progress) =
-            progress.filter(|it| it.is_paused() && it.state != ProgressState::Snapshot)
-        else {
+        let Some(progress) = progress.filter(|it| gets_no_entries(it, last)) else {
             return self.node.step(message);
         };
         let before = (progress.state, progress.paused);

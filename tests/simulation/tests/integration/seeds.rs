@@ -68,7 +68,6 @@ const HAPPENS: &[&str] = &[
     "proposals delayed",
     "receipts",
     "renewals",
-    "restarts with --assume-no-copy",
     "snapshots given up",
     "stalls",
     "starts refused after an install",
@@ -98,13 +97,22 @@ fn every_promise_is_kept_whatever_happens() {
 /// This is rare. The first seed has it, and the others follow if the simulation has changed.
 #[test]
 fn every_promise_is_kept_with_two_wiped_members() {
-    let mut likely = (1222..10_000).filter(|seed| has_many_changes(*seed));
-    let happens = likely.any(|seed| {
+    let likely = (1222..10_000).filter(|seed| has_many_changes(*seed));
+    assert!(happens("members wiped beside a wiped founder", likely));
+}
+
+/// This is rare too.
+#[test]
+fn every_promise_is_kept_after_a_restart_with_assume_no_copy() {
+    assert!(happens("restarts with --assume-no-copy", 201..10_000));
+}
+
+/// Runs seeds until one has the event.
+fn happens(what: &str, mut seeds: impl Iterator<Item = u64>) -> bool {
+    seeds.any(|seed| {
         println!("seed {seed}");
-        let report = run(seed, None, Tracing::Off).unwrap();
-        report.tally.of("members wiped beside a wiped founder") > 0
-    });
-    assert!(happens);
+        run(seed, None, Tracing::Off).unwrap().tally.of(what) > 0
+    })
 }
 
 #[test]

@@ -97,6 +97,20 @@ fn a_full_window_is_sent_again_only_after_a_rejection() {
 }
 
 #[test]
+fn reads_draw_one_empty_append_an_interval_while_entries_are_in_flight() {
+    let mut leader = Node::new(&[ME, 0xa2, 0xa3], 1);
+    leader.lead(&[0xa2, 0xa3]);
+    leader.propose(1, 10);
+    for _ in 0..3 {
+        let sent = interval(&mut leader);
+        let sent: Vec<_> = sent.iter().map(|it| (it.index, it.entries.len())).collect();
+        assert_eq!(sent, [(5, 0)]);
+    }
+    leader.step(acknowledgement(0xa3, 2, 5));
+    assert!(interval(&mut leader).is_empty());
+}
+
+#[test]
 fn dropped_entries_are_resent_with_back_off_and_slow_ones_are_not() {
     let mut leader = leader_with_full_windows();
     leader.core.unreachable(MemberId(0xa3));
