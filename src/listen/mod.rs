@@ -18,7 +18,7 @@ pub(crate) mod reserve;
 mod sequel;
 mod window;
 
-pub(crate) use calls::own_task;
+pub(crate) use calls::{Bursts, own_task};
 pub(crate) use placement::{Lane, Placement};
 pub use sequel::Sequel;
 // Only for the fuzz target.

@@ -221,7 +221,7 @@ service! {
             let (caller, requests) = services.received(request);
             let answers = services.api.watch(&caller, requests.map(|request| request.map_err(error))).await;
             let parts = answers.map_err(status)?.in_parts(services.share.clone(), 1);
-            Ok(streams::response(services.share.clone(), parts))
+            Ok(streams::light_response(services.share.clone(), parts))
         }
     }
 }

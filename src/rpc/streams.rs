@@ -6,6 +6,7 @@
 use super::large_reply::{LARGE_BYTES, PIECE_BYTES, Pieces, Records};
 use super::status::status;
 use crate::api::{Part, PartMemory};
+use crate::listen::Bursts;
 use crate::listen::memory::{Reserved, SMALL_BYTES, Share};
 use crate::process::{MemoryUse, Pressure};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -43,10 +44,27 @@ pub(super) fn response<M: Records + Unpin + 'static>(
     share: Arc<Share>,
     parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
 ) -> Response<Messages<M>> {
-    let make = move |is_compressed| {
+    placed_response(share, parts, None)
+}
+
+/// As [`response`], for a stream that only passes on what others have made. It may run on its connection's task.
+pub(super) fn light_response<M: Records + Unpin + 'static>(
+    share: Arc<Share>,
+    parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
+) -> Response<Messages<M>> {
+    placed_response(share, parts, Some(Bursts::default()))
+}
+
+fn placed_response<M: Records + Unpin + 'static>(
+    share: Arc<Share>,
+    parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
+    bursts: Option<Bursts>,
+) -> Response<Messages<M>> {
+    let make = move |is_compressed: bool| {
         Body::new(Encoding {
             parts,
             share,
+            bursts: bursts.filter(|_| !is_compressed),
             is_compressed,
             is_inside_message: false,
             state: State::Small,
@@ -71,6 +89,8 @@ pub(super) fn attach(mut response: http::Response<Body>) -> http::Response<Body>
 struct Encoding<S, M> {
     parts: S,
     share: Arc<Share>,
+    /// None if the stream stays on its own task.
+    bursts: Option<Bursts>,
     is_compressed: bool,
     /// Whether the next part continues a message, and so has no prefix.
     is_inside_message: bool,
@@ -132,6 +152,7 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
             };
             let bytes = part.message.encoded_len();
             rusd_proto::codec::count_sent(bytes);
+            self.bursts.iter_mut().for_each(Bursts::message);
             if !skips_pool(bytes, MemoryUse::now) || !self.is_whole(&part) {
                 self.state = self.wait_for_memory(part, bytes);
                 break;
@@ -194,6 +215,22 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
         })
     }
 
+    /// As [`poll_data`](Self::poll_data), on the task that suits the stream.
+    fn poll_placed(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        ready!(
+            self.bursts
+                .as_ref()
+                .map_or(Poll::Ready(()), Bursts::poll_place)
+        );
+        let polled = self.poll_data(context);
+        match (&mut self.bursts, &polled, &self.state) {
+            (Some(bursts), Poll::Ready(Ok(Some(data))), _) => bursts.sent(data.len()),
+            (Some(bursts), Poll::Pending, State::Small) => bursts.ended(),
+            _ => {}
+        }
+        polled
+    }
+
     /// The next data, or the status that ends the stream. None after that.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
@@ -252,7 +289,7 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records + Unpin> h
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        Poll::Ready(match ready!(this.poll_data(context)) {
+        Poll::Ready(match ready!(this.poll_placed(context)) {
             Ok(data) => data.map(|data| Ok(Frame::data(data))),
             Err(status) => {
                 this.state = State::Ended;

@@ -12,21 +12,25 @@
 //! ```
 //!
 //! A call that streams or may take long moves to a task of its own with [`own_task`], so that it does not delay the
-//! other calls of its connection.
+//! other calls of its connection. A watch stream comes back while it has little to send; see [`Bursts`].
+
+mod bursts;
+
+pub(crate) use bursts::Bursts;
 
 use super::placement;
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
-use futures_util::{FutureExt, StreamExt};
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 
 /// Calls that are started, and calls that are finished, before the connection is polled again.
 const BATCH_CALLS_MAX: usize = 32;
@@ -34,6 +38,8 @@ const BATCH_CALLS_MAX: usize = 32;
 const BATCHES_MAX: usize = 2;
 /// Calls that wait for their first poll. Further ones get tasks of their own, so that a burst can use other CPUs.
 const ACCEPTED_MAX: usize = 128;
+/// Calls that have returned from their own tasks. A fan-out to more streams of one connection uses other CPUs.
+const RETURNED_MAX: usize = 16;
 /// After a longer poll, the task pauses until its thread has checked the sockets. Otherwise tokio checks them only
 /// after 61 polls, and a few flooded connections would leave a request on another one unread for up to 100 ms.
 const LONG_POLL: Duration = Duration::from_micros(250);
@@ -46,24 +52,30 @@ const CONNECTION: u8 = 2;
 const RUNNING: u8 = 4;
 /// Accepted calls wait for their first poll.
 const ACCEPTED: u8 = 8;
+/// The connection has ended.
+const ENDED: u8 = 16;
 
 /// Where the call runs that this thread is polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
+    /// No call of [`Calls`] is being polled.
+    Elsewhere,
     OwnTask,
     Connection,
     /// On the connection's task until this poll returns.
     Leaving,
+    /// On its own task until this poll returns.
+    Returning,
 }
 
 thread_local! {
-    static PLACE: Cell<Place> = const { Cell::new(Place::OwnTask) };
+    static PLACE: Cell<Place> = const { Cell::new(Place::Elsewhere) };
 }
 
 /// Moves the current call to a task of its own, unless it has one.
 pub(crate) fn own_task() -> impl Future<Output = ()> {
     // No wake-up is needed: the new task polls the call.
-    std::future::poll_fn(|_| match leave_connection() {
+    poll_fn(|_| match leave_connection() {
         true => Poll::Pending,
         false => Poll::Ready(()),
     })
@@ -71,22 +83,42 @@ pub(crate) fn own_task() -> impl Future<Output = ()> {
 
 /// Moves the current call to a task of its own when it next waits. False if it has one.
 pub(super) fn leave_connection() -> bool {
-    let is_on_connection = PLACE.get() != Place::OwnTask;
+    let is_on_connection = matches!(PLACE.get(), Place::Connection | Place::Leaving);
     if is_on_connection {
         PLACE.set(Place::Leaving);
     }
     is_on_connection
 }
 
+/// Moves the current call back to its connection's task when it next waits, if there is room.
+fn return_to_connection() {
+    if PLACE.get() == Place::OwnTask {
+        PLACE.set(Place::Returning);
+    }
+}
+
+/// Polls a call in `place`. Also returns where it wants to be.
+fn poll_in(
+    place: Place,
+    call: &mut BoxFuture<'static, ()>,
+    context: &mut Context<'_>,
+) -> (Poll<()>, Place) {
+    PLACE.set(place);
+    let polled = call.as_mut().poll(context);
+    (polled, PLACE.replace(Place::Elsewhere))
+}
+
 #[derive(Default)]
 struct Shared {
     bits: AtomicU8,
     task: AtomicWaker,
-    accepted: Mutex<VecDeque<BoxFuture<'static, ()>>>,
+    accepted: Mutex<VecDeque<Running>>,
     /// See [`Executor::has_all_output`].
     has_all_output: AtomicBool,
     /// Each call with a task of its own holds a clone.
     spawned: Arc<()>,
+    /// Each call that has returned from such a task holds a clone.
+    returned: Arc<()>,
 }
 
 // `GatheringIo` has always been unwind safe, and `AtomicWaker` stays usable after a panic.
@@ -108,23 +140,46 @@ impl Shared {
         self.is_set(bit) && self.bits.fetch_and(!bit, Ordering::AcqRel) & bit != 0
     }
 
-    fn accepted(&self) -> MutexGuard<'_, VecDeque<BoxFuture<'static, ()>>> {
+    fn accepted(&self) -> MutexGuard<'_, VecDeque<Running>> {
         self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn accept(&self, call: BoxFuture<'static, ()>) {
+    fn accept(self: &Arc<Self>, call: BoxFuture<'static, ()>, returned: Option<Arc<()>>) {
         let mut accepted = self.accepted();
-        if accepted.len() >= ACCEPTED_MAX {
+        if accepted.len() >= ACCEPTED_MAX || self.is_set(ENDED) {
             drop(accepted);
-            return self.spawn(call, &placement::overflow());
+            return self.spawn(call);
         }
-        accepted.push_back(call);
+        accepted.push_back(Running {
+            call: Some(call),
+            _returned: returned,
+        });
         self.set(ACCEPTED);
     }
 
-    fn spawn(&self, call: BoxFuture<'static, ()>, runtime: &Handle) {
-        let spawned = self.spawned.clone();
-        runtime.spawn(call.map(move |()| drop(spawned)));
+    /// Gives a call a task of its own, until it ends or returns.
+    fn spawn(self: &Arc<Self>, mut call: BoxFuture<'static, ()>) {
+        let (shared, spawned) = (self.clone(), self.spawned.clone());
+        placement::overflow().spawn(async move {
+            let returned = poll_fn(
+                |context| match poll_in(Place::OwnTask, &mut call, context) {
+                    (Poll::Pending, Place::Returning) => shared
+                        .room_to_return()
+                        .map_or(Poll::Pending, |room| Poll::Ready(Some(room))),
+                    (polled, _) => polled.map(|()| None),
+                },
+            );
+            let returned = returned.await;
+            drop(spawned);
+            if returned.is_some() {
+                shared.accept(call, returned);
+            }
+        });
+    }
+
+    fn room_to_return(&self) -> Option<Arc<()>> {
+        let room = self.returned.clone();
+        (Arc::strong_count(&room) <= RETURNED_MAX + 1 && !self.is_set(ENDED)).then_some(room)
     }
 }
 
@@ -162,27 +217,28 @@ impl std::fmt::Debug for Executor {
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, call: F) {
         match &self.0 {
-            Some(shared) => shared.accept(Box::pin(call)),
+            Some(shared) => shared.accept(Box::pin(call), None),
             None => drop(tokio::spawn(call)),
         }
     }
 }
 
 /// A call on the connection's task. It yields itself if it leaves, and None if it has finished.
-struct Running(Option<BoxFuture<'static, ()>>);
+struct Running {
+    call: Option<BoxFuture<'static, ()>>,
+    _returned: Option<Arc<()>>,
+}
 
 impl Future for Running {
     type Output = Option<BoxFuture<'static, ()>>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some(call) = &mut self.0 else {
+        let Some(call) = &mut self.call else {
             return Poll::Ready(None);
         };
-        PLACE.set(Place::Connection);
-        let polled = call.as_mut().poll(context);
-        match (polled, PLACE.replace(Place::OwnTask)) {
+        match poll_in(Place::Connection, call, context) {
             (Poll::Ready(()), _) => Poll::Ready(None),
-            (Poll::Pending, Place::Leaving) => Poll::Ready(self.0.take()),
+            (Poll::Pending, Place::Leaving) => Poll::Ready(self.call.take()),
             (Poll::Pending, _) => Poll::Pending,
         }
     }
@@ -218,7 +274,7 @@ impl Calls {
         mut connection: Pin<&mut (dyn Future<Output = T> + Send + '_)>,
     ) -> T {
         self.shared.bits.fetch_or(CONNECTION, Ordering::AcqRel);
-        std::future::poll_fn(|context| self.poll(connection.as_mut(), context)).await
+        poll_fn(|context| self.poll(connection.as_mut(), context)).await
     }
 
     fn poll<T>(
@@ -265,9 +321,7 @@ impl Calls {
         for _ in 0..BATCH_CALLS_MAX {
             let mut context = Context::from_waker(&self.running_waker);
             match self.running.poll_next_unpin(&mut context) {
-                Poll::Ready(Some(Some(leaving))) => {
-                    self.shared.spawn(leaving, &placement::overflow())
-                }
+                Poll::Ready(Some(Some(leaving))) => self.shared.spawn(leaving),
                 Poll::Ready(Some(None)) => {}
                 // The set wakes itself whenever it has polled all of its calls.
                 Poll::Pending if self.shared.take(RUNNING) => {}
@@ -281,8 +335,7 @@ impl Calls {
     fn start_accepted(&mut self) {
         let mut accepted = self.shared.accepted();
         let batch = accepted.len().min(BATCH_CALLS_MAX);
-        let calls = accepted.drain(..batch);
-        self.running.extend(calls.map(|call| Running(Some(call))));
+        self.running.extend(accepted.drain(..batch));
         match accepted.is_empty() {
             true => accepted.shrink_to(BATCH_CALLS_MAX),
             false => self.shared.set(ACCEPTED),
@@ -293,6 +346,7 @@ impl Calls {
 impl Drop for Calls {
     fn drop(&mut self) {
         // A call holds its executor, so one that stayed in the queue would never be freed.
+        self.shared.bits.fetch_or(ENDED, Ordering::AcqRel);
         let accepted = std::mem::take(&mut *self.shared.accepted());
         drop(accepted);
     }

@@ -2,9 +2,10 @@
 
 use super::*;
 use hyper::rt::Executor as _;
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::pin::pin;
 use std::sync::atomic::AtomicUsize;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// A counter that is also a waker.
@@ -95,6 +96,82 @@ async fn a_call_that_leaves_continues_on_its_own_task_and_flushes_wait_for_it() 
     assert_eq!(before, tokio::task::try_id());
     assert!(after.is_some() && after != before);
     assert!(!executor.has_all_output());
+}
+
+/// Starts a stream on a task of its own. Each call of the result makes it send a burst of that many KiB, and
+/// returns how many of them it sent on the current task.
+fn stream(executor: &Executor) -> impl AsyncFn(usize) -> usize + use<> {
+    let (ask, asked) = flume::bounded::<(usize, oneshot::Sender<usize>)>(1);
+    let connection = tokio::task::try_id();
+    executor.execute(async move {
+        own_task().await;
+        let mut bursts = Bursts::default();
+        while let Ok((kib, tell)) = asked.recv_async().await {
+            let mut on_connection = 0;
+            for _ in 0..kib {
+                poll_fn(|_| bursts.poll_place()).await;
+                bursts.sent(1024);
+                on_connection += usize::from(tokio::task::try_id() == connection);
+            }
+            bursts.ended();
+            tell.send(on_connection).unwrap();
+        }
+    });
+    async move |kib| {
+        let (tell, told) = oneshot::channel();
+        ask.send((kib, tell)).unwrap();
+        told.await.unwrap()
+    }
+}
+
+#[tokio::test]
+async fn a_stream_returns_after_a_short_burst_and_leaves_in_a_long_one() {
+    const SHORT: usize = bursts::SHORT_BYTES / 1024;
+    let mut calls = Calls::new();
+    let send = stream(&calls.executor());
+    let connection = async move {
+        let mut found = Vec::new();
+        for kib in [1, SHORT, 1000, 1000, 0, 1, 1] {
+            found.push(send(kib).await);
+        }
+        found
+    };
+    let found = drive_here(&mut calls, connection).await;
+    assert_eq!(found, [0, SHORT, SHORT + 1, 0, 0, 0, 1]);
+}
+
+#[tokio::test]
+async fn only_a_few_streams_of_a_connection_return() {
+    let mut calls = Calls::new();
+    let streams: Vec<_> = (0..3 * RETURNED_MAX)
+        .map(|_| stream(&calls.executor()))
+        .collect();
+    let connection = async move {
+        let mut returned = 0;
+        for send in &streams {
+            returned += send(1).await + send(1).await;
+        }
+        returned
+    };
+    assert_eq!(drive_here(&mut calls, connection).await, RETURNED_MAX);
+}
+
+#[tokio::test]
+async fn a_stream_does_not_return_to_a_connection_that_has_ended() {
+    let mut calls = Calls::new();
+    let send = stream(&calls.executor());
+    assert_eq!(drive_here(&mut calls, send(0)).await, 0);
+    drop(calls);
+    assert_eq!([send(1).await, send(1).await], [0, 0]);
+}
+
+/// Runs `calls` on the current task until `test` ends.
+async fn drive_here<T>(calls: &mut Calls, test: impl Future<Output = T>) -> T {
+    let connection = pin!(pending());
+    tokio::select! {
+        never = calls.drive(connection) => never,
+        found = test => found,
+    }
 }
 
 #[test]

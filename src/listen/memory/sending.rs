@@ -164,7 +164,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Sending<B> {
             }
             Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
         };
-        leave_connection();
+        if !this.is_stream {
+            leave_connection();
+        }
         let frame = match this.hold(data.len()) {
             Some(held) => {
                 this.rest = Some((data, held));

@@ -1,0 +1,46 @@
+//! Places a stream by how much it has to send.
+//!
+//! On a task of its own, each message of a stream wakes two shared workers and then the connection's thread. On the
+//! connection's task it wakes one thread, but a long burst would delay the connection's other calls. So a stream leaves
+//! during a long burst, and returns after a short one.
+
+use super::{leave_connection, return_to_connection};
+use std::task::Poll;
+
+/// A longer burst moves its stream to a task of its own.
+pub(super) const SHORT_BYTES: usize = 64 * 1024;
+/// Each message counts as this much more. So a fan-out to the watches of one stream is a long burst.
+const MESSAGE_BYTES: usize = 2 * 1024;
+
+/// A burst is what a stream sends until it has nothing more.
+#[derive(Debug, Default)]
+pub(crate) struct Bursts {
+    bytes: usize,
+}
+
+impl Bursts {
+    /// Pending if the stream must move before it sends more. Its new task polls it.
+    pub(crate) fn poll_place(&self) -> Poll<()> {
+        match self.bytes > SHORT_BYTES && leave_connection() {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        }
+    }
+
+    /// The stream begins a message.
+    pub(crate) fn message(&mut self) {
+        self.sent(MESSAGE_BYTES);
+    }
+
+    /// The stream hands `bytes` to its connection.
+    pub(crate) fn sent(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    /// The stream has nothing more to send, and is about to wait.
+    pub(crate) fn ended(&mut self) {
+        if (1..=SHORT_BYTES).contains(&std::mem::take(&mut self.bytes)) {
+            return_to_connection();
+        }
+    }
+}
