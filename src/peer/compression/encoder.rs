@@ -5,6 +5,7 @@ use crate::peer::frame;
 use bytes::{BufMut, BytesMut};
 use rusd_proto::raftpb::{Entry, EntryType, Message};
 use std::io::{self, Write};
+use zstd::stream::raw::CParameter;
 use zstd::stream::write::Encoder;
 
 /// The fastest of the ordinary levels.
@@ -81,6 +82,7 @@ impl Compressor {
             empty => {
                 let mut context = Encoder::new(Vec::new(), LEVEL)?;
                 context.window_log(self.window.0)?;
+                context.set_parameter(CParameter::HashLog(self.window.hash_log()))?;
                 Ok(empty.insert(context))
             }
         }

@@ -60,12 +60,20 @@ pub(super) struct Window(u32);
 
 impl Window {
     const MIN: Self = Self(16);
-    /// The default of zstd's level 1.
-    pub(super) const MAX: Self = Self(19);
+    /// It reaches a pod's previous version, if at most 250 pods were written since.
+    pub(super) const MAX: Self = Self(22);
 
-    /// The largest window for which both contexts fit in the bytes of a stream.
+    /// The largest window for which both contexts fit in half of the bytes of a stream.
     fn within(stream_bytes: usize) -> Self {
-        Self((stream_bytes / 16).max(1).ilog2()).clamp(Self::MIN, Self::MAX)
+        let fits = |it: &Self| it.encoder_bytes() + it.decoder_bytes() <= stream_bytes / 2;
+        let largest = (Self::MIN.0..=Self::MAX.0).map(Self).rfind(fits);
+        largest.unwrap_or(Self::MIN)
+    }
+
+    /// The binary logarithm of the slots in the encoder's hash table. With the 14 of zstd's level 1, the table
+    /// forgets most of a large window.
+    fn hash_log(self) -> u32 {
+        self.0.saturating_sub(5).max(14)
     }
 
     fn own() -> Self {
@@ -77,18 +85,18 @@ impl Window {
         (window >= Self::MIN).then_some(window)
     }
 
-    /// The memory of a context that has tables, the window, and so many buffers of a block.
-    fn context_bytes(self, blocks: usize) -> usize {
+    /// The memory of a context that has its own state, the window, and so many buffers of a block.
+    fn context_bytes(self, state_bytes: usize, blocks: usize) -> usize {
         let window: usize = 1 << self.0;
-        (128 << 10) + window + blocks * window.min(128 << 10)
+        state_bytes + window + blocks * window.min(128 << 10)
     }
 
     fn encoder_bytes(self) -> usize {
-        self.context_bytes(6)
+        self.context_bytes((64 << 10) + (size_of::<u32>() << self.hash_log()), 6)
     }
 
     fn decoder_bytes(self) -> usize {
-        self.context_bytes(3)
+        self.context_bytes(128 << 10, 3)
     }
 }
 

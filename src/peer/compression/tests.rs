@@ -160,6 +160,19 @@ fn a_damaged_stream_never_yields_other_data() {
 }
 
 #[test]
+fn a_value_is_found_again_after_three_megabytes_of_others() {
+    const BYTES: usize = 15_000;
+    // zstd stops searching in bytes that are all random.
+    let value = |seed| random(seed, BYTES / 4).into_iter().flat_map(|it| [it; 4]);
+    let pod = |seed| vec![put("/pods/a", &value(seed).collect::<Vec<_>>())];
+    let bytes = |last| {
+        let messages = appends((0..200).chain([last]).map(pod).collect());
+        encode(Kind::Messages, &messages).0.len()
+    };
+    assert!(bytes(0) + BYTES / 5 < bytes(200));
+}
+
+#[test]
 fn the_output_and_the_window_are_bounded() {
     let refusal = |stream: &[u8], window| {
         let error = decode(Kind::Messages, window, stream, stream.len()).error;
@@ -203,7 +216,7 @@ fn a_stream_is_compressed_only_if_both_sides_agree_on_a_window() {
         assert_eq!(compressor.is_some(), expected.is_some());
         assert_eq!(agreed(&response), Ok(expected));
     }
-    assert!(agreed(&naming("20")).is_err() && agreed(&naming("zstd")).is_err());
+    assert!(agreed(&naming("23")).is_err() && agreed(&naming("zstd")).is_err());
 }
 
 #[test]
@@ -218,6 +231,7 @@ fn both_contexts_fit_in_the_memory_of_a_stream() {
         let parameters = [
             CParameter::CompressionLevel(1),
             CParameter::WindowLog(window.0),
+            CParameter::HashLog(window.hash_log()),
         ];
         for parameter in parameters {
             encoder.set_parameter(parameter).unwrap();
