@@ -62,11 +62,12 @@ impl Api {
         }
     }
 
-    /// If unary calls are open, ends all streams, and waits for those calls while there is a leader. True if it waited.
+    /// If unary calls are open, ends all streams, and waits for those calls while there is a leader or an election.
+    /// True if it waited.
     pub(crate) async fn finish_unary_calls(&self, deadline: Instant) -> bool {
         let is_waiting = || {
             self.draining.unary_calls.load(Ordering::Relaxed) > 0
-                && self.context.raft.leader().is_some()
+                && Consensus::of(&self.context).expects_leader()
                 && Instant::now() < deadline
         };
         if !is_waiting() {

@@ -80,10 +80,21 @@ impl Consensus<'_> {
 
     /// What is left of one election timeout after an event.
     fn grace(self, event: &Moment) -> Duration {
-        event.get().map_or(Duration::ZERO, |at_ms| {
-            let age = Duration::from_millis(self.clock().now_ms().saturating_sub(at_ms));
-            self.limits().election_timeout.saturating_sub(age)
+        let timeout = self.limits().election_timeout;
+        timeout.saturating_sub(self.age(event))
+    }
+
+    /// The time since an event. It is the maximum if the event never happened.
+    fn age(self, event: &Moment) -> Duration {
+        event.get().map_or(Duration::MAX, |at_ms| {
+            Duration::from_millis(self.clock().now_ms().saturating_sub(at_ms))
         })
+    }
+
+    /// Whether there is a leader, or the last one was lost so recently that streams still wait for its successor.
+    pub(super) fn expects_leader(self) -> bool {
+        let patience = LEADERLESS_POLLS_MAX * self.limits().election_timeout;
+        self.raft().leader().is_some() || self.age(&self.raft().leader_lost) < patience
     }
 
     /// Waits for the successor of a leader that was just lost. The caller keeps half of its time for another member.

@@ -107,6 +107,19 @@ async fn g_04_three_polls_in_a_row_without_a_leader_end_a_keep_alive_stream() {
     assert_eq!(renewed.next().await, None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_unary_calls_through_an_election_but_not_without_a_quorum() {
+    let world = World::new();
+    let _open = world.api.count_unary_call();
+    world.raft.set_leadership(Term(3), None);
+    // A time in the future counts as just now, however slow this test is.
+    for (lost_ms, waits) in [(None, false), (Some(0), false), (Some(u64::MAX / 2), true)] {
+        world.raft.leader_lost.set(lost_ms);
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
+        assert_eq!(world.api.finish_unary_calls(deadline).await, waits);
+    }
+}
+
 #[tokio::test]
 async fn g_04_without_a_leader_whoever_requires_one_is_refused_on_every_kind_of_call() {
     let world = World::new();

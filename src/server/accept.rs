@@ -22,7 +22,7 @@ use tracing::{info, warn};
 /// How long open calls may take to finish once a signal has come. Streams that never end are cut then.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// After a signal, unary calls may take this long in all, while the member has a leader.
+/// After a signal, unary calls may take this long in all, while the member has a leader or expects one.
 pub(super) const UNARY_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The listeners at work.
