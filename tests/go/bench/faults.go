@@ -82,6 +82,9 @@ var (
 	}
 )
 
+// loopback is the -distance that adds no delay.
+const loopback = "0s/0s/0s"
+
 // faults measures what clients see while one member is sick, and when the leader is lost.
 func faults(args []string) error {
 	var names []string
@@ -94,7 +97,7 @@ func faults(args []string) error {
 	servers := fs.String("servers", "etcd,rusd", "the programs to measure")
 	var run faultRun
 	flags := fs.String("flags", "", "flags for all measured servers, separated by spaces")
-	apart := fs.String("distance", "0s/0s/0s", distanceSyntax)
+	apart := fs.String("distance", loopback, distanceSyntax)
 	fs.IntVar(&run.size, "members", 3, "the size of the cluster, from 3 to 9")
 	fs.DurationVar(&run.adapt, "adapt", 10*time.Second, "from the start of a lasting fault to its measurement")
 	fs.DurationVar(&run.duration, "duration", 5*time.Second, "of each measurement")
@@ -112,6 +115,8 @@ func faults(args []string) error {
 		cases = faultCases
 	}
 	rep := newReport()
+	// The manual's tables are filled by their titles.
+	rep.title = strings.TrimSpace(strings.TrimPrefix(*apart, loopback) + " " + *flags)
 	var skipped error
 	for round := 1; round <= *rounds; round++ {
 		for _, c := range cases {

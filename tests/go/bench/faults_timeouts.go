@@ -117,13 +117,14 @@ func fillLeadersLink(f *faulty, leader, follower *harness.Member) []*harness.Mem
 		limited := async(func() error { return limitRate("10mbit")(ctx, f, h) })
 		// The others need some time to truncate their logs.
 		waitFor(ctx, 10*time.Second)
-		if err := first(f.hosts[follower].relaunch(), <-limited); err != nil {
-			return err
-		}
-		if sumOf(f.Members, "etcd_network_snapshot_send_inflights_total") == 0 {
-			return errors.New("no snapshot is being sent at the end; try -duration 6m")
-		}
-		return nil
+		errLaunch := f.hosts[follower].relaunch()
+		errSnapshot := harness.Until(time.Minute, func() error {
+			if sumOf([]*harness.Member{leader}, "etcd_network_snapshot_send_inflights_total") == 0 {
+				return errors.New("the leader sends no snapshot")
+			}
+			return nil
+		})
+		return first(errLaunch, errSnapshot, <-limited)
 	})
 	return []*harness.Member{follower}
 }

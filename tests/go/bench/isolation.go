@@ -45,6 +45,8 @@ var floods = []flood{
 	{name: "small puts", callers: 4000, run: smallPuts},
 	{name: "100 kB puts", callers: 300, run: largePuts},
 	{name: "lists of 10,000 keys", callers: 100, run: closedLoop(func(int) operation { return newFirstPage(listedKeys) })},
+	{name: "watch fan-out", callers: 10_000, run: fanOutFlood},
+	{name: "watch replays", callers: floodConns, run: replayFlood},
 	{name: "spread nothing", isSpread: true},
 	{name: "spread small puts", callers: 4000, run: smallPuts, isSpread: true},
 	{name: "spread 100 kB puts", callers: 300, run: largePuts, isSpread: true},
@@ -133,7 +135,7 @@ func isolation(args []string) error {
 		return errors.New("-cgroup does not work with -distance: use -memory-limit alone")
 	}
 	if !slices.ContainsFunc(floods, func(f flood) bool { return selects(*only, f.name) }) {
-		return fmt.Errorf("-only is %q, which matches no flood: try nothing, small, 100 kB, lists or spread", *only)
+		return fmt.Errorf("-only is %q, which matches no flood: try nothing, small, 100 kB, lists, watch or spread", *only)
 	}
 	// The harness puts members into the temporary directory.
 	if *dir != "" {
