@@ -2,7 +2,7 @@
 //!
 //! On a task of its own, each message of a stream wakes two shared workers and then the connection's thread. On the
 //! connection's task it wakes one thread, but a long burst would delay the connection's other calls. So a stream leaves
-//! during a long burst, and returns after a short one.
+//! during a long burst, and returns after several short ones.
 
 use super::{leave_connection, return_to_connection};
 use std::task::Poll;
@@ -11,11 +11,14 @@ use std::task::Poll;
 pub(super) const SHORT_BYTES: usize = 64 * 1024;
 /// Each message counts as this much more. So a fan-out to the watches of one stream is a long burst.
 const MESSAGE_BYTES: usize = 2 * 1024;
+/// A stream returns after so many short bursts in a row. The response that precedes a replay is one.
+pub(super) const CALM_BURSTS: usize = 8;
 
 /// A burst is what a stream sends until it has nothing more.
 #[derive(Debug, Default)]
 pub(crate) struct Bursts {
     bytes: usize,
+    short_in_a_row: usize,
 }
 
 impl Bursts {
@@ -39,7 +42,12 @@ impl Bursts {
 
     /// The stream has nothing more to send, and is about to wait.
     pub(crate) fn ended(&mut self) {
-        if (1..=SHORT_BYTES).contains(&std::mem::take(&mut self.bytes)) {
+        self.short_in_a_row = match std::mem::take(&mut self.bytes) {
+            0 => return,
+            1..=SHORT_BYTES => CALM_BURSTS.min(self.short_in_a_row + 1),
+            _ => 0,
+        };
+        if self.short_in_a_row == CALM_BURSTS {
             return_to_connection();
         }
     }

@@ -124,20 +124,26 @@ fn stream(executor: &Executor) -> impl AsyncFn(usize) -> usize + use<> {
     }
 }
 
+/// Sends the short bursts after which a stream returns, and one more. True if the stream has returned for that one.
+async fn calms_down(send: &impl AsyncFn(usize) -> usize) -> bool {
+    for _ in 0..bursts::CALM_BURSTS {
+        assert_eq!([send(0).await, send(1).await], [0, 0]);
+    }
+    send(1).await == 1
+}
+
 #[tokio::test]
-async fn a_stream_returns_after_a_short_burst_and_leaves_in_a_long_one() {
+async fn a_stream_returns_after_short_bursts_and_leaves_in_a_long_one() {
     const SHORT: usize = bursts::SHORT_BYTES / 1024;
     let mut calls = Calls::new();
     let send = stream(&calls.executor());
-    let connection = async move {
-        let mut found = Vec::new();
-        for kib in [1, SHORT, 1000, 1000, 0, 1, 1] {
-            found.push(send(kib).await);
-        }
-        found
+    let test = async {
+        assert!(calms_down(&send).await);
+        assert_eq!(send(SHORT).await, SHORT);
+        assert_eq!([send(1000).await, send(1000).await], [SHORT + 1, 0]);
+        assert!(calms_down(&send).await);
     };
-    let found = drive_here(&mut calls, connection).await;
-    assert_eq!(found, [0, SHORT, SHORT + 1, 0, 0, 0, 1]);
+    drive_here(&mut calls, test).await;
 }
 
 #[tokio::test]
@@ -146,14 +152,14 @@ async fn only_a_few_streams_of_a_connection_return() {
     let streams: Vec<_> = (0..3 * RETURNED_MAX)
         .map(|_| stream(&calls.executor()))
         .collect();
-    let connection = async move {
+    let test = async {
         let mut returned = 0;
         for send in &streams {
-            returned += send(1).await + send(1).await;
+            returned += usize::from(calms_down(send).await);
         }
         returned
     };
-    assert_eq!(drive_here(&mut calls, connection).await, RETURNED_MAX);
+    assert_eq!(drive_here(&mut calls, test).await, RETURNED_MAX);
 }
 
 #[tokio::test]
@@ -162,7 +168,7 @@ async fn a_stream_does_not_return_to_a_connection_that_has_ended() {
     let send = stream(&calls.executor());
     assert_eq!(drive_here(&mut calls, send(0)).await, 0);
     drop(calls);
-    assert_eq!([send(1).await, send(1).await], [0, 0]);
+    assert!(!calms_down(&send).await);
 }
 
 /// Runs `calls` on the current task until `test` ends.
