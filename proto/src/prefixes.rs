@@ -1,9 +1,7 @@
 //! Decides from the wire form whether a proposal names only keys under some prefixes.
 
 use crate::request::{Field, Fields, HEADER};
-
-/// prost rejects messages that nest deeper.
-const DEPTH_MAX: usize = 100;
+use crate::txn_parts::DEPTH_MAX;
 
 /// The fields `key` and `range_end` of a `RangeRequest` or a `DeleteRangeRequest`.
 const RANGE: (u32, Option<u32>) = (1, Some(2));

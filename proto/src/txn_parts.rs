@@ -4,7 +4,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// prost rejects messages that nest deeper.
-const DEPTH_MAX: usize = 100;
+pub(crate) const DEPTH_MAX: usize = 100;
 
 /// A codec has no other way to get a setting.
 static PARTS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);

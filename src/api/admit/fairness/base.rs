@@ -18,6 +18,8 @@ pub(super) const TARGET_US_MIN: u64 = 10_000;
 /// With group commit, a write waits for the sync in progress and then for its own. The target allows for both, and for
 /// the work on a large batch.
 const TARGET_PERCENT_OF_BASE: u64 = 350;
+/// The target stays this far above the latency of a probe, or the window could not find more capacity.
+const TARGET_PERCENT_OF_PROBE_MIN: u64 = 110;
 /// A latency or a rate must last this long to count. A short stall of the disk or the CPU then changes nothing.
 pub(super) const LASTING_US: u64 = 1 << 18;
 /// The time between two regular probes, in targets. It is rounded up to a power of two, so that the probes of members
@@ -123,8 +125,9 @@ impl Base {
     /// True if it has measured the base.
     pub(super) fn end_round(&mut self, last: Sample, load: Load, others_percent: u64) -> bool {
         let queued_percent = match self.is_probing() && self.is_flood() && load != Load::Others {
-            // The target must stay above the latency of the probe, or the window could not find more capacity.
-            true => others_percent.min(100 - 100 * 110 / TARGET_PERCENT_OF_BASE),
+            true => {
+                others_percent.min(100 - 100 * TARGET_PERCENT_OF_PROBE_MIN / TARGET_PERCENT_OF_BASE)
+            }
             false => 0,
         };
         self.observe(last.latency_us - last.latency_us / 100 * queued_percent);
