@@ -218,6 +218,9 @@ impl PeerServer {
             return Err(handshake::NOT_ME);
         }
         admitted?;
+        // A process that was paused finds dials that have timed out. Each would replace the live stream, and lose the
+        // messages that it takes. Before the next poll, hyper finds such a connection closed, and drops this request.
+        tokio::task::yield_now().await;
         // It takes the place of the one before.
         let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
         events::writer_established(&self.identity, from, kind);

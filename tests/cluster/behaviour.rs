@@ -466,40 +466,6 @@ async fn pr_06_o_11_a_leader_that_is_stopped_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
-    let cluster = Cluster::start(1);
-    let mut client = cluster.patient_client(0).await;
-    let added = client.member_add(["http://127.0.0.1:1"], None).await;
-    let added = added.unwrap();
-    let (header, absent) = (added.header().unwrap(), added.member().unwrap().id());
-    let request = format!(
-        "GET /raft/stream/message/{absent:x} HTTP/1.1\r\nHost: any\r\nX-Server-Version: 3.7.0\r\n\
-         X-Min-Cluster-Version: 3.0.0\r\nX-Rusd-Peer: 1\r\nX-Etcd-Cluster-Id: {:x}\r\nX-Raft-To: {:x}\r\n\r\n",
-        header.cluster_id(),
-        header.member_id(),
-    );
-    let address = cluster.relay.urls[0].trim_start_matches("http://");
-    let dial = || {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut head = [0; 15];
-        stream.read_exact(&mut head).unwrap();
-        (head, stream)
-    };
-    // The transport learns of the new member just after the response. Until then it answers 404, and peers dial again.
-    let deadline = std::time::Instant::now() + PATIENCE;
-    let (mut head, mut first) = dial();
-    while head.starts_with(b"HTTP/1.1 404") && std::time::Instant::now() < deadline {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        (head, first) = dial();
-    }
-    let second = dial();
-    assert_eq!([head, second.0], [*b"HTTP/1.1 200 OK"; 2]);
-    assert!(first.read_to_end(&mut Vec::new()).is_ok(), "it stays open");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn l_05_a_follower_reports_a_lease_with_more_than_4_mib_of_keys() {
     const KEYS: u8 = 5;
     let mut cluster = Cluster::with_flags(2, &STABLE_LEADER);

@@ -23,6 +23,7 @@
 //! logs       the log lines that scripts wait for
 //! probes     liveness and readiness before the first quorum
 //! shutdown   open calls after SIGTERM
+//! streams    requests for a peer stream
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
 //! ```
@@ -48,6 +49,7 @@ mod read_lease;
 mod renewals;
 mod rolling;
 mod shutdown;
+mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod tenant;
