@@ -39,6 +39,8 @@ mod weather;
 mod world;
 
 pub use planted::Planted;
-pub use seeds::{Found, Report, explore, has_many_changes, has_read_leases, run};
+pub use seeds::{
+    Found, Report, explore, has_a_fragile_quorum, has_many_changes, has_read_leases, run,
+};
 pub use tally::Tally;
 pub use trace::Tracing;

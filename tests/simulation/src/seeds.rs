@@ -49,6 +49,12 @@ pub fn has_many_changes(seed: u64) -> bool {
     settings.founders == 5 && settings.changes_percent > 10
 }
 
+/// Whether a seed has three founders, frequent faults and frequent changes of the membership.
+pub fn has_a_fragile_quorum(seed: u64) -> bool {
+    let settings = crate::settings::Settings::draw(&mut crate::random::Random::new(seed));
+    settings.founders == 3 && settings.changes_percent > 10 && settings.trouble_ms <= 2_000
+}
+
 /// Runs a seed.
 pub fn run(seed: u64, planted: Option<Planted>, tracing: Tracing) -> Result<Report, Found> {
     note_panics();

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use rusd_simulation::{Tracing, explore, has_many_changes, run};
+use rusd_simulation::{Tracing, explore, has_a_fragile_quorum, has_many_changes, run};
 
 /// Few, as most cores are not optimised here: `scripts/simulate.sh` runs thousands.
 const SEEDS: u64 = 200;
@@ -104,7 +104,8 @@ fn every_promise_is_kept_with_two_wiped_members() {
 /// This is rare too.
 #[test]
 fn every_promise_is_kept_after_a_restart_with_assume_no_copy() {
-    assert!(happens("restarts with --assume-no-copy", 201..10_000));
+    let likely = (12_514..100_000).filter(|seed| has_a_fragile_quorum(*seed));
+    assert!(happens("restarts with --assume-no-copy", likely));
 }
 
 /// Runs seeds until one has the event.
