@@ -40,8 +40,8 @@ impl Dialer {
         loop {
             let mut stream = self.dial();
             let status = status_of(&mut stream);
-            if status != "HTTP/1.1 404" || Instant::now() > deadline {
-                assert_eq!(status, "HTTP/1.1 200");
+            if !status.starts_with("HTTP/1.1 404") || Instant::now() > deadline {
+                assert_eq!(status, "HTTP/1.1 200 OK");
                 return stream;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -52,7 +52,7 @@ impl Dialer {
 /// Empty if the connection ends without a response.
 fn status_of(stream: &mut TcpStream) -> String {
     let mut status = String::new();
-    stream.take(12).read_to_string(&mut status).unwrap();
+    stream.take(15).read_to_string(&mut status).unwrap();
     status
 }
 
@@ -62,7 +62,7 @@ async fn a_stream_that_another_one_replaces_ends_with_its_connection() {
     let dialer = Dialer::new(&cluster).await;
     let mut first = dialer.first_stream().await;
     let mut second = dialer.dial();
-    assert_eq!(status_of(&mut second), "HTTP/1.1 200");
+    assert_eq!(status_of(&mut second), "HTTP/1.1 200 OK");
     assert!(first.read_to_end(&mut Vec::new()).is_ok(), "it stays open");
 }
 
