@@ -2,6 +2,8 @@
 
 use crate::host::Host;
 use crate::planted::Planted;
+use crate::random::Random;
+use crate::settings::Settings;
 use crate::tally::Tally;
 use crate::trace::Tracing;
 use crate::world::World;
@@ -43,15 +45,19 @@ pub fn has_read_leases(seed: u64) -> bool {
     seed.is_multiple_of(3)
 }
 
+fn settings_of(seed: u64) -> Settings {
+    Settings::draw(&mut Random::new(seed))
+}
+
 /// Whether the operator of a seed changes a cluster of five often.
 pub fn has_many_changes(seed: u64) -> bool {
-    let settings = crate::settings::Settings::draw(&mut crate::random::Random::new(seed));
+    let settings = settings_of(seed);
     settings.founders == 5 && settings.changes_percent > 10
 }
 
-/// Whether a seed has three founders, frequent faults and frequent changes of the membership.
+/// Whether a seed has three initial members, frequent faults and frequent membership changes.
 pub fn has_a_fragile_quorum(seed: u64) -> bool {
-    let settings = crate::settings::Settings::draw(&mut crate::random::Random::new(seed));
+    let settings = settings_of(seed);
     settings.founders == 3 && settings.changes_percent > 10 && settings.trouble_ms <= 2_000
 }
 
