@@ -5,12 +5,14 @@
 #
 # PGO=1 first builds an instrumented server, and trains it with `bench train`. That is the default for this host's
 # processor. A profile fits only one target, so another processor is trained under QEMU, and its default is PGO=0.
+# PROFDATA=FILE skips the training, and uses an earlier rusd.profdata. The request budget shows whether it still fits.
 # PROFILE=dev builds without optimization, to try the scripts. The programs carry the last commit that changed their
 # sources. While that commit stays the same, a second run builds nothing.
 #
 # Needs rustup, and glibc 2.34 or newer. PGO=1 needs Go. musl is not used, because its memcmp and memcpy are not
 # vectorized.
 set -euo pipefail
+profdata=${PROFDATA:+$(realpath -e "$PROFDATA")}
 cd "$(dirname "$0")/.."
 source scripts/internal/targets.sh
 source scripts/internal/sources.sh
@@ -69,10 +71,12 @@ train() { # directory
 }
 
 if ((pgo)); then
-    require go "Go, or set PGO=0"
-    train "$out-training" >&2
+    if [[ -z $profdata ]]; then
+        require go "Go, or set PGO=0"
+        train "$out-training" >&2
+    fi
     # The tools link the same libraries, so nothing is compiled a third time.
-    build --bins "-Cprofile-use=$out-training/rusd.profdata"
+    build --bins "-Cprofile-use=${profdata:-$out-training/rusd.profdata}"
 else
     build --bins
 fi
