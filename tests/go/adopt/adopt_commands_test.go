@@ -64,3 +64,13 @@ func TestDoctorWarnsOfASidecarBeforeAndAfterTheAdoption(t *testing.T) {
 		m.stop(t)
 	}
 }
+
+// etcd may die of a SIGTERM as of a SIGKILL, if the signal comes just after its start.
+func TestEtcdIsAdoptedAfterAKillRightAfterItsStart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	start(t, h.EtcdBin(), dir).Kill()
+	m := start(t, rusd, dir, adopt)
+	equal(t, "kept files", strings.Contains(tree(t, dir), "etcd-kept-"), true)
+	m.stop(t)
+}

@@ -1,16 +1,22 @@
 package harness
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"regexp"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 var settledVersion = regexp.MustCompile(`"etcdcluster":"3\.[1-9]`)
 
-// AwaitClusterVersion waits until the server knows the cluster version, which rusd needs to adopt its directory. etcd
-// serves before it has set the version, and sets 3.0.0 until its leader has reached all members.
+// AwaitClusterVersion waits until the server has stored the cluster version, which rusd needs to adopt its directory.
+// etcd serves before it has set the version, and sets 3.0.0 until its leader has reached all members.
 func (s *Server) AwaitClusterVersion() error {
 	transport := &http.Transport{TLSClientConfig: s.TLS(), DisableKeepAlives: true}
 	client := http.Client{Timeout: Patience, Transport: transport}
@@ -24,6 +30,27 @@ func (s *Server) AwaitClusterVersion() error {
 		if err == nil && !settledVersion.Match(body) {
 			return fmt.Errorf("%s has no cluster version: %s", s.ClientURL, body)
 		}
-		return err
+		if err != nil || !strings.HasPrefix(filepath.Base(s.opts.Bin), "etcd") {
+			return err
+		}
+		return s.commitBackend()
 	})
+}
+
+// commitBackend makes etcd commit its backend now instead of within 100 ms. A SIGTERM does not ensure that, because etcd
+// may serve before it has installed its signal handler.
+func (s *Server) commitBackend() error {
+	conn, err := DialTLS(s.Addr, s.TLS())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	_, err = pb.NewMaintenanceClient(conn).Hash(ctx, &pb.HashRequest{})
+	// The backend was committed when auth was enabled.
+	if rpctypes.Error(err) == rpctypes.ErrUserEmpty {
+		return nil
+	}
+	return err
 }
