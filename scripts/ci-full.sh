@@ -153,12 +153,10 @@ step_older_upgrades() {
         -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
 }
 
-step_musl() {
+step_install() {
     command -v musl-gcc >/dev/null || apt_install musl-tools
-    scripts/platforms.sh musl
+    scripts/internal/check-install.sh
 }
-
-step_install() { scripts/internal/check-install.sh; }
 
 step_kubernetes() {
     use_shipped
@@ -189,7 +187,7 @@ run_and_record() {
 
 steps=(
     dist arm64 packaging test upgrade go floods helm apiserver sweep explore simulation soak analysis
-    older-upgrades musl install kubernetes
+    older-upgrades install kubernetes
 )
 chosen=("$@") runner=run_and_record
 if [[ $* == record ]]; then

@@ -2,7 +2,7 @@
 # Checks the platforms other than Linux with glibc on x86-64, from Debian: see docs/installing.md.
 #
 #   scripts/platforms.sh macos    type-checks the libraries and programs for Apple silicon, and compiles their C code
-#   scripts/platforms.sh musl     builds static programs, and checks that each engine keeps a write across a kill
+#   scripts/platforms.sh musl     installs HEAD with musl, and checks that each engine keeps a write across a kill
 #   scripts/platforms.sh arm64    runs the smoke test and the data fixtures under QEMU, and moves data from and to x86-64
 #
 # Needs rustup. macos needs Python with venv; musl needs Go and the package musl-tools. arm64 needs
@@ -31,13 +31,6 @@ WRAPPER
         cargo check --workspace --lib --bins --locked --target aarch64-apple-darwin
 }
 
-musl() {
-    local triple=x86_64-unknown-linux-musl
-    rustup target add $triple
-    cargo build --locked --target $triple
-    RUSD_BIN=$target_dir/$triple/debug/rusd go -C tests/go test ./smoke -count=1 -v
-}
-
 arm64() {
     local programs server bytes
     programs=${PROGRAMS_ARM64:-$(scripts/dist.sh arm64)}
@@ -51,7 +44,7 @@ arm64() {
 
 case "${1:-}" in
 macos) macos ;;
-musl) musl ;;
+musl) scripts/internal/check-install.sh ;;
 arm64) arm64 ;;
 *) echo "usage: $0 macos|musl|arm64" >&2 && exit 2 ;;
 esac

@@ -17,7 +17,7 @@ jobs:
           - dist arm64 packaging
           - upgrade go floods helm apiserver sweep soak
           - test explore simulation older-upgrades
-          - analysis musl install
+          - analysis install
           - kubernetes
     uses: ./.github/workflows/script.yml
     with:

@@ -1,8 +1,12 @@
 #!/usr/bin/env bash
 # Runs `cargo install --git` on this clone's HEAD, as docs/installing.md describes it, but unoptimized. Then it installs
 # without the optional features, and checks that the programs name what they lack.
+#
+# It builds for musl, which no other test does. Needs rustup, Go and the package musl-tools.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+triple=x86_64-unknown-linux-musl
+rustup target add $triple
 clone=$PWD commit=$(git rev-parse HEAD) root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 # A user has neither this clone's .cargo/config.toml nor its protoc.
@@ -10,7 +14,8 @@ cd "$root"
 unset PROTOC
 
 install_and_serve() {
-    cargo install --locked --git "file://$clone" --rev "$commit" rusd rusdctl --debug --root . --target-dir target "$@"
+    cargo install --locked --git "file://$clone" --rev "$commit" rusd rusdctl --debug --root . \
+        --target $triple --target-dir target "$@"
     RUSD_BIN=$root/bin/rusd go -C "$clone/tests/go" test ./smoke -vet=off -count=1
     bin/rusdutl version
     bin/rusdctl version

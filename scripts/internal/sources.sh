@@ -41,8 +41,10 @@ sources_of() {
         older-upgrades)
             $2 Cargo.lock proto src/{disk,peer} actors/raft/src/log crates/{backup-archive,state}/src "${upgrade[@]}"
             ;;
-        musl) $2 Cargo.lock rust-toolchain.toml crates/store/src src/{disk,listen} tests/go/smoke scripts/platforms.sh ;;
-        install) $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {crates/console,proto}/build.rs scripts/internal/check-install.sh ;;
+        install)
+            $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {crates/console,proto}/build.rs crates/store/src \
+                src/{disk,listen} tests/go/smoke scripts/internal/check-install.sh
+            ;;
         kubernetes)
             $2 Cargo.lock proto src/api actors/{mvcc,watch}/src tests/kubernetes packaging/{kubernetes,rootfs.sh} scripts/k8s.sh
             ;;
