@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 var settledVersion = regexp.MustCompile(`"etcdcluster":"3\.[1-9]`)
@@ -48,8 +47,8 @@ func (s *Server) commitBackend() error {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	_, err = pb.NewMaintenanceClient(conn).Hash(ctx, &pb.HashRequest{})
-	// The backend was committed when auth was enabled.
-	if rpctypes.Error(err) == rpctypes.ErrUserEmpty {
+	// The backend was committed when auth was enabled. Before 3.6, this error has no code of its own.
+	if err != nil && strings.Contains(err.Error(), "user name is empty") {
 		return nil
 	}
 	return err
