@@ -472,7 +472,8 @@ impl Core {
         self.flush(effects);
     }
 
-    fn flush(&mut self, effects: &mut Vec<Effect>) {
+    /// Hands everything to the engine writer now.
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.machine.seal();
         self.take_batch(effects);
     }
