@@ -6,7 +6,7 @@ use prost::Message;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::{LeaseChange, LeasesChanged};
 use rusd_messages::members::MembersChanged;
-use rusd_messages::mvcc::{Apply, CommittedEntry, EntryKind};
+use rusd_messages::mvcc::{Apply, CommittedEntry, Defragment, EntryKind};
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
@@ -347,6 +347,18 @@ fn the_compactor_learns_the_revision_by_the_tick_and_of_a_compaction_at_once() {
         world.tick();
         world.put("k");
         assert_eq!(world.revision.next(), None);
+    });
+}
+
+#[test]
+fn a_defragmentation_begins_after_all_applied_entries_are_written() {
+    with_actor(|world| {
+        world.put("k");
+        let (reply, done) = Reply::channel();
+        world.ports.defragment.tell(Defragment { reply }).unwrap();
+        assert_eq!(done.wait().unwrap(), Ok(()));
+        let said = world.persisted.wait(PATIENCE).expect("it is persisted");
+        assert_eq!(said.applied, Index(1));
     });
 }
 
