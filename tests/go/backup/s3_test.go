@@ -80,7 +80,7 @@ func startSeaweed(t *testing.T) *url.URL {
 	return s3
 }
 
-// unreliable is a proxy that shortens listings to five objects a page, throttles
+// unreliable is a proxy that shortens listings to two objects a page, throttles
 // requests, and fails some before and some after the server has performed them.
 type unreliable struct {
 	proxy                            *httputil.ReverseProxy
@@ -96,7 +96,7 @@ func (u *unreliable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case u.spoilsSignatures.Load():
 		r.URL.RawQuery += "&unsigned=1"
 	case query.Has("list-type"):
-		query.Set("max-keys", "5")
+		query.Set("max-keys", "2")
 		r.URL.RawQuery = query.Encode()
 		r.Header.Del("Authorization")
 	}
