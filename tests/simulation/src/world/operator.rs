@@ -69,7 +69,11 @@ impl World {
     fn vouch_if_needed(&mut self) {
         let voters = self.host.checks.roster().voters();
         let voters = voters.iter().map(|it| number(MemberId(*it)));
-        let is_kept = |it: &MemberNumber| !self.members[*it].disks.is_wiped;
+        // A damaged member cannot vote until a peer has applied what its log has dropped. That may need a leader.
+        let is_kept = |it: &MemberNumber| {
+            let disks = &self.members[*it].disks;
+            !disks.is_wiped && !disks.is_damaged
+        };
         let (superseded, counted): (Vec<_>, Vec<_>) = voters
             .clone()
             .filter(is_kept)
