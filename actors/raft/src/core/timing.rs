@@ -80,8 +80,12 @@ impl Core {
             return Some(0);
         }
         let mut due_ms = u64::MAX;
-        // A leader without other members sends no heartbeats, and cannot lose its quorum.
-        if !self.gate.leads() || self.gate.has_others() || self.has_doubtful_proposals() {
+        // A leader without other members sends no heartbeats, and cannot lose its quorum. Only a tick ends its pause.
+        if !self.gate.leads()
+            || self.gate.has_others()
+            || self.gate.is_paused()
+            || self.has_doubtful_proposals()
+        {
             due_ms = self.heartbeat_due_ms();
         }
         let timeout_ms = self.config.request_timeout_ms();

@@ -274,6 +274,10 @@ impl Gate {
         self.is_paused = is_paused;
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
     /// Whether this leader is transferring leadership.
     pub(crate) fn is_transferring(&self) -> bool {
         self.raft().lead_transferee.is_some()
