@@ -207,9 +207,12 @@ impl Checks {
         self.forced = Some(kept);
     }
 
-    /// A member may vote from now on. The forced member is always reachable, so no other one may.
-    pub fn admitted(&self, member: MemberId) {
-        let may_vote = self.forced.is_none_or(|kept| kept == member);
+    /// A member may vote from now on. The forced member is always reachable, so no other one that knows it may.
+    pub fn admitted(&self, member: MemberId, peers: &BTreeSet<MemberId>) {
+        // A wiped initial member knows only the other initial members.
+        let may_vote = self
+            .forced
+            .is_none_or(|kept| kept == member || !peers.contains(&kept));
         assert!(may_vote, "{member} was forced out, and may vote");
     }
 

@@ -59,7 +59,8 @@ impl Process {
             match effect {
                 Effect::Rule(ruling) => {
                     if ruling == Ruling::Admitted && has_configuration {
-                        host.checks.admitted(self.identity.member);
+                        let peers = &core.config().peers;
+                        host.checks.admitted(self.identity.member, peers);
                     }
                     host.send(Party::Members, Party::Raft, Message::Ruling(ruling));
                 }
