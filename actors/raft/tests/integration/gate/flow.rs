@@ -30,6 +30,22 @@ fn a_paused_follower_takes_no_entries_until_it_has_space() {
 }
 
 #[test]
+fn a_sole_leader_asks_for_the_tick_that_ends_its_pause() {
+    let mut leader = Node::new(&[ME], 1);
+    leader.tick();
+    let (status, last) = (leader.status.clone(), leader.disk.lock().last());
+    status.vitals.lacks_files.set(true);
+    status.vitals.appends_paused.set(true);
+    leader.tick();
+    status.vitals.appends_paused.set(false);
+    leader.propose(1, 10);
+    assert_eq!(leader.disk.lock().last(), last);
+    assert!(leader.core.next_tick_ms().unwrap() <= leader.now_ms + 100);
+    leader.tick();
+    assert_eq!(leader.disk.lock().last(), last + 1);
+}
+
+#[test]
 fn a_leader_with_little_memory_has_few_messages_in_flight() {
     let mut leader = small_node();
     leader.lead(&[0xa2]);
