@@ -160,12 +160,6 @@ impl Mvcc {
         context.stop();
     }
 
-    fn defragment(&mut self, Defragment { reply }: Defragment) {
-        // Otherwise the copy would include records that a compaction has just removed.
-        self.drive(Core::flush);
-        self.connected().writer.send(Work::Defragment { reply });
-    }
-
     fn engine_replaced(&mut self, replaced: EngineReplaced) {
         let connected = self.connected();
         connected.core.engine_replaced(replaced.engine);
@@ -194,7 +188,7 @@ receive! { ticking Mvcc:
     };
     CheckLeases<Leases> => |actor, check, _context| check.answer(actor.connected().core.machine().leases());
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.connected().core.digest_at(wanted.index));
-    Defragment => |actor, wanted, _context| actor.defragment(wanted);
+    Defragment => |actor, wanted, _context| actor.connected().defragment(wanted.reply);
     PinState<Pin> => |actor, wanted, _context| actor.connected().pin(wanted.reply);
     Install => |actor, install, _context| actor.connected().switch(install);
     StateSwitched => |actor, switched, _context| {

@@ -39,6 +39,14 @@ impl Connect {
         }
     }
 
+    /// Writes the pending batch first. Otherwise the copy would include records that a compaction has just removed.
+    pub(crate) fn defragment(&mut self, reply: Reply<Result<(), EtcdError>>) {
+        let mut writes = Vec::new();
+        self.core.flush(&mut writes);
+        writes.into_iter().for_each(|write| self.tell(write));
+        self.writer.send(Work::Defragment { reply });
+    }
+
     /// Tells the write scheduler and the disk monitor how far the engine is behind.
     pub(crate) fn report_backlog(&self) {
         let is_behind = self.core.is_engine_behind();
