@@ -49,7 +49,12 @@ etcdctl put greeting hello
 check 3
 
 echo "=== lose a volume"
-kubectl delete pvc/data-rusd-1 pod/rusd-1
+# kubectl's own wait can hang, because the StatefulSet recreates both under the same names.
+kubectl delete --wait=false pvc/data-rusd-1 pod/rusd-1
+for _ in {1..300}; do
+    [[ $(kubectl get pvc) == *Terminating* ]] || break
+    sleep 1
+done
 kubectl wait pod/rusd-1 --for create --timeout 5m
 kubectl wait pod/rusd-1 --for condition=Ready --timeout 5m
 check 3

@@ -32,7 +32,7 @@ func TestLostVolumeAndReinstall(t *testing.T) {
 	r.run(r.deploy("--wait"))
 	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
 	for i := range h.Size(1, 3) {
-		r.run(fmt.Sprintf("kubectl delete pvc/data-rusd-%d pod/rusd-%[1]d", i))
+		r.recreate(fmt.Sprintf("pvc/data-rusd-%d pod/rusd-%[1]d", i))
 		old := members
 		if members = r.check(3); members == old {
 			t.Fatalf("the member %d has kept its ID:\n%s", i, members)
@@ -126,10 +126,9 @@ func TestRepairAClusterThatIsDown(t *testing.T) {
 	r := newRelease(t, "repair")
 	r.run(r.deploy("--wait"))
 	members := r.check(3)
-	const deletePods = "kubectl delete pods --selector app.kubernetes.io/name=rusd"
 	for _, repair := range []string{r.deploy("--set-json extraArgs=[]"), "helm rollback rusd 1"} {
 		r.run(r.deploy("--no-hooks --set extraArgs={--no-such-flag}"))
-		r.run(deletePods)
+		r.recreate("pods --selector app.kubernetes.io/name=rusd")
 		r.awaitPods(3, 0)
 		r.refuses(r.deploy("--set replicas=1,hooks.timeoutSeconds=1"), "pre-upgrade hooks failed")
 		r.awaitPods(3, 0)
@@ -155,7 +154,7 @@ func TestRestoreAfterAllVolumesAreLost(t *testing.T) {
 	r.logIn()
 	r.check(3)
 	r.awaitBackup()
-	r.run("kubectl delete pvc/data-rusd-{0,1,2} pod/rusd-{0,1,2}")
+	r.recreate("pvc/data-rusd-{0,1,2} pod/rusd-{0,1,2}")
 	for i := range 3 {
 		r.awaitWaiting(i)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,21 @@ func (r *release) try(script string) (string, error) {
 	r.Log(time.Now().UTC().Format(time.TimeOnly), script)
 	return shell(functions+script, "KUBECONFIG="+r.kubeconfig, "HELM="+r.helm, "SELF="+h.Must(os.Executable()),
 		"PODS="+directory("exec", r.namespace))
+}
+
+// recreate deletes pods and claims that the StatefulSet replaces. kubectl's own wait hangs if an object returns too soon.
+func (r *release) recreate(objects string) {
+	r.Helper()
+	const uids = " --no-headers --output custom-columns=:.metadata.uid"
+	old := strings.Fields(r.run("kubectl get " + objects + uids))
+	r.run("kubectl delete --wait=false " + objects)
+	h.Check(r, h.Until(5*time.Minute, func() error {
+		present, err := r.try("sleep 0.5; kubectl get pods,pvc" + uids)
+		if err == nil && slices.ContainsFunc(old, func(uid string) bool { return strings.Contains(present, uid) }) {
+			err = fmt.Errorf("%s are not deleted yet", objects)
+		}
+		return err
+	}))
 }
 
 func (r *release) run(script string) string {

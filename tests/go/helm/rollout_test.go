@@ -37,7 +37,7 @@ func TestRevertingAnEditKeepsTheQuorum(t *testing.T) {
 	r.isReady(3)
 	before := r.addresses(1, 2)
 	unschedulable.Store(core(r.namespace, "pods", "rusd-0"), true)
-	r.run("kubectl delete pod rusd-0")
+	r.recreate("pod rusd-0")
 	r.refuses("helm3 upgrade rusd packaging/helm --set hooks.timeoutSeconds=8", "rusd-prepare")
 	r.hasLogged("rusd-prepare-*", "first repair rusd-0")
 	r.equal("the running pods", r.addresses(1, 2), before)
@@ -120,7 +120,7 @@ func keepsTheQuorum(r *release, values, hook, refusal string) {
 	// The node of rusd-0 is gone, and no other can take the pod.
 	before := r.addresses(1, 2)
 	unschedulable.Store(core(r.namespace, "pods", "rusd-0"), true)
-	r.run("kubectl delete pod rusd-0")
+	r.recreate("pod rusd-0")
 	r.refuses(r.deploy("--set autoCompaction.retention=1h,hooks.timeoutSeconds=8"), hook)
 	r.hasLogged(hook+"-*", refusal)
 	r.equal("the running pods", r.addresses(1, 2), before)

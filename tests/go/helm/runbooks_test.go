@@ -99,7 +99,7 @@ func TestRunbookLostQuorum(t *testing.T) {
 	r.run(r.deploy(secure))
 	r.logIn()
 	r.check(3)
-	r.run("kubectl delete pvc/data-rusd-{1,2} pod/rusd-{1,2}")
+	r.recreate("pvc/data-rusd-{1,2} pod/rusd-{1,2}")
 	r.awaitPods(3, 0)
 	r.runbook("Recover from a lost quorum", 0)
 	r.runbook("Recover from a lost quorum", 1)
