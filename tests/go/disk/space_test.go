@@ -186,9 +186,11 @@ func TestClusterFillsItsOwnDisks(t *testing.T) {
 
 func clusterFillsItsOwnDisks(t *testing.T, engine string, diskBytes, freeBytes int) {
 	var kinds []h.Options
+	var volumes []*namespace.Volume
 	for range 3 {
 		v := namespace.Mount(t, filepath.Join(t.TempDir(), "data"), uint64(diskBytes))
 		h.Check(t, exec.Command("fallocate", "-l", fmt.Sprint(diskBytes-freeBytes), filepath.Join(v.Dir, "other")).Run())
+		volumes = append(volumes, v)
 		kinds = append(kinds, h.Options{Bin: h.SubjectBin(), Flags: []string{"--data-dir=" + v.Dir}})
 	}
 	c := h.Need(h.StartCluster(kinds, "--storage-engine="+engine, "--quota-backend-bytes=-1"))(t)
@@ -227,10 +229,40 @@ func clusterFillsItsOwnDisks(t *testing.T, engine string, diskBytes, freeBytes i
 	}))
 	for _, m := range c.Members {
 		if engine == "sled" {
-			h.Need(maintenance(t, m.Server).Defragment(t.Context(), &pb.DefragmentRequest{}))(t)
+			defragmentUnlessPaused(t, m)
 		}
 	}
 	for n := range written / 2 {
 		put(t, c.Members[n%3], fmt.Sprint("after", n), h.Patience)
+	}
+	// A paused member has not received the deletes. It catches up once its volume is enlarged.
+	for _, v := range volumes {
+		v.Resize(uint64(diskBytes + 512*mib))
+	}
+	for _, m := range c.Members {
+		h.Check(t, h.Until(h.Patience, func() error {
+			if !strings.Contains(m.Metrics(), fmt.Sprintf("\netcd_debugging_mvcc_keys_total %d\n", written/2)) {
+				return fmt.Errorf("%s has not caught up\n%s", m.Name, m.LogTail(20))
+			}
+			return nil
+		}))
+	}
+}
+
+// defragmentUnlessPaused accepts a refusal only from a paused member, which still holds the deleted keys.
+func defragmentUnlessPaused(t *testing.T, m *h.Member) {
+	t.Helper()
+	var isPaused bool
+	// The compaction's reply came from one member. The others may still be at work.
+	h.Check(t, h.Until(h.Patience, func() error {
+		isPaused = strings.Contains(m.Metrics(), "rusd_disk_log_paused 1")
+		if !isPaused && !strings.Contains(m.LogTail(1<<20), "finished scheduled compaction") {
+			return fmt.Errorf("%s has not compacted\n%s", m.Name, m.LogTail(20))
+		}
+		return nil
+	}))
+	_, err := maintenance(t, m.Server).Defragment(t.Context(), &pb.DefragmentRequest{})
+	if err != nil && !(isPaused && strings.Contains(err.Error(), "no space left")) {
+		t.Fatalf("%s: %v\n%s", m.Name, err, m.LogTail(20))
 	}
 }
