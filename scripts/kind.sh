@@ -51,8 +51,10 @@ check 3
 echo "=== lose a volume"
 # kubectl's own wait can hang, because the StatefulSet recreates both under the same names.
 kubectl delete --wait=false pvc/data-rusd-1 pod/rusd-1
-for _ in {1..300}; do
-    [[ $(kubectl get pvc) == *Terminating* ]] || break
+for second in {1..300}; do
+    claims=$(kubectl get pvc)
+    [[ $claims == *Terminating* ]] || break
+    ((second < 300)) || { echo "the claim is not deleted after 300 s: $claims" >&2 && exit 1; }
     sleep 1
 done
 kubectl wait pod/rusd-1 --for create --timeout 5m
