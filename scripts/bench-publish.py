@@ -6,6 +6,7 @@
 A table in the manual selects its figures by its title, its row labels and its column headings. They must be those
 that the benchmark prints. A row label may end with the row's unit, and a number may have commas. Tables for which
 the outputs lack a figure are listed, and left unchanged. One table may combine the columns of several outputs.
+The table for sizing needs two outputs of the benchmark `mix`, for 100 and for 1,000 nodes.
 """
 
 import re
@@ -15,9 +16,19 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 # Each page, and the text between which its results are.
 PAGES = [
-    ("docs/performance.md", "\n## Three zones\n", "\n## Where rusd is not faster\n"),
+    ("docs/performance.md", "\n## Three zones\n", "\n## Other benchmarks\n"),
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
+
+MIX_NODES = re.compile(r"The load of (\d+) nodes")
+# Each row of the table for sizing: the row and column of `mix` that it comes from, and the factor between their units.
+SIZING = {
+    "CPU of all members, cores": ("plain: CPU of all members", "rusd", 1),
+    "Peak memory of one member, GB": ("plain: peak memory of one member", "rusd", 0.001),
+    "Disk of one member, GB": ("plain: disk of one member", "rusd", 0.001),
+    "Between zones, MB/s": ("plain: between members", "rusd", 1),
+    "The same, compressed": ("plain: between members", "compressed", 1),
+}
 
 # Title, row label and column heading.
 Place = tuple[str, str, str]
@@ -74,6 +85,22 @@ def figures(output: str) -> dict[Place, str]:
     return found
 
 
+def sizing(small: dict[Place, str], large: dict[Place, str]) -> dict[Place, str]:
+    """The table for sizing, from the figures for 100 and 1,000 nodes. Those for 5,000 are on the line through both.
+
+    >>> small, large = ({place("", *row[:2]): value for row in SIZING.values()} for value in ("2", "11 (0.5x)"))
+    >>> list(sizing(small, large).values())[:6]
+    ['2', '11', '51', '0.002', '0.011', '0.051']
+    """
+    found = {}
+    for label, (row, column, factor) in SIZING.items():
+        low, high = (float(mix[place("", row, column)].split()[0]) * factor for mix in (small, large))
+        for nodes in (100, 1000, 5000):
+            value = low + (high - low) * (nodes - 100) / 900
+            found[place("Three members", label, f"{nodes} nodes")] = f"{float(f'{value:.2g}'):g}"
+    return found
+
+
 def filled(table: str, found: dict[Place, str]) -> str:
     r"""The table with new figures. Raises KeyError if one is missing.
 
@@ -111,11 +138,20 @@ def main(outputs: list[str]) -> None:
     if not outputs or outputs[0] in ("-h", "--help"):
         sys.exit(__doc__)
     found: dict[Place, str] = {}
+    mixes: dict[int, dict[Place, str]] = {}
     for output in outputs:
         try:
-            found.update(figures(Path(output).read_text(encoding="utf-8")))
+            text = Path(output).read_text(encoding="utf-8")
+            nodes = MIX_NODES.search(text)
+            (mixes.setdefault(int(nodes[1]), {}) if nodes else found).update(figures(text))
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
+    found.update(mixes.get(1000, {}))
+    if 100 in mixes and 1000 in mixes:
+        try:
+            found.update(sizing(mixes[100], mixes[1000]))
+        except KeyError as missing:
+            sys.exit(f"an output of mix lacks the title, row and column {missing}; run it with the case plain")
     count = sum(publish(*page, found) for page in PAGES)
     print(f"filled {count} tables; update the commit that the page names, and the figures that README.md quotes")
     sys.exit(count == 0)
