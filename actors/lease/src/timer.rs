@@ -204,7 +204,7 @@ impl LeaseTimer {
             return Settled::Nothing;
         };
         entry.close();
-        let deducted_s = entry.ttl_s.saturating_sub(entry.time_left_s());
+        let was_shortened = entry.time_left_s() < entry.ttl_s;
         entry.remaining_ttl_s = remaining_ttl_s;
         let mut settled = Settled::Nothing;
         match (entry.checkpoint, remaining_ttl_s) {
@@ -215,10 +215,10 @@ impl LeaseTimer {
                     settled = Settled::Renewed(entry.ttl_s);
                 }
             }
-            (Checkpoint::Stands, 0) if leads && deducted_s > 0 && !self.resets.contains(&id) => {
+            (Checkpoint::Stands, 0) if leads && was_shortened && !self.resets.contains(&id) => {
                 // An earlier leader renewed the lease, and this timer has already inherited the shorter time.
                 entry.checkpoint = Checkpoint::None;
-                entry.extend(ms(deducted_s));
+                entry.inherit_in_full();
             }
             (Checkpoint::None, 1..) => {
                 // Of a leader before this one. The lease may have been renewed since.
@@ -251,9 +251,10 @@ impl LeaseTimer {
 
     /// Begins to count a lease from before this leader, which leads since `from_ms`.
     fn inherit(&mut self, id: LeaseId, from_ms: u64) {
-        let left_s = self.leases.get(&id).map_or(0, Entry::time_left_s);
         let from_ms = from_ms.saturating_add(self.config.election_timeout_ms);
-        self.count(id, from_ms.saturating_add(ms(left_s)));
+        if let Some(deadline_ms) = self.leases.get_mut(&id).map(|it| it.inherit(from_ms)) {
+            self.count(id, deadline_ms);
+        }
     }
 
     /// This member leads in a term (and has applied an entry of it) since `since_ms`, or does not lead. True if it no
@@ -284,8 +285,8 @@ impl LeaseTimer {
         let from_ms = since_ms.saturating_add(self.config.election_timeout_ms);
         let mut order: Vec<(u64, LeaseId)> = self
             .leases
-            .iter()
-            .map(|(id, entry)| (from_ms.saturating_add(ms(entry.time_left_s())), *id))
+            .iter_mut()
+            .map(|(id, entry)| (entry.inherit(from_ms), *id))
             .collect();
         order.sort_unstable();
         let mut spread = Spread::default();

@@ -86,6 +86,8 @@ pub(super) struct Entry {
     pub(super) order: u64,
     /// Its grant is at this index or before it.
     pub(super) granted_by: Index,
+    /// The deadline that it would have inherited without a checkpoint.
+    full_deadline_ms: u64,
     pub(super) phase: Phase,
 }
 
@@ -107,6 +109,7 @@ impl Entry {
             live,
             order,
             granted_by: Index::default(),
+            full_deadline_ms: 0,
             phase: Phase::Uncounted,
         }
     }
@@ -138,13 +141,19 @@ impl Entry {
         renewed
     }
 
-    /// Postpones the deadline of a closed lease that has not expired.
-    pub(super) fn extend(&mut self, by_ms: u64) {
+    /// The deadline that a new leader gives it, counting from `from_ms`.
+    pub(super) fn inherit(&mut self, from_ms: u64) -> u64 {
+        self.full_deadline_ms = from_ms.saturating_add(ms(self.ttl_s));
+        from_ms.saturating_add(ms(self.time_left_s()))
+    }
+
+    /// Gives a closed lease that has not expired the time that a checkpoint took from its inherited deadline.
+    pub(super) fn inherit_in_full(&mut self) {
         if let Phase::Counting {
             closed_deadline_ms, ..
         } = &mut self.phase
         {
-            *closed_deadline_ms = closed_deadline_ms.saturating_add(by_ms);
+            *closed_deadline_ms = self.full_deadline_ms.max(*closed_deadline_ms);
         }
     }
 
