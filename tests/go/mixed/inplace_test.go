@@ -60,6 +60,8 @@ type mover struct {
 	*world
 	move
 	images map[*h.Member]image
+	// learners counts the learners that were added and removed again.
+	learners int
 }
 
 func newMover(t *testing.T, etcd kind, how move) *mover {

@@ -94,7 +94,9 @@ func (v *mover) sendPatchSensitive(at *h.Member) {
 // updateLearner changes the URL of a learner that never starts. Older patches list it as a voter afterwards.
 func (v *mover) updateLearner(at *h.Member, becomesVoter bool) {
 	t, cluster := v.t, pb.NewClusterClient(at.Conn)
-	add := &pb.MemberAddRequest{PeerURLs: []string{"https://10.0.1.254:1"}, IsLearner: true}
+	// etcd derives the ID from the URL and the current second, and refuses the ID of a removed member.
+	v.learners++
+	add := &pb.MemberAddRequest{PeerURLs: []string{fmt.Sprint("https://10.0.1.254:", 100+v.learners)}, IsLearner: true}
 	id := h.Need(cluster.MemberAdd(within(t, h.Patience), add))(t).Member.ID
 	insist(t, cluster.MemberUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: []string{"https://10.0.1.254:2"}})
 	for _, m := range v.present {
