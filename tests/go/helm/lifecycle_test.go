@@ -3,8 +3,10 @@ package helm
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	h "rusd/tests/harness"
 )
@@ -76,9 +78,7 @@ func TestTakeOverFromEtcdWithAuth(t *testing.T) {
 func takeOver(r *release, auth bool) {
 	r.name = "etcd"
 	r.run("sed s/NAMESPACE/" + r.namespace + "/g tests/go/helm/testdata/etcd.yaml | kubectl apply -f -")
-	members := r.check(3)
-	// etcd restarts if its own name does not resolve in time.
-	incidents.Delete(r.namespace)
+	members := r.awaitEtcd()
 	r.refuses(r.deploy("--set fullnameOverride=etcd,replicas=1"), "the pod etcd-1 exists")
 
 	script := takeoverScript()
@@ -95,6 +95,26 @@ func takeOver(r *release, auth bool) {
 	r.check(1)
 }
 
+// awaitEtcd waits until rusd can adopt a new cluster of etcd, and returns its member list.
+func (r *release) awaitEtcd() string {
+	r.Helper()
+	members := r.check(3)
+	// If a founder is late, etcd serves with the cluster version 3.0.0 for some seconds. rusd refuses that version.
+	for i := range 3 {
+		r.await(func() error {
+			if _, body := get(r.member(i).IP, 2379, "/version", 20*time.Second); !settledVersion.MatchString(body) {
+				return fmt.Errorf("etcd-%d has no cluster version: %s", i, body)
+			}
+			return nil
+		})
+	}
+	// etcd restarts if its own name does not resolve in time.
+	incidents.Delete(r.namespace)
+	return members
+}
+
+var settledVersion = regexp.MustCompile(`"etcdcluster":"3\.[1-9]`)
+
 func takeoverScript() string {
 	const chapter = "Taking over from etcd"
 	return "IMAGE=rusd TAG=test\n" + h.Chapters("helm.md")[chapter][chapter][0]
@@ -108,8 +128,7 @@ func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {
 		echo '{apiVersion: v2, name: etcd, version: 1.0.0}' >~/old/Chart.yaml
 		sed s/NAMESPACE/mistake/g tests/go/helm/testdata/etcd.yaml >~/old/templates/etcd.yaml
 		helm install etcd ~/old --server-side=false --set replicaCount=3`)
-	members := r.check(3)
-	incidents.Delete(r.namespace)
+	members := r.awaitEtcd()
 
 	r.refuses(takeoverScript()+" --wait=hookOnly --set persistence.directory=wrong,hooks.timeoutSeconds=10", "etcd-rollout")
 	r.awaitWaiting(2)
