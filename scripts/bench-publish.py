@@ -45,6 +45,10 @@ def place(title: str, label: str, heading: str) -> Place:
     return plain(title), plain(label), plain(heading)
 
 
+def two_digits(number: float) -> float:
+    return float(f"{number:.2g}")
+
+
 def rounded(text: str) -> str:
     """Runs vary too much for a ratio to have more than two digits.
 
@@ -52,11 +56,11 @@ def rounded(text: str) -> str:
     '2861 (1.8x), (34x), (0.07x), (1.0x), (10x), (120x)'
     """
 
-    def two_digits(match: re.Match[str]) -> str:
-        ratio = float(f"{float(match[1]):.2g}")
+    def shortened(match: re.Match[str]) -> str:
+        ratio = two_digits(float(match[1]))
         return f"({ratio:.{0 if ratio >= 10 else 1}f}x)"
 
-    return re.sub(r"\(([1-9]\d*\.\d+)x\)", two_digits, text)
+    return re.sub(r"\(([1-9]\d*\.\d+)x\)", shortened, text)
 
 
 def figures(output: str) -> dict[Place, str]:
@@ -97,7 +101,7 @@ def sizing(small: dict[Place, str], large: dict[Place, str]) -> dict[Place, str]
         low, high = (float(mix[place("", row, column)].split()[0]) * factor for mix in (small, large))
         for nodes in (100, 1000, 5000):
             value = low + (high - low) * (nodes - 100) / 900
-            found[place("Three members", label, f"{nodes} nodes")] = f"{float(f'{value:.2g}'):g}"
+            found[place("Three members", label, f"{nodes} nodes")] = f"{two_digits(value):g}"
     return found
 
 
@@ -143,6 +147,8 @@ def main(outputs: list[str]) -> None:
         try:
             text = Path(output).read_text(encoding="utf-8")
             nodes = MIX_NODES.search(text)
+            if nodes and nodes[1] not in ("100", "1000"):
+                sys.exit(f"{output}: no table has the mix for {nodes[1]} nodes; run it with -nodes 100 or 1000")
             (mixes.setdefault(int(nodes[1]), {}) if nodes else found).update(figures(text))
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
