@@ -54,12 +54,15 @@ def rounded(text: str) -> str:
 
     >>> rounded("2861 (1.79x), (33.73x), (0.07x), (1.02x), (9.97x), (123.00x)")
     '2861 (1.8x), (34x), (0.07x), (1.0x), (10x), (120x)'
+    >>> rounded("| 74.00 | 0 (0.00x) | 2.90 (0.00x) | 0 (-) |")
+    '| 74 | 0 | 2.90 (<0.01x) | 0 |'
     """
 
     def shortened(match: re.Match[str]) -> str:
         ratio = two_digits(float(match[1]))
         return f"({ratio:.{0 if ratio >= 10 else 1}f}x)"
 
+    text = re.sub(r" 0 \((0\.00x|-)\)", " 0", text).replace("(0.00x)", "(<0.01x)").replace(".00 ", " ")
     return re.sub(r"\(([1-9]\d*\.\d+)x\)", shortened, text)
 
 
