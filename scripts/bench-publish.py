@@ -50,10 +50,13 @@ def two_digits(number: float) -> float:
 
 
 def rounded(text: str) -> str:
-    """Runs vary too much for a ratio to have more than two digits.
+    """Shortens each ratio to two digits, because runs vary too much for more.
 
     >>> rounded("2861 (1.79x), (33.73x), (0.07x), (1.02x), (9.97x), (123.00x)")
     '2861 (1.8x), (34x), (0.07x), (1.0x), (10x), (120x)'
+
+    A whole number loses its decimals, and a zero its ratio. Any other figure has a ratio above zero.
+
     >>> rounded("| 74.00 | 0 (0.00x) | 2.90 (0.00x) | 0 (-) |")
     '| 74 | 0 | 2.90 (<0.01x) | 0 |'
     """
