@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=${1:-0212d35a}
+commit=${1:-da81d51c}
 program=${2:-rusd}
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 binary=$target/releases/$program-$commit

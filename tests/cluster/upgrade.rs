@@ -21,7 +21,7 @@ const REQUESTS: usize = 40;
 /// Starts a stopped member on `binary`. Then all members must serve, and have the same history.
 async fn resume(cluster: &mut Cluster, member: usize, binary: &Path, load: &Load) {
     cluster.binary = binary.to_owned();
-    // The last release has no such flag, so its links must stay uncompressed.
+    // Only the new members compress, so that both kinds of link are used.
     let flags: &[&str] = match binary == Path::new(support::binary()) {
         true => &["--peer-compress-prefixes=*"],
         false => &[],

@@ -199,6 +199,18 @@ async fn a_backup_archive_of_1_2_0_is_restored_whole() {
     restore_archive("0212d35a", &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_1_3_0_open_whole() {
+    open_all("da81d51c", &["redb", "sled", "store"]).await;
+    open_all_logging("da81d51c/large", &["store"], &["loaded the key index"]).await;
+    open_all("da81d51c/admitted", &["store"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_1_3_0_is_restored_whole() {
+    restore_archive("da81d51c", &[]).await;
+}
+
 /// A single member would also start without its lineage, so the test reads the log too.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_an_admitted_member_keep_their_lineage() {
@@ -248,6 +260,7 @@ async fn directories_with_automatic_membership_keep_their_history() {
     keep_their_history("c6e45ee7/membership").await;
     keep_their_history("5e9ac2b2/membership").await;
     keep_their_history("0212d35a/membership").await;
+    keep_their_history("da81d51c/membership").await;
 }
 
 async fn keep_their_history(release: &str) {
