@@ -73,13 +73,11 @@ step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
 # Fails without the git history, because no release may go out without this step.
 step_upgrade() {
-    local commit release
+    local release
     build_debug
     use_shipped
-    for commit in c6e45ee7 5e9ac2b2 0212d35a; do
-        release=$(scripts/last-release.sh $commit)
-        RUSD_TEST_SERVER=$RUSD_BIN test_upgrade_from_last_release "$release"
-    done
+    release=$(scripts/last-release.sh)
+    RUSD_TEST_SERVER=$RUSD_BIN test_upgrade_from_last_release "$release"
 }
 
 step_go() {

@@ -468,13 +468,7 @@ const ROOMS: &[Room] = &[
             "tracing-subscriber",
             "zstd",
         ],
-        ours_for_tests: &[
-            "rusd-bbolt",
-            "rusd-history",
-            "rusd-kit",
-            "store",
-            "store-sharded",
-        ],
+        ours_for_tests: &["rusd-history", "rusd-kit", "store"],
     },
     Room {
         name: "rusdctl",
@@ -582,7 +576,6 @@ const FOR_TESTS: &[&str] = &[
 
 /// Others' crates that the tests of one room use.
 const FOR_TESTS_OF: &[(&str, &str)] = &[
-    ("rusd", "actix"),
     ("rusd", "age"),
     ("rusd", "crc32fast"),
     ("rusd", "etcd-client"),

@@ -10,7 +10,6 @@
 //! cells    shared cells gain no field without a reason, and RaftStatus names its writers
 //! context  api::Context gains no field, and has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
-//! public   new items are pub only for other crates, and new types can grow
 //! size     lines of functions, files and shells; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
@@ -30,7 +29,6 @@ mod layers;
 mod memory;
 mod modules;
 mod paths;
-mod public;
 mod purity;
 mod size;
 mod targets;

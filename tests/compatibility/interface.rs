@@ -1,6 +1,6 @@
 //! Every flag, variable, configuration key and route of each release since d290ad7 still exists.
 //!
-//! The names are in `releases/*/interface.txt`. Each check is also run on a name that never existed, which shows
+//! The names are in `releases/interface.txt`. Each check is also run on a name that never existed, which shows
 //! that it can fail.
 
 use crate::support::{self, Options, PATIENCE, Server};
@@ -11,18 +11,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-const RELEASES: [&str; 5] = [
-    include_str!("releases/d290ad7/interface.txt"),
-    include_str!("releases/2ff4538/interface.txt"),
-    include_str!("releases/c6e45ee7/interface.txt"),
-    include_str!("releases/5e9ac2b2/interface.txt"),
-    include_str!("releases/0212d35a/interface.txt"),
-];
+const RELEASED: &str = include_str!("releases/interface.txt");
 
 /// Asserts that every listed name of a kind exists, and that `absent` does not.
 fn check(kind: &str, absent: &str, mut exists: impl FnMut(&str) -> bool) {
-    let lines = RELEASES.iter().flat_map(|list| list.lines());
-    let names: BTreeSet<&str> = lines
+    let names: BTreeSet<&str> = RELEASED
+        .lines()
         .filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' '))
         .collect();
     assert!(!names.is_empty(), "no {kind} is listed");

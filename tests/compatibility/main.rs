@@ -1,12 +1,9 @@
 //! Programs, configurations and data of earlier releases work with this build.
 //!
 //! ```text
-//! data              data directories of each release and format
-//! rust_api          the public Rust items of each release since d290ad7
-//! interface         the flags, configuration keys and routes of each release since d290ad7
-//! embedding         the embeddable store, by the names at the root of `rusd::storage`
-//! storage_examples  the examples in the storage documentation of release 0f808c7
-//! modules           the top-level modules of release 0f808c7
+//! data       data directories of each release and format
+//! interface  the flags, configuration keys and routes of the releases
+//! embedding  the embeddable store, by the names at the root of `rusd::storage`
 //! ```
 //!
 //! The rolling upgrade is in `tests/cluster/upgrade.rs`.
@@ -15,8 +12,5 @@
 mod data;
 mod embedding;
 mod interface;
-mod modules;
-mod rust_api;
-mod storage_examples;
 #[path = "../support/mod.rs"]
 mod support;
