@@ -178,7 +178,7 @@ impl Node {
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
-        let files = Files::hold(data_dir, &engines, segment_bytes)?;
+        let files = Files::hold(data_dir, &disk.log, &engines, segment_bytes)?;
         let (start, has_grown) = ((identity, disk.incarnation, previous), disk.has_grown);
         let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);

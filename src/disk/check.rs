@@ -110,6 +110,7 @@ fn open_log(
     if let Some(storage) = storage {
         judge(dir, &log, Ok(storage), options.clone(), true)?;
     }
+    super::witness::check(&log, &dir.log, &dir.store)?;
     Ok(Some(log))
 }
 

@@ -55,6 +55,22 @@ pub enum DiskError {
         /// Where the log ends.
         last: u64,
     },
+    /// The log ends before a record that was synced to it.
+    #[error(
+        "the log in {} ends at record {last}, but record {synced} had been synced to it: the disk has lost its end, or \
+         an older copy has overwritten it. Acknowledged writes may be lost, so this member refuses to start. The log \
+         is left as it is. {WAY_OUT}. If no member and no backup has those writes, accept the loss with: rm {}",
+        log.display(), quoted(witnesses)
+    )]
+    LostEnd {
+        log: PathBuf,
+        /// The serial number of its last record.
+        last: u64,
+        /// That of the last record which is known to have been synced.
+        synced: u64,
+        /// The files that prove it.
+        witnesses: Vec<PathBuf>,
+    },
     /// The storage engine failed, though not because its data is damaged.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -75,4 +91,9 @@ pub enum DiskError {
     /// The configuration is not that of the cluster that the member is in.
     #[error(transparent)]
     Config(#[from] ConfigError),
+}
+
+fn quoted(paths: &[PathBuf]) -> String {
+    let paths = paths.iter().map(rusd_proto::shell::path);
+    Vec::from_iter(paths).join(" ")
 }

@@ -1,7 +1,7 @@
 //! Opens the log.
 
 use super::error::DiskError;
-use super::{DataDir, identity, layout, restore, space};
+use super::{DataDir, identity, layout, restore, space, witness};
 use crate::config::RaftLog;
 use rusd_raft::{Log, LogConfig};
 use rusd_storage::engine::{EngineDir, Volume};
@@ -44,7 +44,8 @@ pub(crate) fn open(
     let is_first_start =
         data_dir.is_new && check_is_new(data_dir).is_ok() || restore::is_unstarted(&data_dir.store);
     let compresses = compresses.or(is_first_start.then_some(true));
-    checked(Log::open_with(config, compresses)?, data_dir)
+    let is_whole = |log: &Log| witness::check(log, &data_dir.log, &data_dir.store);
+    checked(Log::open_checked(config, compresses, is_whole)?, data_dir)
 }
 
 pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, DiskError> {

@@ -254,6 +254,7 @@ impl DiskError {
                 | Self::Recovery(RecoveryError::Lost { .. })
                 | Self::LostLog { .. }
                 | Self::ShortLog { .. }
+                | Self::LostEnd { .. }
                 | Self::Damaged(_)
         )
     }

@@ -5,7 +5,7 @@
 //!   DataDir    the directory is ours, and nobody else's  (data_dir)
 //!              created or migrated step by step          (layout, plan, migration)
 //!              or converted from etcd's                  (adoption)
-//!   Log        opened, and compared with the storage     (log, identity)
+//!   Log        opened, and compared with the storage     (log, identity, witness)
 //!   storage    opened, or rebuilt from the log           (recovery)
 //!              or else to be fetched from another member (others)
 //! ```
@@ -46,6 +46,7 @@ mod sharing;
 mod small_files;
 pub(crate) mod space;
 mod stopped;
+pub(crate) mod witness;
 
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;

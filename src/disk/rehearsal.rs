@@ -77,9 +77,11 @@ pub(crate) fn rehearse(dir: &DataDir, settings: &Settings) -> Result<(), DiskErr
     });
     match judge(dir, &log, found, options, forces) {
         // The start asks the other members.
-        Err(DiskError::Damaged(_)) => Ok(()),
-        judged => check_limits(&log, &judged?.0, settings, forces),
+        Err(DiskError::Damaged(_)) => {}
+        judged => check_limits(&log, &judged?.0, settings, forces)?,
     }
+    // It comes last, because its remedy would not cure the other refusals.
+    super::witness::check(&log, &dir.log, &dir.store)
 }
 
 /// The refusals that follow the opening of the storage.

@@ -65,7 +65,7 @@ fn is_of_log(name: &CStr) -> bool {
     let parts = [".raftlog", ".rewrite", ".wal"];
     parts.iter().any(|part| name.contains(part))
         || name.starts_with("etcd-kept-")
-        || matches!(&*name, "LOCK" | "adopting")
+        || matches!(&*name, "LOCK" | super::witness::NAME | "adopting")
 }
 
 /// Follows no link, because any user of the group can create one. Skips what belongs to another user.

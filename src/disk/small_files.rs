@@ -1,8 +1,9 @@
 //! The table of the small files in a member's directories.
 //!
 //! Earlier releases read these files, so they cannot become one. Add no row: a new fact goes into a record that has a
-//! version, such as the state of the Raft log. `tests/server/small_files.rs` includes this file, and compares the table
-//! with real directories and with `docs/dev/formats.md`.
+//! version, such as the state of the Raft log. Only a fact that must outlive that log needs a file.
+//! `tests/server/small_files.rs` includes this file, and compares the table with real directories and with
+//! `docs/dev/formats.md`.
 
 use rusd_storage::engine::SmallFile;
 use std::path::Path;
@@ -93,6 +94,8 @@ table! {
     READ_LEASE     "READ_LEASE"     Member     Marker        Absent  Reset   Kept;
     INCARNATION    "INCARNATION"    Member     Trailer       Absent  Kept    Written;
     LOG_LOCK       "LOCK"           Log        Lock          Written Written Absent;
+    LOG_SYNCED     "SYNCED"         Log        Trailer       Absent  Written Absent;
+    SYNCED         "SYNCED"         Store      Trailer       Absent  Written Moved;
     CURRENT        "CURRENT"        Store      TwinThatFits  Written Kept    Moved;
     CHECKPOINT     "CHECKPOINT"     Store      TwinThatFits  Absent  Reset   Moved;
     IDENTITY       "IDENTITY"       Store      TwinThatFits  Written Kept    Moved;

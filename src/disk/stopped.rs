@@ -13,7 +13,7 @@ use super::layout::{self, LOCK_FILE, Layout};
 use super::offline::{OfflineError, copy_state};
 use super::plan::Part;
 use super::recovery::{self, Opened};
-use super::{DataDir, DataDirError, force, open_storage};
+use super::{DataDir, DataDirError, DiskError, force, open_storage, witness};
 use rusd_raft::LogConfig;
 use rusd_state::StateMachine;
 use rusd_storage::engine::{Engine, EngineDir, EngineOptions, Replacement, check_room};
@@ -35,6 +35,7 @@ pub struct Stopped {
     has_log: bool,
     is_named_by_storage: bool,
     damage: OnceLock<String>,
+    lost_records: OnceLock<u64>,
     _locks: Vec<HeldLock>,
 }
 
@@ -56,6 +57,7 @@ impl Stopped {
                 root: path.to_owned(),
                 is_named_by_storage,
                 damage: OnceLock::new(),
+                lost_records: OnceLock::new(),
                 _locks: Vec::new(),
             }));
         }
@@ -78,6 +80,7 @@ impl Stopped {
             root: layout.root,
             is_named_by_storage,
             damage: OnceLock::new(),
+            lost_records: OnceLock::new(),
             _locks: locks,
         }))
     }
@@ -100,6 +103,11 @@ impl Stopped {
     /// What is wrong with the storage, if a read without the log has fallen back to its checkpoint.
     pub fn damage(&self) -> Option<&str> {
         self.damage.get().map(String::as_str)
+    }
+
+    /// How many synced records a read has missed at the end of the log, at least.
+    pub fn lost_records(&self) -> Option<u64> {
+        self.lost_records.get().copied()
     }
 
     /// Ignores the log, which may be damaged.
@@ -127,7 +135,7 @@ impl Stopped {
         };
         let failed = |text| OfflineError::Io(self.root.clone(), io::Error::other(text));
         let recovered = match self.has_log {
-            true => recover(&copy).map(|machine| (machine, None)),
+            true => recover(&copy, self).map(|machine| (machine, None)),
             false => recover_without_log(&copy.store),
         };
         let (machine, damage) =
@@ -258,9 +266,14 @@ fn recover_without_log(store: &Path) -> Result<(StateMachine, Option<String>), B
     }
 }
 
-fn recover(copy: &DataDir) -> Result<StateMachine, Box<dyn Error>> {
+fn recover(copy: &DataDir, original: &Stopped) -> Result<StateMachine, Box<dyn Error>> {
     let options = EngineOptions::new(EngineDir::kind_of(&copy.store)?.unwrap_or_default());
     let mut log = super::log::open_with(LogConfig::new(&copy.log), copy)?;
+    if let Err(DiskError::LostEnd { last, synced, .. }) =
+        witness::check(&log, &original.log, &original.store)
+    {
+        original.lost_records.get_or_init(|| synced - last);
+    }
     let Opened { mut machine, .. } = open_storage(copy, options, &mut log, true)?;
     let (applied, begins_after) = (machine.applied().0.0, log.truncated().index);
     if applied < begins_after {

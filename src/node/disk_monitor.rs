@@ -3,12 +3,16 @@
 //! It also pauses the log while files of the member are [missing](rusd_held). The member does not exit then, because
 //! its open files may be the last copy of the data.
 //!
+//! It keeps the [witnesses](crate::disk::witness) of the log. If those are overwritten, the member exits: its open
+//! files no longer hold its data.
+//!
 //! It is a thread of its own because a measurement may wait for a stalled disk.
 
 use super::graph::Unlinked;
 use crate::api::DiskBudget;
 use crate::disk::DataDir;
 use crate::disk::space::{self, Peers, Plan, Refusal, Space, Spending, Usage, Verdict};
+use crate::disk::witness::Keeper;
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
@@ -17,10 +21,10 @@ use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::metrics::{gauge, gauges};
-use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply};
+use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply, fatal};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
-use rusd_raft::LogError;
+use rusd_raft::{Log, LogError};
 use rusd_storage::Views;
 use rusd_storage::engine::{EngineDir, EngineKind, Volume};
 use std::error::Error;
@@ -34,6 +38,8 @@ use tracing::{error, info, warn};
 
 /// The shortest pause, however many writes wait.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The shortest time between two updates of the witnesses. An idle member has a turn each second.
+const WITNESS_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 struct Metrics {
     used: IntGaugeVec,
@@ -79,6 +85,7 @@ pub(super) struct Files {
     log: PathBuf,
     segment_bytes: u64,
     watch: Arc<Watch>,
+    witnesses: Keeper,
     budget: (DiskBudget, flume::Receiver<()>),
 }
 
@@ -86,6 +93,7 @@ impl Files {
     /// Call it before any thread works on the log or the storage. `segment_bytes` is `--raft-log-segment-bytes`.
     pub(super) fn hold(
         dir: &DataDir,
+        log: &Log,
         engines: &EngineDir,
         segment_bytes: u64,
     ) -> Result<Self, LogError> {
@@ -105,6 +113,7 @@ impl Files {
             log: dir.log.clone(),
             segment_bytes: crate::disk::segment_bytes(segment_bytes, &dir.log),
             watch: Arc::new(watch),
+            witnesses: Keeper::new(dir, log),
             budget,
         })
     }
@@ -120,6 +129,9 @@ pub(super) struct DiskMonitor {
 
 struct Monitor {
     watch: Arc<Watch>,
+    witnesses: Keeper,
+    /// When they were last verified.
+    witnessed: Option<Instant>,
     engines: Arc<EngineDir>,
     log: PathBuf,
     member: MemberId,
@@ -159,6 +171,8 @@ impl DiskMonitor {
         engines.on_full(Arc::new(move |write| status.vitals.space.repeat(write)));
         let mut monitor = Monitor {
             watch: files.watch.clone(),
+            witnesses: files.witnesses,
+            witnessed: None,
             space: Space::new(files.segment_bytes),
             clock: actors.clock,
             engines: engines.clone(),
@@ -187,7 +201,8 @@ impl DiskMonitor {
                     false => Duration::ZERO,
                 };
                 if stopped.recv_timeout(rest) != Err(RecvTimeoutError::Timeout) {
-                    return;
+                    // The stop writes to the storage.
+                    return monitor.keep_witnesses();
                 }
                 began = Instant::now();
                 pause = monitor.turn();
@@ -272,6 +287,9 @@ impl Monitor {
 
     /// Returns the pause until the next turn.
     fn turn(&mut self) -> Duration {
+        if (self.witnessed).is_none_or(|it| it.elapsed() >= WITNESS_PAUSE_MIN) {
+            self.keep_witnesses();
+        }
         if let Some(path) = self.watch.poll() {
             self.pause_without(&path);
             return space::PAUSE;
@@ -284,9 +302,19 @@ impl Monitor {
         self.plan()
     }
 
+    fn keep_witnesses(&mut self) {
+        self.witnessed = Some(Instant::now());
+        if let Err(error) = self.witnesses.verify() {
+            // Other threads run until the process has ended.
+            self.watch.note_overwritten(&error.0);
+            self.pause();
+            fatal("verifying its files", &error);
+        }
+        self.witnesses.advance();
+    }
+
     fn pause_without(&self, path: &Path) {
-        let vitals = &self.status.vitals;
-        if vitals.lacks_files.set(true) {
+        if self.status.vitals.lacks_files.set(true) {
             error!(
                 path = %path.display(),
                 "files of this member were deleted, moved or replaced; it takes no more writes. If they were moved, \
@@ -294,6 +322,11 @@ impl Monitor {
                  any restart: this process may have the last copy of the data"
             );
         }
+        self.pause();
+    }
+
+    fn pause(&self) {
+        let vitals = &self.status.vitals;
         vitals.appends_paused.set(true);
         vitals.short_of_space.set(false);
         vitals.space.release(true);

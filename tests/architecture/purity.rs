@@ -126,6 +126,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/segment.rs",
     "actors/raft/src/log/segment/",
     "actors/raft/src/log/shed.rs",
+    "actors/raft/src/log/synced.rs",
     "actors/raft/src/log/purge.rs",
     "actors/raft/src/log/state.rs",
     "actors/raft/src/log/torn.rs",

@@ -17,3 +17,4 @@ mod small_files;
 mod support;
 mod untouched;
 mod usage;
+mod witness;

@@ -5,7 +5,8 @@
 //! a path that no member watches, as in an offline tool.
 //!
 //! The only evidence is that the path of something held is absent, or names another file. An I/O error changes no
-//! verdict.
+//! verdict. A file that is overwritten in place stays the same file, so the member must
+//! [report](Watch::note_overwritten) that.
 
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,8 @@ struct Shared {
 struct State {
     /// The flag is set while the file is missing.
     held: BTreeMap<PathBuf, (Arc<Held>, bool)>,
+    /// Once it is set, the files count as missing for good.
+    overwritten: Option<PathBuf>,
     is_stopping: bool,
     /// How often a comparison has found a file missing.
     absences: u64,
@@ -65,7 +68,7 @@ impl State {
     /// A directory comes before what is in it.
     fn missing(&self) -> Option<PathBuf> {
         let found = self.held.iter().find(|(_, (_, is_missing))| *is_missing);
-        found.map(|(path, _)| path.clone())
+        found.map(|it| it.0).or(self.overwritten.as_ref()).cloned()
     }
 }
 
@@ -114,6 +117,11 @@ impl Watch {
         let missing = self.0.compare(|_| true);
         self.0.polled.notify_all();
         missing
+    }
+
+    /// Records that a file was overwritten in place, which no comparison shows. Every later [`check`] fails.
+    pub fn note_overwritten(&self, path: &Path) {
+        locked(&self.0.state).overwritten = Some(path.to_owned());
     }
 
     /// From now on, [`wait`] fails as [`check`] does.

@@ -98,3 +98,12 @@ fn files_that_have_returned_still_explain_a_failure() {
     let unrelated = attempt(&member.dir, || Err::<(), _>(()));
     assert!(!unrelated.unwrap_err().lacked_files);
 }
+
+#[test]
+fn overwritten_files_never_return() {
+    let member = member();
+    let file = member.dir.join("file");
+    member.watch.note_overwritten(&file);
+    assert_eq!(member.watch.poll(), Some(file));
+    assert!(check(&member.dir.join("new")).is_err());
+}

@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
                 let dir = scratch_dir(scratch)?;
                 let machine =
                     with_progress("reading", None, |_| stopped.load(&engine, dir.path()))?;
-                warn_of_checkpoint(stopped, &machine);
+                warn_of_lost_writes(stopped, &machine);
                 Ok(machine)
             }
             Self::Etcd(backend) => backend.load(engine),
@@ -114,7 +114,7 @@ impl<'a> Source<'a> {
         let machine = match self {
             Self::Rusd(stopped) => {
                 let machine = with_progress("reading", None, |_| stopped.read(dir.path()))?;
-                warn_of_checkpoint(stopped, &machine);
+                warn_of_lost_writes(stopped, &machine);
                 machine
             }
             Self::Etcd(backend) => backend.load(engine::open(
@@ -134,7 +134,14 @@ fn warn_of_missing_log() {
     );
 }
 
-fn warn_of_checkpoint(stopped: &Stopped, machine: &StateMachine) {
+fn warn_of_lost_writes(stopped: &Stopped, machine: &StateMachine) {
+    if let Some(records) = stopped.lost_records() {
+        eprintln!(
+            "Warning: the Raft log has lost at least {records} synced records at its end. Acknowledged writes after \
+             revision {} may be missing",
+            machine.views().peek().revision().0
+        );
+    }
     if let Some(damage) = stopped.damage() {
         eprintln!(
             "Warning: the storage is damaged, or was written while it was copied ({damage}). Its checkpoint is read \

@@ -137,6 +137,7 @@ impl Revert {
             }
             error => error,
         })?;
+        super::witness::check(&member.log, &log, &store).map_err(damaged)?;
         if member.log.is_forcing() {
             return Err(damaged(
                 "--force-new-cluster was interrupted. Start rusd, which completes it",

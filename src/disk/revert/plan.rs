@@ -16,6 +16,7 @@
 use crate::disk::layout::{FORMAT_FILE, LOCK_FILE};
 use crate::disk::naming::{self, REVERTED, STAGED, is_segment};
 use crate::disk::small_files::Place;
+use crate::disk::witness;
 
 /// rusd's storage directory, and etcd's backend.
 pub(super) const DB: &str = "db";
@@ -128,7 +129,8 @@ pub(super) fn steps(found: &Found) -> Vec<Step> {
         steps.extend(sync_all());
         let segments = found.names(Log).filter(|name| is_segment(name));
         steps.extend(segments.map(|name| set_aside(Log, name)));
-        steps.extend([Step::Remove(Log, LOCK_FILE.to_owned()), Step::Sync(Log)]);
+        steps.extend([LOCK_FILE, witness::NAME].map(|name| Step::Remove(Log, name.to_owned())));
+        steps.push(Step::Sync(Log));
         for dir in [Member, Snap, Log] {
             steps.extend(found.installs(dir));
         }

@@ -13,9 +13,8 @@
 //!    of the rewrite queue is torn, each entry is read as well: what was torn off has to be in the log still.
 //! 4. Truncate a torn tail, if a second read has confirmed it. A failure before this step changes no segment.
 //!
-//! Damage may make the *last* record look like a torn one: a sector of it was zeroed, or the file cut short. If it held
-//! acknowledged entries, the engine's applied index or the logged commit index may be beyond the end of the log, and
-//! the start is refused for that.
+//! Damage may make the *last* record look like a torn one: a sector of it was zeroed, or the file cut short. The log
+//! alone cannot tell. The caller can, if it has recorded how far the log was [`Synced`]: see [`Log::open_checked`].
 //!
 //! # Truncation
 //!
@@ -41,6 +40,7 @@ mod revived;
 pub mod segment;
 mod shed;
 pub mod state;
+mod synced;
 pub mod tail;
 mod torn;
 mod verify;
@@ -51,6 +51,7 @@ pub use error::{LogError, WAY_OUT};
 pub use import::Imported;
 pub use inherited::Inherited;
 pub use state::{Conf, Identity, Serial, Truncated, Vote};
+pub use synced::Synced;
 pub use tail::{LogTail, StableEntries};
 pub use writer::{Append, LogWriter, ReadyNumber};
 
@@ -129,6 +130,7 @@ pub struct Bootstrap {
 pub struct Log {
     engine: Arc<Engine>,
     member: files::Member,
+    synced: Synced,
     config: LogConfig,
     identity: Option<Identity>,
     vote: Vote,
@@ -166,6 +168,16 @@ impl Log {
     /// As [`open`](Self::open). `compresses` says whether large records are compressed from now on. By default they are
     /// in a log of format 3. A log that compresses gets that format with its identity or its next incarnation.
     pub fn open_with(config: LogConfig, compresses: Option<bool>) -> Result<Self, LogError> {
+        Self::open_checked(config, compresses, |_| Ok(()))
+    }
+
+    /// As [`open_with`](Self::open_with). `check` sees the log before any repair, and its error leaves all segments
+    /// unchanged.
+    pub fn open_checked<E: From<LogError>>(
+        config: LogConfig,
+        compresses: Option<bool>,
+        check: impl FnOnce(&Self) -> Result<(), E>,
+    ) -> Result<Self, E> {
         let dir = config.dir.clone();
         make_dir(&dir)?;
         let lock = try_lock(&dir, File::create(dir.join("LOCK")))?;
@@ -188,6 +200,7 @@ impl Log {
         }
         let mut log = Self::load_from(engine, config, &segments, compresses)?;
         log.member = member;
+        check(&log)?;
         for segment in segments.iter().filter(|it| it.needs_repair()) {
             segment.repair(&dir)?;
         }
@@ -206,6 +219,7 @@ impl Log {
         let mut log = Self {
             engine: Arc::new(engine),
             member: files::Member::default(),
+            synced: Synced::default(),
             config,
             identity: None,
             vote: Vote::default(),

@@ -5,7 +5,7 @@ use super::brief_wait::BriefWait;
 use super::files::Member;
 use super::purge::Purger;
 use super::state::{self, Conf, Serial, Truncated, Vote};
-use super::{Engine, Log, LogError, REGION, RaftEntry};
+use super::{Engine, Log, LogError, REGION, RaftEntry, Synced};
 use crate::metrics;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, LogBatch};
@@ -118,6 +118,7 @@ pub struct LogWriter {
     pub(super) kept_segments: u64,
     batch: LogBatch,
     member: Member,
+    synced: Synced,
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -140,6 +141,7 @@ impl LogWriter {
             expands: log.may_be_compressed() && !log.compresses,
             kept_segments: super::purge_threshold(&log.config) / log.config.segment_bytes.max(1),
             member: log.member.clone(),
+            synced: log.synced(),
             batch: LogBatch::default(),
         }
     }
@@ -203,6 +205,9 @@ impl LogWriter {
             .engine
             .write(batch, self.fsync && append.must_sync)
             .map_err(failed)?;
+        if append.must_sync {
+            self.synced.set(serial.number);
+        }
         let synced = raft_engine::take_perf_context().log_sync_duration;
         metrics::WAL_WRITE_BYTES.add(i64::try_from(bytes).unwrap_or(i64::MAX));
         metrics::WAL_WRITE_SECONDS.observe(started.elapsed().as_secs_f64());
@@ -233,6 +238,7 @@ impl LogWriter {
             expands: self.expands,
             kept_segments: self.kept_segments,
             member: self.member.clone(),
+            synced: self.synced.clone(),
             batch: LogBatch::default(),
         }
     }
