@@ -19,6 +19,8 @@ pub struct Caller {
     pub deadline: Option<Instant>,
     /// Whether it wants no answer from a member that knows of no leader (G-04).
     pub requires_leader: bool,
+    /// Whether it wants a snapshot of this member as it is, which may lack acknowledged writes.
+    pub accepts_stale_snapshot: bool,
     /// The API version it says it speaks (G-05).
     pub api_version: ApiVersion,
     /// The span of the client that it belongs to, if tracing is on (O-19).
@@ -48,7 +50,7 @@ impl Caller {
         self.proven_user = Some(user);
     }
 
-    pub(super) fn is_authorized_by_peer(&self) -> bool {
+    pub(crate) fn is_authorized_by_peer(&self) -> bool {
         self.proven_user.is_some() && self.token.as_deref() == Some(AUTHORIZED_BY_PEER)
     }
 
@@ -76,6 +78,7 @@ impl Caller {
             proven_user: None,
             deadline: None,
             requires_leader: false,
+            accepts_stale_snapshot: false,
             api_version: ApiVersion::Unknown,
             trace: None,
         }

@@ -164,7 +164,7 @@ impl Api {
             && timeout(self.context.limits.election_timeout, reached).await == Ok(true)
     }
 
-    /// Whether this member sends a snapshot with a revision to a peer, although it does not follow the log.
+    /// Whether this member sends a snapshot with a revision, although it does not follow the log.
     pub(crate) fn saves_revision(&self, revision: i64) -> bool {
         self.with_relaying(|_, facts| core::answers_alone(AnyRpc::SNAPSHOT, revision, facts))
     }

@@ -27,6 +27,8 @@ const NONCE: HeaderName = HeaderName::from_static("x-rusd-nonce");
 const REPORT_BYTES_MAX: usize = 256 << 10;
 /// After this time a name is resolved again.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(15);
+/// The body of [`not_started`].
+pub(super) const NOT_STARTED: &str = "the member has not started\n";
 const WRONG_TOKEN: Refusal = refusal(
     StatusCode::UNAUTHORIZED,
     "it has another --auto-membership-token",
@@ -183,8 +185,5 @@ impl Greeter {
 
 /// The response to other requests, while this process has no member.
 pub(crate) fn not_started() -> Response<PeerBody> {
-    text(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "the member has not started\n".to_owned(),
-    )
+    text(StatusCode::SERVICE_UNAVAILABLE, NOT_STARTED.to_owned())
 }

@@ -23,6 +23,7 @@
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `presence` | whether a member runs, for a snapshot without a quorum |
 //! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
 //! | `policy_gate` | peers that do not support quotas and rate limits |
@@ -55,6 +56,7 @@ mod neighbours;
 mod peers;
 mod policy_gate;
 mod position;
+mod presence;
 mod questions;
 mod redial;
 mod remote;
@@ -85,6 +87,7 @@ pub(crate) use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;
 pub(crate) use policy_gate::PolicyGate;
+pub(crate) use presence::PortProber;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
 pub use server::{MESSAGES_BYTES_MAX, PeerServer};

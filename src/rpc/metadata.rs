@@ -2,7 +2,7 @@
 
 use super::status::status;
 use crate::api::observe::traces::{self, Parent};
-use crate::api::{ApiVersion, Caller, Peer};
+use crate::api::{ApiVersion, Caller, Peer, snapshot};
 use crate::listen::memory::SMALL_BYTES;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
@@ -17,6 +17,7 @@ struct Known<'a> {
     timeout: Option<&'a HeaderValue>,
     encoding: Option<&'a HeaderValue>,
     has_leader: Option<&'a HeaderValue>,
+    snapshot: Option<&'a HeaderValue>,
     api_version: Option<&'a HeaderValue>,
     trace_parent: Option<&'a HeaderValue>,
     token: Option<&'a HeaderValue>,
@@ -39,6 +40,7 @@ impl<'a> Known<'a> {
                 "token" => &mut known.token,
                 "authorization" => &mut known.authorization,
                 "grpcgateway-accept" => &mut known.forwarded,
+                snapshot::METADATA => &mut known.snapshot,
                 _ => continue,
             };
             field.get_or_insert(value);
@@ -88,6 +90,9 @@ impl Metadata {
             token,
             deadline,
             requires_leader: known.has_leader.is_some_and(|value| value == "true"),
+            accepts_stale_snapshot: known
+                .snapshot
+                .is_some_and(|it| it == snapshot::SERIALIZABLE),
             api_version: small(known.api_version).map_or(ApiVersion::Unknown, |value| {
                 ApiVersion::of(value.as_bytes())
             }),

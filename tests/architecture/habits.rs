@@ -38,6 +38,7 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 const TIMERS: &[(&str, usize, &str)] = &[
     ("src/api/services/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
     ("src/api/services/recipes/faults.rs", 1, "one waiter for a lock repeats a step, or its clean-up"),
+    ("src/api/services/snapshot/barrier.rs", 1, "one snapshot waits for its read before it probes the voters"),
     ("src/api/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("src/api/draining.rs", 1, "a shutdown waits for the calls in flight"),
     ("src/api/leader.rs", 5, "one request waits for a leader until its deadline, or one stream checks for one"),

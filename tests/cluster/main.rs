@@ -23,6 +23,7 @@
 //! logs       the log lines that scripts wait for
 //! probes     liveness and readiness before the first quorum
 //! shutdown   open calls after SIGTERM
+//! snapshots  which members send a snapshot to a client
 //! streams    requests for a peer stream
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
@@ -49,6 +50,7 @@ mod read_lease;
 mod renewals;
 mod rolling;
 mod shutdown;
+mod snapshots;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;

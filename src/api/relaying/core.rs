@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The *floor* is the highest revision that this member has applied or relayed. No answer comes from an older state,
-//! except the snapshot of a last copy.
+//! except the snapshot of a last copy, and one that its client accepts as stale.
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! What the headers of a request say of its caller. gRPC's metadata comes with the prefix `Grpc-Metadata-`.
 
 use super::errors::invalid;
-use crate::api::{ApiVersion, Caller, Peer};
+use crate::api::{ApiVersion, Caller, Peer, snapshot};
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -20,6 +20,9 @@ pub(in crate::http) fn of(headers: &HeaderMap, peer: &Arc<Peer>) -> Result<Calle
     caller.ignore_certificate();
     if let Some(value) = headers.get("grpc-metadata-hasleader") {
         caller.requires_leader = value == "true";
+    }
+    if let Some(value) = headers.get("grpc-metadata-rusd-snapshot") {
+        caller.accepts_stale_snapshot = value == snapshot::SERIALIZABLE;
     }
     if let Some(value) = headers.get("grpc-metadata-client-api-version") {
         caller.api_version = ApiVersion::of(value.as_bytes());

@@ -137,6 +137,12 @@ impl Link {
         match route() {
             Route::Here => Ok(None),
             Route::HereIfAllowed => self.authorize(rpc, caller).await.map(|()| None),
+            Route::Peer if rpc == AnyRpc::SNAPSHOT && caller.accepts_stale_snapshot => {
+                self.authorize(rpc, caller).await?;
+                // The caller accepts any revision, but a frozen state may miss that its permission was revoked.
+                let is_allowed = caller.is_authorized_by_peer() || api.saves_revision(0);
+                is_allowed.then_some(None).ok_or_else(refuse)
+            }
             // The peer of an open tunnel may have paused since.
             Route::Peer if api.with_relaying(|_, facts| core::needs_newest(rpc, facts)) => {
                 match api.newer_peer().await {

@@ -3,6 +3,12 @@
 //! Readers make the image from a pin, a piece in each turn, and no faster than the client takes it. Compaction removes
 //! nothing while there is a pin, so a client that takes nothing is given up.
 
+mod barrier;
+mod census;
+
+pub(crate) use barrier::{METADATA, Prober, SERIALIZABLE};
+pub(crate) use census::Presence;
+
 use crate::api::context::{refused, unfailing};
 use crate::api::reading::Step;
 use crate::api::services::maintenance::Maintenance;
@@ -59,7 +65,7 @@ impl Snapshots {
 }
 
 impl Api {
-    /// Sends what this member has applied. It needs no leader.
+    /// Sends a state with every write that was acknowledged before the call. `barrier.rs` has the exceptions.
     pub async fn snapshot(
         &self,
         caller: &Caller,
@@ -68,6 +74,7 @@ impl Api {
         self.streaming(Rpc::Snapshot, caller, async {
             let place = self.snapshots.admit(MemoryUse::now().room_bytes());
             let place = place.ok_or_else(|| Overload::Snapshots.refuse())?;
+            self.pass_snapshot_barrier(caller).await?;
             let (context, caller) = (self.context.clone(), caller.clone());
             let export = Maintenance::of(&context).export().await?;
             let (blobs, stream) = mpsc::channel(BLOBS_AHEAD);
