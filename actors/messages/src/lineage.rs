@@ -22,7 +22,8 @@ pub struct Span {
     /// The index of the last entry.
     #[prost(uint64, tag = "3")]
     pub last: u64,
-    /// The mark of the leader's incarnation, or 0 if it is unknown. Two forks can use the same term.
+    /// The mark of the leader's incarnation, or 0 if it is unknown. Two forks can use the same term. Term 1 has no
+    /// leader: there it is the [fingerprint](Lineage::fingerprint).
     #[prost(fixed64, tag = "4")]
     pub leader: u64,
 }
@@ -40,15 +41,13 @@ impl Span {
 
     /// Whether no single history has both spans. A term has one leader, and terms never fall along a log.
     pub fn contradicts(&self, other: &Self) -> bool {
-        // Term 1 has only the entries of a bootstrap or a restore, whose number differs between rusdutl and etcdutl.
-        self.term.min(other.term) > 1
-            && match self.term.cmp(&other.term) {
-                Ordering::Equal => {
-                    self.leader.min(other.leader) != 0 && self.leader != other.leader
-                }
-                Ordering::Less => self.last >= other.first,
-                Ordering::Greater => other.last >= self.first,
-            }
+        match self.term.cmp(&other.term) {
+            Ordering::Equal => self.leader.min(other.leader) != 0 && self.leader != other.leader,
+            // The number of entries in term 1 differs between the restores of rusdutl and etcdutl.
+            _ if self.term.min(other.term) <= 1 => false,
+            Ordering::Less => self.last >= other.first,
+            Ordering::Greater => other.last >= self.first,
+        }
     }
 }
 
@@ -86,7 +85,7 @@ impl Admission {
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct Lineage {
-    /// The last 1,000 terms, oldest first. A missing term proves nothing.
+    /// The last 1,000 terms, oldest first. Term 1 stays if it has a fingerprint. A missing term proves nothing.
     #[prost(message, repeated, tag = "1")]
     pub spans: Vec<Span>,
     /// The last admissions of each member in the log, committed or not, oldest first.
@@ -111,6 +110,13 @@ impl Lineage {
     /// The last entry that is known to be committed.
     pub fn committed(&self) -> Index {
         Index(self.spans.last().map_or(0, |it| it.last))
+    }
+
+    /// The fingerprint of the data that the cluster was restored from. 0 if it was not restored, or by etcd or a
+    /// release through 1.3.0.
+    pub fn fingerprint(&self) -> u64 {
+        let first = self.spans.first().filter(|it| it.term == 1);
+        first.map_or(0, |it| it.leader)
     }
 
     /// The admissions of one member, newest first.
@@ -140,8 +146,9 @@ impl Lineage {
             }
             _ => {
                 self.spans.push(span);
-                self.spans
-                    .drain(..self.spans.len().saturating_sub(SPANS_MAX));
+                if self.spans.len() > SPANS_MAX {
+                    self.spans.remove(usize::from(self.fingerprint() != 0));
+                }
                 true
             }
         }
@@ -242,9 +249,26 @@ mod tests {
 
     #[test]
     fn the_oldest_terms_are_forgotten() {
-        let spans: Vec<_> = (1..=1_200).map(|it| (it, it, it, 7)).collect();
+        let mut spans: Vec<_> = (1..=1_200).map(|it| (it, it, it, 7)).collect();
+        let restored = of(&spans);
+        assert_eq!((restored.fingerprint(), restored.spans[1].term), (7, 202));
+        spans[0].3 = 0;
         let kept = of(&spans).spans;
         assert_eq!((kept.len(), kept[0].term), (1_000, 201));
+    }
+
+    #[test]
+    fn a_snapshot_of_other_restored_data_is_refused() {
+        for (own, theirs, expected) in [
+            (7, 7, Some(7)),
+            (7, 8, None),
+            (7, 0, Some(7)),
+            (0, 8, Some(8)),
+        ] {
+            let source = of(&[(1, 3, 3, theirs), (2, 4, 100, 0xa)]);
+            let next = of(&[(1, 4, 4, own)]).after_snapshot(&source, Index(100), Term(2));
+            assert_eq!(next.map(|it| it.fingerprint()), expected, "{own} {theirs}");
+        }
     }
 
     #[test]

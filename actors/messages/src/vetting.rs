@@ -25,6 +25,9 @@ pub struct Claims {
     /// Whether it has had time to call its peers, and none has lately found another process at its URL.
     #[prost(bool, tag = "5")]
     pub is_undisputed: bool,
+    /// The [fingerprint](Lineage::fingerprint) of its cluster's restore.
+    #[prost(fixed64, tag = "6")]
+    pub fingerprint: u64,
 }
 
 /// A process of another member, as it describes itself.

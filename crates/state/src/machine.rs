@@ -7,6 +7,7 @@
 //!
 //! An entry at or below the applied index was applied before the last restart and is passed over.
 
+mod fingerprint;
 pub mod intent;
 mod modes;
 mod policies;

@@ -12,6 +12,23 @@ impl Log {
             .ok_or_else(|| LogError::damaged(&self.config.dir, "its term history cannot be read"))
     }
 
+    /// Whether the log is as a restore has left it, if there is a storage with data. No member has started on it.
+    pub fn is_as_restored(&self) -> Result<bool, LogError> {
+        Ok(self.incarnation.number == 0 && self.term(self.last_index)? == Some(1))
+    }
+
+    /// Stores the [fingerprint](Lineage::fingerprint) of the restored data, before the first start.
+    pub fn note_restore(&self, fingerprint: u64) -> Result<(), LogError> {
+        let (mut lineage, last) = (Lineage::default(), self.last_index);
+        lineage.extend(Span::new(1, last, last, fingerprint));
+        let append = Append {
+            vote: Some(self.vote),
+            must_sync: true,
+            ..Append::default()
+        };
+        self.writer().write_lineage(&append, Some(lineage))
+    }
+
     /// Prepares for a state from a peer, before Raft runs. `source` is that peer's lineage. False, and nothing changes,
     /// if the state provably lacks an entry that this member has committed.
     pub fn adopt_lineage(

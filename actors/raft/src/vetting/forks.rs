@@ -5,7 +5,7 @@
 
 use super::{Action, Facts, Vetting, id};
 use rusd_messages::MemberId;
-use rusd_messages::vetting::{Contact, Judgement, Sighting};
+use rusd_messages::vetting::{Contact, Judgement, Process, Sighting};
 use rusd_proto::Incarnation;
 
 /// How long an outvoted member refuses its peers before it stops, so that each of them learns of the fork.
@@ -30,9 +30,17 @@ fn lacks_start(seen: &Sighting) -> bool {
 }
 
 impl Vetting {
+    /// Whether the process and this member were restored from different data.
+    pub(super) fn has_other_restore(&self, process: &Process) -> bool {
+        let theirs = process.claims.map_or(0, |it| it.fingerprint);
+        let own = self.lineage.fingerprint();
+        own.min(theirs) != 0 && own != theirs
+    }
+
     pub(super) fn shows_fork(&self, seen: &Sighting, facts: &Facts) -> bool {
         let process = &seen.process;
         seen.contact == Contact::Answered(Some(Judgement::Forked))
+            || self.has_other_restore(process)
             || process
                 .claims
                 .and_then(|it| it.tip)
@@ -102,10 +110,13 @@ impl Vetting {
         let voters = seen.state.members.iter().filter(|it| !it.is_learner);
         let forked = voters.clone().filter(|it| is_forked(MemberId(it.id)));
         (forked.count() > voters.count() / 2 && facts.leader.is_none_or(is_forked)).then(|| {
-            Action::Stop(Some(format!(
-                "this member has committed entries through {committed}, but a quorum of the others has committed \
-                 different ones, as after a restore of older volumes"
-            )))
+            Action::Stop(Some(match self.has_other_restore(&seen.process) {
+                true => format!("this member was restored from other data than member {peer}"),
+                false => format!(
+                    "this member has committed entries through {committed}, but a quorum of the others has committed \
+                     different ones, as after a restore of older volumes"
+                ),
+            }))
         })
     }
 }

@@ -139,6 +139,7 @@ impl Vetting {
     fn claims(&self) -> Claims {
         let mut claims = Claims::default();
         claims.has_no_copy = self.config.has_no_copy;
+        claims.fingerprint = self.lineage.fingerprint();
         (claims.held, claims.tip) = (self.lineage.held, self.lineage.spans.last().copied());
         claims
     }
@@ -177,7 +178,12 @@ impl Vetting {
 
     /// Takes the sender of a message. False if the message must be dropped.
     pub(crate) fn hears(&mut self, member: MemberId, sender: Incarnation, now_ms: u64) -> bool {
-        if self.exclusive(member).is_some_and(|it| it != sender) || self.is_forked(member, sender) {
+        // A snapshot can give this member a fingerprint after it has accepted the sender.
+        let has_other_data = self
+            .accepted(member)
+            .is_some_and(|it| self.has_other_restore(it));
+        let is_excluded = self.exclusive(member).is_some_and(|it| it != sender);
+        if has_other_data || is_excluded || self.is_forked(member, sender) {
             return false;
         }
         if let Some(peer) = self.peers.get_mut(&member) {

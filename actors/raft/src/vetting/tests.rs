@@ -227,3 +227,31 @@ fn terms_are_recorded_from_their_first_entry_and_only_the_current_one_gets_a_lea
     core.record_terms((0, Index(29)), Term(4), term_at);
     assert_eq!(core.take_unstored(), None);
 }
+
+#[test]
+fn a_process_that_was_restored_from_other_data_is_refused_in_any_term() {
+    for (own, theirs, expected) in [
+        (7, 7, Accepted),
+        (7, 0, Accepted),
+        (0, 8, Accepted),
+        (7, 8, Forked),
+    ] {
+        let mut case = Case::new();
+        case.seen.contact = called(Some(Found::Caller));
+        case.core.lineage.extend(Span::new(1, 4, 4, own));
+        (case.claims().fingerprint, case.claims().tip) = (theirs, Some(Span::new(2, 5, 90, 3)));
+        assert_eq!(case.judge().0, expected, "{own} {theirs}");
+    }
+}
+
+#[test]
+fn an_accepted_process_is_not_heard_after_a_snapshot_of_other_restored_data() {
+    let mut case = Case::new();
+    (case.seen.contact, case.claims().fingerprint) = (called(Some(Found::Caller)), 8);
+    assert_eq!(case.judge().0, Accepted);
+    assert!(case.core.hears(PEER, start(6, 8), NOW_MS));
+    let mut source = Lineage::default();
+    source.extend(Span::new(1, 4, 4, 7));
+    assert!(case.core.adopt(&source, Index(4), Term(1)));
+    assert!(!case.core.hears(PEER, start(6, 8), NOW_MS));
+}

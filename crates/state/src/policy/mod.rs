@@ -192,7 +192,7 @@ impl Policies {
     }
 
     /// Without a bound on history, these are the bytes that release 2ff4538 writes.
-    fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = self.record.encode_to_vec();
         if !self.history_bounds.is_empty() {
             let bound = |quota: &Quota| self.max_history_bytes(&quota.prefix);

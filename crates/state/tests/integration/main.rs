@@ -5,6 +5,7 @@ mod auth_model;
 mod bounds;
 mod common;
 mod determinism;
+mod fingerprint;
 mod model;
 mod policy;
 mod scripts;
