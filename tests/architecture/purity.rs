@@ -79,6 +79,7 @@ const CORES: &[&str] = &[
     "actors/consistency/src/checker.rs",
     "actors/consistency/src/hashes.rs",
     "actors/members/src/autopilot/",
+    "actors/members/src/start_gate/",
     "actors/members/src/health/",
     "actors/members/src/modes.rs",
     "actors/members/src/nospace.rs",

@@ -22,6 +22,7 @@
 //! [`health`] decides whether this member is sick, and on every move of the leader; `monitoring` is its shell,
 //! and `commands` its link to Raft.
 //! [`autopilot`] is the core of `--auto-membership`, and `piloting` is its actor.
+//! [`start_gate`] decides whether a member may begin a cluster, before any actor runs.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
 //! `version` compares versions, `report` tells operators what changed, `start` is how it is started, and `actor`
@@ -46,6 +47,7 @@ mod proposal;
 pub mod reconciler;
 mod report;
 mod start;
+pub mod start_gate;
 mod supervision;
 pub mod version;
 mod waiting;

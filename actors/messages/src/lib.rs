@@ -43,6 +43,7 @@ pub mod reader;
 pub mod renewer;
 mod seldom;
 pub mod snapshot;
+pub mod start_gate;
 mod timed;
 mod transport;
 pub mod vetting;

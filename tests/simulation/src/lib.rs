@@ -16,6 +16,7 @@
 // A check that fails panics, and so ends the seed.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+pub mod beginning;
 mod checks;
 mod clients;
 mod clock;

@@ -1,6 +1,7 @@
 //! The integration tests of the simulator, in one binary.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
+mod beginning;
 mod copies;
 mod leadership;
 mod membership;
