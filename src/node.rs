@@ -22,6 +22,7 @@ mod graph;
 mod membership;
 mod parts;
 mod peering;
+mod start_gate;
 mod supervision;
 mod threads;
 mod tuner;
@@ -31,7 +32,7 @@ use crate::api::auth::Guard;
 use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
-use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker};
+use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker, Unstarted};
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
@@ -48,6 +49,7 @@ use rusd_messages::mvcc::Defragment;
 use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Identity, StartError};
+pub(crate) use start_gate::Gate as StartGate;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -310,20 +312,15 @@ impl Node {
 /// that a joining member has fetched, and the member's previous start unless this one forces a new cluster.
 async fn open_disk(
     config: RaftLog,
-    bootstrap: BootstrapParts,
+    mut bootstrap: BootstrapParts,
     mut settings: disk::Settings,
     data_dir: &DataDir,
     connector: &Connector,
     introduce: impl FnOnce(Identity) -> peer::Identity,
 ) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
     let mut log = disk::open_log(config.clone(), settings.log_compression, data_dir)?;
-    if settings.cluster.force_new {
-        warn!(
-            "--force-new-cluster removes all other members at every start: remove the flag once this member is running"
-        );
-        // As in etcd, the flag does nothing without data.
-        settings.cluster.force_new = log.last_index() > 0;
-    }
+    // As in etcd, the flag does nothing without data.
+    settings.cluster.force_new &= log.last_index() > 0;
     let (identity, listed) = match log.identity() {
         Some(identity) => (identity, bootstrap.pass_over(identity)),
         None => {
@@ -344,21 +341,29 @@ async fn open_disk(
         }
     };
     let previous = (!settings.cluster.force_new).then(|| log.incarnation());
-    let damaged = match Disk::open(settings.clone(), data_dir, log, identity) {
-        Err(DiskError::Damaged(damaged)) => damaged,
-        opened => return Ok((opened?, listed, previous)),
+    let opened = match Unstarted::open(settings.clone(), data_dir, log, identity) {
+        Err(DiskError::Damaged(damaged)) => {
+            let log = disk::open_log(config, settings.log_compression, data_dir)?;
+            let adopt = |source: &rusd_messages::lineage::Lineage, index, term| {
+                let adopted = log.adopt_lineage(source, index, term);
+                adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
+            };
+            peer::snapshot::rescue_for(&introduce(identity), &damaged, &adopt).await?;
+            Unstarted::open(settings.clone(), data_dir, log, identity)?
+        }
+        opened => opened?,
     };
-    let log = disk::open_log(config, settings.log_compression, data_dir)?;
-    let adopt = |source: &rusd_messages::lineage::Lineage, index, term| {
-        let adopted = log.adopt_lineage(source, index, term);
-        adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
-    };
-    peer::snapshot::rescue_for(&introduce(identity), &damaged, &adopt).await?;
-    Ok((
-        Disk::open(settings, data_dir, log, identity)?,
-        listed,
-        previous,
-    ))
+    if let Some((fingerprint, members)) = opened.note_restore()?
+        && !settings.cluster.force_new
+    {
+        let (restored, flags) = (
+            (identity, fingerprint, members),
+            (&*bootstrap.name, &settings.cluster),
+        );
+        let passed = bootstrap.gate.pass_restored(restored, flags, connector);
+        passed.await.map_err(BootstrapError::from)?;
+    }
+    Ok((opened.begin(data_dir)?, listed, previous))
 }
 
 /// The read makes sure that the applied index covers this start, also if that came in a snapshot.

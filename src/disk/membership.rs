@@ -3,7 +3,6 @@
 //! ```text
 //! <data-dir>/member/snap/db/HISTORY      whose data this is; it moves with the data
 //! <data-dir>/membership/NOTES            the recorded bootstrap, and the count of replacements
-//! <data-dir>/membership/FORCED           exists if the last start forced a new cluster
 //! <wal-dir>/membership/HISTORY           a copy, for the loss of the data directory
 //! ```
 
@@ -22,14 +21,12 @@ use rusd_raft::{Bootstrap, Log, LogError, StartError};
 use rusd_storage::engine::SmallFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use tracing::warn;
 
 /// The directory beside `member/`.
 pub(super) const DIR: &str = "membership";
-
-const FORCED: &str = super::small_files::FORCED.name;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -107,29 +104,6 @@ impl MembershipFiles {
         sync(&self.layout.root)
     }
 
-    /// A forced recovery evicts all other members, so a flag that was left on the command line must not repeat it.
-    pub(crate) fn check_force(&self, forces: bool) -> Result<()> {
-        let path = self.layout.root.join(DIR).join(FORCED);
-        match (path.exists(), forces) {
-            (false, _) => Ok(()),
-            (true, false) => Ok(fs::remove_file(&path).map_err(|source| io_error("delete", &path, source))?),
-            (true, true) => Err(format!(
-                "the previous start has already applied --force-new-cluster, and repeating it would evict the other \
-                 members. Remove the flag. To force the cluster again, delete {}",
-                path.display()
-            )
-            .into()),
-        }
-    }
-
-    pub(crate) fn note_force(&self) -> Result<()> {
-        let dir = self.layout.root.join(DIR);
-        let path = dir.join(FORCED);
-        make_dir(&dir)?;
-        File::create(&path).map_err(|source| io_error("create", &path, source))?;
-        dir.ancestors().take(2).try_for_each(sync)
-    }
-
     /// A directory that cannot be judged counts as data, and opening it then reports why.
     pub(crate) fn find(&self) -> Found {
         let Layout { root, wal_dir, .. } = &self.layout;
@@ -152,6 +126,10 @@ impl MembershipFiles {
                     .unwrap_or_default(),
             ),
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self.find(), Found::Nothing)
     }
 
     fn replaced(&self) -> Replaced {

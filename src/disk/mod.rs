@@ -20,6 +20,7 @@ pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;
+mod force_marker;
 mod held_lock;
 mod identity;
 mod incarnation;
@@ -51,6 +52,7 @@ pub(crate) mod witness;
 pub use data_dir::DataDir;
 pub(crate) use data_dir::DataDirError;
 pub(crate) use error::DiskError;
+pub(crate) use force_marker::ForceMarker;
 pub(crate) use log::{disk_bytes as log_bytes, open as open_log, segment_bytes};
 pub use offline::{Finding, Offline, OfflineError};
 pub use others::{Damaged, note_others};
@@ -67,6 +69,7 @@ use recovery::{Candidate, LogSpan, Opened, Outline, RecoveryError};
 use rusd_messages::Index;
 use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
 use rusd_proto::Incarnation;
+use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Identity, Log};
 use rusd_snapshot::recovery::{Applied, LogRange, Recovery, Store, decide};
@@ -129,7 +132,15 @@ pub(crate) struct Disk {
     pub(crate) has_grown: bool,
 }
 
-impl Disk {
+/// The same before this start is recorded. Restored data stays unstarted if it is dropped.
+pub(crate) struct Unstarted {
+    log: Log,
+    identity: Identity,
+    opened: Opened,
+    storage: Storage,
+}
+
+impl Unstarted {
     /// Opens the storage that belongs to a log, which is that of `identity`.
     pub(crate) fn open(
         settings: Settings,
@@ -146,6 +157,47 @@ impl Disk {
             min_lease_ttl_s,
             log_compression: _,
         } = settings;
+        let forces = cluster.force_new || log.is_forcing();
+        let open = |log: &mut Log| -> Result<Opened, DiskError> {
+            let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
+            opened.machine.limit_learners(cluster.learners_max);
+            opened.machine.raise_leases_to(min_lease_ttl_s);
+            Ok(opened)
+        };
+        let opened = match forces {
+            true => open_forced(open, &mut log, (&data_dir.store, identity), &cluster)?,
+            false => check_may_start(&log).and_then(|()| open(&mut log))?,
+        };
+        cluster.check_learners(opened.machine.members().learners())?;
+        Ok(Self {
+            log,
+            identity,
+            opened,
+            storage,
+        })
+    }
+
+    /// If this is the first start of restored data, stores its fingerprint, and returns that and the members.
+    pub(crate) fn note_restore(&self) -> Result<Option<(u64, &[Member])>, DiskError> {
+        let machine = &self.opened.machine;
+        if machine.applied().0 == Index(0) || !self.log.is_as_restored()? {
+            return Ok(None);
+        }
+        info!("computing the fingerprint of the restored data");
+        let fingerprint = machine.fingerprint();
+        let fingerprint = fingerprint.map_err(|error| RecoveryError::State(error.into()))?;
+        self.log.note_restore(fingerprint)?;
+        Ok(Some((fingerprint, machine.members().list())))
+    }
+
+    /// Records the start.
+    pub(crate) fn begin(self, data_dir: &DataDir) -> Result<Disk, DiskError> {
+        let Self {
+            mut log,
+            identity,
+            opened: Opened { engines, machine },
+            storage,
+        } = self;
         let Storage {
             engine: _,
             cache_bytes: _,
@@ -154,19 +206,7 @@ impl Disk {
             checkpoint_interval,
             bootstrap_defrag_threshold_bytes,
         } = storage;
-        let forces = cluster.force_new || log.is_forcing();
-        let open = |log: &mut Log| -> Result<Opened, DiskError> {
-            let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
-            opened.machine.limit_learners(cluster.learners_max);
-            opened.machine.raise_leases_to(min_lease_ttl_s);
-            Ok(opened)
-        };
-        let Opened { engines, machine } = match forces {
-            true => open_forced(open, &mut log, (&data_dir.store, identity), &cluster)?,
-            false => check_may_start(&log).and_then(|()| open(&mut log))?,
-        };
         let (applied, _) = machine.applied();
-        cluster.check_learners(machine.members().learners())?;
         // The log continues from this engine, which proves the others obsolete. Removals come first: they make room.
         if applied.0 >= log.truncated().index {
             engines.tidy()?;
@@ -186,7 +226,7 @@ impl Disk {
         );
         let stats = engines.engine().stats()?;
         let reclaimable_bytes = stats.reclaimable_bytes(machine.sizes().logical_bytes);
-        Ok(Self {
+        Ok(Disk {
             identity,
             incarnation,
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),

@@ -93,6 +93,7 @@ table! {
     RESTORING      "RESTORING"      Member     Marker        Absent  Absent  Absent;
     READ_LEASE     "READ_LEASE"     Member     Marker        Absent  Reset   Kept;
     INCARNATION    "INCARNATION"    Member     Trailer       Absent  Kept    Written;
+    FORCED         "FORCED"         Member     Marker        Absent  Written Kept;
     LOG_LOCK       "LOCK"           Log        Lock          Written Written Absent;
     LOG_SYNCED     "SYNCED"         Log        Trailer       Absent  Written Absent;
     SYNCED         "SYNCED"         Store      Trailer       Absent  Written Moved;
@@ -112,7 +113,6 @@ table! {
     READY          "READY"          Adopting   Trailer       Absent  Absent  Absent;
     READY_COPY     "READY.copy"     Adopting   Trailer       Absent  Absent  Absent;
     NOTES          "NOTES"          Membership TwinOnly      Kept    Kept    Kept;
-    FORCED         "FORCED"         Membership Marker        Kept    Written Kept;
 }
 
 impl Kind {

@@ -219,8 +219,8 @@ pub(crate) struct Waiting {
     pub(crate) opened: Arc<OnceLock<Arc<Context>>>,
     /// Whether `/readyz` has the check `peer_links`.
     pub(crate) for_links: bool,
-    /// With `--auto-membership`.
-    pub(crate) membership: Option<Arc<dyn Fn() -> String + Send + Sync>>,
+    /// Why the start gate or `--auto-membership` makes it wait, if either does.
+    pub(crate) membership: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
     /// Set if the disk was full after the start. Joining needs an entry in the log.
     pub(crate) full: Arc<OnceLock<Arc<Context>>>,
 }
@@ -233,9 +233,10 @@ impl std::fmt::Debug for Waiting {
 
 impl Waiting {
     pub(super) fn reason(&self) -> Option<String> {
-        match (self.full.get().map(|it| follows_log(it)), &self.membership) {
+        let membership = self.membership.as_ref().and_then(|it| it());
+        match (self.full.get().map(|it| follows_log(it)), membership) {
             (Some(Err(cause)), _) => Some(cause.to_owned()),
-            (_, Some(membership)) => Some(rusd_proto::text::printable(&membership())),
+            (_, Some(membership)) => Some(rusd_proto::text::printable(&membership)),
             (full, None) => full.map(|_| "catching up after a full disk".to_owned()),
         }
     }

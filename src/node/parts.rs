@@ -7,7 +7,7 @@
 
 use super::backup::BackupParts;
 use super::bootstrap::BootstrapParts;
-use super::millis;
+use super::{NodeError, millis, start_gate};
 use crate::api::context::{Limits, Tunable};
 use crate::config::{
     self, AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion,
@@ -16,6 +16,7 @@ use crate::disk;
 use crate::peer::Newcomer;
 use crate::peer::mixed::Visitor;
 use crate::process_metrics::Facts;
+use crate::tls::Connector;
 use arc_swap::ArcSwap;
 use rusd_compactor::{AutoMode, CompactorConfig};
 use rusd_consistency::Check;
@@ -173,11 +174,13 @@ impl Parts {
         };
         let requests = request_parts(version, limits, usage, &cluster, &gates);
         let peers = peer_parts(&name, &cluster, &tls, &gates, compressed_prefixes);
+        let (own_urls, archive) = (cluster.own_peer_urls(&name).clone(), backup.as_ref().map(|it| it.location.clone()));
+        let gate = start_gate::Gate::new(own_urls, data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
             log,
             disk: disk_settings(storage, &cluster, &requests.limits, log_compression),
-            bootstrap: bootstrap_parts(name, cluster, &requests, &peers),
+            bootstrap: bootstrap_parts(name, cluster, gate, &requests, &peers),
             actors,
             requests,
             auth,
@@ -203,6 +206,15 @@ impl Parts {
 }
 
 impl NodeParts {
+    pub(crate) fn start_gate(&self) -> Arc<start_gate::Gate> {
+        self.bootstrap.gate.clone()
+    }
+
+    /// Takes a member without data through the start gate, before its data directory is created.
+    pub(crate) async fn pass_start_gate(&mut self, connector: &Connector) -> Result<(), NodeError> {
+        Ok(self.bootstrap.decide(connector).await?)
+    }
+
     /// Has the backup continue the timeline that `--restore-if-empty` has claimed, if any.
     pub(crate) fn continue_claim(&mut self, claim_id: Option<u64>) {
         if let Some((backup, claim_id)) = self.backup.as_mut().zip(claim_id) {
@@ -237,6 +249,7 @@ fn disk_settings(
 fn bootstrap_parts(
     name: String,
     cluster: config::Cluster,
+    gate: start_gate::Gate,
     requests: &RequestParts,
     peers: &PeerParts,
 ) -> BootstrapParts {
@@ -251,6 +264,8 @@ fn bootstrap_parts(
         newcomer,
         is_version_given: requests.is_version_given,
         prepared: None,
+        gate: Arc::new(gate),
+        decided: None,
     }
 }
 

@@ -250,6 +250,11 @@ pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     parse_id(text(headers, &FROM)?)
 }
 
+/// Whom a request is meant for.
+pub(super) fn addressee(headers: &HeaderMap) -> Option<MemberId> {
+    parse_id(text(headers, &TO)?)
+}
+
 /// The sender's own addresses.
 pub fn peer_urls(headers: &HeaderMap) -> Vec<String> {
     let urls = text(headers, &PEER_URLS).unwrap_or_default();

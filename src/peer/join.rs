@@ -1,26 +1,21 @@
-//! How a member without data finds the cluster that it is to join, and how a founder finds out that it has been one
-//! before (PP-42, PP-43).
+//! How a member without data finds the cluster that it is to join (PP-43).
 
 use super::neighbours::{Misfit, Newcomer, meet};
-use super::{Survey, dial, handshake};
-use crate::config::{
-    Cluster, ConfigError, EtcdUrl, InitialClusterState, Resolve, Urls, same_addresses,
-};
+use super::{Survey, dial, early_port, handshake};
+use crate::config::{Cluster, ConfigError, EtcdUrl, Resolve, Urls, same_addresses};
 use crate::net::{self, Retries};
 use crate::tls::Connector;
 use bytes::Bytes;
-use futures_util::future::join_all;
 use http::{HeaderMap, StatusCode};
+use rusd_messages::start_gate::already_bootstrapped;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::member_json::MemberJson;
 use std::time::Duration;
 use thiserror::Error;
 use tracing::warn;
 
-/// How long a member may take to answer. Both timeouts are etcd's.
+/// How long a member may take to answer. The timeout is etcd's.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The same among founders, who may all be starting.
-const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a member cannot join, or found, its cluster.
 #[derive(Debug, Error)]
@@ -61,10 +56,7 @@ pub enum JoinError {
         found: String,
     },
     /// It has had data before.
-    #[error(
-        "member {0} has already been bootstrapped, but its data directory is empty, so it has lost its votes and its \
-         Raft log. Restore its data directory, or remove it from the cluster and add it again"
-    )]
+    #[error("{}", already_bootstrapped(*.0))]
     Bootstrapped(MemberId),
     /// It must not be in one cluster with the others, or not yet.
     #[error(transparent)]
@@ -75,9 +67,9 @@ pub enum JoinError {
 }
 
 /// A cluster as one of its members describes it.
-pub(super) struct Found {
-    pub(super) cluster: ClusterId,
-    pub(super) members: Vec<MemberJson>,
+pub(crate) struct Found {
+    pub(crate) cluster: ClusterId,
+    pub(crate) members: Vec<MemberJson>,
 }
 
 impl Found {
@@ -88,82 +80,38 @@ impl Found {
     }
 }
 
-/// The cluster and id of a member that joins an existing cluster; None if it is to found a new one.
-pub async fn join(
+/// Finds the existing cluster, this member's ID in it, and what the member takes over from the others. Unless
+/// `is_version_given`, that includes their version.
+pub(crate) async fn join(
     connector: &Connector,
     name: &str,
     cluster: &Cluster,
-    founder: MemberId,
-    newcomer: Newcomer,
-) -> Result<Option<(ClusterId, MemberId)>, JoinError> {
-    let (joined, _) = join_with_survey(connector, name, cluster, founder, newcomer, true).await?;
-    Ok(joined.map(|joined| (joined.cluster, joined.own)))
-}
-
-/// The existing cluster that a member joins.
-pub(crate) struct Joined {
-    pub cluster: ClusterId,
-    pub own: MemberId,
-    pub members: Vec<MemberJson>,
-}
-
-/// The same, and what the member takes over from the others. Unless `is_version_given`, that includes their version.
-pub(crate) async fn join_with_survey(
-    connector: &Connector,
-    name: &str,
-    cluster: &Cluster,
-    founder: MemberId,
     newcomer: Newcomer,
     is_version_given: bool,
-) -> Result<(Option<Joined>, Survey), JoinError> {
-    let default = (!is_version_given).then_some(newcomer.version);
-    let members = cluster
-        .initial
-        .members()
-        .filter(|(other, _)| *other != name);
+) -> Result<(Found, MemberId, Survey), JoinError> {
+    let members = cluster.initial.members().filter(|it| it.0 != name);
     let members: Vec<&Urls> = members.map(|(_, urls)| urls).collect();
-    let others = || members.iter().copied().flatten();
-    match cluster.initial_state {
-        InitialClusterState::New => {
-            // Whoever is not there yet will find out by himself.
-            let answers = others().map(|url| ask(connector, url, FOUNDERS_TIMEOUT));
-            let (answers, met) = tokio::join!(
-                join_all(answers),
-                meet(connector, &members, newcomer.takes_etcd, FOUNDERS_TIMEOUT)
-            );
-            let survey = Survey::for_joining(&met?, default)?;
-            for found in answers {
-                if let Ok(found) = found
-                    && found
-                        .members
-                        .iter()
-                        .any(|member| member.id == founder.0 && !member.client_urls.is_empty())
-                {
-                    return Err(JoinError::Bootstrapped(founder));
-                }
-            }
-            Ok((None, survey))
-        }
-        InitialClusterState::Existing => {
-            let found = fetch(connector, &others().collect::<Vec<_>>()).await?;
-            let matched = net::check_with_names(|resolve| find(name, cluster, &found, resolve));
-            let own = check_own(cluster, &found, matched.await?)?;
-            let survey = newcomer.survey(connector, &members, is_version_given, TIMEOUT);
-            let survey = survey.await?.unwrap_or_default();
-            let Found { cluster, members } = found;
-            Ok((
-                Some(Joined {
-                    cluster,
-                    own,
-                    members,
-                }),
-                survey,
-            ))
-        }
-    }
+    let urls: Vec<&EtcdUrl> = members.iter().copied().flatten().collect();
+    let found = fetch(connector, &urls).await?;
+    let matched = net::check_with_names(|resolve| find(name, cluster, &found, resolve));
+    let own = check_own(cluster, &found, matched.await?)?;
+    let survey = newcomer.survey(connector, &members, is_version_given, TIMEOUT);
+    let survey = survey.await?.unwrap_or_default();
+    Ok((found, own, survey))
 }
 
 impl Newcomer {
+    /// What a member of a new cluster takes over from the members that run already.
+    pub(crate) async fn survey_new(
+        self,
+        connector: &Connector,
+        members: &[&Urls],
+        is_version_given: bool,
+    ) -> Result<Survey, Misfit> {
+        let met = meet(connector, members, self.takes_etcd, early_port::TIMEOUT).await?;
+        Survey::for_joining(&met, (!is_version_given).then_some(self.version))
+    }
+
     /// Checks that it may join these members, and finds what it takes over from them. None if none answers.
     pub(crate) async fn survey(
         mut self,
@@ -270,7 +218,9 @@ pub(super) async fn ask(
     read(answered.await.map_err(|error| error.to_string())?)
 }
 
-fn read((status, headers, body): (StatusCode, HeaderMap, Bytes)) -> Result<Found, String> {
+pub(super) fn read(
+    (status, headers, body): (StatusCode, HeaderMap, Bytes),
+) -> Result<Found, String> {
     if status != StatusCode::OK {
         return Err(format!("the response has status {status}"));
     }

@@ -20,6 +20,7 @@
 //! | `snapshot` | the whole state, for a member that is too far behind |
 //! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
+//! | `early_port` | the questions of the start gate, and the peer port before the member runs |
 //! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
@@ -40,6 +41,7 @@ mod comparison;
 mod compression;
 mod diagnosis;
 mod dial;
+mod early_port;
 mod events;
 mod frame;
 mod greeting;
@@ -76,11 +78,12 @@ mod visit;
 
 pub(crate) use archives::Archives;
 pub use comparison::{Differs, check as check_data};
+pub(crate) use early_port::{EarlyPort, Standing};
 pub use frame::Frame;
 pub(crate) use greeting::{Greeted, Greeter, not_started};
 pub use handshake::Identity;
-pub(crate) use join::join_with_survey;
-pub use join::{JoinError, join};
+pub use join::JoinError;
+pub(crate) use join::{Found, join};
 pub(crate) use leadership::send_notices;
 pub(crate) use lease_times::LeaseTimesLink;
 pub(crate) use modes::ModeGate;

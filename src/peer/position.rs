@@ -53,6 +53,10 @@ pub(super) fn write_claims(claims: &Claims, headers: &mut HeaderMap) {
     headers.extend(value.ok().map(|it| (CLAIMS, it)));
 }
 
+pub(super) fn claims(headers: &HeaderMap) -> Option<Claims> {
+    Claims::decode(&STANDARD.decode(headers.get(CLAIMS)?).ok()?[..]).ok()
+}
+
 pub(super) fn token_digest(token: &str) -> u64 {
     rusd_proto::derived_ids::member_id(&[""], token, None).0
 }
@@ -69,8 +73,7 @@ pub(super) fn process(headers: &HeaderMap, token: u64) -> Process {
             .map(|(number, mark)| Incarnation { number, mark });
         process.has_other_token =
             position.token != token && position.token != token_digest(DEFAULT_TOKEN);
-        let claims = headers.get(CLAIMS).and_then(|it| STANDARD.decode(it).ok());
-        process.claims = claims.and_then(|it| Claims::decode(&it[..]).ok());
+        process.claims = claims(headers);
     }
     process
 }

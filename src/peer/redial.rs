@@ -13,8 +13,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const HELD_MIN: Duration = Duration::from_secs(1);
 /// A peer is absent after so many refused dials in a row. Its two streams take five seconds for them.
 const ABSENT_REFUSALS: u32 = 100;
-/// With [`PAUSE_MAX`], that is one dial a second.
-const ABSENT_PAUSE: Duration = Duration::from_millis(900);
+/// With [`PAUSE_MAX`], that is four dials a second. A member that has lost its data must hear one at its start gate.
+const ABSENT_PAUSE: Duration = Duration::from_millis(150);
 
 /// The pause before the next dial. `lasted` is the time from the last dial to its failure or the end of its stream.
 pub(super) fn pause(previous: Option<Duration>, lasted: Duration) -> Duration {
@@ -25,7 +25,7 @@ pub(super) fn pause(previous: Option<Duration>, lasted: Duration) -> Duration {
     }
 }
 
-/// Whether a peer's process has been gone for a while. Its streams are then dialled rarely, and single messages are
+/// Whether a peer's process has been gone for a while. Its streams are then dialled less often, and single messages are
 /// dropped. A member that starts dials all others, and that ends the wait at once.
 #[derive(Debug, Default)]
 pub(super) struct Absence {

@@ -10,7 +10,7 @@ use crate::listen::guests::Guests;
 use crate::listen::memory::Memory;
 use crate::listen::reserve::{Probes, Reserve};
 use crate::listen::{self, Placement, Sequel, ServeOptions};
-use crate::node::Membership;
+use crate::node::{Membership, StartGate};
 use crate::peer::{PeerServer, Tunnels, Upgrading};
 use crate::rpc::{self, Grpc, relay::Relay};
 use std::sync::{Arc, OnceLock};
@@ -38,6 +38,7 @@ pub(super) struct Server {
     served: JoinSet<()>,
     /// The same for other members. Their streams never end, so nobody waits for them.
     peers: JoinSet<()>,
+    peer_addresses: Vec<String>,
     stop: watch::Sender<bool>,
     /// Never set: peers are served until this is dropped.
     stop_peers: watch::Sender<bool>,
@@ -64,6 +65,7 @@ impl Server {
             memory: Arc::default(),
             served: JoinSet::new(),
             peers: JoinSet::new(),
+            peer_addresses: Vec::new(),
             stop: watch::Sender::new(false),
             stop_peers: watch::Sender::new(false),
             peer_server: watch::Sender::new(None),
@@ -168,17 +170,16 @@ impl Server {
         ));
     }
 
-    /// For a member that may wait long: its peers need its report, and probes may come to a client URL.
+    /// Accepts before the node runs, because the start gate and `--auto-membership` need to hear and answer peers.
     pub(super) fn accept_early(
         &mut self,
         listeners: &mut Listeners,
-        membership: &Arc<Membership>,
-        http: &Http,
+        gate: &Arc<StartGate>,
+        membership: Option<&Arc<Membership>>,
     ) {
         for listener in listeners.peer.drain(..) {
-            self.accept_peers(listener, Some(membership.clone()));
+            self.accept_peers(listener, gate.clone(), membership.cloned());
         }
-        self.accept_probes(listeners, http);
     }
 
     /// Answers probes at the client URLs. Other connections wait.
@@ -187,15 +188,20 @@ impl Server {
         self.accept_clients(listeners, http);
     }
 
-    pub(super) fn serve_peers(&mut self, listeners: &mut Listeners, peers: PeerServer) {
+    pub(super) fn serve_peers(&mut self, peers: PeerServer) {
         self.peer_server.send_replace(Some(peers));
-        for listener in listeners.peer.drain(..) {
-            self.accept_peers(listener, None);
+        for address in &self.peer_addresses {
+            info!(address, "serving peer traffic");
         }
     }
 
-    fn accept_peers(&mut self, listener: Bound, membership: Option<Arc<Membership>>) {
-        info!(address = %listener.urls, "serving peer traffic");
+    fn accept_peers(
+        &mut self,
+        listener: Bound,
+        gate: Arc<StartGate>,
+        membership: Option<Arc<Membership>>,
+    ) {
+        self.peer_addresses.push(listener.urls.to_string());
         let peers = self.peer_server.subscribe();
         // Members get in however many clients there are.
         let options = ServeOptions {
@@ -210,6 +216,7 @@ impl Server {
             tunnels: tunnels.clone(),
             is_secure: peer.is_secure,
             peers: peers.clone(),
+            gate: gate.clone(),
             membership: membership.clone(),
             guest: Arc::new(guests.enter()),
         };

@@ -8,6 +8,11 @@ use std::path::PathBuf;
 
 /// A data directory that this process holds.
 pub(super) enum Directory {
+    /// It has no data, and is created only once the member has passed the start gate.
+    Unused {
+        path: PathBuf,
+        wal_dir: Option<PathBuf>,
+    },
     /// It is new, or etcd's.
     Opened(Locked),
     /// It has data of rusd. Nothing is migrated, converted or repaired before the start has been rehearsed.
@@ -19,6 +24,11 @@ pub(super) enum Directory {
 }
 
 impl Directory {
+    pub(super) fn unused(parts: &Parts) -> Self {
+        let (path, wal_dir) = (parts.data_dir.clone(), parts.wal_dir.clone());
+        Self::Unused { path, wal_dir }
+    }
+
     pub(super) fn lock(parts: &Parts) -> Result<Self, ServeError> {
         let (path, wal_dir) = (parts.data_dir.clone(), parts.wal_dir.clone());
         Ok(match Untouched::hold(&path, wal_dir.as_deref()) {
@@ -38,6 +48,7 @@ impl Directory {
     /// Rehearses the start, and opens the directory for writing.
     pub(super) fn open(self, parts: &NodeParts) -> Result<Locked, ServeError> {
         match self {
+            Self::Unused { path, wal_dir } => Ok(Locked::open(&path, wal_dir.as_deref(), false)?),
             Self::Opened(locked) => Ok(locked),
             Self::Untouched {
                 held,

@@ -5,7 +5,7 @@ use crate::listen::guests::Guest;
 use crate::listen::memory::{Call, Full, Memory, Share};
 use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
-use crate::node::Membership;
+use crate::node::{Membership, StartGate};
 use crate::peer::{Greeter, PeerBody, PeerServer, Tunnels, not_started};
 use crate::rpc::{
     self,
@@ -174,8 +174,9 @@ fn respond_to_relayed(
 
 /// What answers on the connection of another member.
 pub(super) struct PeerApp {
-    /// None until the node runs. Only `--auto-membership` accepts peers before that.
+    /// None until the node runs.
     pub(super) peers: watch::Receiver<Option<PeerServer>>,
+    pub(super) gate: Arc<StartGate>,
     pub(super) membership: Option<Arc<Membership>>,
     pub(super) guest: Arc<Guest>,
     /// Set once this member serves clients.
@@ -219,6 +220,11 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
         {
             let is_secure = self.is_secure;
             return Box::pin(async move { Ok(tunnels.answer(request, is_secure).await) });
+        }
+        if self.peers.borrow().is_none()
+            && let Some(response) = self.gate.port.receive(request.headers())
+        {
+            return Box::pin(std::future::ready(Ok(response)));
         }
         let (mut peers, guest) = (self.peers.clone(), self.guest.clone());
         Box::pin(async move {

@@ -5,20 +5,26 @@ use super::directory::Directory;
 use crate::config::{AutoMembership, Config, InitialClusterState};
 use crate::disk::adoption::{Locked, nearby, purge_risk};
 use crate::disk::membership::MembershipFiles;
-use crate::disk::{DataDir, DataDirError, DiskError};
-use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts};
+use crate::disk::{DataDir, DataDirError, DiskError, ForceMarker};
+use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts, StartGate};
+use crate::peer::Standing;
 use crate::tls::Connector;
 use std::io;
 use std::sync::Arc;
 
 /// A data directory that this process holds, before any port is bound.
-pub(super) enum Held {
+pub(super) struct Held(HeldBy, ForceMarker);
+
+enum HeldBy {
     Manual(Box<Directory>),
     Automatic(Box<Config>, AutoMembership, MembershipFiles),
 }
 
+/// The same, once the ports are bound.
+pub(super) struct Launch(Mode, ForceMarker);
+
 /// Who decides when it is opened.
-pub(super) enum Launch {
+enum Mode {
     Manual(Box<Directory>),
     Automatic(Box<Parts>, Arc<Membership>),
 }
@@ -31,47 +37,62 @@ pub(super) fn membership_error(text: String) -> ServeError {
 }
 
 impl Held {
-    pub(super) fn lock(config: Config, parts: &mut Parts) -> Result<Self, ServeError> {
+    pub(super) fn lock(mut config: Config, parts: &mut Parts) -> Result<Self, ServeError> {
         let (data_dir, wal_dir) = (&parts.data_dir, parts.wal_dir.as_deref());
         if let Some((risk, remedy)) = purge_risk(data_dir, wal_dir) {
             tracing::warn!(remedy, "{risk}");
         }
+        let marker = ForceMarker::new(data_dir, config.cluster.force_new);
+        let (held, is_empty, forces);
         if let Some(settings) = parts.auto_membership.take() {
             let files = MembershipFiles::lock(data_dir, wal_dir)?;
-            files
-                .check_force(config.cluster.force_new)
-                .map_err(|error| membership_error(error.to_string()))?;
-            return Ok(Self::Automatic(config.into(), settings, files));
+            is_empty = files.is_empty();
+            forces = marker.settle()? && !is_empty;
+            config.cluster.force_new = forces;
+            held = HeldBy::Automatic(config.into(), settings, files);
+        } else {
+            is_empty = nearby::is_unused(data_dir, wal_dir);
+            let directory =
+                match is_empty && config.cluster.initial_state == InitialClusterState::New {
+                    true => Directory::unused(parts),
+                    false => Directory::lock(parts)?,
+                };
+            forces = marker.settle()? && !is_empty;
+            held = HeldBy::Manual(directory.into());
         }
-        let is_new = config.cluster.initial_state == InitialClusterState::New;
-        if parts.adopts_etcd_data && is_new && nearby::is_unused(data_dir, wal_dir) {
-            nearby::refuse_etcd_data(data_dir)?;
-            nearby::warn_of_nothing_adopted(data_dir);
+        parts.node.disk.cluster.force_new = forces;
+        if is_empty {
+            parts.node.start_gate().port.set_standing(Standing::Empty);
         }
-        Ok(Self::Manual(Directory::lock(parts)?.into()))
+        Ok(Self(held, marker))
     }
 
-    pub(super) fn start(self, connector: &Connector) -> Result<Launch, ServeError> {
-        match self {
-            Self::Manual(directory) => Ok(Launch::Manual(directory)),
-            Self::Automatic(config, settings, files) => {
+    pub(super) fn start(
+        self,
+        gate: Arc<StartGate>,
+        connector: &Connector,
+    ) -> Result<Launch, ServeError> {
+        let mode = match self.0 {
+            HeldBy::Manual(directory) => Mode::Manual(directory),
+            HeldBy::Automatic(config, settings, files) => {
                 let parts = Parts::of(Config::clone(&config)).into();
-                let started = Membership::start(*config, settings, files, connector.clone());
+                let started = Membership::start(*config, settings, files, gate, connector.clone());
                 let failed = |source| ServeError::System {
                     doing: "start the thread of --auto-membership",
                     source,
                 };
-                Ok(Launch::Automatic(parts, started.map_err(failed)?))
+                Mode::Automatic(parts, started.map_err(failed)?)
             }
-        }
+        };
+        Ok(Launch(mode, self.1))
     }
 }
 
 impl Launch {
     pub(super) fn membership(&self) -> Option<Arc<Membership>> {
-        match self {
-            Self::Manual(_) => None,
-            Self::Automatic(_, membership) => Some(membership.clone()),
+        match &self.0 {
+            Mode::Manual(_) => None,
+            Mode::Automatic(_, membership) => Some(membership.clone()),
         }
     }
 
@@ -82,12 +103,16 @@ impl Launch {
         held: &mut Option<DataDir>,
         connector: Connector,
     ) -> Result<Node, ServeError> {
-        let (places, membership) = match self {
-            Self::Manual(directory) => return open(parts, *directory, held, connector).await,
-            Self::Automatic(places, membership) => (places, membership),
+        let Self(mode, marker) = self;
+        let (places, membership) = match mode {
+            Mode::Manual(directory) => {
+                return open(parts, *directory, &marker, held, connector).await;
+            }
+            Mode::Automatic(places, membership) => (places, membership),
         };
         membership.opens(&mut parts).await;
-        let opened = async { open(parts, Directory::lock(&places)?, held, connector).await }.await;
+        let opened =
+            async { open(parts, Directory::lock(&places)?, &marker, held, connector).await }.await;
         match &opened {
             Ok(node) => membership.attach(node),
             Err(ServeError::Node(NodeError::Disk(DiskError::Log(error)))) if error.is_fork() => {
@@ -120,14 +145,20 @@ fn is_beyond_repair(error: &ServeError, files: &MembershipFiles) -> bool {
 
 /// Adopts etcd's directory if there is one, and starts the node.
 async fn open(
-    parts: NodeParts,
+    mut parts: NodeParts,
     locked: Directory,
+    marker: &ForceMarker,
     held: &mut Option<DataDir>,
     connector: Connector,
 ) -> Result<Node, ServeError> {
+    if matches!(locked, Directory::Unused { .. }) {
+        parts.pass_start_gate(&connector).await?;
+    }
     let data_dir = match locked.open(&parts)? {
         Locked::Rusd(data_dir) => data_dir,
         Locked::Etcd(etcd) => node::adopt(etcd, &parts, &connector).await?,
     };
-    Ok(Node::launch(parts, held.insert(data_dir), connector).await?)
+    let node = Node::launch(parts, held.insert(data_dir), connector).await?;
+    marker.note_start()?;
+    Ok(node)
 }

@@ -23,15 +23,16 @@ use crate::disk::DataDir;
 use crate::http::health::Waiting;
 use crate::http::{Http, Surface};
 use crate::listen::Placement;
-use crate::node::{Membership, Node, Parts};
+use crate::node::{Membership, Node, Parts, StartGate};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::Endpoints;
 use accept::{DRAIN_TIMEOUT, Server, UNARY_DRAIN_TIMEOUT};
 use bind::bind_all;
-use futures_util::future::{Either, FutureExt, OptionFuture, select};
+use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
+use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -90,7 +91,18 @@ struct End<'a> {
     membership: Option<Arc<Membership>>,
 }
 
-impl End<'_> {
+impl<'a> End<'a> {
+    fn new(
+        signal: &'a mut JoinHandle<io::Result<StopSignal>>,
+        membership: Option<Arc<Membership>>,
+    ) -> Self {
+        Self {
+            signal,
+            removed: watch::channel(false).1,
+            membership,
+        }
+    }
+
     /// Waits for it.
     async fn comes(&mut self) -> Result<Ended, ServeError> {
         let decided = OptionFuture::from(self.membership.as_deref().map(Membership::ends));
@@ -135,9 +147,12 @@ async fn serve(
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations)?;
     let connector = tls.connector.with_local_address(parts.local_address);
-    let launch = locked.start(&connector)?;
+    let gate = parts.node.start_gate();
+    gate.open(&parts.listen.peer_urls);
+    let launch = locked.start(gate.clone(), &connector)?;
+    let copy = crate::disk::witness::is_copy(&parts.data_dir).then_some(&*gate);
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
-    let waiting = waiting(membership.clone(), parts.readyz_peer_links);
+    let waiting = waiting(gate.clone(), membership.clone(), parts.readyz_peer_links);
     let http =
         |surface| Http::new(joined.clone(), surface, origins.clone()).with_waiting(waiting.clone());
     // Health and metrics answer while the member still starts: it is not ready until it has joined (O-13).
@@ -146,14 +161,9 @@ async fn serve(
         .with_gateway(parts.listen.gateway)
         .with_console(parts.has_console)
         .with_pprof(operations.serves_pprof);
-    if let Some(membership) = &membership {
-        server.accept_early(&mut listeners, membership, &http);
-    }
-    let mut end = End {
-        signal,
-        removed: watch::channel(false).1,
-        membership: membership.clone(),
-    };
+    server.accept_early(&mut listeners, &gate, membership.as_ref());
+    let accept_probes = || server.accept_probes(&mut listeners, &http);
+    let mut end = End::new(signal, membership.clone());
     // An adoption may take long, and a member without data may wait long for others.
     let mut node = tokio::select! {
         node = launch.run(parts.node, held, connector) => match node {
@@ -161,12 +171,13 @@ async fn serve(
             node => node?,
         },
         ended = end.comes() => return ended,
+        never = once_waiting(&gate, membership.is_some(), accept_probes) => match never {},
     };
     process::storage_is_open();
     insight::start(&node, setup)?;
     tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
-    server.serve_peers(&mut listeners, node.peers());
+    server.serve_peers(node.peers());
     end.removed = node.removed();
     let context = waiting.opened.get_or_init(|| node.context()).clone();
     let when_full = async {
@@ -177,7 +188,7 @@ async fn serve(
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
     let ended = tokio::select! {
         ended = end.comes() => ended?,
-        ready = ready(&mut node, membership.as_deref(), when_full) => {
+        ready = ready(&mut node, membership.as_deref(), copy, when_full) => {
             ready?;
             server.start_relay(node.peers(), &parts.tls.peer);
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
@@ -192,22 +203,37 @@ async fn serve(
     Ok(ended)
 }
 
-fn waiting(membership: Option<Arc<Membership>>, for_links: bool) -> Waiting {
+fn waiting(gate: Arc<StartGate>, membership: Option<Arc<Membership>>, for_links: bool) -> Waiting {
+    let reason = move || {
+        let at_gate = gate.waiting.borrow().clone();
+        at_gate.or_else(|| membership.as_deref().map(Membership::waiting))
+    };
     Waiting {
         for_links,
-        membership: membership.map(|it| Arc::new(move || it.waiting()) as _),
+        membership: Some(Arc::new(reason)),
         ..Waiting::default()
     }
+}
+
+/// Calls `accept` once the member may wait long before its node runs.
+async fn once_waiting(gate: &StartGate, is_automatic: bool, accept: impl FnOnce()) -> Infallible {
+    let mut reason = gate.waiting.subscribe();
+    // The gate owns the sender, so the channel is open.
+    drop(reason.wait_for(|it| is_automatic || it.is_some()).await);
+    accept();
+    std::future::pending().await
 }
 
 /// With `--auto-membership`, a learner serves no clients, which would only get errors from it.
 async fn ready(
     node: &mut Node,
     membership: Option<&Membership>,
+    copy: Option<&StartGate>,
     meanwhile: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    let listening = OptionFuture::from(copy.map(StartGate::listen_as_copy));
     tokio::select! {
-        joined = node.joined() => joined?,
+        (joined, _) = join(node.joined(), listening) => joined?,
         () = meanwhile.then(|()| std::future::pending()) => {}
     }
     OptionFuture::from(membership.map(Membership::serves)).await;

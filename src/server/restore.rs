@@ -3,6 +3,7 @@
 use super::ServeError;
 use crate::config::{Config, StorageEngine};
 use crate::disk::Restoring;
+use crate::disk::adoption::nearby;
 use crate::node::backup::restore::{alone, named_engine};
 use std::io;
 use std::path::Path;
@@ -14,6 +15,8 @@ pub(super) async fn if_empty(config: Config) -> Result<Option<u64>, ServeError> 
     if !config
         .backup()
         .is_some_and(|it| it.restore_if_empty && is_manual)
+        // That data may be newer than the archive. The start gate refuses an empty member beside it.
+        || nearby::stopped_rusd(&config.member.data_dir).is_some()
     {
         return Ok(None);
     }

@@ -38,7 +38,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Waits until the last window is of this timeline and reaches the revision. Returns the number of windows.
-fn archived(url: &str, timeline: u64, revision: i64) -> usize {
+pub fn archived(url: &str, timeline: u64, revision: i64) -> usize {
     let mut windows = Vec::new();
     wait_until(
         &format!("revision {revision} in timeline {timeline}"),
@@ -444,10 +444,10 @@ async fn a_forced_cluster_starts_a_new_timeline_and_so_does_a_restored_one() {
     );
     drop(cluster);
 
-    let other = Server::start(
-        &directory.path().join("other"),
-        &Options::args(&[QUICK[0], &flag]),
-    );
+    // An empty member would not start beside the archive.
+    let other = directory.path().join("other");
+    Server::start(&other, &Options::default()).stop();
+    let other = Server::start(&other, &Options::args(&[QUICK[0], &flag]));
     wait_until("the refusal", || {
         other.metric(r#"rusd_backup_failing{reason="foreign"}"#) == 1.0
     });

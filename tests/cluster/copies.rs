@@ -180,6 +180,9 @@ async fn grow_and_put_back(mut cluster: Cluster) {
     // It serves until it meets its cluster, and so has a write of its own.
     second.signal("STOP");
     cluster.restart(0);
+    cluster
+        .server(0)
+        .logged("the data directory is a copy; listening");
     insist(&cluster, &[0], "k", "alone").await;
     second.signal("CONT");
     exits_with(cluster.server(0), "has run alone on an older copy");

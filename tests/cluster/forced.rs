@@ -33,9 +33,10 @@ fn has_logged_the_key(cluster: &Cluster, member: usize) -> bool {
         .any(|it| it == PUT)
 }
 
+/// Deletes the marker of an earlier start with the flag, as an operator must.
 fn force(cluster: &mut Cluster, member: usize) {
+    let _absent = std::fs::remove_file(cluster.data_dir_of(member).join("member/FORCED"));
     cluster.launch_with(member, &[FORCE]);
-    cluster.server(member).wait_for_log("remove the flag");
     cluster.server(member).wait_for_log(READY);
 }
 
@@ -145,13 +146,16 @@ async fn o_16_two_forced_members_that_meet_both_exit() {
 
     // The second one does not even serve if it can reach the first.
     force(&mut cluster, 0);
+    // This start is refused, but it omits the flag.
+    cluster.launch(1);
+    exits_without_serving(&mut cluster, 1);
     cluster.launch_with(1, &[FORCE]);
     exits_without_serving(&mut cluster, 1);
     exits(&mut cluster, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn o_16_a_flag_that_stays_acts_again_and_the_new_members_exit() {
+async fn o_16_a_flag_that_stays_acts_only_after_a_start_without_it() {
     let mut cluster = three(&[]).await;
     (0..3).for_each(|member| cluster.kill(member));
     force(&mut cluster, 0);
@@ -160,6 +164,7 @@ async fn o_16_a_flag_that_stays_acts_again_and_the_new_members_exit() {
     cluster.flag(FORCE);
     let mut client = cluster.patient_client(0).await;
     let (id, mut joined) = learner(&cluster, &mut client, "m4").await;
+    assert!(joined.data_dir.join("member/FORCED").exists());
     once_possible(async || client.member_promote(id).await).await;
     let put = client.put("k", "new", None).await.unwrap();
     let revision = put.header().unwrap().revision();
@@ -170,8 +175,19 @@ async fn o_16_a_flag_that_stays_acts_again_and_the_new_members_exit() {
         hash(&mut client, revision).await
     );
 
+    for _ in 0..2 {
+        cluster.kill(0);
+        cluster.restart(0);
+        cluster
+            .server(0)
+            .logged("--force-new-cluster has no effect");
+        assert_eq!(members(&mut cluster.patient_client(0).await).await.len(), 2);
+    }
     cluster.kill(0);
-    force(&mut cluster, 0);
+    cluster.launch_with(0, &["--force-new-cluster=false"]);
+    cluster.server(0).wait_for_log(READY);
+    cluster.kill(0);
+    cluster.restart(0);
     assert!(joined.wait().success());
     serves_alone(&cluster, 0, "new").await;
 }

@@ -40,7 +40,11 @@ fn a_restarted_member_logs_its_streams_and_a_foreign_one_the_cluster_id_mismatch
 
     cluster.kill(0);
     std::fs::remove_dir_all(cluster.data_dir_of(0)).unwrap();
+    // The start gate must not find the other cluster.
+    cluster.pause(1);
     cluster.launch_with(0, &["--initial-cluster-token=another"]);
+    cluster.server(0).wait_for_log("serving peer traffic");
+    cluster.resume(1);
     let foreign = cluster.server(0);
     let ignored = "request sent was ignored by remote peer due to cluster ID mismatch";
     let ignored = line(foreign, ignored);

@@ -46,8 +46,8 @@ async fn o_02_a_member_whose_data_is_gone_neither_votes_nor_serves() {
     let [emptied, away] = [(leader + 1) % 3, (leader + 2) % 3];
     insist(&cluster, &[emptied], "k", "kept").await;
     cluster.kill(emptied);
+    fs::remove_dir_all(cluster.data_dir_of(emptied)).unwrap();
     for state in ["new", "existing"] {
-        fs::remove_dir_all(cluster.data_dir_of(emptied)).unwrap();
         cluster.launch_with(emptied, &[&format!("--initial-cluster-state={state}")]);
         is_refused(&mut cluster, emptied, "has already been bootstrapped");
     }

@@ -24,6 +24,7 @@
 //! probes     liveness and readiness before the first quorum
 //! shutdown   open calls after SIGTERM
 //! snapshots  which members send a snapshot to a client
+//! start_gate empty and restored members that must not begin a cluster
 //! streams    requests for a peer stream
 //! tenant     a client that holds leases
 //! watcher    a client that watches everything, and goes on after a break
@@ -51,6 +52,7 @@ mod renewals;
 mod rolling;
 mod shutdown;
 mod snapshots;
+mod start_gate;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;

@@ -236,14 +236,15 @@ pub(super) const TABLE: &[Flag] = sections! {
         "downgrade-check-time", Duration, "5s", NoEffect("the leader detects a finished downgrade immediately"),
             "Interval between checks of a downgrade in progress.";
         "force-new-cluster", Bool, "false", Works,
-            "Remove all other members and start a single-member cluster from this member's data.";
+            "Remove all other members and start a single-member cluster from this member's data. It acts again only \
+         after a start without it.";
         "unsafe-no-fsync", Bool, "false", Works,
             "Do not sync writes to disk. A power failure can then lose acknowledged writes.";
     }
     Rusd {
         "adopt-etcd-data", Bool, "false", Works,
             "If the data directory is that of a stopped etcd member, convert it and continue as the same member. If \
-             its parent, a child or a sibling is, refuse to bootstrap a cluster. A directory that etcd's snapshot \
+             it is empty, refuse to bootstrap a cluster. A directory that etcd's snapshot \
              restore has just made is converted without this flag.";
         "storage-engine", Choice(StorageEngine::WORDS), StorageEngine::Auto.as_str(), Works,
             "Storage engine. store has bounded memory use and compresses data. redb is also bounded. sled keeps the \

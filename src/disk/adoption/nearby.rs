@@ -1,4 +1,4 @@
-//! Keeps an adoption with a wrong `--data-dir` from bootstrapping an empty cluster. Nothing here writes.
+//! Finds data around an empty data directory, which suggests a wrong `--data-dir`. Nothing here writes.
 
 use crate::disk::held_lock::HeldLock;
 use crate::disk::layout::{Layout, has_etcd_log};
@@ -6,7 +6,6 @@ use crate::disk::plan::Part;
 use crate::disk::{DataDir, DataDirError, log};
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
-use tracing::warn;
 
 /// How many entries of one directory are examined.
 const ENTRIES_MAX: usize = 4096;
@@ -21,35 +20,31 @@ pub(crate) fn is_unused(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
     }
 }
 
-/// Fails if the parent, a child or a sibling of the directory holds the data of a stopped etcd.
-pub(crate) fn refuse_etcd_data(data_dir: &Path) -> Result<(), DataDirError> {
-    let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    // A symbolic link has a second parent.
-    let target = fs::canonicalize(&path).ok().filter(|it| *it != path);
-    let parents = [Some(&path), target.as_ref()].map(|it| it.and_then(|it| it.parent()));
-    let parents = parents.into_iter().flatten();
-    let found = (parents.clone().map(Path::to_owned))
-        .chain(entries(&path))
-        .chain(parents.flat_map(entries))
-        .find(|dir| has_stopped_etcd(dir));
-    let Some(etcd) = found else {
-        return Ok(());
-    };
-    let reason = format!(
-        "--data-dir is {}, which has nothing to adopt. If etcd's data is this member's, start with --data-dir {}. \
-         To bootstrap a new, empty cluster, remove --adopt-etcd-data",
-        path.display(),
-        rusd_proto::shell::path(&etcd)
-    );
-    Err(DataDirError::NotAdopted { path: etcd, reason })
+/// The parent, child or sibling that holds the data of a stopped etcd.
+pub(crate) fn stopped_etcd(data_dir: &Path) -> Option<PathBuf> {
+    let parents = parents(data_dir);
+    let siblings = parents.iter().flat_map(|it| entries(it));
+    let mut all = (parents.iter().cloned().chain(entries(data_dir))).chain(siblings);
+    all.find(|dir| has_stopped_etcd(dir))
 }
 
-/// etcd's data may still be further away.
-pub(crate) fn warn_of_nothing_adopted(data_dir: &Path) {
-    warn!(
-        path = %data_dir.display(),
-        "nothing was adopted, because the directory has no data of etcd; check --data-dir unless this cluster is new"
-    );
+/// The parent or child that holds the data of a stopped rusd. Siblings are usually other members.
+pub(crate) fn stopped_rusd(data_dir: &Path) -> Option<PathBuf> {
+    let is_stopped = |dir: &Path| {
+        let held = DataDir::open_in_place(&Layout::new(dir, None));
+        held.is_ok_and(|it| it.is_some_and(|it| !log::is_unused(&it)))
+    };
+    let mut all = parents(data_dir).into_iter().chain(entries(data_dir));
+    all.find(|dir| DataDir::has_data(dir) && is_stopped(dir))
+}
+
+/// A symbolic link has a second parent.
+fn parents(dir: &Path) -> Vec<PathBuf> {
+    let path = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    let target = fs::canonicalize(&path).ok().filter(|it| *it != path);
+    let both = [Some(path), target].into_iter().flatten();
+    both.filter_map(|it| it.parent().map(Path::to_owned))
+        .collect()
 }
 
 fn entries(dir: &Path) -> Vec<PathBuf> {

@@ -21,6 +21,8 @@ mod tests;
 
 pub(crate) use keeper::Keeper;
 
+use super::layout::Layout;
+use super::plan::Part;
 use super::{DiskError, note};
 use rusd_raft::{Log, LogError};
 use std::fs::{self, File, Metadata};
@@ -111,6 +113,17 @@ fn proof(path: &Path, log: u32) -> io::Result<Option<u64>> {
         _ => return Ok(None),
     };
     Ok(Witness::read(&File::open(path)?)?.and_then(|it| it.proves(log, found)))
+}
+
+/// Whether the data directory was copied since the member last ran. A snapshot of a whole volume does not show that.
+pub(crate) fn is_copy(data_dir: &Path) -> bool {
+    let path = Layout::new(data_dir, None).place(Part::Store).join(NAME);
+    let differs = |found: Metadata| {
+        let witness = Witness::read(&File::open(&path).ok()?).ok()??;
+        Some(witness.file != FileId::of(&found))
+    };
+    let found = fs::symlink_metadata(&path).ok().filter(Metadata::is_file);
+    found.and_then(differs).unwrap_or(false)
 }
 
 /// Refuses a log that ends before a record which was synced to it. `log` may be a copy of the one in `log_dir`.

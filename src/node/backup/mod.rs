@@ -4,6 +4,7 @@ mod guards;
 mod line;
 pub(crate) mod obstacles;
 mod placement;
+mod presence;
 pub(crate) mod restore;
 
 use super::clock::{COARSE_TICK, unix_ms};
@@ -15,6 +16,7 @@ use crate::disk::lineage::{Stored, archived};
 use crate::disk::{self, DataDir, Disk};
 use crate::peer::{Archives, Peers};
 use placement::Placement;
+pub(super) use presence::has_backup;
 use rusd_archive::plan::Policy;
 use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
 use rusd_archive::{Anchor, ArchiveError, Guard, Provenance, Result, base};

@@ -3,12 +3,13 @@
 use super::Membership;
 use super::cluster::record_of;
 use crate::config::Urls;
-use crate::disk::adoption::nearby;
 use crate::disk::membership::Result;
 use crate::node::backup::restore;
+use crate::node::start_gate::Refused;
 use crate::node::{Parts, threads};
 use crate::peer::Survey;
 use rusd_members::autopilot::{Listing, Member, Notes, Owner, Proposal, Source};
+use rusd_members::start_gate::Verdict;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::etcdserverpb as pb;
 use rusd_raft::{Bootstrap, Identity};
@@ -45,21 +46,32 @@ impl Membership {
         )
     }
 
-    /// A bootstrap needs every member's record. So a refusal here also keeps the others from creating data.
-    pub(super) fn record(&self, notes: &Notes) -> Result<()> {
-        let pending = notes.proposal.as_ref().filter(|_| notes.ticket != 0);
-        if self.config.adopts_etcd_data() && pending.is_some_and(|it| it.source == Source::Nothing)
-        {
-            let data_dir = &self.config.member.data_dir;
-            nearby::refuse_etcd_data(data_dir).inspect_err(|error| {
-                self.stage
-                    .send_modify(|it| it.end = Some(Err(error.to_string())));
-            })?;
-            if notes.is_decided {
-                nearby::warn_of_nothing_adopted(data_dir);
+    /// A bootstrap needs every member's record of its proposal. So the start gate also keeps the others from creating
+    /// data.
+    pub(super) async fn record(self: &Arc<Self>, notes: Notes) -> std::result::Result<(), String> {
+        let proposal = notes.proposal.as_ref();
+        if let Some(proposal) = proposal.filter(|_| notes.ticket != 0 && !notes.is_decided) {
+            let surroundings = self.gate.surroundings(proposal.source == Source::Nothing);
+            let passage = &mut *self.passage.lock().await;
+            match self
+                .gate
+                .round(passage, &surroundings, &self.connector)
+                .await
+            {
+                Verdict::Pass => {}
+                Verdict::Pending | Verdict::Join(_) => {
+                    return Err("looking for an existing cluster".to_owned());
+                }
+                Verdict::Wait(evidence) => return Err(evidence.to_string()),
+                Verdict::Exit(evidence) => {
+                    let error = Refused(evidence).to_string();
+                    self.stage
+                        .send_modify(|it| it.end = Some(Err(error.clone())));
+                    return Err(error);
+                }
             }
         }
-        self.files.record(notes)
+        self.on_disk(move |it| it.files.record(&notes)).await
     }
 
     pub(super) fn bootstrap(&self, owner: Owner, proposal: &Proposal) -> Result<()> {

@@ -8,7 +8,8 @@ mod cluster;
 mod local;
 mod volumes;
 
-use super::{Node, NodeParts, millis};
+use super::start_gate::Passage;
+use super::{Node, NodeParts, StartGate, millis};
 use crate::config::{AutoMembership, Config};
 use crate::disk::membership::MembershipFiles;
 use crate::peer::Greeter;
@@ -22,6 +23,7 @@ use futures_util::{FutureExt, StreamExt};
 use rusd_members::autopilot::{
     self, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, Report, Task,
 };
+use rusd_members::start_gate::Candidate;
 use rusd_members::{PilotLinks, PilotMessage};
 use rusd_messages::cells::peer_health::MemberList;
 use rusd_messages::{Clock, Delivery, Port};
@@ -50,6 +52,9 @@ pub(crate) struct Membership {
     settings: AutoMembership,
     pub(crate) files: MembershipFiles,
     connector: Connector,
+    gate: Arc<StartGate>,
+    /// It remembers the callers from one proposal to the next.
+    passage: tokio::sync::Mutex<Passage>,
     pub(crate) greeter: Greeter,
     actor: Port<PilotMessage>,
     published: Arc<ArcSwap<(Report, MembershipStatus)>>,
@@ -114,6 +119,7 @@ impl Membership {
         config: Config,
         settings: AutoMembership,
         files: MembershipFiles,
+        gate: Arc<StartGate>,
         connector: Connector,
     ) -> io::Result<Arc<Self>> {
         let arrivals = files.watch();
@@ -123,8 +129,12 @@ impl Membership {
             }
             found => found,
         };
-        // A restart would force the cluster again.
-        process::allow_restart(!config.cluster.force_new);
+        process::allow_restart(true);
+        // The core asks the listed members itself.
+        let candidate = Candidate {
+            is_sole: config.cluster.initial.members().count() == 1,
+            ..Candidate::default()
+        };
         let clock = Clock::start();
         let core = Autopilot::new(
             core_config(&config, &settings),
@@ -147,6 +157,8 @@ impl Membership {
             settings,
             files,
             connector,
+            passage: gate.begin(candidate).into(),
+            gate,
             actor,
             published,
             stage: watch::Sender::default(),
@@ -220,7 +232,7 @@ impl Membership {
     async fn run(self: Arc<Self>, task: Task) -> Result<(), String> {
         let cluster = self.cluster.get().ok_or("Raft does not run");
         let outcome = match task {
-            Task::Record(notes) => return self.on_disk(move |it| it.record(&notes)).await,
+            Task::Record(notes) => return self.record(notes).await,
             Task::Mark(owner) => return self.on_disk(move |it| it.files.mark(owner, false)).await,
             Task::Bootstrap(owner, proposal) => {
                 return self.on_disk(move |it| it.bootstrap(owner, &proposal)).await;
@@ -261,11 +273,6 @@ impl Membership {
 
     /// Raft runs.
     pub(crate) fn attach(self: &Arc<Self>, node: &Node) {
-        if self.config.cluster.force_new
-            && let Err(error) = self.files.note_force()
-        {
-            tracing::warn!(%error, "the next start will not refuse --force-new-cluster; remove the flag");
-        }
         self.cluster.get_or_init(|| cluster::Cluster {
             context: node.context(),
             intent: node.intent.clone(),

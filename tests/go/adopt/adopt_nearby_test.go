@@ -3,7 +3,6 @@ package adopt
 import (
 	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	h "rusd/tests/harness"
@@ -16,17 +15,19 @@ func TestAWrongDataDirDoesNotBootstrap(t *testing.T) {
 	at := func(path string, more ...string) []string {
 		return slices.Concat([]string{adopt, "--data-dir=" + dir + path}, more)
 	}
-	serve := func(warns bool, flags ...string) {
+	serve := func(flags ...string) {
 		t.Helper()
-		m := start(t, rusd, t.TempDir(), flags...)
-		m.stop(t)
-		equal(t, "warns", strings.Contains(m.LogTail(1000), "nothing was adopted"), warns)
+		start(t, rusd, t.TempDir(), flags...).stop(t)
 	}
-	serve(true, at("/beside-a-running-etcd")...)
+	findsNothing := func(flags ...string) {
+		t.Helper()
+		contains(t, refusal(t, rusd, t.TempDir(), flags...), "has nothing to adopt. Give the data directory")
+	}
+	findsNothing(at("/beside-a-running-etcd")...)
 	etcd.stop(t)
-	// The member restarts.
-	serve(false, at("/beside-a-running-etcd")...)
-	serve(false, "--data-dir="+dir+"/without-the-flag")
+	serve("--data-dir=" + dir + "/sibling/without-the-flag")
+	// A member with data restarts.
+	serve(at("/sibling/without-the-flag")...)
 
 	// The member tries to join, and leaves a directory without data.
 	contains(t, refusal(t, rusd, t.TempDir(), at("/failed", "--initial-cluster-state=existing")...), "cannot fetch cluster info")
@@ -42,7 +43,7 @@ func TestAWrongDataDirDoesNotBootstrap(t *testing.T) {
 		contains(t, refusal(t, rusd, dir, flags...), "start with --data-dir "+dir+"/data.", "remove "+adopt)
 	}
 
-	serve(false, at("/data")...)
+	serve(at("/data")...)
 	// The sibling is rusd's now.
-	serve(true, automatic...)
+	findsNothing(automatic...)
 }

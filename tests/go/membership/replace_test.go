@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -84,7 +85,11 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	w.settle(m[2])
 	w.stop(m[2])
 	w.startWith(m[2], "--force-new-cluster")
-	w.exits(m[2], "Remove the flag")
+	w.settle(m[2])
+	if output := m[2].LogTail(200); !strings.Contains(output, "--force-new-cluster has no effect") {
+		t.Errorf("the flag has acted again:\n%s", output)
+	}
+	w.stop(m[2])
 	w.start(m[2])
 	w.resize(m...)
 	if w.history(m...) == history {
