@@ -81,7 +81,7 @@ pub use caller::{ApiVersion, Caller, Certificate, Peer, PeerAddress};
 pub use client::{Client, ClientId, ClientKey, ConnectionId};
 pub(crate) use consensus::refusal;
 pub use context::Context;
-pub(crate) use part::{Part, PartMemory};
+pub(crate) use part::{Part, PartMemory, TextBytes};
 pub use rpcs::{CallType, Rpc, Service};
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 //! The messages of a stream as transports take them. One that is too large for memory comes in several parts.
 
 use crate::listen::memory::Reserved;
+use bytes::Bytes;
+
+/// Measures the text that a transport makes of marshalled watch events.
+pub(crate) type TextBytes = fn(&[Bytes]) -> u64;
 
 /// A message, or a part of one. The encodings of its parts, one after the other, are the encoding of the message.
 #[derive(Debug)]
@@ -8,6 +12,8 @@ pub(crate) struct Part<M> {
     pub(crate) message: M,
     /// The encoded size of the parts that follow.
     pub(crate) rest_bytes: u64,
+    /// The [`TextBytes`] of the events of all parts. 0 unless the transport has asked for it.
+    pub(crate) events_text_bytes: u64,
     pub(crate) memory: PartMemory,
 }
 
@@ -27,6 +33,7 @@ impl<M> Part<M> {
         Self {
             message,
             rest_bytes: 0,
+            events_text_bytes: 0,
             memory,
         }
     }

@@ -220,7 +220,7 @@ service! {
         fn watch(services, request: Streaming<WatchRequest>) -> Messages<WatchResponse> {
             let (caller, requests) = services.received(request);
             let answers = services.api.watch(&caller, requests.map(|request| request.map_err(error))).await;
-            let parts = answers.map_err(status)?.in_parts(services.share.clone(), 1);
+            let parts = answers.map_err(status)?.in_parts(services.share.clone(), 1, None);
             Ok(streams::light_response(services.share.clone(), parts))
         }
     }

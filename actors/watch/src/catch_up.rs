@@ -77,9 +77,7 @@ impl Hub {
         let Some(from) = self.earliest_recent() else {
             return false;
         };
-        let revisions = self
-            .ring
-            .page(from, self.config.batch_bytes, self.config.batch_revisions);
+        let revisions = self.ring.page(from, self.config.batch_bytes);
         let Some(last) = revisions.last() else {
             return false;
         };
@@ -150,35 +148,19 @@ impl Hub {
             new_to_some |= std::mem::take(&mut stream.page_is_news) && !stream.old.is_empty();
         }
         if new_to_some {
-            self.serve_page(&page);
+            let part = Part {
+                revisions: &page.revisions,
+                from: page.from,
+                next: page.next,
+                with_previous: page.with_previous,
+                keys: page.keys.as_deref(),
+            };
+            self.serve(&part, State::Old);
         }
         if self.old > 0 {
             self.page = Some(page);
         } else {
             self.earlier_pages.clear();
-        }
-    }
-
-    /// Serves a page of history to the old watchers. It is bounded in bytes only: one response takes a part of it.
-    fn serve_page(&mut self, page: &Page) {
-        let mut rest = page.revisions.as_slice();
-        let mut from = page.from;
-        // At least once: a page without any revision still says that nothing happened.
-        loop {
-            let (revisions, more) = rest.split_at(rest.len().min(self.config.batch_revisions));
-            let next = more.first().map_or(page.next, |first| first.revision);
-            let part = Part {
-                revisions,
-                from,
-                next,
-                with_previous: page.with_previous,
-                keys: page.keys.as_deref(),
-            };
-            self.serve(&part, State::Old);
-            if more.is_empty() {
-                return;
-            }
-            (from, rest) = (next, more);
         }
     }
 
@@ -260,7 +242,8 @@ impl Hub {
         let count = events.len() as u64;
         let response = Response {
             watch_id: watcher.watch_id,
-            revision: self.revision,
+            // Clients resume after this revision, so it must not be ahead of the part (W-13).
+            revision: part.next - 1,
             content: Content::Events {
                 events: events.held_by(self.holds.get(&key)),
                 fragment: watcher.fragment,

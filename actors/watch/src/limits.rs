@@ -3,7 +3,7 @@
 use rusd_messages::MemoryBudget;
 use rusd_messages::watch::SinkLimits;
 
-/// Distinct revisions in one response (W-12).
+/// Live revisions that are matched and sent together. A backlog is bounded by [`BATCH_BYTES`] alone.
 pub const BATCH_REVISIONS: usize = 1000;
 /// So many revisions that come together are still sent one by one, as etcd does with live events: clients whose writes
 /// do not come in floods get a response for each. More than that are merged, which costs all of them less.

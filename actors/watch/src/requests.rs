@@ -75,12 +75,19 @@ impl Hub {
 
     fn cancel(&mut self, stream: u32, watch_id: i64) {
         let watching = &mut self.streams[stream];
+        let mut sent_through = self.revision;
         match watching.watchers.remove(&watch_id) {
-            Some(key) => self.forget(key),
+            Some(key) => {
+                let watcher = &self.watchers[key];
+                if watcher.state != State::Synced {
+                    sent_through = watcher.next_revision - 1;
+                }
+                self.forget(key);
+            }
             None if watching.lost.remove(&watch_id) => self.lost -= 1,
             None => return watching.sink.answer_nothing(),
         }
-        self.respond(stream, watch_id, self.revision, Content::Canceled);
+        self.respond(stream, watch_id, sent_through, Content::Canceled);
     }
 
     /// Answered only if everything through the hub's revision is on its way on this stream (W-16).

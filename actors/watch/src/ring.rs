@@ -62,12 +62,12 @@ impl Ring {
         first.is_some_and(|first| first <= from) && (!with_previous || self.previous_from <= from)
     }
 
-    /// Revisions from `from` on, until `max_revisions` or the one that passes `max_bytes`.
-    pub fn page(&self, from: i64, max_bytes: usize, max_revisions: usize) -> Vec<RevisionEvents> {
+    /// Revisions from `from` on, through the one that passes `max_bytes`.
+    pub fn page(&self, from: i64, max_bytes: usize) -> Vec<RevisionEvents> {
         let skipped = self.revisions.partition_point(|it| it.revision < from);
         let mut bytes = 0;
         let mut page = Vec::new();
-        for revision in self.revisions.iter().skip(skipped).take(max_revisions) {
+        for revision in self.revisions.iter().skip(skipped) {
             page.push(revision.clone());
             bytes += revision_bytes(revision);
             if bytes > max_bytes {
@@ -146,9 +146,9 @@ mod tests {
         (5..=20).for_each(|n| ring.push(revision(n, true)));
         let numbers =
             |page: Vec<RevisionEvents>| page.iter().map(|r| r.revision).collect::<Vec<_>>();
-        assert_eq!(numbers(ring.page(18, usize::MAX, 100)), [18, 19, 20]);
-        assert_eq!(numbers(ring.page(7, usize::MAX, 2)), [7, 8]);
+        assert_eq!(numbers(ring.page(18, usize::MAX)), [18, 19, 20]);
+        assert_eq!(numbers(ring.page(7, 0)), [7]);
         let one = revision_bytes(&revision(5, true));
-        assert_eq!(numbers(ring.page(5, one, 100)), [5, 6]);
+        assert_eq!(numbers(ring.page(5, one)), [5, 6]);
     }
 }

@@ -6,8 +6,8 @@
 //! A round asks each feed. If one answers below a revision that the client has seen, that revision becomes a barrier.
 //! Later events are then held back until all feeds have reached it.
 
-use super::upstream::revision_of;
 use bytes::Bytes;
+use rusd_messages::watch::pieces::revision_of;
 use rusd_messages::watch::{Content, Events, Response, StreamId};
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -22,6 +22,8 @@ pub struct Progress {
     pub to_ask: Vec<StreamId>,
     /// The highest revision in a response so far.
     pub sent: i64,
+    /// How many requests have been answered, and the revision of the last answer.
+    pub answered: (u64, i64),
     waiting: HashSet<StreamId>,
     reached: HashMap<StreamId, i64>,
     /// Set while `sent` is a barrier.
@@ -81,6 +83,7 @@ impl Progress {
             if !self.is_holding() {
                 self.sent = lowest;
             }
+            self.answered = (self.answered.0 + 1, self.sent);
             self.ready.push_back(Response {
                 watch_id: -1,
                 revision: self.sent,
@@ -105,7 +108,7 @@ impl Progress {
         if let Content::Events { events, fragment } = &mut response.content {
             let count = events
                 .as_slice()
-                .partition_point(|it| revision_of(it).is_ok_and(|at| at <= self.sent));
+                .partition_point(|it| revision_of(it).is_some_and(|at| at <= self.sent));
             let early = &events.as_slice()[..count];
             if count > 0 {
                 let events = Events::from(early.into(), 0, early.iter().map(Bytes::len).sum());

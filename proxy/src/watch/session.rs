@@ -47,7 +47,31 @@ struct Watcher {
     /// Its id in the hub. It is never used again, so late responses to a cancelled watcher reach nobody.
     serial: i64,
     subscription: StreamId,
+    /// It has been sent all its events through this revision.
+    sent_through: i64,
+    /// The answers to progress requests before its confirmation. Those say nothing about it.
+    answers_before: u64,
     _memory: OwnedSemaphorePermit,
+}
+
+impl Watcher {
+    /// Takes note of a response that is passed to `progress`.
+    fn note(&mut self, response: &Response, progress: &Progress) {
+        match response.content {
+            Content::Created => self.answers_before = progress.answered.0,
+            // It has ended, and its client knows what it has missed.
+            Content::Compacted { .. } => self.sent_through = progress.sent,
+            _ => self.sent_through = self.sent_through.max(response.revision),
+        }
+    }
+
+    /// The revision that its cancellation reports. No event through it is missing (W-13).
+    fn complete_through(&self, progress: &Progress) -> i64 {
+        match progress.answered {
+            (answers, revision) if answers > self.answers_before => self.sent_through.max(revision),
+            _ => self.sent_through,
+        }
+    }
 }
 
 pub struct Session {
@@ -175,6 +199,9 @@ impl Session {
                 self.progress.reached(id, response.revision);
             } else if let Some(watch_id) = self.ids_by_serial.get(&response.watch_id) {
                 response.watch_id = *watch_id;
+                if let Some(watcher) = self.watchers.get_mut(watch_id) {
+                    watcher.note(&response, &self.progress);
+                }
                 if matches!(response.content, Content::Created) {
                     self.is_creating = false;
                     self.confirm(response);
@@ -269,6 +296,11 @@ impl Session {
         let watcher = Watcher {
             serial,
             subscription: subscription.id,
+            sent_through: match request.start_revision {
+                0 => verdict.header.revision,
+                start => verdict.header.revision.min(start - 1),
+            },
+            answers_before: u64::MAX,
             _memory,
         };
         let watch_id = if request.watch_id == 0 {
@@ -321,7 +353,7 @@ impl Session {
         }
         self.confirm(Response {
             watch_id,
-            revision: self.progress.sent,
+            revision: watcher.complete_through(&self.progress),
             content: Content::Canceled,
         });
     }

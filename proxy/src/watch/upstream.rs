@@ -7,6 +7,7 @@ use crate::namespace::Namespace;
 use crate::wire;
 use bytes::Bytes;
 use prost::Message;
+use rusd_messages::watch::pieces::revision_of;
 use rusd_messages::watch::{Event, RevisionEvents};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::mvccpb;
@@ -39,12 +40,6 @@ pub struct Upstream {
     pub through: i64,
     /// The revision whose events may continue in the next fragment.
     partial: (i64, Vec<Event>),
-}
-
-/// The revision of a marshalled event.
-pub fn revision_of(event: &Bytes) -> Result<i64, Status> {
-    let event: mvccpb::Event = wire::unmarshal(event.clone())?;
-    Ok(wire::unmarshal::<mvccpb::KeyValue>(event.kv)?.mod_revision)
 }
 
 impl Upstream {
@@ -106,7 +101,8 @@ impl Upstream {
     }
 
     fn push(&mut self, marshalled: &Bytes) -> Result<(), Status> {
-        let revision = revision_of(marshalled)?;
+        let malformed = || Status::internal("a member sent a malformed watch event");
+        let revision = revision_of(marshalled).ok_or_else(malformed)?;
         if revision != self.partial.0 {
             self.finish_revision();
             self.partial.0 = revision;

@@ -6,8 +6,10 @@
 //! ```
 
 pub(super) mod caller;
+mod frames;
 pub mod json;
 mod metered;
+mod parts;
 mod relayed;
 mod replies;
 mod requests;
@@ -27,6 +29,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use parts::LineLength;
 use percent_encoding::percent_decode_str;
 use replies::{Answer, Replies};
 use requests::{Requests, Text};
@@ -91,6 +94,8 @@ struct Exchange {
     caller: Caller,
     /// Set while this member relays.
     link: Option<Arc<Link>>,
+    /// Set on a WebSocket.
+    line_length: Option<LineLength>,
 }
 
 impl Exchange {
@@ -106,6 +111,7 @@ impl Exchange {
             route: route.ok_or_else(|| refusal(Code::NotFound, "Not Found"))?,
             caller: caller::of(request.headers(), &client.peer)?,
             link: request.extensions().get().cloned(),
+            line_length: None,
         })
     }
 
@@ -145,11 +151,14 @@ impl Exchange {
             call,
             deadline: self.caller.deadline,
             is_inside_line: false,
+            line_length: self.line_length.clone(),
         };
-        match answer {
-            Answer::One(reply, held) => replies.one(reply, held).await,
-            Answer::Many(stream) => Ok(replies.many(stream).await),
-        }
+        let stream = match answer {
+            Answer::One(reply, held) => return replies.one(reply, held).await,
+            Answer::Many(stream) => stream,
+            Answer::Watch(responses) => replies.parts_of(*responses),
+        };
+        Ok(replies.many(stream).await)
     }
 }
 

@@ -1,8 +1,10 @@
 //! The responses of a call as JSON: one object, or a line for each (P-09). What is large waits for memory first.
 
+use super::parts::{self, LineLength};
 use super::requests::Flow;
 use super::{errors, json, translate};
-use crate::api::{Part, PartMemory, REPLY_COPIES_MAX, check_reply};
+use crate::api::watch::Responses;
+use crate::api::{Answers, Part, PartMemory, REPLY_COPIES_MAX, TextBytes, check_reply};
 use crate::http::{AnyBody, whole};
 use crate::listen::memory::{Call, Full, Held, Reserved, SMALL_BYTES};
 use bytes::Bytes;
@@ -11,16 +13,15 @@ use http::{Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
-use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
+use prost_reflect::MethodDescriptor;
 use rusd_proto::EtcdError;
 use rusd_proto::error::REPLY_BYTES_MAX;
-use rusd_proto::etcdserverpb::WatchResponse;
 use std::sync::Arc;
 use std::time::Instant;
 
 /// Room for the text of a header and a few names.
 const NAMES_BYTES: usize = 256;
-const LINE_START: &[u8] = br#"{"result":"#;
+pub(super) const LINE_START: &[u8] = br#"{"result":"#;
 
 type AnyPart = Part<Box<dyn Reply>>;
 
@@ -31,8 +32,10 @@ enum Form {
     Body,
     /// A line of a stream.
     Line,
-    /// A part of the line of a watch response.
-    Part { is_first: bool, is_last: bool },
+    /// The first of several parts of the line of a watch response.
+    FirstPart { events_text_bytes: u64 },
+    /// A further part.
+    NextPart { is_last: bool },
 }
 
 /// A response of any type, so that what follows is compiled once.
@@ -56,6 +59,8 @@ pub(super) enum Answer {
     /// A response, and the memory that was reserved before it was read.
     One(Box<dyn Reply>, Option<Held>),
     Many(Flow<AnyPart>),
+    /// The only stream whose messages may have several parts.
+    Watch(Box<Answers<Responses>>),
 }
 
 impl Answer {
@@ -63,22 +68,27 @@ impl Answer {
     pub(super) fn many<M: Message + 'static>(
         opened: Result<impl Stream<Item = Result<M, EtcdError>> + Send + 'static, EtcdError>,
     ) -> Self {
-        Self::parts(opened.map(|replies| replies.map_ok(Part::own)))
-    }
-
-    /// As [`many`](Self::many). Only a watch response may have several parts.
-    pub(super) fn parts<M: Message + 'static>(
-        opened: Result<impl Stream<Item = Result<Part<M>, EtcdError>> + Send + 'static, EtcdError>,
-    ) -> Self {
-        let boxed = |part: Part<M>| AnyPart {
-            message: Box::new(part.message),
-            rest_bytes: part.rest_bytes,
-            memory: part.memory,
-        };
         Self::Many(match opened {
-            Ok(parts) => parts.map_ok(boxed).boxed(),
+            Ok(replies) => replies.map_ok(|reply| boxed(Part::own(reply))).boxed(),
             Err(error) => stream::iter([Err(error)]).boxed(),
         })
+    }
+
+    /// As [`many`](Self::many).
+    pub(super) fn watch(opened: Result<Answers<Responses>, EtcdError>) -> Self {
+        match opened {
+            Ok(responses) => Self::Watch(Box::new(responses)),
+            Err(error) => Self::Many(stream::iter([Err(error)]).boxed()),
+        }
+    }
+}
+
+fn boxed<M: Message + 'static>(part: Part<M>) -> AnyPart {
+    AnyPart {
+        message: Box::new(part.message),
+        rest_bytes: part.rest_bytes,
+        events_text_bytes: part.events_text_bytes,
+        memory: part.memory,
     }
 }
 
@@ -103,6 +113,8 @@ pub(super) struct Replies {
     pub(super) deadline: Option<Instant>,
     /// Whether the next part continues a line.
     pub(super) is_inside_line: bool,
+    /// Set if the connection sends the length of a line before it.
+    pub(super) line_length: Option<LineLength>,
 }
 
 impl Replies {
@@ -124,6 +136,13 @@ impl Replies {
             response.extensions_mut().insert(Reserved::new(held));
         }
         Ok(response)
+    }
+
+    /// The responses of a watch, for [`many`](Self::many).
+    pub(super) fn parts_of(&self, responses: Answers<Responses>) -> Flow<AnyPart> {
+        let text_bytes = (self.line_length.is_some()).then_some::<TextBytes>(parts::text_bytes);
+        let parts = responses.in_parts(self.call.share().clone(), REPLY_COPIES_MAX, text_bytes);
+        parts.map_ok(boxed).boxed()
     }
 
     /// Waits for the first line, which decides the status.
@@ -169,7 +188,10 @@ impl Replies {
         };
         let form = match (!self.is_inside_line, part.rest_bytes == 0) {
             (true, true) => Form::Line,
-            (is_first, is_last) => Form::Part { is_first, is_last },
+            (true, false) => Form::FirstPart {
+                events_text_bytes: part.events_text_bytes,
+            },
+            (false, is_last) => Form::NextPart { is_last },
         };
         let text = self.text(part.message, form).await?;
         self.is_inside_line = part.rest_bytes > 0;
@@ -185,6 +207,7 @@ impl Replies {
             return Err(EtcdError::ReplyTooLarge(bytes as u64));
         }
         rusd_proto::codec::count_sent(bytes);
+        let line_length = self.line_length.clone();
         translate(self.call.share(), bytes, move || {
             let mut text = Vec::with_capacity(NAMES_BYTES + bytes + bytes / 2);
             match form {
@@ -194,41 +217,18 @@ impl Replies {
                     json::write(of, reply.marshal(), &mut text)?;
                     text.extend_from_slice(b"}\n");
                 }
-                Form::Part { is_first, is_last } => {
-                    write_part(of, reply.marshal(), (is_first, is_last), &mut text)?
+                Form::FirstPart { events_text_bytes } => {
+                    let other_bytes = parts::write_first(reply.marshal(), &mut text)?;
+                    if let Some(line_length) = line_length {
+                        line_length.set(other_bytes + events_text_bytes);
+                    }
+                }
+                Form::NextPart { is_last } => {
+                    parts::write_next(reply.marshal(), is_last, &mut text)?
                 }
             }
             Ok(text.into())
         })
         .await
     }
-}
-
-/// Appends a part of a watch response, which has at least one event. The first part also has the header.
-fn write_part(
-    of: MessageDescriptor,
-    part: Bytes,
-    (is_first, is_last): (bool, bool),
-    text: &mut Vec<u8>,
-) -> Result<(), EtcdError> {
-    let mut head = WatchResponse::decode(part).map_err(errors::internal)?;
-    let events = std::mem::take(&mut head.events);
-    let Some(Kind::Message(of_event)) = of.get_field_by_name("events").map(|it| it.kind()) else {
-        return Err(errors::internal("a response without events came in parts"));
-    };
-    if is_first {
-        text.extend_from_slice(LINE_START);
-        json::write(of, head.encode_to_vec().into(), text)?;
-        let _closing_brace = text.pop();
-        text.extend_from_slice(br#","events":["#);
-    }
-    for event in events {
-        json::write(of_event.clone(), event, text)?;
-        text.push(b',');
-    }
-    if is_last {
-        let _comma = text.pop();
-        text.extend_from_slice(b"]}}\n");
-    }
-    Ok(())
 }

@@ -5,7 +5,7 @@ use super::requests::Requests;
 use super::{before, json};
 use crate::api::own::{OwnRpc, own_rpcs};
 use crate::api::relaying::AnyRpc;
-use crate::api::{Api, CallType, Caller, REPLY_COPIES_MAX, Rpc};
+use crate::api::{Api, CallType, Caller, Rpc};
 use crate::listen::memory::Call;
 use futures_util::future::{BoxFuture, FutureExt};
 use prost_reflect::MethodDescriptor;
@@ -99,15 +99,11 @@ macro_rules! bidi_stream {
 fn watch<'a>(
     api: &'a Arc<Api>,
     caller: &'a Caller,
-    call: &'a Call,
+    _call: &'a Call,
     requests: Requests,
 ) -> BoxFuture<'a, Result<Answer, EtcdError>> {
     let opened = api.watch(caller, requests.all());
-    Box::pin(opened.map(|opened| {
-        Ok(Answer::parts(opened.map(|it| {
-            it.in_parts(call.share().clone(), REPLY_COPIES_MAX)
-        })))
-    }))
+    Box::pin(opened.map(|opened| Ok(Answer::watch(opened))))
 }
 
 macro_rules! own_routes {

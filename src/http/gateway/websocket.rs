@@ -1,15 +1,16 @@
 //! A call over a WebSocket (P-09): the client's messages are the text of its requests, and each line of the answer is
 //! a message. It ends with the call, and the call with it.
 
+use super::frames::Frames;
 use super::metered::{Collected, Metered};
+use super::parts::LineLength;
 use super::requests::Text;
 use super::{Exchange, failed};
 use crate::api::CallType;
 use crate::http::{Body, Client, text};
 use crate::listen::memory::Call;
 use bytes::Bytes;
-use futures_util::stream::{SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
+use futures_util::StreamExt;
 use http::header::{COOKIE, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
@@ -20,13 +21,13 @@ use hyper_util::rt::TokioIo;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::io::{Join, ReadHalf, Sink, WriteHalf};
+use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::frame::Frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 /// The largest message of a client.
@@ -35,13 +36,13 @@ const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 const BUFFERS_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 /// Requests on streams are small, and the streams many.
 const READ_BUFFER_BYTES: usize = 4 * 1024;
-/// A larger message is sent in several frames, because the write buffer keeps the size of the largest one.
-const FRAME_BYTES: usize = 16 * 1024;
 /// How long a client has to agree that the call is over.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Socket = WebSocketStream<Metered<TokioIo<Upgraded>>>;
-type Sender = tokio::sync::Mutex<SplitSink<Socket, Message>>;
+/// tungstenite only reads. Its own pongs are discarded, because they could enter an open frame.
+type Socket = WebSocketStream<Join<Metered<ReadHalf<TokioIo<Upgraded>>>, Sink>>;
+/// It stays locked while a frame is open.
+type Sender = Mutex<Frames<WriteHalf<TokioIo<Upgraded>>>>;
 
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     let protocol = headers.get(UPGRADE);
@@ -86,52 +87,62 @@ async fn serve(upgrade: OnUpgrade, exchange: Result<Exchange, EtcdError>, call: 
         .max_frame_size(Some(MESSAGE_BYTES_MAX))
         .max_message_size(Some(MESSAGE_BYTES_MAX));
     let (collected, share) = (Collected::default(), call.share().clone());
-    let io = Metered::new(TokioIo::new(io), collected.clone(), share, BUFFERS_BYTES);
-    let socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
-    let (sender, mut messages) = socket.split();
-    let sender = Sender::new(sender);
+    let (reading, writing) = tokio::io::split(TokioIo::new(io));
+    let sender = Sender::new(Frames::new(writing, share.clone()));
+    let reading = Metered::new(reading, collected.clone(), share, BUFFERS_BYTES);
+    let io = tokio::io::join(reading, tokio::io::sink());
+    let mut messages = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
     let (pieces, received) = mpsc::channel(1);
     let ended = tokio::select! {
         ended = receive(&mut messages, &collected, pieces, &sender) => ended,
-        ended = answer(exchange, call, received, &sender) => ended,
+        ended = answer(exchange, call, received, &sender) => ended.map(|()| CloseCode::Normal),
     };
     let code = match ended {
-        Ok(()) => CloseCode::Normal,
+        Ok(code) => code,
         Err(Error::Capacity(_)) => CloseCode::Size,
         Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::OutOfMemory => {
             CloseCode::Again
         }
         Err(_) => CloseCode::Protocol,
     };
-    let close = Message::Close(Some(CloseFrame {
-        code,
-        reason: "".into(),
-    }));
+    let (mut frames, code) = (sender.into_inner(), u16::from(code).to_be_bytes());
     let _client_gone = tokio::time::timeout(CLOSE_TIMEOUT, async {
-        if sender.into_inner().send(close).await.is_ok() {
+        // This fails inside a frame. The client then sees a broken connection, and no truncated message.
+        if frames
+            .send(OpCode::Control(Control::Close), &code)
+            .await
+            .is_ok()
+        {
             while let Some(Ok(Message::Text(_) | Message::Binary(_))) = messages.next().await {}
         }
     })
     .await;
 }
 
-/// Reads on when the call wants no more, to notice that the client goes.
+/// Reads on when the call wants no more, to notice that the client goes. Returns the code to close with.
 async fn receive(
-    messages: &mut SplitStream<Socket>,
+    messages: &mut Socket,
     collected: &Collected,
     pieces: mpsc::Sender<Bytes>,
     sender: &Sender,
-) -> Result<(), Error> {
+) -> Result<CloseCode, Error> {
     while let Some(message) = messages.next().await.transpose()? {
         collected.deduct(&message);
-        if message.is_text() || message.is_binary() {
-            let _not_wanted = pieces.send(message.into_data()).await;
-        } else if message.is_ping() {
-            // Or pongs would pile up for a client that does not read.
-            sender.lock().await.flush().await?;
+        match message {
+            Message::Text(_) | Message::Binary(_) => {
+                let _not_wanted = pieces.send(message.into_data()).await;
+            }
+            Message::Ping(payload) => {
+                let mut frames = sender.lock().await;
+                frames
+                    .send(OpCode::Control(Control::Pong), &payload)
+                    .await?;
+            }
+            Message::Close(Some(close)) => return Ok(close.code),
+            Message::Close(None) | Message::Pong(_) | Message::Frame(_) => {}
         }
     }
-    Ok(())
+    Ok(CloseCode::Normal)
 }
 
 async fn answer(
@@ -140,9 +151,10 @@ async fn answer(
     received: mpsc::Receiver<Bytes>,
     sender: &Sender,
 ) -> Result<(), Error> {
-    let share = call.share().clone();
+    let line_length = LineLength::default();
     let response = match exchange {
-        Ok(exchange) => {
+        Ok(mut exchange) => {
+            exchange.line_length = Some(line_length.clone());
             let pieces = ReceiverStream::new(received).map(Ok);
             let pieces = match exchange.route.kind() {
                 CallType::BidiStream => pieces.boxed(),
@@ -160,25 +172,33 @@ async fn answer(
         }
         Err(error) => failed(&error, call),
     };
-    let mut texts = response.into_body().unbroken();
-    let mut kind = Data::Text;
+    let (mut texts, mut open) = (response.into_body().unbroken(), None);
     while let Some(Ok(frame)) = texts.frame().await
         && let Ok(text) = frame.into_data()
     {
         // A line may come in parts. The body of a unary call has no line end.
         for part in text.split_inclusive(|byte| *byte == b'\n') {
             let ends = part.ends_with(b"\n") || texts.is_end_stream();
-            let mut rest = text.slice_ref(part.trim_ascii_end());
-            loop {
-                let payload = rest.split_to(rest.len().min(FRAME_BYTES));
-                let is_final = ends && rest.is_empty();
-                let frame = Frame::message(payload, OpCode::Data(kind), is_final);
-                sender.lock().await.send(Message::Frame(frame)).await?;
-                share.moved();
-                kind = if is_final { Data::Text } else { Data::Continue };
-                if rest.is_empty() {
-                    break;
+            let part = part.trim_ascii_end();
+            let frames = match &mut open {
+                None => {
+                    let length = if ends {
+                        part.len() as u64
+                    } else {
+                        line_length.get()
+                    };
+                    let frames = open.insert(sender.lock().await);
+                    frames.begin(OpCode::Data(Data::Text), length, part).await?;
+                    frames
                 }
+                Some(frames) => {
+                    frames.append(part).await?;
+                    frames
+                }
+            };
+            if ends {
+                frames.end()?;
+                open = None;
             }
         }
     }

@@ -230,7 +230,12 @@ func (w *watchStream) check(resp *pb.WatchResponse) (problems []string) {
 	if first < seen || (first == seen && !w.partial[resp.WatchId]) {
 		problems = append(problems, fmt.Sprintf(" VIOLATION: watch %d gets revision %d after a message that ended with %d", resp.WatchId, first, seen))
 	}
-	if resp.Header.GetRevision() < last {
+	// rusd keeps the header of a fragment below a revision that continues in the next one.
+	lowest := last
+	if resp.Fragment {
+		lowest--
+	}
+	if resp.Header.GetRevision() < lowest {
 		problems = append(problems, fmt.Sprintf(" VIOLATION: header revision %d below event revision %d", resp.Header.GetRevision(), last))
 	}
 	w.seen[resp.WatchId], w.partial[resp.WatchId] = last, resp.Fragment

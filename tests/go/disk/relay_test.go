@@ -406,6 +406,16 @@ func (l *traffic) awaitAnswers(more int64) {
 	}))
 }
 
+func TestRelayedWatchesHaveNoEarlyHeaderAndOneFramePerMessage_W13(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		c.fill()
+		backlog := h.WriteBacklog(t, c.ctx, c.leader.Conn)
+		backlog.CheckHeaders(c.full.Conn)
+		backlog.CheckFrames(c.full.Server)
+	})
+}
+
 // The old leader may be frozen, and a lease could expire before a ping finds that out.
 func TestRelayedStreamsEndWhenTheLeaderChanges(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {

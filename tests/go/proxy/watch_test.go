@@ -114,6 +114,14 @@ func TestALargeRevisionComesWholeOrInFragments(t *testing.T) {
 	})
 }
 
+func TestNoHeaderRunsAheadOfItsEvents_W13(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		proxy := start(t, "grpc-proxy", member.Addr)
+		h.WriteBacklog(t, member.ctx, member.conn).CheckHeaders(proxy.conn)
+	})
+}
+
 func TestASlowWatcherCostsBoundedMemoryAndDelaysNobody(t *testing.T) {
 	t.Parallel()
 	for _, bin := range h.Size([]string{h.EtcdBin()}, []string{h.EtcdBin(), h.SubjectBin()}) {

@@ -1,6 +1,6 @@
 //! Random streams, watches, commits, stalls, lags and compactions, held against what a watch is promised: the
 //! events of its range and filters from its start on, once, in order, whole revisions at a time, or a
-//! compaction cancel; and no progress report that runs ahead of them.
+//! compaction cancel; and no header that runs ahead of them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -113,7 +113,6 @@ struct World {
     watches: BTreeMap<(u64, i64), Watch>,
     next_id: i64,
     now_ms: u64,
-    batch_revisions: usize,
     limits: SinkLimits,
 }
 
@@ -128,7 +127,6 @@ fn in_range(range: usize, key: &str) -> bool {
 
 impl World {
     fn new(config: HubConfig, limits: SinkLimits) -> Self {
-        let batch_revisions = config.batch_revisions;
         let mut rig = Rig::new(config);
         rig.hub.share_pages(4096);
         for stream in 0..STREAMS {
@@ -139,7 +137,6 @@ impl World {
             watches: BTreeMap::new(),
             next_id: 1,
             now_ms: 0,
-            batch_revisions,
             limits,
         }
     }
@@ -340,13 +337,13 @@ impl World {
             assert_eq!((revision, response.cancel_reason.as_str()), (0, ""));
         } else if !response.events.is_empty() {
             self.check_events(watch, &response, revision);
-        } else if !response.created && !response.canceled {
+        } else if !response.created && !watch.lost {
             assert_eq!(
                 watch.received,
                 self.expected(watch, revision),
-                "w_15: progress runs ahead"
+                "w_13, w_15: progress or a cancellation runs ahead"
             );
-            assert!(watch.start <= revision + 1);
+            assert!(response.canceled || watch.start <= revision + 1);
         }
         let watch = self.watches.get_mut(&(stream, response.watch_id)).unwrap();
         watch.created = true;
@@ -379,11 +376,10 @@ impl World {
         if let Some(after) = expected.get(until) {
             assert!(revision_of(after) > last, "w_12: revision {last} is split");
         }
-        let mut revisions: Vec<_> = events.iter().map(revision_of).collect();
-        revisions.dedup();
-        assert!(
-            revisions.len() <= self.batch_revisions,
-            "w_12: too many revisions"
+        let through_header = self.expected(watch, revision).len();
+        assert_eq!(
+            until, through_header,
+            "w_13: the header {revision} runs ahead"
         );
     }
 

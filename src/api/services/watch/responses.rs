@@ -5,7 +5,7 @@ use super::{Watches, pieces};
 use crate::api::context::TRANSPORT_OVERHEAD_BYTES;
 use crate::api::observe::durations::SendLoop;
 use crate::api::observe::usage::StreamWatches;
-use crate::api::{Answers, Caller, Context, Part, PartMemory};
+use crate::api::{Answers, Caller, Context, Part, PartMemory, TextBytes};
 use crate::listen::memory::Share;
 use futures_core::Stream;
 use rusd_messages::watch::{
@@ -216,8 +216,13 @@ impl Answers<Responses> {
         mut self,
         share: Arc<Share>,
         copies: usize,
+        text_bytes: Option<TextBytes>,
     ) -> impl Stream<Item = Next> + Unpin {
-        self.stream.transport = Some(Transport { share, copies });
+        self.stream.transport = Some(Transport {
+            share,
+            copies,
+            text_bytes,
+        });
         futures_util::stream::poll_fn(move |context| {
             let next = ready!(self.stream.poll_part(context));
             let is_last = matches!(&next, Some(Ok(part)) if part.rest_bytes == 0);

@@ -1,11 +1,12 @@
 //! Sends events that the hub has left in history, a part at a time.
 //!
-//! A revision is one message, and gRPC sends its length first. So the events are read twice from one pinned view: to
-//! measure them, and to send them. The pin holds up compaction, so a client that stops reading loses its stream.
+//! A revision is one message. gRPC and WebSockets send its length first, so the events are read twice from one pinned
+//! view: to measure them, and to send them. The pin holds up compaction, so a client that stops reading loses its
+//! stream.
 
-use super::pieces::event_len;
+use super::pieces::{event_len, mark_fragment};
 use crate::api::reading::{Readers, Step};
-use crate::api::{Caller, Context, Part, PartMemory};
+use crate::api::{Caller, Context, Part, PartMemory, TextBytes};
 use crate::listen::memory::{Reserved, Share, count_evicted_stream};
 use bytes::Bytes;
 use rusd_messages::watch::Unread;
@@ -34,6 +35,17 @@ pub(super) struct Transport {
     pub(super) share: Arc<Share>,
     /// The memory that a part takes there, in multiples of its size.
     pub(super) copies: usize,
+    /// Set if it must know the size of a message's text before the first part.
+    pub(super) text_bytes: Option<TextBytes>,
+}
+
+/// The result of the first pass over the events.
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    encoded: u64,
+    text: u64,
+    /// The memory of the largest part.
+    largest_part: usize,
 }
 
 /// Why the events were not sent.
@@ -120,12 +132,15 @@ impl Job {
         let turn = self.reserve(PART_BYTES).await;
         let mut cursor =
             Cursor::pin(Readers::of(&self.context).views(), unread).ok_or(Failure::Compacted)?;
-        let (mut rest_bytes, largest_bytes) = self.measure(cursor.clone()).await?;
+        let transport = self.transport.as_ref().filter(|_| !fragment);
+        let text_bytes = transport.and_then(|it| it.text_bytes);
+        let sizes = self.measure(cursor.clone(), text_bytes).await?;
+        let mut rest_bytes = sizes.encoded;
         drop(turn);
         while rest_bytes > 0 {
             let slot = tokio::time::timeout(SEND_TIMEOUT, async {
                 let slot = self.sender.reserve().await.ok()?;
-                Some((slot, self.reserve(largest_bytes).await))
+                Some((slot, self.reserve(sizes.largest_part).await))
             });
             let slot = slot
                 .await
@@ -142,20 +157,23 @@ impl Job {
             rest_bytes = left.ok_or_else(|| unavailable("its events have changed"))?;
             let memory = reserved.map_or(PartMemory::Own, PartMemory::Reserved);
             slot.send(match fragment {
-                true => Part::whole(
-                    WatchResponse {
+                true => {
+                    let mut piece = WatchResponse {
                         events,
-                        fragment: rest_bytes > 0,
                         ..head.clone()
-                    },
-                    memory,
-                ),
+                    };
+                    if rest_bytes > 0 {
+                        mark_fragment(&mut piece, cursor.next.main.0);
+                    }
+                    Part::whole(piece, memory)
+                }
                 false => Part {
                     message: WatchResponse {
                         events,
                         ..std::mem::take(&mut head)
                     },
                     rest_bytes,
+                    events_text_bytes: sizes.text,
                     memory,
                 },
             });
@@ -164,19 +182,23 @@ impl Job {
     }
 
     async fn reserve(&self, bytes: usize) -> Option<Reserved> {
-        let Transport { share, copies } = self.transport.clone()?;
+        let Transport { share, copies, .. } = self.transport.clone()?;
         share.hold(bytes * copies).await
     }
 
-    /// The encoded size of all events, and the memory of the largest part.
-    async fn measure(&self, mut cursor: Cursor) -> Result<(u64, usize), Failure> {
-        let (mut all, mut largest) = (0, 0);
+    async fn measure(
+        &self,
+        mut cursor: Cursor,
+        text_bytes: Option<TextBytes>,
+    ) -> Result<Sizes, Failure> {
+        let mut sizes = Sizes::default();
         self.read(move || {
             let events = cursor.next()?;
             let bytes = encoded_bytes(&events);
-            all += bytes as u64;
-            largest = largest.max(bytes + size_of_val(&events[..]));
-            Ok(cursor.is_done().then_some((all, largest)))
+            sizes.encoded += bytes as u64;
+            sizes.text += text_bytes.map_or(0, |of| of(&events));
+            sizes.largest_part = sizes.largest_part.max(bytes + size_of_val(&events[..]));
+            Ok(cursor.is_done().then_some(sizes))
         })
         .await
     }

@@ -124,15 +124,9 @@ impl Watch {
             "the header is behind its events: {response:?}"
         );
         if let Some((_, missed)) = self.next(model) {
-            // Behind events the header may be ahead of them, if they are of the past (W-13).
-            let through = if response.events.is_empty() {
-                revision
-            } else {
-                self.seen
-            };
             assert!(
-                missed.revision > through,
-                "says {through} and lacks {missed:?}"
+                missed.revision > revision,
+                "says {revision} and lacks {missed:?}"
             );
         }
     }
