@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`gateway`] | copies TCP connections to members |
 //! | `service`, `methods`, `reply` | route a gRPC call, count it, and send its response |
-//! | `cluster` | connects to members, calls them, and leaves silent ones |
+//! | `cluster` | connects to the members of one cluster, calls them, and leaves silent ones |
 //! | `wire` | splits a body into gRPC messages |
 //! | `watch` | serves all watchers of a range from one watch, and all watches from shared streams |
 //! | `keep_alive` | merges concurrent renewals of a lease |

@@ -23,6 +23,7 @@ pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 pub const LEASES: &str = "/etcdserverpb.Lease/LeaseLeases";
 pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub const LOCK: &str = "/v3lockpb.Lock/Lock";
 pub(crate) const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
 pub(crate) const HEALTH: &str = "/grpc.health.v1.Health/Check";

@@ -2,19 +2,12 @@
 
 use crate::cluster::{Call, Cluster, Request};
 use crate::methods::{DELETE_RANGE, PUT, RANGE, RANGE_STREAM, TXN};
-use crate::wire;
+use crate::wire::{self, AnyResponse};
 use bytes::Bytes;
 use rusd_proto::etcdserverpb::request_op::Request::RequestRange;
-use rusd_proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use rusd_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
 use std::sync::atomic::{AtomicI64, Ordering};
 use tonic::Status;
-
-/// Any unary response of the KV service.
-#[derive(prost::Message)]
-struct AnyResponse {
-    #[prost(message, optional, tag = "1")]
-    header: Option<ResponseHeader>,
-}
 
 #[derive(Default)]
 pub struct ReadOrder {

@@ -171,8 +171,9 @@ impl Proxy {
                 let response = Box::pin(namespace.lease_call(cluster, &self.grants, &request));
                 return Ok(Source::One(Some(response.await?)));
             }
-            if let methods::LOCK | methods::CAMPAIGN = request.path.as_str() {
-                Box::pin(namespace.warn_of_twin(cluster, &request)).await;
+            if namespace.guards(request.path.as_str()) {
+                let response = Box::pin(namespace.acquire(cluster, request));
+                return Ok(Source::One(Some(response.await?)));
             }
             outward = Some((namespace.clone(), namespace.translate(&mut request)?));
         }

@@ -6,6 +6,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::Message;
 use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb::ResponseHeader;
 use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,13 @@ pub const PREFIX_BYTES: usize = 5;
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a larger one may take to get its share and to arrive.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Any response whose first field is its header.
+#[derive(prost::Message)]
+pub(crate) struct AnyResponse {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+}
 
 pub fn status(error: EtcdError) -> Status {
     Status::new((error.code() as i32).into(), error.to_string())

@@ -1,8 +1,10 @@
 //! The HTTP/2 connections to one member.
 //!
-//! Each thread dials its own, so that a forwarded call wakes no other thread.
+//! Each thread dials its own, so that a forwarded call wakes no other thread. A connection takes calls only while it
+//! belongs to the cluster that the census has chosen.
 
-use super::{BoxError, RETRY_PAUSE, Request};
+use super::census::{Census, Choice};
+use super::{ATTEMPT_TIMEOUT, BoxError, RETRY_PAUSE, Request, identify};
 use crate::{Dial, Io, Pings};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
@@ -11,13 +13,17 @@ use http::uri::{Authority, Parts, Scheme};
 use http::{Method, Uri};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
 
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before an endpoint is dialed again that has answered, but not as a member of the chosen cluster.
+const REJECTED_PAUSE: Duration = Duration::from_secs(1);
+/// How long a connection waits for the first dials of the other endpoints.
+const DECISION_TIMEOUT: Duration = DIAL_TIMEOUT.saturating_add(ATTEMPT_TIMEOUT);
 /// Threads beyond this number share connections.
 const LANES: usize = 64;
 /// What a member may send on one call before the proxy reads it.
@@ -35,6 +41,18 @@ pub struct Dialer {
     pub pings: Option<Pings>,
     /// Notified when a dial has ended.
     pub dialed: Notify,
+    pub(super) census: watch::Sender<Census>,
+}
+
+impl Dialer {
+    /// Changes the census. Only a real change wakes the connections, because failed dials are frequent.
+    pub(super) fn count(&self, change: impl FnOnce(&mut Census)) {
+        self.census.send_if_modified(|census| {
+            let before = census.clone();
+            change(census);
+            *census != before
+        });
+    }
 }
 
 pub struct Member {
@@ -50,7 +68,7 @@ pub struct Member {
 struct Lane {
     connections: Vec<Arc<Connection>>,
     is_dialing: bool,
-    failed_at: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 /// Its lane and each of its calls hold a reference.
@@ -59,6 +77,8 @@ pub struct Connection {
     scheme: Scheme,
     authority: Authority,
     calls_max: usize,
+    /// Set when it is admitted. None if the endpoint has not named its cluster.
+    cluster_id: OnceLock<Option<u64>>,
     is_closed: AtomicBool,
     pub is_heard: AtomicBool,
     driver: AbortHandle,
@@ -111,9 +131,10 @@ impl Member {
         let found = lane.connections.iter().find(|it| it.has_room()).cloned();
         if found.is_none()
             && !lane.is_dialing
-            && lane.failed_at.is_none_or(|at| at.elapsed() >= RETRY_PAUSE)
+            && lane.paused_until.is_none_or(|at| at <= Instant::now())
         {
             lane.is_dialing = true;
+            self.dialer.count(|it| it.dialing(&self.url));
             tokio::spawn(self.clone().connect(index));
         }
         found
@@ -166,7 +187,13 @@ impl Member {
 
     async fn connect(self: Arc<Self>, lane: usize) {
         let dialed = tokio::time::timeout(DIAL_TIMEOUT, self.handshake()).await;
-        let dialed = dialed.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let (dialed, pause) = match dialed.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(connection) => (self.admit(connection).await, REJECTED_PAUSE),
+            Err(error) => {
+                self.vote(None);
+                (Err(error), RETRY_PAUSE)
+            }
+        };
         let was_unreachable = self.is_unreachable.swap(dialed.is_err(), Ordering::Relaxed);
         match (&dialed, was_unreachable) {
             (Err(error), false) => {
@@ -177,9 +204,45 @@ impl Member {
         }
         let mut lane = self.lanes[lane].lock();
         lane.is_dialing = false;
-        lane.failed_at = dialed.is_err().then(Instant::now);
+        lane.paused_until = dialed.is_err().then(|| Instant::now() + pause);
         lane.connections.extend(dialed);
         self.dialer.dialed.notify_waiters();
+    }
+
+    fn vote(&self, cluster_id: Option<u64>) {
+        let mut disagreement = None;
+        self.dialer.count(|census| {
+            disagreement = census
+                .dialed(&self.url, cluster_id)
+                .then(|| census.to_string());
+        });
+        if let Some(disagreement) = disagreement {
+            warn!("{disagreement}");
+        }
+    }
+
+    /// Returns the connection if it belongs to the chosen cluster. It is closed when that is no longer so.
+    async fn admit(&self, connection: Arc<Connection>) -> Result<Arc<Connection>, BoxError> {
+        let named = identify::cluster_id(&connection).await;
+        let id = named.as_ref().ok().copied();
+        self.vote(id);
+        let mut census = self.dialer.census.subscribe();
+        let is_decided = |it: &Census| id.is_none() || it.choice() != Choice::Undecided;
+        let decided = tokio::time::timeout(DECISION_TIMEOUT, census.wait_for(is_decided));
+        if decided
+            .await
+            .is_ok_and(|it| it.is_ok_and(|census| census.admits(id)))
+        {
+            connection.cluster_id.get_or_init(|| id);
+            // Its driver checks it against each later change, and against one that has just been made.
+            self.dialer.census.send_modify(|_| ());
+            return Ok(connection);
+        }
+        connection.driver.abort();
+        Err(match named {
+            Ok(id) => format!("it is in the cluster {id:x}, which the proxy does not serve").into(),
+            Err(error) => format!("it does not name its cluster: {}", error.message()).into(),
+        })
     }
 
     async fn handshake(&self) -> Result<Arc<Connection>, BoxError> {
@@ -208,10 +271,16 @@ impl Member {
                 Scheme::HTTP
             },
             authority: super::authority(&self.url),
+            cluster_id: OnceLock::new(),
             is_closed: AtomicBool::new(false),
             is_heard: AtomicBool::new(false),
-            driver: tokio::spawn(drive(driver, pinger, self.dialer.pings, connection.clone()))
-                .abort_handle(),
+            driver: tokio::spawn(drive(
+                driver,
+                pinger,
+                self.dialer.clone(),
+                connection.clone(),
+            ))
+            .abort_handle(),
         }))
     }
 }
@@ -219,11 +288,18 @@ impl Member {
 async fn drive(
     driver: Driver,
     mut pinger: PingPong,
-    pings: Option<Pings>,
+    dialer: Arc<Dialer>,
     connection: Weak<Connection>,
 ) {
+    let mut census = dialer.census.subscribe();
+    let excluded = census.wait_for(|census| {
+        let id = connection
+            .upgrade()
+            .and_then(|it| it.cluster_id.get().copied());
+        id.is_some_and(|id| census.excludes(id))
+    });
     let silence = async {
-        let Some(pings) = pings else {
+        let Some(pings) = dialer.pings else {
             return std::future::pending().await;
         };
         loop {
@@ -243,6 +319,7 @@ async fn drive(
     tokio::select! {
         biased;
         ended = driver => debug!(?ended, "a connection to an endpoint closed"),
+        _ = excluded => debug!("closed a connection to a cluster that is no longer served"),
         () = silence => warn!("closed a connection to an endpoint that did not answer a ping"),
     }
     if let Some(connection) = connection.upgrade() {

@@ -1,7 +1,9 @@
-//! Sends calls to the reachable members, round-robin.
+//! Sends calls to the reachable members of one cluster, round-robin.
 
 mod call;
+mod census;
 mod failover;
+mod identify;
 mod liveness;
 mod member;
 
@@ -10,6 +12,7 @@ pub use call::{Call, Caller, too_large};
 pub use member::DIAL_TIMEOUT;
 
 use crate::{Dial, Settings, wire};
+use census::Choice;
 use http::uri::Authority;
 use member::{Connection, Dialer, Member};
 use parking_lot::{Mutex, RwLock};
@@ -76,6 +79,7 @@ impl Cluster {
                 dial,
                 pings: settings.pings,
                 dialed: Default::default(),
+                census: Default::default(),
             }),
             receive_bytes_max: settings.receive_bytes_max.unwrap_or(i32::MAX as usize),
         };
@@ -94,6 +98,7 @@ impl Cluster {
     /// Open calls to a removed endpoint continue.
     pub fn set_endpoints(&self, urls: &[String]) {
         let mut members = self.members.write();
+        self.dialer.count(|it| it.set_endpoints(urls));
         let member = |url: &String| {
             let known = members.iter().find(|it| it.url == *url).cloned();
             known.unwrap_or_else(|| Arc::new(Member::new(url.clone(), self.dialer.clone())))
@@ -130,16 +135,25 @@ impl Cluster {
             let connection = self.connection(round);
             let is_patient = round.failure.lock().is_none();
             let is_awaited = |(_, it): (_, &Arc<Member>)| is_patient || !it.is_unreachable();
-            if connection.is_some() || !round.untried(&self.members.read()).any(is_awaited) {
+            if connection.is_some()
+                || self.tie().is_some()
+                || !round.untried(&self.members.read()).any(is_awaited)
+            {
                 return connection;
             }
             let _dial_again = tokio::time::timeout(RETRY_PAUSE, news).await;
         }
     }
 
+    /// The error of all calls, while no cluster has more endpoints than each other one.
+    fn tie(&self) -> Option<Status> {
+        let census = self.dialer.census.borrow();
+        (census.choice() == Choice::Tie).then(|| Status::unavailable(census.to_string()))
+    }
+
     /// The error of a round that no member has answered. The refusal of a learner counts only if all are learners.
     fn failure(&self, round: &Round) -> Status {
-        let failure = round.failure.lock().clone();
+        let failure = self.tie().or_else(|| round.failure.lock().clone());
         failure.unwrap_or_else(|| match round.untried(&self.members.read()).next() {
             Some(_) => Status::unavailable(NO_CONNECTION),
             None => wire::status(EtcdError::LearnerUnsupported),

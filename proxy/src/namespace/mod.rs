@@ -24,7 +24,7 @@ const WITHOUT_KEYS: [&str; 11] = [
     "/etcdserverpb.Maintenance/Hash",
     "/etcdserverpb.Maintenance/HashKV",
     "/etcdserverpb.Maintenance/MoveLeader",
-    "/etcdserverpb.Maintenance/Status",
+    methods::STATUS,
     "/etcdserverpb.Auth",
     "/etcdserverpb.Cluster",
     "/grpc.health.v1.Health",

@@ -48,7 +48,7 @@ pub async fn run(feed: Arc<Feed>, mut first: Option<Upstream>) {
         if error.message() == REPLACED
             && let Some(times) = WARNED.due(REPLACED, 1)
         {
-            tracing::warn!(times, "{REPLACED}, or --endpoints names two clusters");
+            tracing::warn!(times, "{REPLACED}");
         }
         feed.update(|it| it.reset(&error));
         feed.history.send_replace(None);

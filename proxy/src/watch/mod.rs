@@ -24,7 +24,7 @@ mod stream;
 mod subscribers;
 mod upstream;
 
-pub use access::denial;
+pub use access::{denial, is_temporary};
 
 use crate::cluster::{Caller, Cluster};
 use crate::namespace::Namespace;

@@ -1,9 +1,9 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -21,8 +21,8 @@ import (
 
 func TestCallsMoveOnFromAFrozenOrKilledMember(t *testing.T) {
 	beforeEach(t, func(t *testing.T, bin string) {
-		// Members of two clusters: the revision shows which one has answered.
-		live, victim := startMember(t, bin), startMember(t, bin)
+		// The revision shows which one has answered.
+		live, victim := startTwin(t, bin), startTwin(t, bin)
 		revision := live.put("k", "")
 		proxy := start(t, "grpc-proxy", live.Addr+","+victim.Addr)
 		renewals := h.Need(pb.NewLeaseClient(proxy.conn).LeaseKeepAlive(proxy.ctx))(t)
@@ -146,10 +146,18 @@ func TestTheListOfProxiesOutlastsTheMembers(t *testing.T) {
 	equal(t, listed(), 2)
 }
 
-// failingMember starts a mock that answers every call with an error. It returns its address and its count of calls.
-func failingMember(t *testing.T, answer func(context.Context) error) (string, *atomic.Int64) {
+// failingMember starts a mock that names the cluster of a member, and answers every other call with an error.
+// It returns its address and its count of those calls.
+func failingMember(t *testing.T, member client, answer func(context.Context) error) (string, *atomic.Int64) {
 	listener, calls := h.Need(net.Listen("tcp", freeAddr()))(t), new(atomic.Int64)
+	header := h.Need(pb.NewMaintenanceClient(member.conn).Status(member.ctx, &pb.StatusRequest{}))(t).Header
 	mock := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, call grpc.ServerStream) error {
+		var first pb.WatchRequest
+		if method, _ := grpc.MethodFromServerStream(call); method == pb.Watch_Watch_FullMethodName && call.RecvMsg(&first) == nil {
+			if create := first.GetCreateRequest(); bytes.Equal(create.GetKey(), create.GetRangeEnd()) {
+				return call.SendMsg(&pb.WatchResponse{Header: header, Created: true, Canceled: true})
+			}
+		}
 		calls.Add(1)
 		return answer(call.Context())
 	}))
@@ -160,7 +168,7 @@ func failingMember(t *testing.T, answer func(context.Context) error) (string, *a
 
 // besideAFailingMember starts a proxy, and waits until it uses both the member and such a mock.
 func besideAFailingMember(t *testing.T, member client, answer func(context.Context) error) client {
-	mock, calls := failingMember(t, answer)
+	mock, calls := failingMember(t, member, answer)
 	proxy := start(t, "grpc-proxy", member.Addr+","+mock)
 	await(t, "true", func() any {
 		_, err := proxy.kv().Range(proxy.with("hasleader", "true").ctx, &pb.RangeRequest{Key: []byte("k")})
@@ -202,41 +210,6 @@ func TestAMemberWithoutALeaderIsAvoided(t *testing.T) {
 	}))
 }
 
-func TestAWatchNeverContinuesOnAnotherCluster(t *testing.T) {
-	t.Parallel()
-	own, other := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())
-	toOwn, toOther := newLink(t, own.Addr), newLink(t, "")
-	proxy := start(t, "grpc-proxy", toOwn.addr+","+toOther.addr)
-	events := proxy.watch(prefix("/k/"))
-	other.put("/k/", "foreign")
-	toOther.cut(other.Addr)
-	// A reconnect takes two calls, which go to different endpoints. The reads vary which one is first.
-	await(t, "true", func() any {
-		toOwn.cut(own.Addr)
-		for range rand.N(4) {
-			proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k")})
-		}
-		time.Sleep(200 * time.Millisecond)
-		return strings.Contains(proxy.LogTail(20), "names two clusters")
-	})
-	contains(t, errorOf(events.Recv()), "the cluster was replaced")
-}
-
-func TestAnotherClusterAdmitsNobodyToAWatch(t *testing.T) {
-	t.Parallel()
-	own, other, toOther := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin()), newLink(t, "")
-	h.Connect(t, own.Server, "").EnableAuth(t)
-	proxy := start(t, "grpc-proxy", own.Addr+","+toOther.addr)
-	proxy.as("root").watch(prefix("/k/"))
-	toOther.cut(other.Addr)
-	read := func() any { return errorOf(proxy.kv().Range(proxy.ctx, &pb.RangeRequest{Key: []byte("k")})) == nil }
-	// The watcher's check comes after a call to each of the endpoints.
-	for _, isOfOther := range []string{"true", "false"} {
-		await(t, isOfOther, read)
-		contains(t, proxy.watch().create(prefix("/k/")), "user name is empty")
-	}
-}
-
 func TestWatchesDoNotAllReconnectAtOnce(t *testing.T) {
 	t.Parallel()
 	member := startMember(t, h.SubjectBin())
@@ -247,7 +220,7 @@ func TestWatchesDoNotAllReconnectAtOnce(t *testing.T) {
 		equal(t, events.create(prefix(fmt.Sprint(i, "/"))), "")
 	}
 	var ended atomic.Int64
-	slow, calls := failingMember(t, func(call context.Context) error {
+	slow, calls := failingMember(t, member, func(call context.Context) error {
 		<-call.Done()
 		ended.Add(1)
 		return call.Err()

@@ -185,8 +185,8 @@ func TestAutoSyncLimitsAndLogging(t *testing.T) {
 
 func TestOrderedReadsSkipAMemberThatIsBehind(t *testing.T) {
 	t.Parallel()
-	// A member of another cluster stands in for one that lags.
-	ahead, behind := startMember(t, h.SubjectBin()), startMember(t, h.SubjectBin())
+	// A twin stands in for one that lags.
+	ahead, behind := startTwin(t, h.SubjectBin()), startTwin(t, h.SubjectBin())
 	revision := ahead.put("k", "")
 	proxy := start(t, "grpc-proxy", ahead.Addr+","+behind.Addr, "--experimental-serializable-ordering")
 	read := func(serializable bool) int64 {

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -71,40 +70,4 @@ func TestANamespaceCannotBeLeft(t *testing.T) {
 		contains(t, proxy.conn.Invoke(ctx, "/rusdpb.Usage/Sizes", &pb.StatusRequest{}, &pb.StatusRequest{}), "--namespace does not serve")
 		equal(t, outside.Keys(t, 0), before)
 	})
-}
-
-func TestALockIsSharedWithEtcdsProxyOrWarnedOf(t *testing.T) {
-	t.Parallel()
-	member := startMember(t, h.SubjectBin())
-	process := h.Need(h.StartProxy(h.EtcdBin(), "grpc-proxy", "--namespace=ns/", "--endpoints="+member.Addr))(t)
-	defer process.Close()
-	theirs, ctx, name := connect(t, process), member.ctx, []byte("job")
-	bare := start(t, "grpc-proxy", member.Addr, "--namespace=ns/", "--namespace-locks=false")
-	prefixed := start(t, "grpc-proxy", member.Addr, "--namespace=ns/")
-	for id := range int64(3) {
-		h.Need(pb.NewLeaseClient(member.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id + 1, TTL: 600}))(t)
-	}
-	take := func(c client, name []byte, lease int64) string {
-		held, err := lock.NewLockClient(c.conn).Lock(ctx, &lock.LockRequest{Name: name, Lease: lease})
-		return fmt.Sprint(string(held.GetKey()), " ", err)
-	}
-	equal(t, take(theirs, name, 1), "job/1 <nil>")
-
-	const warning = "give --namespace-locks=false"
-	equal(t, take(prefixed, []byte("free"), 2), "free/2 <nil>")
-	equal(t, strings.Contains(prefixed.LogTail(20), warning), false)
-	await(t, "true", func() any {
-		equal(t, take(prefixed, name, 2), "job/2 <nil>")
-		return strings.Contains(prefixed.LogTail(20), warning)
-	})
-
-	waiter := make(chan string, 1)
-	go func() { waiter <- take(bare, name, 3) }()
-	await(t, "1", func() any { return h.Need(member.kv().Range(ctx, &pb.RangeRequest{Key: []byte("job/3")}))(t).Count })
-	equal(t, len(waiter), 0)
-	leader := h.Need(election.NewElectionClient(bare.conn).Leader(ctx, &election.LeaderRequest{Name: name}))(t)
-	equal(t, string(leader.Kv.Key), "job/1")
-	// The holder closes its session after the switch.
-	h.Need(pb.NewLeaseClient(bare.conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 1}))(t)
-	equal(t, <-waiter, "job/3 <nil>")
 }

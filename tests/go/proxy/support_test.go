@@ -58,6 +58,12 @@ func startMember(t *testing.T, bin string, flags ...string) client {
 	return connect(t, s)
 }
 
+// startTwin starts a member whose data is its own, but whose cluster has the ID of every other twin.
+func startTwin(t *testing.T, bin string) client {
+	const peer = "http://127.0.0.1:1"
+	return startMember(t, bin, "--initial-advertise-peer-urls="+peer, "--initial-cluster=m0="+peer)
+}
+
 func start(t *testing.T, command, endpoints string, flags ...string) client {
 	s := h.Need(h.StartProxy(h.SubjectBin(), command, append(flags, "--endpoints="+endpoints)...))(t)
 	t.Cleanup(func() {
