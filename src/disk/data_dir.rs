@@ -4,7 +4,7 @@
 //! <data-dir>/member/
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
 //!   FORMAT     "rusd data format 2"; 3 once the Raft log may be compressed
-//!   RESTORING  empty; only until `rusdutl snapshot restore` has finished
+//!   RESTORING  from the first attempt at a restore until one has finished
 //!   READ_LEASE empty; while a member runs with --read-mode=lease, and after its crash
 //!   wal/       the Raft log (or --wal-dir)
 //!   snap/db/   the storage engine, behind a CURRENT file, and its checkpoint, behind a CHECKPOINT file
@@ -51,9 +51,12 @@ pub enum DataDirError {
     /// An adoption has passed its commit point.
     #[error("the adoption of etcd's data directory {path} is unfinished: {remedy}")]
     Adopting { path: PathBuf, remedy: String },
-    /// `rusdutl` was ended while it filled it.
+    /// A restore was refused, has failed or was interrupted.
     #[error(
-        "the restore into the data directory {path} was not finished: empty the directory, and restore again"
+        "the restore into the data directory {path} was not finished: it is running, was refused or was interrupted. \
+         Restore again. To start without a restore, delete the mark {}, and with it any other files of that restore in \
+         its directory",
+        path.join("member").join(super::layout::UNFINISHED).display()
     )]
     Unfinished { path: PathBuf },
     /// `rusdutl revert` was interrupted after its commit point.
@@ -240,8 +243,16 @@ impl DataDir {
         make_dir(&layout.member)?;
         let lock = lock(&layout.member, path)?;
         set_up(&layout)?;
-        let log = log_dir.map_or_else(|| layout.place(Part::Log), Path::to_owned);
-        let store = layout.place(Part::Store);
+        Self::of_locked(layout, lock, is_new)
+    }
+
+    /// Completes a directory that has its format, and whose lock this process holds.
+    pub(super) fn of_locked(
+        layout: Layout,
+        lock: HeldLock,
+        is_new: bool,
+    ) -> Result<Self, DataDirError> {
+        let (log, store) = (layout.dir(Part::Log), layout.place(Part::Store));
         let sharing = Sharing::begin(&layout);
         for dir in [&log, &store] {
             make_dir(dir)?;

@@ -42,6 +42,7 @@ mod recovery;
 mod rehearsal;
 mod replaced;
 mod restore;
+mod restore_mark;
 mod revert;
 mod sharing;
 mod small_files;

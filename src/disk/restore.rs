@@ -3,11 +3,11 @@
 //! Its log begins behind the state, as that of a member which was sent one. So there are no entries from which another
 //! member could come to the data, and each that joins is sent the state in turn.
 
-use super::data_dir::{io_error, make_dir};
 use super::held_lock::HeldLock;
-use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, UNFINISHED_TMP, has_log, names};
+use super::layout::{FORMAT_FILE, LOCK_FILE, Layout, UNFINISHED, UNFINISHED_TMP};
 use super::offline::{Offline, OfflineError};
 use super::plan::{Part, Step};
+use super::restore_mark::{self, UNATTENDED, clear_unstarted_log};
 use super::small_files::Place;
 use super::{DataDir, DataDirError, identity, lineage, migration, own_files};
 use rusd_messages::MemberId;
@@ -17,7 +17,6 @@ use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
-use std::error::Error;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -28,8 +27,6 @@ use std::sync::Arc;
 const ORIGIN: &str = super::small_files::RESTORED_FROM.name;
 /// An empty file in the storage directory, from a restore until the member's first start.
 const UNSTARTED: &str = super::small_files::UNSTARTED.name;
-/// What the mark of an unfinished restore starts with if the server itself has begun it.
-const UNATTENDED: &[u8] = b"--restore-if-empty\n";
 
 /// A data directory while it is filled.
 pub struct Restoring {
@@ -85,97 +82,29 @@ fn unattended_mark(log_dir: Option<&Path>) -> Vec<u8> {
     [UNATTENDED, log_dir.as_encoded_bytes()].concat()
 }
 
-fn write_mark(member: &Path, mark: &[u8]) -> Result<(), DataDirError> {
-    let path = member.join(UNFINISHED);
-    let marked = match mark {
-        // A temporary file would pass for the server's own restore, which a start may discard.
-        [] => File::create_new(&path).and_then(|it| it.sync_all()),
-        text => replace_file(member, UNFINISHED, text),
-    };
-    marked.map_err(|source| io_error("create", &path, source))
-}
-
-/// Whether `member/` has nothing but the mark.
-fn has_failed(member: &Path) -> bool {
-    names(member).is_ok_and(|it| it == [UNFINISHED])
-}
-
-/// Whether this machine has failed, and not the source or a flag. Engines and archives keep only an error's text.
-fn is_io_failure(error: &(dyn Error + 'static)) -> bool {
-    // The log is new, so the source cannot cause its errors. Their texts lack the system's code.
-    if let Some(OfflineError::Log(_)) = error.downcast_ref() {
-        return true;
-    }
-    let error = error.to_string();
-    let codes = [
-        libc::EIO,
-        libc::ENOSPC,
-        libc::EDQUOT,
-        libc::EMFILE,
-        libc::ENFILE,
-        libc::ENOMEM,
-        // `create_dir_all` reports this if it cannot examine an existing directory.
-        libc::EEXIST,
-    ];
-    // sled's errors have the second form.
-    let texts = codes.map(|it| [format!("(os error {it})"), format!("Os {{ code: {it},")]);
-    texts.iter().flatten().any(|it| error.contains(it))
-}
-
-/// Leaves a directory alone if it has anything else.
-fn mark_if_empty(path: &Path) -> Result<(), OfflineError> {
-    let member = path.join("member");
-    if contents(path)?.iter().all(|it| *it == member) && contents(&member)?.is_empty() {
-        make_dir(&member)?;
-        write_mark(&member, b"")?;
-        let synced = [&member, path]
-            .iter()
-            .try_for_each(|it| File::open(it)?.sync_all());
-        synced.map_err(OfflineError::at(path))?;
-    }
-    Ok(())
-}
-
 /// Marks a new `member/` as unfinished, and then gives it its format. Without the mark, a server would bootstrap an
 /// empty cluster in it.
 fn set_up(layout: &Layout, mark: &[u8]) -> Result<(), DataDirError> {
-    write_mark(&layout.member, mark)?;
+    restore_mark::write(&layout.member, mark)?;
     migration::perform(layout, Step::Prepare)?;
     migration::perform(layout, Step::WriteFormat)
 }
 
-/// Removes all that a restore has made. Others may have added files since it began.
-fn undo(member: &Path, dir: &DataDir) -> Result<(), OfflineError> {
+/// Removes all that a restore has made. Others may have added files since it began. The mark of `rusdutl` stays.
+fn undo(member: &Path, dir: &DataDir, mark: &[u8]) -> Result<(), OfflineError> {
     own_files::clear(&dir.log, Place::Log)?;
-    Ok(own_files::delete(member, Place::Member)?)
-}
-
-/// Removes the log of an interrupted restore. A log on which a member has started is another one: its volume was not
-/// mounted when the restore began.
-fn clear_unstarted_log(dir: &Path) -> Result<(), OfflineError> {
-    if has_log(dir)? && Log::open_read_only(dir)?.incarnation().number > 0 {
-        return Err(OfflineError::NotEmpty("wal-dir", dir.to_owned()));
-    }
-    Ok(own_files::clear(dir, Place::Log)?)
+    Ok(match mark.starts_with(UNATTENDED) {
+        true => own_files::delete(member, Place::Member)?,
+        false => restore_mark::reset(member)?,
+    })
 }
 
 impl Restoring {
-    /// Runs a command that restores into `path`. After an I/O error, no server starts there until a restore succeeds.
-    pub fn guard<E: Into<Box<dyn Error>>>(
-        path: &Path,
-        restore: impl FnOnce() -> Result<(), E>,
-    ) -> Result<(), Box<dyn Error>> {
-        let had_failed = has_failed(&path.join("member"));
-        let outcome = catch_unwind(AssertUnwindSafe(|| restore().map_err(Into::into)));
-        let needs_mark = match &outcome {
-            Ok(Ok(())) => false,
-            Ok(Err(error)) => had_failed || is_io_failure(error.as_ref()),
-            Err(_) => true,
-        };
-        if needs_mark {
-            let _first_error_is_reported = mark_if_empty(path);
-        }
-        outcome.unwrap_or_else(|payload| resume_unwind(payload))
+    /// Keeps a server from starting empty in `path` until a restore succeeds. A directory with data stays as it is.
+    /// Returns the file that does so, if there is one.
+    pub fn mark(path: &Path, log_dir: Option<&Path>) -> Result<Option<PathBuf>, OfflineError> {
+        let layout = Layout::new(path, log_dir);
+        Ok(restore_mark::set(&layout)?.then(|| layout.member.join(UNFINISHED)))
     }
 
     /// Whether no member has ever had data in the directory. Removes what a failed start or an interrupted
@@ -241,15 +170,6 @@ impl Restoring {
         Ok((has(UNFINISHED) || has(UNFINISHED_TMP)) && Self::clear_if_unused(path, log_dir)?)
     }
 
-    /// As [`begin`](Self::begin), but the next start discards this restore if it is interrupted.
-    pub(crate) fn begin_unattended(
-        path: &Path,
-        log_dir: Option<&Path>,
-        options: &EngineOptions,
-    ) -> Result<Self, OfflineError> {
-        Self::begin_marked(path, log_dir, options, &unattended_mark(log_dir))
-    }
-
     /// Converts restored data on which no member has started, if it is in another engine. A script may name
     /// release d290ad7's default engine to the server, and no engine to the restore.
     pub(crate) fn convert(
@@ -288,24 +208,23 @@ impl Restoring {
         stored.write(store).map_err(OfflineError::at(store))
     }
 
-    /// Takes directories that are empty, not there, or only marked by [`guard`](Self::guard).
+    /// Takes directories that are empty, not there, or left by a restore that has not finished.
     pub fn begin(
         path: &Path,
         log_dir: Option<&Path>,
         options: &EngineOptions,
     ) -> Result<Self, OfflineError> {
-        let member = path.join("member");
-        if has_failed(&member) && contents(path)?.len() == 1 {
-            own_files::clear(&member, Place::Member)?;
-        }
-        Self::begin_marked(path, log_dir, options, b"")
+        let layout = Layout::new(path, log_dir);
+        let (lock, mark) = (restore_mark::take(&layout)?, restore_mark::begun(&layout));
+        set_up(&layout, &mark)?;
+        Self::open_engine(path, DataDir::of_locked(layout, lock, true)?, options, mark)
     }
 
-    fn begin_marked(
+    /// Takes directories that are empty or not there. The next start discards this restore if it is interrupted.
+    pub(crate) fn begin_unattended(
         path: &Path,
         log_dir: Option<&Path>,
         options: &EngineOptions,
-        mark: &[u8],
     ) -> Result<Self, OfflineError> {
         for (flag, dir) in [("data-dir", path)]
             .into_iter()
@@ -319,29 +238,38 @@ impl Restoring {
                     **it != path.join("member")
                         || !fs::read_dir(it).is_ok_and(|mut it| it.next().is_none())
                 })
-                .any(|it| mark.is_empty() || !it.ends_with("fixtures"))
+                .any(|it| !it.ends_with("fixtures"))
             {
                 return Err(OfflineError::NotEmpty(flag, dir.to_owned()));
             }
         }
-        let mut was_locked = false;
+        let (mut was_locked, mark) = (false, unattended_mark(log_dir));
         let opened = DataDir::open_with(path, log_dir, |layout| {
             was_locked = true;
-            set_up(layout, mark)
+            set_up(layout, &mark)
         });
         // A full disk can stop this halfway, and the next attempt needs an empty directory.
         let dir = opened.inspect_err(|_| match was_locked {
             true => drop(own_files::delete(&path.join("member"), Place::Member)),
             false => drop(Self::clear_if_unused(path, log_dir)),
         })?;
+        Self::open_engine(path, dir, options, mark)
+    }
+
+    fn open_engine(
+        path: &Path,
+        dir: DataDir,
+        options: &EngineOptions,
+        mark: Vec<u8>,
+    ) -> Result<Self, OfflineError> {
         let path = path.join("member");
         let engines = EngineDir::open(&dir.store, options);
-        let engines = engines.inspect_err(|_| drop(undo(&path, &dir)))?;
+        let engines = engines.inspect_err(|_| drop(undo(&path, &dir, &mark)))?;
         Ok(Self {
             path,
             dir,
             engines,
-            mark: mark.to_vec(),
+            mark,
         })
     }
 
@@ -351,7 +279,7 @@ impl Restoring {
     }
 
     /// The engine has these members, and stands at `applied`: makes all of it durable, and fit to be served.
-    /// After a failure the directories are empty again.
+    /// After a failure the directories have no data.
     pub fn finish(
         self,
         cluster: ClusterId,
@@ -364,9 +292,9 @@ impl Restoring {
         let completed = catch_unwind(AssertUnwindSafe(complete));
         // The mark may be gone already. Without it, data that is partly deleted could pass for a new directory.
         let is_marked =
-            || self.path.join(UNFINISHED).exists() || write_mark(&self.path, &self.mark).is_ok();
+            || self.path.join(UNFINISHED).exists() || restore_mark::write(&self.path, &self.mark).is_ok();
         if !matches!(completed, Ok(Ok(()))) && is_marked() {
-            drop(undo(&self.path, &self.dir));
+            drop(undo(&self.path, &self.dir, &self.mark));
         }
         completed.unwrap_or_else(|payload| resume_unwind(payload))
     }
@@ -399,7 +327,7 @@ impl Restoring {
     pub fn abandon(self) -> Result<(), OfflineError> {
         // A full disk may be why: nobody wants what cannot be written.
         let _closed = self.engine().close();
-        undo(&self.path, &self.dir)
+        undo(&self.path, &self.dir, &self.mark)
     }
 }
 
@@ -407,6 +335,7 @@ impl Restoring {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::disk::layout::has_log;
 
     fn is_refused(path: &Path) -> bool {
         matches!(

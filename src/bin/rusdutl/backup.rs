@@ -1,12 +1,11 @@
 //! `rusdutl backup`: the commands for the archive of a continuous backup. Only `remove` writes to it.
 
-use crate::Result;
+use crate::{Result, mark};
 use crate::cli::{self, Args, flag, switch};
 use crate::output::{size, with_progress};
-use crate::snapshot::{NewCluster, SnapshotFile, data_dir};
+use crate::snapshot::{NewCluster, SnapshotFile};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
-use rusd::disk::Restoring;
 use rusd_archive::{
     Access, Archive, Identities, KeyChange, Location, Point, Provenance, Removal, Restored, Store,
     Target, Window, time,
@@ -124,16 +123,10 @@ fn remove_command() -> Command {
 pub fn run(args: Args<'_>) -> Result {
     let (name, args) = args.0.subcommand().ok_or("a command is missing")?;
     let args = Args(args);
-    let location: Location = args.get::<String>("URL")?.parse()?;
-    let open = || {
-        Store::open(&location, Access::Restore).map(|it| it.with_notice(|text| eprintln!("{text}")))
-    };
     if name == "restore" && args.path("output").is_none() {
-        return Restoring::guard(&data_dir(args)?, || {
-            restore_directory(args, &open()?, &location)
-        });
+        return mark::around(args, || restore_directory(args));
     }
-    let store = open()?;
+    let (store, _) = open_store(args)?;
     match name {
         "restore" => restore_file(args, &store),
         "list" => list(args, &store),
@@ -143,6 +136,12 @@ pub fn run(args: Args<'_>) -> Result {
         "get" => get(args, &store),
         _ => history(args, &store),
     }
+}
+
+fn open_store(args: Args<'_>) -> Result<(Store, Location)> {
+    let location: Location = args.get::<String>("URL")?.parse()?;
+    let store = Store::open(&location, Access::Restore)?;
+    Ok((store.with_notice(|text| eprintln!("{text}")), location))
 }
 
 fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
@@ -216,7 +215,8 @@ fn restore_file(args: Args<'_>, store: &Store) -> Result {
     })
 }
 
-fn restore_directory(args: Args<'_>, store: &Store, location: &Location) -> Result {
+fn restore_directory(args: Args<'_>) -> Result {
+    let (store, location) = &open_store(args)?;
     let (cluster, (target, timeline)) = (NewCluster::of(args)?, target(args)?);
     let is_relative = args
         .optional::<String>("to-time")

@@ -9,6 +9,7 @@ mod backup;
 mod cli;
 mod directory;
 mod events;
+mod mark;
 mod output;
 mod quota;
 mod revert;
@@ -36,7 +37,12 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 fn main() -> ExitCode {
     rusd::process::make_files_private();
     print_fatal_errors();
-    let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| {
+        if error.use_stderr() {
+            mark::after_usage_error(std::env::args_os());
+        }
+        error.exit()
+    });
     match panic::catch_unwind(AssertUnwindSafe(|| run(Args(&matches)))) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {

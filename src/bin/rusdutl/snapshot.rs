@@ -4,7 +4,7 @@ use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::quota::Need;
 use crate::source::{HashCheck, Source, at};
-use crate::{Result, events};
+use crate::{Result, events, mark};
 use rusd::config::InitialCluster;
 use rusd::disk::Restoring;
 use rusd_backup::{Checksum, Export, Image, Status, refound, snapshot_of};
@@ -67,7 +67,7 @@ pub fn data_dir(args: Args<'_>) -> Result<PathBuf> {
 }
 
 pub fn restore(args: Args<'_>) -> Result {
-    Restoring::guard(&data_dir(args)?, || restore_source(args))
+    mark::around(args, || restore_source(args))
 }
 
 fn restore_source(args: Args<'_>) -> Result {

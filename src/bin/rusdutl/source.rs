@@ -94,7 +94,8 @@ impl<'a> Source<'a> {
     pub fn load(&self, engine: Arc<dyn Engine>, scratch: &Path) -> Result<StateMachine> {
         match self {
             Self::Rusd(stopped) => {
-                let dir = scratch_dir(scratch)?;
+                // By this name, the next restore recognizes what a killed one has left.
+                let dir = TempDir::with_prefix_in("rusd-replay-", scratch).map_err(at(scratch))?;
                 let machine =
                     with_progress("reading", None, |_| stopped.load(&engine, dir.path()))?;
                 warn_of_lost_writes(stopped, &machine);

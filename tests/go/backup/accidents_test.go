@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,7 +18,7 @@ import (
 	h "rusd/tests/harness"
 )
 
-func TestDamagedSnapshotsAreRefusedAndLeaveNothing(t *testing.T) {
+func TestDamagedSnapshotsAreRefusedAndLeaveOnlyAMark(t *testing.T) {
 	m := rusd.start(t, "")
 	m.WriteHistory(t)
 	whole := h.Need(os.ReadFile(m.save(t)))(t)
@@ -45,7 +46,7 @@ func TestDamagedSnapshotsAreRefusedAndLeaveNothing(t *testing.T) {
 	} {
 		h.Check(t, os.WriteFile(file, c.bytes, 0o600))
 		refused(t, c.reason, "snapshot", "restore", file, "--data-dir", dir, "--skip-hash-check="+c.skipped)
-		equal(t, "files left", len(h.Need(os.ReadDir(dir))(t)), 0)
+		equal(t, "files left", strings.Join(h.Need(fs.Glob(os.DirFS(dir), "*/*"))(t), " "), "member/LOCK member/RESTORING")
 	}
 	refused(t, "does not match", "snapshot", "status", file)
 	h.Check(t, os.WriteFile(file, image, 0o600))
@@ -111,8 +112,8 @@ func TestASaveThatIsKilledHarmsNobody(t *testing.T) {
 	equal(t, "state", rusd.start(t, m.Dir).State(t), want)
 }
 
-func TestARestoreThatIsKilledIsNotServed(t *testing.T) {
-	source, _ := crashed(t, etcd)
+func TestARestoreThatIsKilledIsNotServedAndCanBeRepeated(t *testing.T) {
+	source, want := crashed(t, etcd)
 	// The restore waits for ever to open this, with the backend loaded and the log to come.
 	h.Check(t, syscall.Mkfifo(source+"/member/wal/0.wal", 0o600))
 	dir := t.TempDir()
@@ -126,6 +127,9 @@ func TestARestoreThatIsKilledIsNotServed(t *testing.T) {
 	cmd.Wait()
 	s := rusd.launch(t, dir)
 	equal(t, "exit code", h.Need(s.AwaitEnd(h.Patience))(t), 1)
-	equal(t, s.LogTail(5), strings.Contains(s.LogTail(5), "restore again"), true)
+	equal(t, s.LogTail(5), strings.Contains(s.LogTail(5), "Restore again"), true)
 	refused(t, "was not finished", "check", "--data-dir", dir+"/data")
+	h.Check(t, os.Remove(source+"/member/wal/0.wal"))
+	run(t, rusd.tool, "snapshot", "restore", source, "--data-dir", dir+"/data", "--bump-revision=0")
+	equal(t, "state", rusd.start(t, dir).State(t), want)
 }

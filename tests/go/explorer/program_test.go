@@ -21,7 +21,7 @@ type program struct {
 	argv []string
 	// reads is a directory that it must never change. writes is one that it must not change if it refuses.
 	reads, writes string
-	// isFresh says that writes is a new directory, which the operator empties if a second attempt asks for that.
+	// isFresh says that writes is the new directory of a restore.
 	isFresh bool
 	// original is the fingerprint of writes before an interrupted attempt. A refusal may clean up after that attempt.
 	original checksums
@@ -82,7 +82,8 @@ func (w *world) operate(t turn, p program) result {
 		}
 	}
 	r := w.run(p)
-	if manner == "interrupted" && p.isFresh && !r.ok() {
+	// The interrupted restore may have finished its work.
+	if manner == "interrupted" && p.isFresh && !r.ok() && !isMarked(p.writes) {
 		h.Check(w.t, os.RemoveAll(p.writes))
 		r = w.run(p)
 	}
@@ -91,6 +92,11 @@ func (w *world) operate(t turn, p program) result {
 	}
 	w.logf("%s, %s: %.300s", p.name, manner, r)
 	return r
+}
+
+func isMarked(dir string) bool {
+	_, err := os.Stat(dir + "/member/RESTORING")
+	return err == nil
 }
 
 // run runs a program, and checks what holds for all of them.
@@ -128,9 +134,14 @@ func (w *world) run(p program) result {
 		if strings.Contains(r.stderr, "no space left") {
 			written = written.withEnginesOf(p.writes)
 		}
-		// After an I/O error, a restore marks its directory with this empty file.
-		if sum, isMarked := fingerprint(p.writes)["member/RESTORING"]; isMarked && p.isFresh && strings.Contains(r.stderr, "(os error") {
-			written["member/RESTORING"] = sum
+		// A refused restore marks a directory without data with this empty file.
+		if sum, exists := fingerprint(p.writes)["member/RESTORING"]; exists && p.isFresh && sum == 0 {
+			if len(written) == 0 {
+				written["member/RESTORING"] = sum
+			}
+			if p.original != nil && len(p.original) == 0 {
+				p.original = checksums{"member/RESTORING": sum}
+			}
 		}
 		hasCleanedUp := p.original != nil && p.original.changes(p.writes) == ""
 		if changes := written.changes(p.writes); changes != "" && !hasCleanedUp {

@@ -369,15 +369,13 @@ func (l *lab) restore(command, source string) bool {
 		"--name=m0", "--initial-cluster=m0="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
 }
 
-// What a failed restore leaves is refused or complete, unless it was killed before it began to create the storage.
+// What a failed restore leaves is refused or complete, unless it was killed before it could mark the directory.
+// It can be repeated.
 func isRestored(restores func(*lab) bool) func(*lab, bool) {
 	return func(l *lab, succeeded bool) {
 		if !succeeded {
-			if (l.fault.errno != kill || len(l.glob("member/snap/db/*")) > 0) && l.start() {
+			if (l.fault.errno != kill || len(l.glob("member/RESTORING"))+len(l.glob("member/snap")) > 0) && l.start() {
 				return
-			}
-			if l.fault.errno == kill {
-				h.Check(l, os.RemoveAll(l.subject().DataDir()))
 			}
 			l.require(restores(l), "the second attempt fails")
 		}
