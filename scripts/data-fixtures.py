@@ -248,7 +248,8 @@ def make_backup(binary: str, archive: Path) -> None:
         if os.environ.get("SECOND") == "restored":
             shutil.rmtree(member.data)
             identity = [it for it in member.command if it.startswith(("--name", "--data-dir", "--initial"))]
-            subprocess.run([f"{binary}utl", "backup", "restore", f"file://{directory}/archive", *identity], check=True)
+            restore = [f"{binary}utl", "backup", "restore", f"file://{directory}/archive", "--bump-revision=0"]
+            subprocess.run([*restore, *identity], check=True)
         elif os.environ.get("SECOND") == "forked":
             shutil.copytree(member.data, directory / "copy")
             with member.running(*flags, f"--data-dir={directory / 'copy'}"):

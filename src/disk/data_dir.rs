@@ -54,8 +54,7 @@ pub enum DataDirError {
     /// A restore was refused, has failed or was interrupted.
     #[error(
         "the restore into the data directory {path} was not finished: it is running, was refused or was interrupted. \
-         Restore again. To start without a restore, delete the mark {}, and with it any other files of that restore in \
-         its directory",
+         Restore again. To start without a restore, delete {}",
         path.join("member").join(super::layout::UNFINISHED).display()
     )]
     Unfinished { path: PathBuf },

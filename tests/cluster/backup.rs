@@ -216,7 +216,7 @@ async fn assert_restores(url: &str, states: Vec<(i64, String)>) {
             format!("--to-revision={revision}"),
             format!("--data-dir={}", data.display()),
         ];
-        tool(&["restore", url, &flags[0], &flags[1]]).unwrap();
+        tool(&["restore", url, &flags[0], &flags[1], "--bump-revision=0"]).unwrap();
         let server = Server::start(&data, &Options::default());
         assert_eq!(
             state(server.client().await, 0).await.unwrap(),
@@ -464,6 +464,40 @@ async fn a_forced_cluster_starts_a_new_timeline_and_so_does_a_restored_one() {
     let restored = Server::start(&data, &Options::args(&[QUICK[0], &flag]));
     assert_eq!(archived(&url, 3, put(&restored, "other key", "v").await), 3);
     assert_eq!(tool(&["get", &url, "k"]).unwrap(), "k\nof two\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_restore_from_an_archive_passes_the_revisions_of_the_first() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    let url = url(&path("archive"));
+    let options = Options::args(&[QUICK[0], &format!("--backup-url={url}")]);
+    let server = Server::start(&path("original"), &options);
+    let point = put(&server, "k", "original").await;
+    archived(&url, 1, point);
+    drop(server);
+    let bump = |name: &str, token: &str, others: &str| {
+        let flags = [
+            format!("--data-dir={}", path(name).display()),
+            format!("--initial-cluster-token={token}"),
+            format!("--initial-cluster=default=http://localhost:2380{others}"),
+        ];
+        let command = ["restore", &url, "--timeline=1", "-wjson"];
+        let said = tool(&[&command[..], &flags.each_ref().map(String::as_str)].concat());
+        let said: serde_json::Value = serde_json::from_str(&said.unwrap()).unwrap();
+        said["revisionBump"].as_i64().unwrap() / 1_000_000_000
+    };
+    let second = ",second=http://localhost:1";
+    assert_eq!(bump("first", "one", second), 1);
+    // Forcing keeps the cluster's ID, and lets this member upload without the other.
+    let mut forced = options.clone();
+    forced.args.push("--force-new-cluster".to_owned());
+    let server = Server::start(&path("first"), &forced);
+    assert_eq!(archived(&url, 2, put(&server, "k", "restored").await), 2);
+    drop(server);
+    assert_eq!(bump("late member", "one", second), 1);
+    assert_eq!(bump("next cluster", "two", second), 2);
+    assert_eq!(bump("single member", "one", ""), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

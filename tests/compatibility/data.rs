@@ -373,10 +373,8 @@ async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
     let tool = Path::new(crate::support::binary()).with_file_name("rusdutl");
     let (tool, key) = (tool.to_str().unwrap(), "--backup-identity=key.txt");
     run(tool, &[&["backup", "verify", &url, key], flags].concat());
-    run(
-        tool,
-        &[&["backup", "restore", &url, key, "--data-dir=new"], flags].concat(),
-    );
+    let restore = ["backup", "restore", &url, key, "--data-dir=new"];
+    run(tool, &[&restore[..], &["--bump-revision=0"], flags].concat());
     let server = Server::start(&directory.path().join("new"), &Options::default());
     let (found, _) = contents(&mut login(&server, "root").await).await;
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();

@@ -12,6 +12,7 @@ mod failing_disk;
 mod fairness;
 mod herds;
 mod process;
+mod restore;
 mod small_files;
 #[path = "../support/mod.rs"]
 mod support;

@@ -237,7 +237,8 @@ fn restore_directory(args: Args<'_>) -> Result {
         provenance.note_archive(Provenance::archive_id(location));
         dir.note_origin(restored.claim.cluster)?;
         dir.note_provenance(provenance)?;
-        Ok(restored.machine)
+        let discarded = cluster.discards(&archive, restored.point.revision)?;
+        Ok((restored.machine, discarded))
     })
 }
 

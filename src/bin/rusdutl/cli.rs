@@ -177,9 +177,9 @@ pub fn restore_flags() -> [Arg; 10] {
         .value_parser(str::parse::<Urls>),
         flag(
             "bump-revision",
-            "Increase the revision by this amount; needs --mark-compacted",
+            "Increase the revision by this amount; needs --mark-compacted; 0 keeps the revision and the history \
+             [default: 1000000000 with --mark-compacted, or a multiple that passes the archive's revisions]",
         )
-        .default_value("0")
         .value_parser(unsigned),
         switch("mark-compacted", "Mark the bumped revision as compacted"),
         flag("initial-memory-map-size", "No effect: no file is mapped")

@@ -6,6 +6,7 @@
 #![deny(unsafe_code)]
 
 mod backup;
+mod bump;
 mod cli;
 mod directory;
 mod events;

@@ -1,5 +1,6 @@
 //! The commands that read a snapshot, or a data directory as if it were one.
 
+use crate::bump::{self, Bump};
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::quota::Need;
@@ -7,6 +8,7 @@ use crate::source::{HashCheck, Source, at};
 use crate::{Result, events, mark};
 use rusd::config::InitialCluster;
 use rusd::disk::Restoring;
+use rusd_archive::Archive;
 use rusd_backup::{Checksum, Export, Image, Status, refound, snapshot_of};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
@@ -22,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 const HASH: [&str; 3] = ["hash", "hash", "Hash"];
 const REVISION: [&str; 3] = ["revision", "revision", "Revision"];
+const BUMP: [&str; 3] = ["revisionBump", "revision bump", "Revision bump"];
 const KEYS: [&str; 3] = ["totalKey", "total keys", "Keys"];
 const SIZE: [&str; 3] = ["totalSize", "total size", "Size"];
 
@@ -78,7 +81,7 @@ fn restore_source(args: Args<'_>) -> Result {
             snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
     cluster.restore(args, args.get::<PathBuf>("SOURCE")?, |dir, scratch| {
-        source.load(dir.engine(), scratch)
+        Ok((source.load(dir.engine(), scratch)?, 0))
     })
 }
 
@@ -87,17 +90,12 @@ pub struct NewCluster {
     members: Vec<Member>,
     cluster: ClusterId,
     own: MemberId,
-    bump: Option<NonZeroU64>,
+    bump: Bump,
 }
 
 impl NewCluster {
     pub fn of(args: Args<'_>) -> Result<Self> {
-        let bump = NonZeroU64::new(*args.get("bump-revision")?);
-        if bump.is_some() != args.is_set("mark-compacted") {
-            // It begins with etcdutl's words.
-            return Err("--mark-compacted required if --revision-bump > 0: --mark-compacted and a --bump-revision above \
-                        0 go together. Give both, or neither".into());
-        }
+        let bump = Bump::of(args)?;
         let (members, cluster, own) = founders(args)?;
         Ok(Self {
             members,
@@ -111,33 +109,36 @@ impl NewCluster {
         self.members.len() == 1
     }
 
-    /// Creates this member's data directory. `load` fills its engine, and may use the directory that it is given.
+    /// How many revisions of an archive the bump must pass, if `revision` is restored.
+    pub fn discards(&self, archive: &Archive<'_>, revision: i64) -> Result<u64> {
+        let forming = (!self.is_single()).then_some(self.cluster);
+        match self.bump {
+            Bump::Default => bump::discarded(archive, revision, forming),
+            Bump::Given(_) => Ok(0),
+        }
+    }
+
+    /// Creates this member's data directory. `load` fills its engine, and may use the directory that it is given. It
+    /// also returns how many revisions are known to have followed that state.
     pub fn restore(
-        self,
+        &self,
         args: Args<'_>,
         source: &Path,
-        load: impl FnOnce(&Restoring, &Path) -> Result<StateMachine>,
+        load: impl FnOnce(&Restoring, &Path) -> Result<(StateMachine, u64)>,
     ) -> Result {
-        let Self {
-            members,
-            cluster,
-            own,
-            bump,
-        } = self;
+        let (members, cluster, own) = (self.members.clone(), self.cluster, self.own);
         let (path, wal_dir) = (&data_dir(args)?, args.path("wal-dir"));
         let options = EngineOptions::new(*args.get("storage-engine")?);
         let dir = Restoring::begin(path, wal_dir, &options)?;
         let map_bytes = args.optional("initial-memory-map-size").copied();
         let logged = events::restore_fields(source, path, wal_dir, map_bytes);
         events::info("restoring snapshot", &logged);
-        let filled = load(&dir, &path.join("member")).and_then(|machine| {
+        let filled = load(&dir, &path.join("member")).and_then(|(machine, discarded)| {
             events::info("Trimming membership information from the backend...", &[]);
-            Ok((
-                machine.sizes().keys,
-                refound(machine, members.clone(), bump)?,
-            ))
+            let (keys, bump) = (machine.sizes().keys, self.bump.amount(discarded));
+            Ok((keys, bump, refound(machine, members.clone(), bump)?))
         });
-        let (keys, standing) = match filled {
+        let (keys, bump, standing) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 // What stays is marked as unfinished.
@@ -160,9 +161,11 @@ impl NewCluster {
             Field::new(KEYS, keys),
             Field::new(["memberId", "member", "Member"], own.to_string()),
             Field::new(["clusterId", "cluster", "Cluster"], cluster.to_string()),
+            Field::new(BUMP, bump.map_or(0, NonZeroU64::get)),
         ];
         let said = format!(
-            "restored {keys} keys at revision {revision} to {path}: member {own} of cluster {cluster}"
+            "restored {keys} keys at revision {revision} to {path}: member {own} of cluster {cluster}\n{}",
+            bump::describe(bump)
         );
         print(args, &fields, Some(said))
     }

@@ -130,6 +130,6 @@ func TestARestoreThatIsKilledIsNotServedAndCanBeRepeated(t *testing.T) {
 	equal(t, s.LogTail(5), strings.Contains(s.LogTail(5), "Restore again"), true)
 	refused(t, "was not finished", "check", "--data-dir", dir+"/data")
 	h.Check(t, os.Remove(source+"/member/wal/0.wal"))
-	run(t, rusd.tool, "snapshot", "restore", source, "--data-dir", dir+"/data", "--bump-revision=0")
+	run(t, rusd.tool, "snapshot", "restore", source, "--data-dir", dir+"/data", keepHistory)
 	equal(t, "state", rusd.start(t, dir).State(t), want)
 }

@@ -54,7 +54,7 @@ func TestACopyFromARunningMemberSaysWhatItLacks(t *testing.T) {
 	run(t, "cp", "-r", store, source)
 	restore := func() (dir, said string) {
 		dir = t.TempDir()
-		cmd := exec.Command(rusd.tool, "snapshot", "restore", source, "--skip-hash-check", "--data-dir", dir+"/data")
+		cmd := exec.Command(rusd.tool, "snapshot", "restore", source, "--skip-hash-check", keepHistory, "--data-dir", dir+"/data")
 		out, err := cmd.CombinedOutput()
 		equal(t, fmt.Sprint("the error of ", string(out)), err, nil)
 		return dir, string(out)

@@ -182,7 +182,7 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	run(t, rusd.tool, "backup", "verify", archive)
 	for revision, want := range states {
 		dir := t.TempDir()
-		run(t, rusd.tool, "backup", "restore", archive, "--data-dir", dir+"/data", "--to-revision", fmt.Sprint(revision))
+		run(t, rusd.tool, "backup", "restore", archive, keepHistory, "--data-dir", dir+"/data", "--to-revision", fmt.Sprint(revision))
 		equal(t, fmt.Sprint("revision ", revision), rusd.start(t, dir).State(t), want)
 	}
 	if faults.laterPages.Load() == 0 || faults.parts.Load() < 2 || faults.bad.Load() < 3 {

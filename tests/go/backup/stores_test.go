@@ -149,7 +149,7 @@ func TestEachCloudTakesExpiresAndRestoresABackup(t *testing.T) {
 			equal(t, "the warning", m.hasLogged(ignoresConditions), name == "without-conditions")
 			m.Kill()
 			dir := t.TempDir()
-			run(t, rusd.tool, "backup", "restore", url, "--data-dir", dir+"/data")
+			run(t, rusd.tool, "backup", "restore", url, keepHistory, "--data-dir", dir+"/data")
 			equal(t, "the restored state", rusd.start(t, dir).State(t), want)
 		})
 	}

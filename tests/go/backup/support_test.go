@@ -21,6 +21,8 @@ import (
 
 var manyKeys = flag.Int("keys", 10_000, "keys in the largest round trip")
 
+const keepHistory = "--bump-revision=0"
+
 // kind is a server with its tool.
 type kind struct{ minor, server, tool string }
 
@@ -117,10 +119,13 @@ func connect(t *testing.T, s *h.Server, user string) member {
 	return member{s, h.Connect(t, s, user)}
 }
 
-// restore returns the directory for start.
+// restore returns the directory for start. It keeps the revision and the history, unless the flags bump them.
 func (k kind) restore(t *testing.T, source string, flags ...string) string {
 	t.Helper()
 	dir := t.TempDir()
+	if k == rusd {
+		flags = append([]string{keepHistory}, flags...)
+	}
 	run(t, k.tool, append([]string{"snapshot", "restore", source, "--data-dir", filepath.Join(dir, "data")}, flags...)...)
 	return dir
 }

@@ -76,11 +76,16 @@ func TestRusdutlLogsWhatEtcdutlLogs(t *testing.T) {
 		{restore, "migrate --target-version 3.7 --data-dir " + dir},
 		{restore, restore},
 		{restore + ".bare"}, {restore + ".wrong"}, {restore + ".missing"}, {restore + " --bump-revision 1"},
+		{restore + " " + keepHistory},
 	} {
 		logs := map[kind]string{}
 		for _, k := range []kind{etcd, rusd} {
 			h.Check(t, os.RemoveAll(dir))
 			for _, command := range commands {
+				// This is rusdutl's default.
+				if k == etcd && command == restore {
+					command += " --bump-revision=1000000000 --mark-compacted"
+				}
 				logs[k] = k.logged(t, strings.Fields(command)...)
 			}
 		}

@@ -119,7 +119,7 @@ func TestAClusterIsRestoredAndGrows_O16(t *testing.T) {
 			}
 			// The third is forgotten, and must not pass for one that has the data.
 			for n, m := range c.Members[:min(size, 2)] {
-				run(t, rusd.tool, "snapshot", "restore", file, "--data-dir", m.DataDir(), "--name", m.Name,
+				run(t, rusd.tool, "snapshot", "restore", file, keepHistory, "--data-dir", m.DataDir(), "--name", m.Name,
 					"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", m.PeerURL,
 					"--storage-engine", map[int][]string{1: {"redb"}, 3: {"store", "sled"}}[size][n])
 			}

@@ -101,7 +101,7 @@ func save(srv *harness.Server, file string) (time.Duration, error) {
 // restoreAndSave returns a value for each of backupRows.
 func restoreAndSave(s subject, tool, seed, dir string) ([]float64, error) {
 	defer os.RemoveAll(dir)
-	restored, toolPeak, err := runTool(tool, "snapshot", "restore", seed, "--data-dir", filepath.Join(dir, "data"))
+	restored, toolPeak, err := runTool(tool, "snapshot", "restore", seed, "--bump-revision=0", "--data-dir", filepath.Join(dir, "data"))
 	if err != nil {
 		return nil, err
 	}

@@ -201,7 +201,7 @@ func (r *scaleRun) snapshot() error {
 	}
 	tool, args := harness.EtcdutlBin(), []string{"snapshot", "restore", file, "--data-dir", r.srv.DataDir()}
 	if engine, isRusd := strings.CutPrefix(r.sub.name, "rusd "); isRusd {
-		tool, args = harness.RusdutlBin(), append(args, "--storage-engine", engine)
+		tool, args = harness.RusdutlBin(), append(args, "--bump-revision=0", "--storage-engine", engine)
 	}
 	syscall.Sync()
 	if took, _, err = runTool(tool, args...); err == nil {

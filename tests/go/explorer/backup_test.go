@@ -117,7 +117,7 @@ func (w *world) restore(t turn) {
 	}
 	dir := w.scratch("restored")
 	defer os.RemoveAll(dir)
-	p := w.backupTool("restore", w.archive.url, append(to.flags, "--data-dir="+dir+"/data")...)
+	p := w.backupTool("restore", w.archive.url, append(to.flags, keepHistory, "--data-dir="+dir+"/data")...)
 	p.writes, p.isFresh = dir+"/data", true
 	if w.operate(t, p).ok() {
 		revision, err := w.inspect(dir)

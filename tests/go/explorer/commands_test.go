@@ -42,7 +42,7 @@ func (w *world) snapshot(t turn) {
 func (w *world) restoreSnapshot(t turn, source, reads string, least int64, isSound bool) {
 	dir := w.scratch("restored")
 	defer os.RemoveAll(dir)
-	p := rusdutl("snapshot restore", source, "--data-dir="+dir+"/data")
+	p := rusdutl("snapshot restore", source, keepHistory, "--data-dir="+dir+"/data")
 	p.reads, p.writes, p.isFresh = reads, dir+"/data", true
 	r := w.operate(t, p)
 	if !r.ok() {

@@ -29,7 +29,7 @@ func (w *world) loseAll(t turn) {
 		m.kill()
 		m.wipe()
 		restore := func(flags ...string) result {
-			p := w.backupTool("restore", w.archive.url, append(flags, w.identityFlags(m)...)...)
+			p := w.backupTool("restore", w.archive.url, append(append(flags, keepHistory), w.identityFlags(m)...)...)
 			p.writes, p.isFresh = m.dataDir, true
 			return w.operate(t, p)
 		}

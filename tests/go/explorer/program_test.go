@@ -14,6 +14,9 @@ import (
 	h "rusd/tests/harness"
 )
 
+// keepHistory lets a restored revision be compared with the model.
+const keepHistory = "--bump-revision=0"
+
 // program is one command line, with what rule 4 says about it.
 type program struct {
 	// name is the command without its arguments, for the kind of a violation.

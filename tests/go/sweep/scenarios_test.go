@@ -365,7 +365,7 @@ func restores(l *lab) bool { return l.restore("snapshot", l.snapshotFile()) }
 
 func (l *lab) restore(command, source string) bool {
 	m := l.subject()
-	return l.rusdutl(command, "restore", source, "--data-dir", m.DataDir(), "--storage-engine", l.engine,
+	return l.rusdutl(command, "restore", source, "--bump-revision=0", "--data-dir", m.DataDir(), "--storage-engine", l.engine,
 		"--name=m0", "--initial-cluster=m0="+m.PeerURL, "--initial-advertise-peer-urls="+m.PeerURL)
 }
 
