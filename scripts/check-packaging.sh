@@ -106,6 +106,9 @@ kill -HUP $!
 eventually journalctl --identifier=rusd --priority=info..info --grep='reloaded the configuration'
 kill $!
 
+echo "the package: it has the hook that guards adopted data"
+[[ -x /usr/share/rusd/purge-guard && -f /etc/dpkg/dpkg.cfg.d/rusd ]]
+
 echo "the package: purging it leaves the data"
 dpkg --no-triggers --purge rusd
 [[ ! -e /etc/rusd && -d /var/lib/rusd/data ]]

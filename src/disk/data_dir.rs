@@ -48,6 +48,13 @@ pub enum DataDirError {
     /// `--adopt-etcd-data` refused it, or failed before it changed etcd's files.
     #[error("cannot adopt etcd's data directory {path}, and its data is unchanged: {reason}")]
     NotAdopted { path: PathBuf, reason: String },
+    /// Another program would delete what rusd writes there.
+    #[error("refusing to write rusd's format into the data directory {path}: {risk}. {remedy}")]
+    Endangered {
+        path: PathBuf,
+        risk: String,
+        remedy: String,
+    },
     /// An adoption has passed its commit point.
     #[error("the adoption of etcd's data directory {path} is unfinished: {remedy}")]
     Adopting { path: PathBuf, remedy: String },
@@ -234,6 +241,9 @@ impl DataDir {
         // A refusal comes before anything is created.
         let (found, _) = layout.inspect()?;
         let is_new = !found.has_format && !found.has_data && !found.needs_old_lock();
+        if is_new {
+            adoption::refuse_deleters(&layout)?;
+        }
         make_dir(path)?;
         if is_new {
             warn_of_guests(path)?;

@@ -216,6 +216,7 @@ impl Restoring {
     ) -> Result<Self, OfflineError> {
         let layout = Layout::new(path, log_dir);
         let (lock, mark) = (restore_mark::take(&layout)?, restore_mark::begun(&layout));
+        super::adoption::refuse_deleters(&layout)?;
         set_up(&layout, &mark)?;
         Self::open_engine(path, DataDir::of_locked(layout, lock, true)?, options, mark)
     }
@@ -291,8 +292,10 @@ impl Restoring {
         // A failed sync of the log is a panic.
         let completed = catch_unwind(AssertUnwindSafe(complete));
         // The mark may be gone already. Without it, data that is partly deleted could pass for a new directory.
-        let is_marked =
-            || self.path.join(UNFINISHED).exists() || restore_mark::write(&self.path, &self.mark).is_ok();
+        let is_marked = || {
+            self.path.join(UNFINISHED).exists()
+                || restore_mark::write(&self.path, &self.mark).is_ok()
+        };
         if !matches!(completed, Ok(Ok(()))) && is_marked() {
             drop(undo(&self.path, &self.dir, &self.mark));
         }

@@ -374,7 +374,10 @@ async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
     let (tool, key) = (tool.to_str().unwrap(), "--backup-identity=key.txt");
     run(tool, &[&["backup", "verify", &url, key], flags].concat());
     let restore = ["backup", "restore", &url, key, "--data-dir=new"];
-    run(tool, &[&restore[..], &["--bump-revision=0"], flags].concat());
+    run(
+        tool,
+        &[&restore[..], &["--bump-revision=0"], flags].concat(),
+    );
     let server = Server::start(&directory.path().join("new"), &Options::default());
     let (found, _) = contents(&mut login(&server, "root").await).await;
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();

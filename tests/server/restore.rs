@@ -92,3 +92,20 @@ async fn a_bump_of_zero_keeps_the_revision_and_the_history() {
     let found = server.client().await.get("k", Some(earlier)).await.unwrap();
     assert_eq!(found.kvs()[0].value(), b"first");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_new_data_is_written_beside_gardeners_files() {
+    let base = tempfile::tempdir().unwrap();
+    let base = base.path();
+    save(base).await;
+    std::fs::write(base.join("safe_guard"), "").unwrap();
+    let error = rusdutl(base, "snapshot restore saved.db --data-dir restored").unwrap_err();
+    assert!(error.contains("etcdbrctl"), "{error}");
+    let mut refused = Server::spawn(&base.join("new.etcd"), &Options::default());
+    refused.wait_for_log("etcdbrctl");
+    assert!(!refused.wait().success());
+    Server::start(&base.join("old"), &Options::default());
+
+    std::fs::remove_file(base.join("safe_guard")).unwrap();
+    Server::start(&base.join("new.etcd"), &Options::default());
+}

@@ -215,14 +215,12 @@ async fn each_file_meets_its_fate_and_those_of_others_stay() {
         assert_fates(2, engine, &forced, &assert_listed(data, engine));
 
         fs::write(base.join("safe_guard"), "").unwrap();
-        let mut server = start(&["--adopt-etcd-data"]);
-        assert!(
-            server
-                .log_so_far()
-                .concat()
-                .contains("safe_guard suggests Gardener's etcdbrctl")
-        );
-        server.stop();
+        let mut refused = Server::spawn(data, &Options::args(&["--adopt-etcd-data"]));
+        refused.wait_for_log("safe_guard suggests Gardener's etcdbrctl");
+        assert!(!refused.wait().success());
+        assert!(data.join("member/snap/db").is_file());
+        fs::remove_file(base.join("safe_guard")).unwrap();
+        start(&["--adopt-etcd-data"]).stop();
         assert_discards_only_its_own(base);
     }
 }

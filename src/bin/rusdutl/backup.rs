@@ -1,9 +1,9 @@
 //! `rusdutl backup`: the commands for the archive of a continuous backup. Only `remove` writes to it.
 
-use crate::{Result, mark};
 use crate::cli::{self, Args, flag, switch};
 use crate::output::{size, with_progress};
 use crate::snapshot::{NewCluster, SnapshotFile};
+use crate::{Result, mark};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
 use rusd_archive::{

@@ -39,7 +39,9 @@ impl Bump {
     /// amount even while the old cluster still extends its archive.
     pub fn amount(self, discarded: u64) -> Option<NonZeroU64> {
         match self {
-            Self::Default => NonZeroU64::new((discarded.saturating_add(STEP / 2) / STEP + 1).saturating_mul(STEP)),
+            Self::Default => NonZeroU64::new(
+                (discarded.saturating_add(STEP / 2) / STEP + 1).saturating_mul(STEP),
+            ),
             Self::Given(amount) => amount,
         }
     }
@@ -49,9 +51,15 @@ impl Bump {
 ///
 /// The timelines of the cluster `forming` do not count: its first members may upload before the last is restored.
 pub fn discarded(archive: &Archive<'_>, revision: i64, forming: Option<ClusterId>) -> Result<u64> {
-    let cluster = |timeline| archive.lines().claim(timeline).map(|it| ClusterId(it.cluster));
+    let cluster = |timeline| {
+        archive
+            .lines()
+            .claim(timeline)
+            .map(|it| ClusterId(it.cluster))
+    };
     let timelines = archive.outline().timelines.keys().copied();
-    let ignored = Vec::from_iter(timelines.filter(|it| forming.is_some() && cluster(*it) == forming));
+    let ignored =
+        Vec::from_iter(timelines.filter(|it| forming.is_some() && cluster(*it) == forming));
     let reached = archive.revision_reached_without(&ignored).map_err(|error| {
         format!("cannot find the archive's highest revision: {error}. Give --bump-revision and --mark-compacted")
     })?;
@@ -76,7 +84,13 @@ mod tests {
     #[test]
     fn the_default_is_stable_and_passes_every_known_revision() {
         let amount = |discarded| Bump::Default.amount(discarded).map_or(0, NonZeroU64::get);
-        for (discarded, steps) in [(0, 1), (7_000_000, 1), (STEP - 9, 2), (STEP + 9, 2), (2 * STEP, 3)] {
+        for (discarded, steps) in [
+            (0, 1),
+            (7_000_000, 1),
+            (STEP - 9, 2),
+            (STEP + 9, 2),
+            (2 * STEP, 3),
+        ] {
             assert_eq!(amount(discarded), steps * STEP, "{discarded}");
         }
         for discarded in [STEP / 2 - 1, STEP / 2, 3 * STEP / 2 - 1] {

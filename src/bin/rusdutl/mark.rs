@@ -44,7 +44,9 @@ fn mark(path: &Path, wal_dir: Option<&Path>) -> Option<String> {
 fn target(line: impl IntoIterator<Item = OsString>) -> Option<(PathBuf, Option<PathBuf>)> {
     let root = cli::command();
     let words = words::normalize(&root, line);
-    let group = words.get(1).filter(|it| *it == "snapshot" || *it == "backup")?;
+    let group = words
+        .get(1)
+        .filter(|it| *it == "snapshot" || *it == "backup")?;
     let other = root.find_subcommand(group)?.find_subcommand(words.get(2)?);
     if other.is_some_and(|it| it.get_name() != "restore") {
         return None;

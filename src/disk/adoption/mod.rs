@@ -7,6 +7,7 @@
 //!   DataDir    they have taken the place of etcd's files                               (plan, switch)
 //! ```
 
+mod deleters;
 pub(crate) mod nearby;
 mod package;
 mod plan;
@@ -17,6 +18,7 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
+pub(super) use deleters::refuse_deleters;
 pub(crate) use package::purge_risk;
 pub(super) use switch::{is_committed, resume};
 
@@ -138,6 +140,7 @@ impl EtcdDir {
 
     /// Reads and verifies all but the keys. It writes nothing.
     pub(crate) fn check(self, settings: Settings) -> Result<Checked, DataDirError> {
+        refuse_deleters(&self.layout)?;
         let places = places(&self.layout);
         info!(path = %self.path().display(), wal_dir = %places.wal.display(), "adopting etcd's data directory");
         for trace in tool_traces(self.path()) {

@@ -5,8 +5,10 @@ use std::path::Path;
 const STATE_DIR: &str = "/var/lib/etcd";
 /// The script that deletes it. It outlives `apt remove`.
 const POSTRM: &str = "/var/lib/dpkg/info/etcd-server.postrm";
+/// The files of rusd's package that make such a purge fail.
+const GUARD: [&str; 2] = ["/etc/dpkg/dpkg.cfg.d/rusd", "/usr/share/rusd/purge-guard"];
 
-/// What a purge would delete of this member, and the remedy.
+/// What an unopposed purge would delete of this member, and the remedy.
 pub(crate) fn purge_risk(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(String, String)> {
     let is_inside = |dir: &&Path| {
         dir.starts_with(STATE_DIR) || dir.canonicalize().is_ok_and(|it| it.starts_with(STATE_DIR))
@@ -16,10 +18,14 @@ pub(crate) fn purge_risk(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(Str
         .chain(wal_dir)
         .find(is_inside)?
         .display();
-    Path::new(POSTRM).exists().then(|| {
+    let exists = |path: &str| Path::new(path).exists();
+    (exists(POSTRM) && !GUARD.into_iter().all(exists)).then(|| {
         (
             format!("purging the package etcd-server would delete rusd's data in {dir}"),
-            format!("Move the data out of {STATE_DIR} first. See \"Debian's etcd package\" in docs/migrate.md"),
+            format!(
+                "Move the data out of {STATE_DIR}, or install rusd's Debian package, which stops that purge. See \
+                 \"Debian's etcd package\" in docs/migrate.md"
+            ),
         )
     })
 }

@@ -2,8 +2,6 @@ package operations
 
 import (
 	"maps"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
@@ -99,40 +97,4 @@ func TestReplacingDebiansEtcd(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestAMemberWarnsOfThePurgeOfEtcdsPackage(t *testing.T) {
-	namespace.Run(t, 0, func(t *testing.T) {
-		const postrm, warning = "/var/lib/dpkg/info/etcd-server.postrm", "purging the package etcd-server"
-		namespace.Mount(t, "/var/lib", 8<<30)
-		h.Check(t, os.MkdirAll("/var/lib/dpkg/info", 0o700))
-		for _, c := range []struct {
-			flag               string
-			isInstalled, warns bool
-		}{
-			{"--data-dir=/var/lib/etcd/a", false, false},
-			{"--data-dir=/var/lib/etcd/a", true, true},
-			{"--wal-dir=/var/lib/etcd/b", true, true},
-			{"--data-dir=/var/lib/etcd2", true, false},
-		} {
-			if c.isInstalled {
-				h.Check(t, os.WriteFile(postrm, nil, 0o700))
-			}
-			m := start(t, "", c.flag)
-			log := func() string { return read(m.LogPath()) }
-			doctor := func() string {
-				report, _ := exec.Command(h.RusdctlBin(), "doctor", "--endpoints", m.Addr).CombinedOutput()
-				return strings.Join(strings.Fields(string(report)), " ")
-			}
-			for _, output := range []func() string{log, doctor} {
-				if c.warns {
-					await(t, warning, output)
-					await(t, "Move the data", output)
-				} else if got := output(); strings.Contains(got, warning) {
-					t.Errorf("%+v: %s", c, got)
-				}
-			}
-			m.Close()
-		}
-	})
 }
