@@ -4,18 +4,20 @@
 //! scratch directory, and the copy is recovered as a start would recover it. Then the rest of the log is applied.
 //!
 //! That includes entries beyond the logged commit index, because a write is acknowledged before a member logs that it
-//! is committed. The price is that a write whose client got no answer may take effect. Whether the member may still
-//! take part in its cluster does not matter here.
+//! is committed. The price is that a write whose client got no answer may take effect. A member that may no longer
+//! take part in its cluster is read too, and the caller learns of that.
 
 use super::data_dir::in_use;
 use super::held_lock::HeldLock;
 use super::layout::{self, LOCK_FILE, Layout};
+use super::missing_writes::{self, MissingWrites};
 use super::offline::{OfflineError, copy_state};
 use super::plan::Part;
 use super::recovery::{self, Opened};
 use super::{DataDir, DataDirError, DiskError, force, open_storage, witness};
 use rusd_raft::LogConfig;
 use rusd_state::StateMachine;
+use rusd_storage::ReadAt;
 use rusd_storage::engine::{Engine, EngineDir, EngineOptions, Replacement, check_room};
 use std::error::Error;
 use std::fs::{self, File, TryLockError};
@@ -34,8 +36,8 @@ pub struct Stopped {
     store: PathBuf,
     has_log: bool,
     is_named_by_storage: bool,
-    damage: OnceLock<String>,
     lost_records: OnceLock<u64>,
+    missing_writes: OnceLock<MissingWrites>,
     _locks: Vec<HeldLock>,
 }
 
@@ -56,8 +58,8 @@ impl Stopped {
                 store: path.to_owned(),
                 root: path.to_owned(),
                 is_named_by_storage,
-                damage: OnceLock::new(),
                 lost_records: OnceLock::new(),
+                missing_writes: OnceLock::new(),
                 _locks: Vec::new(),
             }));
         }
@@ -79,8 +81,8 @@ impl Stopped {
             store: layout.current(Part::Store, &found),
             root: layout.root,
             is_named_by_storage,
-            damage: OnceLock::new(),
             lost_records: OnceLock::new(),
+            missing_writes: OnceLock::new(),
             _locks: locks,
         }))
     }
@@ -100,9 +102,9 @@ impl Stopped {
         self.is_named_by_storage
     }
 
-    /// What is wrong with the storage, if a read without the log has fallen back to its checkpoint.
-    pub fn damage(&self) -> Option<&str> {
-        self.damage.get().map(String::as_str)
+    /// The evidence that the state which was read lacks writes, if there is any.
+    pub fn missing_writes(&self) -> Option<&MissingWrites> {
+        self.missing_writes.get()
     }
 
     /// How many synced records a read has missed at the end of the log, at least.
@@ -135,13 +137,20 @@ impl Stopped {
         };
         let failed = |text| OfflineError::Io(self.root.clone(), io::Error::other(text));
         let recovered = match self.has_log {
-            true => recover(&copy, self).map(|machine| (machine, None)),
-            false => recover_without_log(&copy.store),
+            true => recover(&copy, self),
+            false => recover_without_log(&copy.store).map(|(machine, damage)| {
+                let skipped = missing_writes::in_skipped_log(&self.log, &self.store, &machine);
+                let checkpoint = damage.map(|damage| MissingWrites::Checkpoint {
+                    damage: of_original(damage),
+                    revision: machine.views().peek().revision().0,
+                });
+                (machine, skipped.or(checkpoint))
+            }),
         };
-        let (machine, damage) =
+        let (machine, evidence) =
             recovered.map_err(|error| failed(of_original(error.to_string())))?;
-        if let Some(damage) = damage {
-            self.damage.get_or_init(|| of_original(damage));
+        if let Some(evidence) = evidence {
+            self.missing_writes.get_or_init(|| evidence);
         }
         match machine.applied().0.0 {
             0 if !self.has_log => Err(failed(
@@ -266,7 +275,10 @@ fn recover_without_log(store: &Path) -> Result<(StateMachine, Option<String>), B
     }
 }
 
-fn recover(copy: &DataDir, original: &Stopped) -> Result<StateMachine, Box<dyn Error>> {
+fn recover(
+    copy: &DataDir,
+    original: &Stopped,
+) -> Result<(StateMachine, Option<MissingWrites>), Box<dyn Error>> {
     let options = EngineOptions::new(EngineDir::kind_of(&copy.store)?.unwrap_or_default());
     let mut log = super::log::open_with(LogConfig::new(&copy.log), copy)?;
     if let Err(DiskError::LostEnd { last, synced, .. }) =
@@ -284,5 +296,6 @@ fn recover(copy: &DataDir, original: &Stopped) -> Result<StateMachine, Box<dyn E
         .into());
     }
     force::replay(&log, &mut machine)?;
-    Ok(machine)
+    let evidence = missing_writes::recorded(&log, machine.members());
+    Ok((machine, evidence))
 }

@@ -380,7 +380,7 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
     assert_eq!(history.lines().count(), 3);
     tool(&["verify", &url, &key_flag, &other_flag]).unwrap();
 
-    let data_flag = format!("--data-dir={}", path("refused").display());
+    let data_flag = format!("--data-dir={}", path("without a key").display());
     let error = tool(&["restore", &url, &data_flag]).unwrap_err();
     assert!(error.contains("is encrypted"), "{error}");
     for base in fs::read_dir(path("archive/00000002/base")).unwrap() {

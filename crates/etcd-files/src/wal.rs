@@ -259,6 +259,31 @@ impl Tail {
         }
     }
 
+    /// Reads all files, oldest first.
+    pub fn read_all<S: Source>(
+        machine: &StateMachine,
+        files: &[(String, S)],
+    ) -> Result<Self, BackupError> {
+        let mut tail = Self::behind(machine);
+        for ((name, file), number) in files.iter().zip(1..) {
+            tail.read(name, file, number == files.len())?;
+        }
+        Ok(tail)
+    }
+
+    /// Whether any entry is a put, a delete or a transaction.
+    pub fn has_writes(&self) -> bool {
+        let is_write = |request: InternalRaftRequest| {
+            request.put.is_some() || request.delete_range.is_some() || request.txn.is_some()
+        };
+        let requests = self
+            .entries
+            .iter()
+            .filter_map(|it| request_of(it.clone()).ok());
+        let mut requests = requests.filter_map(|it| InternalRaftRequest::decode(it).ok());
+        requests.any(is_write)
+    }
+
     /// Reads the next file. The last one may end in a write that a crash has torn.
     pub fn read(
         &mut self,

@@ -73,7 +73,10 @@ pub fn describe(amount: Option<NonZeroU64>) -> String {
             "raised the revision by {amount} and compacted the history, so that watchers read again; \
              --bump-revision=0 keeps both"
         ),
-        None => "kept the revision and the history: a client that has seen a later revision can miss changes".to_owned(),
+        None => {
+            "kept the revision and the history: a client that saw a later revision can miss changes"
+                .to_owned()
+        }
     }
 }
 

@@ -141,10 +141,18 @@ pub fn source(help: &'static str) -> [Arg; 4] {
     ]
 }
 
+fn allow_missing_writes() -> Arg {
+    switch(
+        "allow-missing-writes",
+        "Accept a source whose files show that it may lack acknowledged writes",
+    )
+}
+
 fn restore() -> Command {
     Command::new("restore")
         .about("Creates a data directory for a member of a new cluster")
         .args(source(SOURCE))
+        .arg(allow_missing_writes())
         .args(restore_flags())
 }
 
@@ -203,6 +211,7 @@ fn snapshot() -> Command {
                     "Creates a snapshot from a data directory, or converts one for an older etcd",
                 )
                 .args(source(SOURCE))
+                .arg(allow_missing_writes())
                 .arg(file("FILE", "The snapshot file to create"))
                 .arg(target_version("The etcd version that will restore it")),
         ])

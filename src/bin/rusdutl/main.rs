@@ -10,6 +10,7 @@ mod bump;
 mod cli;
 mod directory;
 mod events;
+mod evidence;
 mod mark;
 mod output;
 mod quota;

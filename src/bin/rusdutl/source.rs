@@ -2,14 +2,16 @@
 
 use crate::Result;
 use crate::cli::Args;
+use crate::evidence::Verdict;
 use crate::output::with_progress;
 use rusd::disk::{OfflineError, Stopped};
-use rusd_backup::adoption::{PairError, check_pair};
+use rusd_backup::adoption::{Pair, PairError, check_pair};
 use rusd_backup::wal::Tail;
 use rusd_backup::{BackupError, Image, Progress, Status, digests};
 use rusd_state::StateMachine;
+use rusd_storage::MvccOptions;
+use rusd_storage::ReadAt;
 use rusd_storage::engine::{self, Engine, EngineKind, EngineOptions};
-use rusd_storage::{MvccOptions, ReadAt};
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -32,7 +34,7 @@ pub enum HashCheck {
 }
 
 pub enum Source<'a> {
-    Rusd(Stopped),
+    Rusd(Stopped, Verdict<'a>),
     Etcd(Backend<'a>),
 }
 
@@ -43,6 +45,7 @@ impl<'a> Source<'a> {
         let stopped = args.await_lock(open, |opened| {
             opened.as_ref().is_err_and(OfflineError::is_in_use)
         })?;
+        let verdict = Verdict::of(args, check);
         let without_log = args.is_set("without-log");
         let Some(stopped) = stopped else {
             if without_log {
@@ -52,10 +55,10 @@ impl<'a> Source<'a> {
         };
         if without_log {
             warn_of_missing_log();
-            return Ok(Self::Rusd(stopped.without_log()));
+            return Ok(Self::Rusd(stopped.without_log(), verdict));
         }
         if stopped.has_log() {
-            return Ok(Self::Rusd(stopped));
+            return Ok(Self::Rusd(stopped, verdict));
         }
         let missing = at(stopped.log_dir())(
             "it has no log: if the member had a --wal-dir, give --source-wal-dir; if the log is lost, give \
@@ -79,13 +82,13 @@ impl<'a> Source<'a> {
             eprintln!("Warning: {missing}");
         }
         warn_of_missing_log();
-        Ok(Self::Rusd(stopped))
+        Ok(Self::Rusd(stopped, verdict))
     }
 
     /// Whether it is a member's directory with its log. A copy of the storage alone is passed around like a snapshot.
     pub fn is_of_one_member(&self) -> bool {
         match self {
-            Self::Rusd(stopped) => stopped.has_log() || !stopped.is_named_by_storage(),
+            Self::Rusd(stopped, _) => stopped.has_log() || !stopped.is_named_by_storage(),
             Self::Etcd(backend) => backend.wal.is_some(),
         }
     }
@@ -93,12 +96,13 @@ impl<'a> Source<'a> {
     /// Fills an empty engine. A directory of rusd is copied below `scratch` meanwhile.
     pub fn load(&self, engine: Arc<dyn Engine>, scratch: &Path) -> Result<StateMachine> {
         match self {
-            Self::Rusd(stopped) => {
+            Self::Rusd(stopped, verdict) => {
                 // By this name, the next restore recognizes what a killed one has left.
                 let dir = TempDir::with_prefix_in("rusd-replay-", scratch).map_err(at(scratch))?;
                 let machine =
                     with_progress("reading", None, |_| stopped.load(&engine, dir.path()))?;
-                warn_of_lost_writes(stopped, &machine);
+                warn_of_lost_end(stopped, &machine);
+                verdict.judge(stopped.missing_writes())?;
                 Ok(machine)
             }
             Self::Etcd(backend) => backend.load(engine),
@@ -113,9 +117,10 @@ impl<'a> Source<'a> {
     ) -> Result<T> {
         let dir = scratch_dir(scratch)?;
         let machine = match self {
-            Self::Rusd(stopped) => {
+            Self::Rusd(stopped, verdict) => {
                 let machine = with_progress("reading", None, |_| stopped.read(dir.path()))?;
-                warn_of_lost_writes(stopped, &machine);
+                warn_of_lost_end(stopped, &machine);
+                verdict.judge(stopped.missing_writes())?;
                 machine
             }
             Self::Etcd(backend) => backend.load(engine::open(
@@ -135,7 +140,8 @@ fn warn_of_missing_log() {
     );
 }
 
-fn warn_of_lost_writes(stopped: &Stopped, machine: &StateMachine) {
+/// Does not refuse: the server already has, and its message names this command as the way to save the rest.
+fn warn_of_lost_end(stopped: &Stopped, machine: &StateMachine) {
     if let Some(records) = stopped.lost_records() {
         eprintln!(
             "Warning: the Raft log has lost at least {records} synced records at its end. Acknowledged writes after \
@@ -143,18 +149,10 @@ fn warn_of_lost_writes(stopped: &Stopped, machine: &StateMachine) {
             machine.views().peek().revision().0
         );
     }
-    if let Some(damage) = stopped.damage() {
-        eprintln!(
-            "Warning: the storage is damaged, or was written while it was copied ({damage}). Its checkpoint is read \
-             instead, which ends at revision {}. All later writes are missing, and a checkpoint can be as old as \
-             --checkpoint-interval (24h by default)",
-            machine.views().peek().revision().0
-        );
-    }
 }
 
 /// The WAL files in a directory and their paths, oldest first.
-fn open_wal(dir: &Path) -> Result<Vec<(String, File)>> {
+pub fn open_wal(dir: &Path) -> Result<Vec<(String, File)>> {
     let elsewhere = |reason: &dyn Display| {
         at(dir)(format!(
             "{reason}: if etcd had a --wal-dir, give --source-wal-dir"
@@ -187,6 +185,7 @@ pub struct Backend<'a> {
     check: HashCheck,
     /// That of a data directory.
     wal: Option<PathBuf>,
+    verdict: Verdict<'a>,
 }
 
 impl<'a> Backend<'a> {
@@ -214,6 +213,7 @@ impl<'a> Backend<'a> {
                 at(path)("it is in use: stop etcd, or save a snapshot with etcdctl").into(),
             );
         }
+        let verdict = Verdict::of(args, check);
         let is_skipped = wal.is_some() || args.is_set("skip-hash-check");
         let check = if is_skipped {
             HashCheck::Skipped
@@ -225,6 +225,7 @@ impl<'a> Backend<'a> {
             image,
             check,
             wal,
+            verdict,
         })
     }
 
@@ -244,9 +245,14 @@ impl<'a> Backend<'a> {
         let mut machine =
             self.read(|image, progress| image.load(engine, MvccOptions::default(), progress))?;
         if let Some((wal, files)) = self.wal.as_deref().zip(files) {
-            let entries = with_progress("replaying", None, |_| replay(&files, &mut machine));
+            let entries = with_progress("replaying", None, |_| {
+                Tail::read_all(&machine, &files)?.replay(&mut machine)
+            });
             let entries = entries.map_err(at(self.path))?;
             eprintln!("replayed {entries} entries of {}", wal.display());
+        } else {
+            self.verdict
+                .judge_backend(self.path, &self.image, &mut machine)?;
         }
         Ok(machine)
     }
@@ -256,18 +262,20 @@ impl<'a> Backend<'a> {
         let files = open_wal(dir)?;
         let remedy =
             "Give the --wal-dir that etcd had with this data directory as --source-wal-dir";
-        let ids = check_pair(&self.image, &files).map_err(|error| match error {
+        let pair = check_pair(&self.image, &files).map_err(|error| match error {
             PairError::Foreign(_) => format!(
                 "{error}. {remedy}. To import without a log, restore member/snap/db with --skip-hash-check"
             ),
             error => error.to_string(),
         });
-        let (_, member) = ids.map_err(at(self.path))?;
+        let pair = pair.map_err(at(self.path))?;
+        self.verdict.judge_owner(&pair)?;
+        let member = pair.member;
         // The backends of one cluster's members are alike. Only a second WAL can tell whose this one is.
         let default = self.path.join("member/wal");
         let other = (dir != default).then(|| open_wal(&default).ok()).flatten();
         match other.and_then(|other| check_pair(&self.image, &other).ok()) {
-            Some((_, own)) if own != member => Err(at(self.path)(format!(
+            Some(Pair { member: own, .. }) if own != member => Err(at(self.path)(format!(
                 "it has the write-ahead log of member {own}, and {} has that of member {member}. {remedy}, or omit \
                  that flag",
                 dir.display()
@@ -317,16 +325,4 @@ impl<'a> Backend<'a> {
             Err(error) => Err(explain(error)),
         }
     }
-}
-
-/// Applies the entries that the backend lacks, and returns their number.
-fn replay(
-    files: &[(String, File)],
-    machine: &mut StateMachine,
-) -> std::result::Result<usize, BackupError> {
-    let mut tail = Tail::behind(machine);
-    for ((name, file), number) in files.iter().zip(1..) {
-        tail.read(name, file, number == files.len())?;
-    }
-    tail.replay(machine)
 }

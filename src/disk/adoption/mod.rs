@@ -30,7 +30,7 @@ use super::sharing::{is_shared, share};
 use crate::disk::inherited::Inheritance;
 use crate::process::has_record_lock;
 use plan::{Operation, Places};
-use rusd_backup::adoption::{Adoptee, Files};
+use rusd_backup::adoption::{Adoptee, Files, closer_member};
 use rusd_doctor::tools;
 use rusd_proto::etcdserverpb::Member;
 use std::fmt::Display;
@@ -69,17 +69,11 @@ impl Settings {
     }
 
     /// Refuses the WAL of another member of the same cluster. The backends of all members are alike, so only the flags
-    /// can tell. A member may have changed its name or its URLs, but not to those of another member.
+    /// can tell.
     fn check_member(&self, adoptee: &Adoptee<File>, wal_dir: &Path) -> Result<(), Failure> {
         let urls = self.disk.cluster.advertise_peer_urls.to_strings();
-        let likeness = |member: &Member| {
-            let has_url = member.peer_ur_ls.iter().any(|url| urls.contains(url));
-            u8::from(member.name == self.name) + u8::from(has_url)
-        };
         let (members, logged) = (&adoptee.roster.members, adoptee.raft.member);
-        let own = members.iter().find(|member| member.id == logged.0);
-        let own = own.map_or(0, likeness);
-        let Some(other) = members.iter().find(|member| likeness(member) > own) else {
+        let Some(other) = closer_member(members, logged, Some(&self.name), &urls) else {
             return Ok(());
         };
         Err(format!(

@@ -103,4 +103,10 @@ func TestTheWALOfAnotherMemberIsNeitherAdoptedNorImported(t *testing.T) {
 	contains(t, fails(t, h.RusdutlBin(), "hashkv", own, "--source-wal-dir", other), "has that of member")
 	h.Check(t, os.RemoveAll(own+"/member/wal"))
 	contains(t, refusal(t, rusd, dirs["m0"], adopt, "--wal-dir="+other), "are those of member")
+	as := func(name string) []string {
+		return []string{"snapshot", "restore", own, "--source-wal-dir", other, "--data-dir", t.TempDir(), "--name=" + name,
+			"--initial-advertise-peer-urls=" + urls[name], "--initial-cluster=" + name + "=" + urls[name]}
+	}
+	contains(t, fails(t, h.RusdutlBin(), as("m0")...), "are those of member")
+	run(t, h.RusdutlBin(), as("m1")...)
 }

@@ -52,21 +52,22 @@ func TestACopyFromARunningMemberSaysWhatItLacks(t *testing.T) {
 	m.Put(t, 1, 1)
 	source := t.TempDir() + "/copy"
 	run(t, "cp", "-r", store, source)
-	restore := func() (dir, said string) {
+	restore := func(flag string) (dir, said string) {
 		dir = t.TempDir()
-		cmd := exec.Command(rusd.tool, "snapshot", "restore", source, "--skip-hash-check", keepHistory, "--data-dir", dir+"/data")
+		cmd := exec.Command(rusd.tool, "snapshot", "restore", source, "--skip-hash-check", keepHistory, flag, "--data-dir", dir+"/data")
 		out, err := cmd.CombinedOutput()
 		equal(t, fmt.Sprint("the error of ", string(out)), err, nil)
 		return dir, string(out)
 	}
-	dir, said := restore()
+	dir, said := restore("--allow-missing-writes=false")
 	equal(t, said, strings.Contains(said, "may lack the last writes"), true)
 	equal(t, "state", rusd.start(t, dir).State(t), want)
 
 	// The member has overwritten blocks while they were copied.
 	h.Check(t, os.Truncate(h.Need(filepath.Glob(source + "/engine-*/data.store"))(t)[0], 1000))
-	_, said = restore()
-	equal(t, said, strings.Contains(said, "Its checkpoint is read instead"), true)
+	refused(t, "Its checkpoint ends at revision", "snapshot", "restore", source, "--skip-hash-check", "--data-dir", t.TempDir())
+	_, said = restore("--allow-missing-writes")
+	equal(t, said, strings.Contains(said, "Its checkpoint ends at revision"), true)
 	run(t, "sh", "-c", "rm -r $0/CHECKPOINT* $0/checkpoint-*", source)
 	refused(t, "written while it was copied", "snapshot", "restore", source, "--skip-hash-check", "--data-dir", t.TempDir())
 }

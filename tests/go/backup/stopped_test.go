@@ -26,6 +26,7 @@ func TestAKilledMemberIsReadWithItsLogAndLeftUnchanged(t *testing.T) {
 			want, dir := m.State(t), m.DataDir()
 			refused(t, "in use", "hashkv", dir+"/member/snap/db", "--timeout=1ms")
 			m.Kill()
+			refused(t, "Omit --without-log", "snapshot", "export", dir, t.TempDir()+"/db", "--without-log")
 			for _, format := range []int{2, 1} {
 				if format == 1 {
 					toFormat1(t, dir)
@@ -60,7 +61,7 @@ func TestAMemberWithAWalDirAndDamagedStorageIsRead(t *testing.T) {
 	equal(t, "files", tree(t, m.DataDir())+tree(t, wal), before)
 }
 
-func TestARemovedMemberAndOneThatLostDataAreRead(t *testing.T) {
+func TestARemovedMemberAndOneThatLostDataAreReadOnlyOnRequest(t *testing.T) {
 	kinds := []h.Options{{Bin: rusd.server}, {Bin: rusd.server}, {Bin: rusd.server}}
 	c := h.Need(h.StartCluster(kinds, "--strict-reconfig-check=false"))(t)
 	defer c.Close()
@@ -86,8 +87,10 @@ func TestARemovedMemberAndOneThatLostDataAreRead(t *testing.T) {
 	h.Need(lost.AwaitEnd(h.Patience))(t)
 	refused(t, "has lost data", "check", "--data-dir", lost.DataDir())
 
-	for _, stopped := range []*h.Member{removed, lost} {
-		equal(t, "keys from "+stopped.Name, rusd.start(t, rusd.restore(t, stopped.DataDir())).Keys(t, 0), want)
+	for reason, stopped := range map[string]*h.Member{"was removed": removed, "has lost data": lost} {
+		refused(t, reason, "snapshot", "restore", stopped.DataDir(), "--data-dir", t.TempDir())
+		refused(t, reason, "snapshot", "export", stopped.DataDir(), t.TempDir()+"/db")
+		equal(t, "keys from "+stopped.Name, rusd.start(t, rusd.restore(t, stopped.DataDir(), "--allow-missing-writes")).Keys(t, 0), want)
 	}
 }
 

@@ -113,7 +113,7 @@ func TestMistakesAreRefused(t *testing.T) {
 	}
 	refused(t, "exists already", "snapshot", "export", file, file)
 	refused(t, "in use", "defrag", "--data-dir", m.DataDir(), "--timeout", "1ms")
-	refused(t, "holds no data", "defrag", "--data-dir", dir)
+	refused(t, "holds no data", "defrag", "--data-dir", t.TempDir())
 }
 
 func TestDefragAndMigrateKeepTheData(t *testing.T) {

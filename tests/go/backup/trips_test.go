@@ -179,10 +179,26 @@ func crashed(t *testing.T, k kind, more ...func(member)) (dir, state string) {
 func TestADataDirectoryOfEtcdIsImportedWithItsLog(t *testing.T) {
 	eachEtcd(t, func(t *testing.T, k kind) {
 		dir, want := crashed(t, k)
+		backend := dir + "/member/snap/db"
+		refused(t, "later writes", "snapshot", "restore", backend, "--skip-hash-check", "--data-dir", t.TempDir())
+		rusd.restore(t, backend, "--skip-hash-check", "--allow-missing-writes")
 		equal(t, "state", rusd.start(t, rusd.restore(t, dir)).State(t), want)
 		file := filepath.Join(t.TempDir(), "db")
 		run(t, rusd.tool, "snapshot", "export", dir, file)
 		equal(t, "exported state", k.start(t, k.restore(t, file)).State(t), want)
+	})
+}
+
+func TestTheBackendOfAStoppedEtcdIsRestoredInPlace(t *testing.T) {
+	eachEtcd(t, func(t *testing.T, k kind) {
+		m := k.start(t, "")
+		m.WriteHistory(t)
+		// The last requests change nothing.
+		h.Need(m.Client.Delete(m.Ctx, "absent"))(t)
+		h.Need(m.Client.Txn(m.Ctx).If(clientv3.Compare(clientv3.Version("absent"), "=", 1)).Then(clientv3.OpPut("absent", "")).Commit())(t)
+		want := m.State(t)
+		h.Check(t, m.Terminate(h.Patience))
+		equal(t, "state", rusd.start(t, rusd.restore(t, m.DataDir()+"/member/snap/db", "--skip-hash-check")).State(t), want)
 	})
 }
 

@@ -33,7 +33,7 @@ use crate::schema::SmallTrees;
 use crate::{BackupError, Image};
 use log::{Wal, unusable};
 
-pub use pairing::{PairError, check_pair};
+pub use pairing::{Pair, PairError, check_pair, closer_member};
 
 /// The cluster versions that can be adopted.
 const CLUSTER_VERSIONS: [&str; 3] = ["3.5.0", "3.6.0", "3.7.0"];

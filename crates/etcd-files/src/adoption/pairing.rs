@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use rusd_bbolt::Source;
 use rusd_proto::conf_change::{Change, ConfChange};
-use rusd_proto::ids::{ClusterId, MemberId};
+use rusd_proto::etcdserverpb::Member;
+use rusd_proto::ids::MemberId;
 use thiserror::Error;
 
 use super::log::Wal;
@@ -25,18 +26,43 @@ pub enum PairError {
     Foreign(String),
 }
 
-/// Checks that the WAL files, oldest first, belong to the backend. Returns their IDs.
-pub fn check_pair<S: Source>(
-    backend: &dyn Source,
-    wal: &[(String, S)],
-) -> Result<(ClusterId, MemberId), PairError> {
+/// A WAL and a backend of one cluster.
+#[non_exhaustive]
+pub struct Pair {
+    /// The member that wrote the WAL.
+    pub member: MemberId,
+    /// The members that the backend lists.
+    pub members: Vec<Member>,
+}
+
+/// A member that a name and peer URLs fit better than `own`. A member may have changed either, but not to those of
+/// another member.
+pub fn closer_member<'a>(
+    members: &'a [Member],
+    own: MemberId,
+    name: Option<&str>,
+    urls: &[String],
+) -> Option<&'a Member> {
+    let likeness = |member: &Member| {
+        let has_url = member.peer_ur_ls.iter().any(|url| urls.contains(url));
+        u8::from(Some(member.name.as_str()) == name) + u8::from(has_url)
+    };
+    let own = members.iter().find(|member| member.id == own.0);
+    let own = own.map_or(0, likeness);
+    members.iter().find(|member| likeness(member) > own)
+}
+
+/// Checks that the WAL files, oldest first, belong to the backend.
+pub fn check_pair<S: Source>(backend: &dyn Source, wal: &[(String, S)]) -> Result<Pair, PairError> {
     let trees = Image::open(backend)?.small_trees()?;
     let applied = trees.standing.applied;
     let mut wal = Wal::skim(wal, applied.index)?;
     check_members(&trees, &wal).map_err(PairError::Foreign)?;
     wal.check_term(applied).map_err(PairError::Foreign)?;
-    let ids = wal.ids.unwrap_or_default();
-    Ok((ClusterId(ids.cluster), MemberId(ids.member)))
+    Ok(Pair {
+        member: MemberId(wal.ids.unwrap_or_default().member),
+        members: trees.roster.members,
+    })
 }
 
 /// Compares the members that the WAL knows with those of the backend. The error continues "its write-ahead log".
